@@ -54,6 +54,7 @@ func TestOnlyALackOfProgressEndsATransfer(t *testing.T) {
 				return &watchedConn{Conn: client}, nil
 			}}
 			b := &Bucket{name: "tape"}
+			b.protection.Store(new(protection))
 			b.client = Must(minio.New("store.invalid", &minio.Options{Region: "here", Transport: transport, MaxRetries: 1}))
 			_, err := b.ReadNow(t.Context(), Object{Key: "key", Size: slowSize})
 			WantError(t, err, want)
