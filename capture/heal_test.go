@@ -577,3 +577,27 @@ func TestStopOrCutWithinTheIdenticalBeginningOfTwoTakesHeals(t *testing.T) {
 		}
 	})
 }
+
+// The change moves through one pause of the healer, so that the healthy
+// site looks at its peer while the mixed recording there still equals both takes.
+func TestARecordingThatFitsTwoTakesSpoilsNoHealthySite(t *testing.T) {
+	eachPlant(t, envtest.Size(16, 2), func(p *plant) {
+		change := opens + 20 + p.rng.IntN(30)
+		p.changes = []int{change}
+		p.alike = 100
+		blind := [2]int{venueBegins + 3 + p.rng.IntN(7), change + 3}
+		if p.rng.IntN(2) == 0 {
+			p.sites[0].outages = [][2]int{blind}
+		} else {
+			p.sites[0].cut = blind
+			p.apart = blind
+		}
+		p.story = append(p.story, fmt.Sprint("cut ", p.sites[0].cut))
+		p.run()
+		slices.Sort(p.sent)
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+		}
+	})
+}

@@ -135,12 +135,23 @@ func (f *filler) needs(w, stored store.Witness) bool {
 		}
 		return slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return s.Time < seen.From || s.Time > seen.To })
 	}
+	hasTimedMessages := len(stored.Timed) > 0 || f.stored.Len() > 0
+	if !hasTimedMessages && f.pair.mayHaveBegunAgain() {
+		return false
+	}
 	isInUse := !stored.IsEmpty() || f.stored.Len() > 0
 	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return !hasSamePacket(ours.Packets, s) })
 	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
 
 	// If we have missed one side of a change, the clock of that site must link both takes alone, because ours may differ or step.
 	return isInUse || addsPacket || addsTime || f.pair.isAtMissedChange
+}
+
+// mayHaveBegunAgain reports whether theirs has continued after our last packet, but with numbers that we had long passed.
+// It may have missed a reset, and be within the identical beginning of the next take. Its times would then spoil both takes.
+func (p pair) mayHaveBegunAgain() bool {
+	passed := pieceAt(p.ours.View, p.theirs.Extent.Next).Time
+	return passed != 0 && passed+skew < p.ours.To && p.ours.To+skew < p.theirs.To
 }
 
 // storedOf returns the evidence of one site that a recording has.
