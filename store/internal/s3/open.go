@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -133,12 +134,6 @@ func newClient() (*minio.Client, error) {
 	transport.ResponseHeaderTimeout = 0 // It would count the time in which the kernel still sends.
 	transport.IdleConnTimeout = patience / 2
 	transport.MaxIdleConnsPerHost = 64
-	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
-		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		if pem, _ := os.ReadFile(file); !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", file)
-		}
-	}
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
 		providers = append(providers, &credentials.IAM{Client: &http.Client{Timeout: 3 * time.Second}})
@@ -147,8 +142,38 @@ func newClient() (*minio.Client, error) {
 	return minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
 		Region: cmp.Or(region, defaultRegion), BucketLookup: style,
-		Transport: transport, MaxRetries: attempts,
+		Transport: &trusting{transport: transport, unread: os.Getenv("AWS_CA_BUNDLE")}, MaxRetries: attempts,
 	})
+}
+
+// trusting reads the trusted certificates before its first request. So a missing file is like a bucket that is down, and stops no capture.
+type trusting struct {
+	transport *http.Transport
+
+	mu     sync.Mutex
+	unread string // the name of the file, until it has been read
+}
+
+func (t *trusting) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := t.readBundle(); err != nil {
+		return nil, err
+	}
+	return t.transport.RoundTrip(r)
+}
+
+func (t *trusting) readBundle() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.unread == "" {
+		return nil
+	}
+	roots := x509.NewCertPool()
+	if pem, _ := os.ReadFile(t.unread); !roots.AppendCertsFromPEM(pem) {
+		return fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", t.unread)
+	}
+	t.transport.TLSClientConfig = &tls.Config{RootCAs: roots}
+	t.unread = ""
+	return nil
 }
 
 // required fails where the chain would continue without credentials.

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -82,18 +83,40 @@ func TestListingSaysIfItMayNotSeeOldVersions(t *testing.T) {
 			fmt.Fprint(w, "<ListBucketResult></ListBucketResult>")
 		}))
 		defer server.Close()
-		for name, value := range map[string]string{
-			"ENDPOINT_URL_S3": server.URL, "REGION": "test", "ACCESS_KEY_ID": "id", "SECRET_ACCESS_KEY": "secret",
-			"S3_ADDRESSING_STYLE": "", "CA_BUNDLE": "",
-		} {
-			t.Setenv("AWS_"+name, value)
-		}
-		b := Must(Open("s3://tape/a/", nil, Protection{}))
+		b := openAt(t, server, "")
 		hasWarned := false
 		b.HidesVersions = func() { hasWarned = true }
 		Must(b.List(t.Context(), ""))
 		Equal(t, "the warning after "+code, hasWarned, code == minio.AccessDenied)
 	}
+}
+
+func openAt(t *testing.T, server *httptest.Server, bundle string) *Bucket {
+	for name, value := range map[string]string{
+		"ENDPOINT_URL_S3": server.URL, "REGION": "test", "ACCESS_KEY_ID": "id", "SECRET_ACCESS_KEY": "secret",
+		"S3_ADDRESSING_STYLE": "", "CA_BUNDLE": bundle,
+	} {
+		t.Setenv("AWS_"+name, value)
+	}
+	return Must(Open("s3://tape/a/", nil, Protection{}))
+}
+
+func TestABucketIsOnlyUnavailableUntilItsCertificatesAppear(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("versioning") {
+			fmt.Fprint(w, "<VersioningConfiguration/>")
+		} else {
+			fmt.Fprint(w, "<ListBucketResult/>")
+		}
+	}))
+	defer server.Close()
+	bundle := filepath.Join(t.TempDir(), "late.pem")
+	b := openAt(t, server, bundle)
+	if _, err := b.List(t.Context(), ""); !errors.Is(err, disk.ErrUnavailable) || !strings.Contains(err.Error(), bundle) {
+		t.Errorf("the error is %v", err)
+	}
+	Check(os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o644))
+	Must(b.List(t.Context(), ""))
 }
 
 var quiet = slog.New(slog.DiscardHandler)
