@@ -35,9 +35,16 @@ func ShareSenders(a, b []netip.Addr) bool {
 }
 
 func (b *binding) add(l *line, replaced []*Inbox) error {
-	for _, other := range slices.Concat(b.lines, b.waiting) {
-		if c := other.config; ShareSenders(c.Senders, l.config.Senders) && !slices.Contains(replaced, other.inbox) {
+	isReplaced := func(other *line) bool { return slices.Contains(replaced, other.inbox) }
+	staying := slices.DeleteFunc(slices.Concat(b.lines, b.waiting), isReplaced)
+	for _, other := range staying {
+		if c := other.config; ShareSenders(c.Senders, l.config.Senders) {
 			return fmt.Errorf("%w: %s and %s are both %v on one interface, with the same source= or none", ErrSameLine, c.Name, l.config.Name, c.Addr)
+		}
+	}
+	if b.conn != nil { // Otherwise updateSenders would close a socket that works, when the change can no longer be undone.
+		if err := checkSenders(b.addr.Addr(), sendersOf(append(staying, l))); err != nil {
+			return err
 		}
 	}
 	if b.wasTried {
@@ -56,9 +63,11 @@ func (b *binding) isInUse() bool {
 // isDue reports whether b must still be opened.
 func (b *binding) isDue() bool { return b.isInUse() && !b.isOpen }
 
-// senders returns the senders to join, in order, or nil if a line accepts every sender.
-func (b *binding) senders() (senders []netip.Addr) {
-	for _, l := range b.lines {
+func (b *binding) senders() []netip.Addr { return sendersOf(b.lines) }
+
+// sendersOf returns the senders to join, in order, or nil if a line accepts every sender.
+func sendersOf(lines []*line) (senders []netip.Addr) {
+	for _, l := range lines {
 		if len(l.config.Senders) == 0 {
 			return nil
 		}

@@ -14,6 +14,8 @@
 // deliver the same datagrams with the same timestamps. A ring also delivers those with
 // an impossible sender, such as 127.0.0.1 on a cable.
 //
+// A [Hub] owns the pumps of a process. It adds and removes inboxes while the others receive.
+//
 // A tap is a ring without UDP sockets. It gets the frames of a promiscuous interface,
 // and package capfile finds the datagrams in them.
 //

@@ -57,7 +57,8 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 // In both cases, each datagram reaches exactly one inbox.
 //
 // Only wrong settings are an error, which wraps ErrSameLine, ErrNoRing or ErrAddress,
-// or is that of ListenConfig.Check. For the faults of the host, see Inbox.LineErr.
+// or is that of ListenConfig.Check. So are too many senders for an open socket.
+// For the faults of the host, see Inbox.LineErr.
 func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

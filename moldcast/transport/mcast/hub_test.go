@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -151,5 +152,24 @@ func TestALineCountsOnlyTheDropsOfItsOwnTime(t *testing.T) {
 				return info.KernelDropped > 0 && info.SharedDropped == info.KernelDropped && info.Received+info.KernelDropped == 5000
 			})
 		}
+	})
+}
+
+func TestTooManySendersCloseNoSocketThatWorks(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, backend Backend) {
+		h, line := &Hub{Backend: backend}, groupLine(1)
+		in := openOn(t, h, nil, line)
+		for host := range byte(250) {
+			line.Senders = append(line.Senders, netip.AddrFrom4([4]byte{127, 0, 0, 1 + host}))
+		}
+		_, err := h.Open([][]ListenConfig{{line}}, []*Inbox{in})
+		for _, err := range []error{err, line.CheckHost()} {
+			if err == nil || !strings.Contains(err.Error(), "igmp_max_msf") {
+				t.Errorf("the error does not name the limit: %v", err)
+			}
+		}
+		s := &numberedStream{t: t, out: dial(t, line.Addr, SendConfig{})}
+		s.send(3, 100)
+		s.receiveAll(in)
 	})
 }

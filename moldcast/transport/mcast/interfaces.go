@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -66,9 +67,22 @@ func lookupInterface(name string) (*net.Interface, error) {
 	}
 	ifi, err := net.InterfaceByName(name)
 	if err != nil {
-		return nil, fmt.Errorf("%w %q does not exist (have: %s)", ErrInterface, name, interfaceNames(""))
+		return nil, missingError{fmt.Errorf("%w %q does not exist (have: %s)", ErrInterface, name, interfaceNames("")), name}
 	}
 	return ifi, nil
+}
+
+type missingError struct {
+	error
+	name string
+}
+
+func (e missingError) Unwrap() error { return e.error }
+
+// MissingInterface returns the name of the interface whose absence has caused an error of this package, or "".
+func MissingInterface(err error) string {
+	missing, _ := errors.AsType[missingError](err)
+	return missing.name
 }
 
 // interfaceNames lists the interfaces of this host, except one.

@@ -91,7 +91,7 @@ type ListenConfig struct {
 	// receives from everyone, and an Inbox gives other senders line -1.
 	Senders []netip.Addr
 
-	// Tap makes a line of OpenInboxes passive. It joins no group, binds no port, and reads
+	// Tap makes a line of a Hub passive. It joins no group, binds no port, and reads
 	// a promiscuous interface through VLAN tags and tunnels. Addr may belong to any host.
 	// It needs a receive ring, and ignores what this host sends on the interface.
 	Tap bool
@@ -105,14 +105,14 @@ type ListenConfig struct {
 	RingSize   int    // bytes, MinRingSize to 1 GiB; default DefaultRingSize
 
 	// Delay is how long a datagram that is not urgent may be queued before it ends Inbox.Wait.
-	// All lines of OpenInboxes must have the same one. Unless it is 0, each needs its own Urgency.
+	// All lines of a Hub must have the same one. Unless it is 0, each needs its own Urgency.
 	Delay   time.Duration
 	Urgency Urgency
 
 	MaxDatagram int          // ReadBatch cuts a longer one; default moldcast.MaxDatagram, which an Inbox needs
 	Log         *slog.Logger // may be nil
 
-	// FDStore, if set, passes the sockets of OpenInboxes to the next process. All lines
+	// FDStore, if set, passes the sockets of a Hub to the next process. All lines
 	// must have the same one. See Inbox.HandOver.
 	FDStore FDStore
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
+	"strings"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -38,6 +40,9 @@ func (s *Conn) withIPv4(change func(*ipv4.PacketConn) error) error {
 
 // join joins the group on an interface. If that is nil, the routing table selects one.
 func (s *Conn) join(ifi *net.Interface) error {
+	if err := checkSenders(s.local.Addr(), s.senders); err != nil {
+		return err
+	}
 	group := ipAddr(s.local.Addr())
 	err := s.withIPv4(func(conn *ipv4.PacketConn) (err error) {
 		if len(s.senders) == 0 {
@@ -53,6 +58,19 @@ func (s *Conn) join(ifi *net.Interface) error {
 	})
 	if err != nil {
 		return fmt.Errorf("joining %v: %w", group, err)
+	}
+	return nil
+}
+
+// checkSenders returns an error if the kernel lets no socket join a group for so many senders.
+func checkSenders(group netip.Addr, senders []netip.Addr) error {
+	if !group.IsMulticast() || len(senders) <= 1 {
+		return nil
+	}
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/igmp_max_msf") // Without the limit, the join decides.
+	limit, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err == nil && len(senders) > limit {
+		return fmt.Errorf("%v has %d senders in source=, but this host allows %d; raise the sysctl net.ipv4.igmp_max_msf", group, len(senders), limit)
 	}
 	return nil
 }

@@ -80,9 +80,12 @@ func (c *ListenConfig) Check(backend Backend) error {
 	return nil
 }
 
-// CheckHost returns an error if this host lacks the interface, the route or the address of a line.
+// CheckHost returns an error if this host lacks the interface, the route or the address of a line, or allows fewer senders.
 // It joins no group, and does not bind the port.
 func (c *ListenConfig) CheckHost() error {
+	if err := checkSenders(c.Addr.Addr(), c.Senders); err != nil && !c.Tap {
+		return err
+	}
 	_, err := lookupInterface(c.Interface)
 	switch {
 	case err != nil:
