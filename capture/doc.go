@@ -1,5 +1,5 @@
 // Package capture records multicast feeds into an archive. Each channel is a
-// receiver with its own goroutine.
+// receiver with its own goroutine. A [Node] runs them, and replaces those that a reload changes.
 //
 //	lines, repairs ──► receiver ──► sink ──► store.Recording
 //

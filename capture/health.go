@@ -264,7 +264,6 @@ func (c *Channel) watchCounters(now moldcast.Instant, stored Storage) {
 	}
 	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring {
 		h.overflowed = c.clock.Wall() // The rule hostDrops reports it once for all channels.
-		h.warnedAt = now
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)

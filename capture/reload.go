@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
-// Reload gives the node these channels. It replaces only those that have changed or failed, and their unchanged
-// lines lose no packet. It returns the last status of each channel that it has stopped.
+// Reload gives the node these channels. It replaces only those that have changed, have failed or are refused by their venue.
+// Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
 //
 // An error leaves all as it was. That happens if another capture has one of the channels, or
 // if a channel that receives would be left without an open line.
@@ -45,7 +46,8 @@ func (c *Channel) differsFrom(cfg Config) bool {
 		}
 	}
 	hasFailed := !c.isRunning() && c.err != nil
-	return hasFailed || c.cfg.Settings != cfg.Settings
+	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
+	return hasFailed || isRefused || c.cfg.Settings != cfg.Settings
 }
 
 func (c *Channel) gainsFrom(cfg Config) bool {

@@ -19,13 +19,17 @@ import (
 )
 
 // ServeRepairs lets other processes of the archive's owner repair what a channel records, until
-// ctx is done or its socket fails; see package remote.
+// ctx is done; see package remote. A socket that fails, as on a full disk, is opened again.
 func (n *Node) ServeRepairs(ctx context.Context, c *Channel) {
 	newHandler := func(awaitTurn func()) any {
 		return &repairing{ctx: ctx, channel: c, archive: n.archive, lastSeal: &n.lastSeal, awaitTurn: awaitTurn}
 	}
-	if err := remote.Serve(ctx, n.archive, c.Name(), newHandler); ctx.Err() == nil {
-		c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
+	for failures := 0; ctx.Err() == nil; failures++ {
+		err := remote.Serve(ctx, n.archive, c.Name(), newHandler)
+		if failures == 0 && ctx.Err() == nil {
+			c.log.Warn("the command repair cannot reach this capture; it is tried again", "err", err)
+		}
+		_ = mcast.Sleep(ctx, retryEvery) // The loop checks ctx.
 	}
 }
 

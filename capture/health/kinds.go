@@ -92,7 +92,7 @@ var Classes = []Class{
 	{DiskSlow, Critical, 0, "messages wait for the disk", "they are stored if the disk catches up in time"},
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
 	{LimitsWait, Critical, 0, "retention would delete most of the archive", "correct keep or max_bytes, and reload; if they are right, `moldtape prune` with the same limits applies them now"},
-	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route and the sender; if the venue is closed, set the keys hours and holidays"},
+	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route, and that source= names the sender; if the venue is closed, set the keys hours and holidays"},
 	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SOURCE` with a request server or another node; a capture may continue meanwhile"},
 	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SOURCE` with another node; if the venue was closed, correct the date with `moldtape hours`"},
 	{Lagging, Critical, 0, "storing lags", "if gaps are open, check the request server, and else the disk"},
@@ -102,9 +102,9 @@ var Classes = []Class{
 	{Quota, Critical, 0, "quota spent", "find why the lines lose packets, and fill the holes with `moldtape repair` from another node"},
 	{InterfaceDown, Warning, time.Second, "CAUSE is down or missing", "check the cable, the card and `ip link`; its lines are joined as soon as it is up"},
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
-	{NotServing, Warning, 0, "a server does not work", "remove the cause; the node tries again by itself"},
+	{NotServing, Warning, 0, "a server does not work", "remove the cause; the node tries again every 2 s"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
-	{Peer, Warning, 0, "CAUSE is unusable", "it repairs nothing until you remove the cause; it is tried again every 10 s"},
+	{Peer, Warning, 0, "CAUSE is unusable", "it repairs nothing until you remove the cause; it is tried again every 10 s, but a changed recovery_login needs a reload"},
 	{Acks, Warning, 0, "acknowledgements are not sent", "check the route to the publisher, and the firewall of this host"},
 	{Retention, Warning, 0, "retention fails", "the disk fills until you remove the cause; it is tried again every minute"},
 	{OtherFeed, Warning, time.Second, "a peer may record another feed", "compare the channel in both configurations; if the feed is the same, run `moldtape repair DATE --from tcp://PEER` once"},
@@ -142,7 +142,7 @@ var sharedTitles = map[Kind]string{
 
 // effects has the problems that follow from another one. They are not reported while that lasts.
 var effects = map[Kind][]Kind{
-	NotStoring:    {DiskLow, Lagging, Gap},
+	NotStoring:    {DiskLow, Lagging, Gap, NoSchema},
 	DiskSlow:      {Lagging, Gap},
 	RequestServer: {Lagging, NotFetched},
 	Quota:         {Lagging, QuotaLow},

@@ -99,6 +99,9 @@ func groupOf(problems []Problem) Group {
 	for _, same := range ordered.Runs(problems, func(p Problem) string { return p.Channel + " " + p.Line }) {
 		g.Cases = append(g.Cases, merged(same))
 	}
+	if slices.ContainsFunc(problems, func(p Problem) bool { return p.Kind == InterfaceDown }) { // The cause is then certain.
+		g.Advice = InterfaceDown.class().Advice
+	}
 	title := class.Title
 	if first.Cause != "" && len(g.Cases) > 1 {
 		title = cmp.Or(sharedTitles[g.Kind], title)
@@ -117,6 +120,7 @@ func (p Problem) fill(title string) string {
 func (p Problem) Severity() Severity { return p.Kind.class().Severity }
 
 // withoutEffects removes the problems that another one of their channel explains. Any channel may explain one of the node.
+// A missing interface also explains the servers and settings that need it.
 func withoutEffects(problems []Problem) []Problem {
 	explained := map[Problem]bool{}
 	for _, p := range problems {
@@ -124,8 +128,14 @@ func withoutEffects(problems []Problem) []Problem {
 			explained[Problem{Kind: effect, Channel: p.Channel}] = true
 			explained[Problem{Kind: effect}] = true
 		}
+		if p.Kind == InterfaceDown {
+			explained[Problem{Kind: NotInUse, Cause: p.Cause}] = true
+			explained[Problem{Kind: NotServing, Cause: p.Cause}] = true
+		}
 	}
-	return slices.DeleteFunc(problems, func(p Problem) bool { return explained[Problem{Kind: p.Kind, Channel: p.Channel}] })
+	return slices.DeleteFunc(problems, func(p Problem) bool {
+		return explained[Problem{Kind: p.Kind, Channel: p.Channel}] || explained[Problem{Kind: p.Kind, Channel: p.Channel, Cause: p.Cause}]
+	})
 }
 
 // merged keeps the last problem, so that the size of a report does not depend on the number of recordings.

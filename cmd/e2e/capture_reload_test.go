@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -276,9 +277,9 @@ func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
 		return conn
 	}
 	ofServer, ofLine := hold(7001), hold(7004)
-	causes := []string{"late.users", "ack_key", "late.xml", "late.login", "late0", "answers cannot be received", ":7001", ":7004"}
+	causes := []string{"late.users", "ack_key", "late.xml", "late.login", "late0", ":7001", ":7004"}
 	checked := Decoded[map[string]any](t, Run(t, p.dir, 0, "config", "check", "node.yaml", "--json"))
-	for _, cause := range causes {
+	for _, cause := range append(causes, "answers cannot be received") {
 		if !strings.Contains(fmt.Sprint(checked["warnings"]), cause) {
 			t.Errorf("config check does not warn of %s: %v", cause, checked["warnings"])
 		}
@@ -288,6 +289,7 @@ func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
 	SendAll(Dial(t, "127.0.0.1:7003"), Packet, 1, 10)
 	envtest.Eventually(t, "the messages of line A", func() bool { return DurableAt(t, http) == 11 })
 	awaitProblems(t, http, true, causes...)
+	awaitProblems(t, http, false, "answers cannot be received") // The missing interface is one problem.
 	if _, err := net.Dial("tcp", "127.0.0.1:7002"); err == nil {
 		t.Error("the server without its passwords is open")
 	}
@@ -357,4 +359,54 @@ func TestAChannelThatIsReplacedOnAFullDiskRecovers(t *testing.T) {
 	node.Signal(syscall.SIGTERM)
 	node.Exit(0)
 	WantComplete(t, disk, next)
+}
+
+// Cboe allows one connection for each login, so a second one would disturb the unchanged channel.
+func TestAChangedChannelSharesTheVenueLoginOfItsNeighbour(t *testing.T) {
+	t.Parallel()
+	venue := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer venue.Close()
+	var logins, ends atomic.Int32
+	go func() {
+		for conn, err := venue.Accept(); err == nil; conn, err = venue.Accept() {
+			go func() {
+				defer ends.Add(1)
+				defer conn.Close()
+				_, _ = conn.Write([]byte{11, 0, 1, 0, 0, 0, 0, 0, 3, 2, 'A'})
+				logins.Add(1)
+				for _, err := conn.Read(make([]byte, 100)); err == nil; _, err = conn.Read(make([]byte, 100)) {
+					_, _ = conn.Write([]byte{8, 0, 0, 0, 0, 0, 0, 0}) // a heartbeat
+				}
+			}()
+		}
+	}()
+	p, answers := newPlant(t), newGroup(t, 14)
+	p.file("login", "0001:FIRM:secret\n")
+	describe := func(round int) {
+		const file = `defaults: {feed: cboe-pitch, interface: lo, request_server: ["%v,login=login,answers=%s"]}
+channels: [{name: a, lines: [127.0.0.1:0], gap_timeout: %dm}, {name: b, lines: [127.0.0.1:0], gap_timeout: %dm}]`
+		p.file("node.yaml", file, venue.Addr(), answers, 1+round/2, 1+(round+1)/2)
+	}
+	describe(0)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	node.Event("ready")
+	envtest.Eventually(t, "the login", func() bool { return logins.Load() == 1 })
+	for round := range 6 {
+		describe(round + 1)
+		node.Reload()
+	}
+	if logins.Load() != 1 || ends.Load() != 0 {
+		t.Errorf("the venue has seen %d logins and %d ends", logins.Load(), ends.Load())
+	}
+}
+
+func TestAcknowledgementsWithoutARouteAreAProblem(t *testing.T) {
+	t.Parallel()
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	ready := Start(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "ack=192.0.2.1:9").Event("ready")
+	SendAll(DialLines(t, ready)[0], Packet, 1, 10)
+	awaitProblems(t, ready["http"].(string), true, "acknowledgements are not sent")
 }

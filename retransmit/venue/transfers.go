@@ -169,7 +169,10 @@ func (l *transferList) dispatch() {
 }
 
 func (l *transferList) evictOldest(isInTheWay func(*transfer) bool) {
-	i := slices.IndexFunc(l.all, func(t *transfer) bool { return t.state >= overdue && isInTheWay(t) })
+	i := slices.IndexFunc(l.all, func(t *transfer) bool {
+		canBeClosed := t.state == evicted || slices.ContainsFunc(t.clients, func(c io.Closer) bool { return c != nil })
+		return t.state >= overdue && canBeClosed && isInTheWay(t)
+	})
 	if i < 0 {
 		return
 	}

@@ -77,5 +77,6 @@ func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive
 	}
 	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(ready))
 	n.Start(ctx)
-	return n.Wait()
+	<-n.Ended()
+	return nil
 }

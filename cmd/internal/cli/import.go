@@ -118,13 +118,12 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 
 // storeBooks stores the checkpoints of the imported recordings, if the key books is set.
 func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, imported []store.Ref) {
-	wants, isUsed := c.cfg.KeptBooks()
-	if !isUsed {
+	if !c.cfg.KeepsBooks() {
 		return
 	}
 	update, end := term.Bar(c.stderr, "books")
 	defer end()
-	keeper := books.NewKeeper(c.cfg.Opener, a, wants)
+	keeper := books.NewKeeper(c.cfg.Opener, a, c.cfg.KeepsBooksOf)
 	keeper.Progress = update
 	keeper.Update(ctx, func(r store.Ref) bool { return slices.Contains(imported, r) })
 }

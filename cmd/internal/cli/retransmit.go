@@ -69,9 +69,6 @@ func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Sel
 	}
 	n.Start(ctx)
 	e.reloadUntilEnd("retransmit", n)
-	if err := n.Wait(); err != nil {
-		return err
-	}
 	totals := n.Counters()
 	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
 	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))

@@ -197,7 +197,7 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 		return d, nil, fmt.Errorf("%s is not trusted: %w; use a name of its certificate, and name its CA with --http-ca", addr, untrusted.Err)
 	} else if err != nil {
 		// The outer error only repeats the URL.
-		return d, nil, fmt.Errorf("%s does not answer: %w; check that the node runs, and that it has --http", addr, errors.Unwrap(err))
+		return d, nil, fmt.Errorf("%s does not answer: %w; check that the node runs, that it has the key http, and in its log that this port has opened", addr, errors.Unwrap(err))
 	}
 	defer response.Body.Close()
 	text, err = io.ReadAll(io.LimitReader(response.Body, maxDocument))

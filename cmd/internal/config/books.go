@@ -7,10 +7,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// KeptBooks selects the recordings whose channel has the key books. It also reports whether any channel has it.
-func (c *Config) KeptBooks() (wants func(store.Info) bool, isUsed bool) {
+// KeepsBooks reports whether any channel has the key books.
+func (c *Config) KeepsBooks() bool {
 	channels := slices.Concat(c.Listed, []Channel{c.Defaults})
-	return c.KeepsBooksOf, slices.ContainsFunc(channels, func(channel Channel) bool { return channel.Books })
+	return slices.ContainsFunc(channels, func(channel Channel) bool { return channel.Books })
 }
 
 // KeepsBooksOf reports whether the channel of a recording has the key books.

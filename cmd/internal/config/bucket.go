@@ -48,12 +48,14 @@ func (c checker) checkBucket() (faults Faults) {
 	return faults
 }
 
-// WithCache adds the cache for reads from a bucket to the options of an archive. Without
-// a home directory, it is in memory.
+// WithCache adds the cache for reads from a bucket, and the protection of new objects,
+// to the options of an archive. Without a home directory, the cache is in memory.
 func (c *Config) WithCache(local store.Options) bucket.Options {
 	o := bucket.Options{Options: local}
 	o.CacheDir, _ = ownDir("CACHE_DIRECTORY", "XDG_CACHE_HOME", ".cache")
 	o.CacheSize = int64(c.CacheSize)
+	o.ObjectLock = c.ObjectLock
+	o.Encryption = c.Encryption
 	return o
 }
 
@@ -61,8 +63,6 @@ func (c *Config) WithCache(local store.Options) bucket.Options {
 func (c *Config) WriterOptions(o bucket.Options) bucket.Options {
 	o.URL = c.URL
 	o.KeepLocal = c.KeepLocal
-	o.ObjectLock = c.ObjectLock
-	o.Encryption = c.Encryption
 	if c.InBucket() {
 		o.URL = c.bucketAsArchive()
 		o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)

@@ -108,11 +108,7 @@ func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels)
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
-	highestRate := 0
-	for _, channel := range c.Channels {
-		highestRate = max(highestRate, channel.RequestRate)
-	}
-	c.lasting.renew(highestRate)
+	c.lasting.renew(c.highestRequestRate())
 	host := &hostFaults{checker: checker{c}}
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
@@ -158,7 +154,6 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 	if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
 		return cfg, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
 	}
-	cfg.Receiver.Clock = c.lasting.clock
 	cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, c.lasting.totalRate)
 	cfg.Inputs = inputsOf(&channel, &cfg)
 	return cfg, nil

@@ -101,6 +101,7 @@ func (d *draft) writeNode(c *Config) {
 	}
 	d.linef("# keep: 90d\n# http: 127.0.0.1:8080\n")
 	d.linef("# Without an interface, the routing table selects one. A line may name its own with ,interface=NAME.")
+	d.linef("# If the packets have a VLAN tag, name the interface of that VLAN, such as eth1.100.")
 	if c.Defaults.Interface != "" {
 		d.linef("defaults: {interface: %q}", c.Defaults.Interface)
 	} else {
@@ -137,6 +138,9 @@ func (d *draft) writeVenue(venue feed.Properties) {
 	d.anchors = append(d.anchors, anchor)
 	d.linef("\nx-%s: &%[1]s\n  feed: %s", anchor, venue.Name)
 	d.linef("  # hours: Mon-Fri 09:30-16:00 America/New_York\n  # holidays: [2026-12-25, 2026-12-24 13:00]")
+	if venue.Name == recovery.CME {
+		d.linef("  # start: live   # Set this with a request server, because the numbers run for a week.")
+	}
 	if venue.MayBeSBE {
 		d.linef("  # schema: [/etc/moldtape/%s.xml]", anchor)
 	}

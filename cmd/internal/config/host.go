@@ -39,6 +39,7 @@ func (h *hostFaults) passes(path string, err error) bool {
 	if placed, hasPlace := errors.AsType[Faults](err); hasPlace {
 		fault = placed[0]
 	}
+	fault.MissingInterface = mcast.MissingInterface(err)
 	if !slices.ContainsFunc(h.found, func(f Fault) bool { return f.Text == fault.Text }) {
 		h.found = append(h.found, fault)
 	}
@@ -51,7 +52,9 @@ func (h *hostFaults) usable(i int) Channel {
 	channel.RequestServers = slices.DeleteFunc(slices.Clone(channel.RequestServers), func(s Server) bool {
 		return !h.passes(channelPath(i, "request_server"), h.checkServer(&channel, s))
 	})
-	if _, err := channel.clientFiles().Open(); !h.passes(channelPath(i, "recovery"), err) {
+	_, loginErr := retransmit.ClientFiles{Login: channel.RecoveryLogin}.Open()
+	_, caErr := retransmit.ClientFiles{CA: channel.RecoveryTLSCA}.Open()
+	if !h.passes(channelPath(i, "recovery_login"), loginErr) || !h.passes(channelPath(i, "recovery_tls_ca"), caErr) {
 		channel.Recovery = nil
 		channel.RecoveryLogin = ""
 		channel.RecoveryTLSCA = ""
@@ -60,6 +63,15 @@ func (h *hostFaults) usable(i int) Channel {
 		channel.Ack = nil
 	}
 	return channel
+}
+
+// Omitted returns what Capture would leave out now.
+func (c *Config) Omitted() Faults {
+	h := &hostFaults{checker: checker{c}}
+	for i := range c.Channels {
+		h.usable(i)
+	}
+	return h.found
 }
 
 func (h *hostFaults) checkServer(channel *Channel, s Server) error {
@@ -86,11 +98,8 @@ func (c *Config) CheckHost(ctx context.Context) Faults {
 	ctx, cancel := context.WithTimeout(ctx, hostWait)
 	defer cancel()
 	h := &hostFaults{checker: checker{c}}
-	for i, channel := range c.Channels {
-		for _, line := range channel.Lines {
-			socket := line.On(channel.Interface).Socket(channel.Timestamps().Source)
-			h.passes(channelPath(i, "lines"), socket.CheckHost())
-		}
+	h.checkLines()
+	for i := range c.Channels {
 		h.usable(i)
 		_, err := c.ChannelSchemas(i)
 		h.passes(channelPath(i, "schema"), err)
@@ -104,6 +113,19 @@ func (c *Config) CheckHost(ctx context.Context) Faults {
 	return h.found
 }
 
+func (h *hostFaults) checkLines() {
+	hasLine := false
+	for i, channel := range h.Channels {
+		for _, line := range channel.Lines {
+			socket := line.On(channel.Interface).Socket(channel.Timestamps().Source)
+			hasLine = h.passes(channelPath(i, "lines"), socket.CheckHost()) || hasLine
+		}
+	}
+	if h.owner == "capture" && !hasLine {
+		h.passes(channelPath(0, "lines"), errors.New("no line of any channel can open, so a start on this host would fail"))
+	}
+}
+
 func (h *hostFaults) checkServerFiles() {
 	_, err := retransmit.ServerTLS(h.RecoveryTLSCert, h.RecoveryTLSKey)
 	h.passes("recovery_tls_cert", err)
@@ -112,9 +134,9 @@ func (h *hostFaults) checkServerFiles() {
 		h.passes("recovery_users", err)
 	}
 	for _, s := range h.Services() {
-		h.passes(s.Path+"retransmit_listen", h.checkLogins(s.Feed, s.Requests))
+		h.passes(s.Path+"retransmit_listen", h.checkLoginFile(s.Feed, s.Requests))
 		for _, port := range s.SnapshotListen {
-			h.passes(s.Path+"snapshot_listen", h.checkLogins(s.Feed, port.Service))
+			h.passes(s.Path+"snapshot_listen", h.checkLoginFile(s.Feed, port.Service))
 		}
 		for _, g := range groupsOf(s) {
 			group := mcast.ListenConfig{Addr: g.addr, Interface: s.Interface}
@@ -123,7 +145,7 @@ func (h *hostFaults) checkServerFiles() {
 	}
 }
 
-func (h *hostFaults) checkLogins(feed string, s Service) (err error) {
+func (h *hostFaults) checkLoginFile(feed string, s Service) (err error) {
 	switch file := s.Options().LoginFile; {
 	case file == "":
 	case h.owner == "capture":

@@ -20,6 +20,8 @@ type Fault struct {
 	Column int    `json:"column"` // from 1, in bytes
 	Path   string `json:"path"`   // the key, such as channels[2].lines
 	Text   string `json:"problem"`
+
+	MissingInterface string `json:"-"` // if that is the cause
 }
 
 func (f Fault) String() string {

@@ -7,31 +7,41 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
-	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // lasting is what the channels of a process share, also if a reload has added some of them.
 type lasting struct {
 	venues    venues.Pool
-	clock     mcast.Clock
 	totalRate *rate.Limiter // of requests
 }
 
 // renew precedes each set of channels.
 func (l *lasting) renew(highestRate int) {
 	l.venues = l.venues.Next()
-	if l.clock == nil {
-		l.clock = mcast.NewClock()
-	}
-	if l.totalRate == nil || l.totalRate.Limit() != rate.Limit(highestRate) {
+	if l.totalRate == nil {
 		l.totalRate = gap.NewLimit(highestRate)
 	}
+}
+
+func (c *Config) highestRequestRate() (highest int) {
+	for _, channel := range c.Channels {
+		highest = max(highest, channel.RequestRate)
+	}
+	return highest
+}
+
+// UseRequestRate applies the limit of c to the requests of all channels. Call it when a reload can no longer fail.
+func (c *Config) UseRequestRate() {
+	wanted := gap.NewLimit(c.highestRequestRate())
+	c.lasting.totalRate.SetLimitAt(time.Time{}, wanted.Limit()) // The channels do not give it the time of the host.
+	c.lasting.totalRate.SetBurstAt(time.Time{}, wanted.Burst())
 }
 
 // fixedKeys cannot change in a reload. The node would lose its sockets, or could not try its archive.

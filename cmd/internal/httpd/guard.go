@@ -69,7 +69,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/healthz" && !needsNoLogin:
 		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), strangerKey{}, true)))
 	case !isAllowed:
-		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow", client))
+		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow or the key allow", client))
 	case g.Security.admitsNobody:
 		g.refuse(w, http.StatusUnauthorized, "the file http_config of this node admits nobody")
 	default:

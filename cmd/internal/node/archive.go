@@ -32,7 +32,7 @@ func (n *node) archiveParts(c *config.Config, shared offer, streamed *retransmit
 		}
 		parts = append(parts, own...)
 	}
-	if _, isUsed := c.KeptBooks(); isUsed {
+	if c.KeepsBooks() {
 		parts = append(parts, part{name: "books", settings: settingsOf(c.BookChanges), open: n.keepBooks})
 	}
 	return append(parts, newJob("follow", "", n.followIfNeeded)), nil

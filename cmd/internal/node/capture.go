@@ -42,6 +42,7 @@ type Capture struct {
 
 	omitted config.Faults // see Config.Capture
 	earlier Stopped       // of the channels that were replaced or removed
+	err     error         // is set before ended is closed
 }
 
 // OpenCapture joins the lines, opens the archive and binds the servers. The lines come first, so that packets
@@ -106,6 +107,7 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 		return err
 	}
 	bucket.Tune(n.Archive, c.WriterOptions(n.storeOptions(c)))
+	c.UseRequestRate()
 	n.recorder.StoreHours(c.Source)
 	n.earlier = n.earlier.with(stopped)
 	n.reportOmitted(omitted)
@@ -113,7 +115,7 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 }
 
 func (n *Capture) retryChannels() {
-	if len(n.omitted) == 0 {
+	if len(n.omitted) == 0 || slices.Equal(n.omitted, n.Config.Omitted()) {
 		return
 	}
 	configs, omitted, err := n.channelsOf(n.Config, n.Log)
@@ -135,7 +137,7 @@ func (n *Capture) reportOmitted(omitted config.Faults) {
 			n.Log.Error("a setting cannot be used, but the node records; it is tried again", "err", fault.String())
 		}
 		key := fault.Path[strings.LastIndex(fault.Path, ".")+1:]
-		problems = append(problems, health.Problem{Kind: health.NotInUse, Cause: key, Text: fault.String()})
+		problems = append(problems, health.Problem{Kind: health.NotInUse, Cause: causeOf(key, fault.MissingInterface), Text: fault.String()})
 	}
 	if len(omitted) == 0 && len(n.omitted) > 0 {
 		n.Log.Info("all settings of the channels are in use now")
@@ -183,9 +185,12 @@ func (n *Capture) plan(c *config.Config) ([]part, error) {
 // retentionJob also runs without limits, to note that earlier ones have ended.
 func (n *Capture) retentionJob(c *config.Config) part {
 	rules, _ := c.Retention()
-	r := capture.Retention{Rules: rules, By: n.User, Log: n.Log, OnWait: func(why error) { n.problems.set("retention", health.LimitsWait, why) }}
-	r.OnResult = func(err error) { n.problems.set("retention run", health.Retention, err) }
-	return newJob("retention", settingsOf(rules), func(ctx context.Context) { r.Run(ctx, n.Archive) })
+	return newJob("retention", settingsOf(rules), func(ctx context.Context) {
+		r := capture.Retention{Rules: rules, By: n.User, Log: n.Log}
+		r.OnWait = func(why error) { n.problems.set(ctx, "retention", health.LimitsWait, why) }
+		r.OnResult = func(err error) { n.problems.set(ctx, "retention run", health.Retention, err) }
+		r.Run(ctx, n.Archive)
+	})
 }
 
 // schemaParts store the schemas. Each reload replaces these parts, because the files may have changed.
@@ -234,6 +239,12 @@ func (n *Capture) Start(ctx, hurry context.Context) {
 		defer n.closeParts()
 		n.err = n.run(ctx, hurry)
 	}()
+}
+
+// Wait waits until the node has stopped, and returns its failure.
+func (n *Capture) Wait() error {
+	<-n.ended
+	return n.err
 }
 
 func (n *Capture) run(ctx, hurry context.Context) error {

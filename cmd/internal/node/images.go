@@ -25,15 +25,6 @@ func newBackgroundImages(source *books.Images, p *problems) backgroundImages {
 	return backgroundImages{source, p, books.NewBuilders(2), books.NewBuilders(2), books.NewBuilders(1)}
 }
 
-// booksOf returns the owner of the books of some images.
-func booksOf(images venue.Images) *books.Images {
-	if b, isBackground := images.(backgroundImages); isBackground {
-		return b.source
-	}
-	source, _ := images.(*books.Images)
-	return source
-}
-
 func forLoops(images venue.Images) venue.Images {
 	if b, isBackground := images.(backgroundImages); isBackground {
 		b.forClients = b.forLoops
@@ -52,6 +43,6 @@ func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.S
 
 func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
 	err := b.preparing.Run(ctx, func() error { return b.source.Advance(ctx, v, next) })
-	b.problems.set(v.Ref().Channel, health.NotServing, err)
+	b.problems.set(ctx, "books of "+v.Ref().Channel, health.NotServing, err)
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture/health"
@@ -104,7 +105,12 @@ func (s *Services) openStreams(addr config.Address, catalog *retransmit.Catalog)
 	server.ShareWork(s.firstStream)
 	s.streams = append(s.streams, server)
 	s.Tasks = append(s.Tasks, server.Run)
-	s.updates = append(s.updates, func(c *config.Config) error { return server.Access.Review(c.Allow) })
+	s.updates = append(s.updates, func(c *config.Config) error {
+		if err := server.Access.Review(c.Allow); err != nil {
+			return c.Wrong("recovery_users", err)
+		}
+		return nil
+	})
 	s.ready.Recovery = server.Addr().String()
 	return nil
 }
@@ -176,6 +182,8 @@ func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 		ofHTTP = c.Wrong("http_config", errors.New(security.Warning()))
 	case mayBeExposed(c, security):
 		ofHTTP = c.Wrong("http", config.ErrExposed)
+	case c.HTTP.IsLoopback() && len(c.Allow) > 0 && !slices.ContainsFunc(c.Allow, hasLoopback):
+		ofHTTP = c.Wrong("http", errors.New("it answers only /healthz, so `moldtape status` fails; add 127.0.0.0/8 to allow"))
 	}
 	faults, _ := ofHTTP.(config.Faults)
 	return append(c.CheckHost(ctx), faults...)
@@ -184,4 +192,8 @@ func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 // mayBeExposed reports whether listenHTTP may fail with config.ErrExposed.
 func mayBeExposed(c *config.Config, security httpd.Security) bool {
 	return c.HTTP != "" && !c.HTTP.IsLoopback() && c.Allow == nil && !security.HasPasswords
+}
+
+func hasLoopback(network netip.Prefix) bool {
+	return network.Overlaps(netip.MustParsePrefix("127.0.0.0/8")) || network.Contains(netip.IPv6Loopback())
 }

@@ -68,8 +68,7 @@ type node struct {
 	running         sync.WaitGroup   // the parts
 
 	reloads chan reload
-	ended   chan struct{} // is closed when err is set
-	err     error
+	ended   chan struct{}
 }
 
 type reload struct {
@@ -93,6 +92,7 @@ func newNode(o Options, archive *store.Archive, r role) *node {
 func (n *node) renewBooks() {
 	n.shared.opener = books.NewOpener(func(v *store.View) (books.Settings, error) { return n.current.Load().BookSettings(v) })
 	images := books.NewImages(n.shared.opener, n.Log)
+	n.shared.books = images
 	n.shared.images = images
 	if len(n.Config.Channels) > 0 {
 		n.shared.images = newBackgroundImages(images, &n.problems)
@@ -167,24 +167,18 @@ func (n *node) reload(ctx context.Context, c *config.Config) error {
 	n.current.Store(c)
 	n.planned = planned
 	n.report(n.openParts(ctx, true))
-	n.problems.set("reload", health.Reload, nil)
+	n.problems.setAll("reload", nil)
 	return nil
 }
 
 // Reject reports that a reload has failed. The status shows it until one succeeds.
 func (n *node) Reject(err error) {
-	n.problems.set("reload", health.Reload, err)
+	n.problems.set(context.Background(), "reload", health.Reload, err)
 	n.Log.Error("the reload has failed, so the earlier configuration stays in use", "err", err)
 }
 
 // Ended is closed when the node has stopped.
 func (n *node) Ended() <-chan struct{} { return n.ended }
-
-// Wait waits until the node has stopped, and returns its failure.
-func (n *node) Wait() error {
-	<-n.ended
-	return n.err
-}
 
 // Ready returns the addresses that are open now. It must not be called during Reload.
 func (n *node) Ready() (ready Ready) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // A node consists of channels and parts. A configuration gives a list of parts, and the node makes the running
@@ -158,12 +159,12 @@ func (n *node) report(faults map[string]error) {
 		err, earlier := faults[p.id()], n.faults[p.id()]
 		switch {
 		case err != nil && earlier == nil:
-			n.Log.Error("a part of the node does not work, but the others do; it is tried again", "part", p.name, "err", err)
+			n.Log.Error("a part of the node does not work, but the others do", "part", p.name, "err", err)
 		case err == nil && earlier != nil:
 			n.Log.Info("a part of the node works now", "part", p.name, "channel", p.channel)
 		}
 		if err != nil {
-			problems = append(problems, health.Problem{Kind: p.kind, Cause: p.name, Text: err.Error()})
+			problems = append(problems, health.Problem{Kind: p.kind, Cause: causeOf(p.name, mcast.MissingInterface(err)), Text: err.Error()})
 		}
 	}
 	n.faults = faults

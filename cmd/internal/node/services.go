@@ -50,6 +50,7 @@ type Services struct {
 // shared is what all servers of a process share, so that their limits do not grow with the channels.
 type shared struct {
 	opener *books.Opener // only of a node
+	books  *books.Images // only of a node; the source of images
 	images venue.Images
 	rounds *venue.Rounds
 

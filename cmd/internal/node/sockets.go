@@ -49,7 +49,7 @@ func (s *sockets) Close() {
 	}
 }
 
-// bindable returns the address to bind. The error wraps a *net.DNSError.
+// bindable returns the address to bind.
 func (s *sockets) bindable(addr config.Address) (config.Address, error) {
 	host, port, _ := net.SplitHostPort(string(addr)) // The configuration has checked it.
 	s.named = append(s.named, addr)

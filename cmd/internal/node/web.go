@@ -24,7 +24,7 @@ type site struct {
 // liveBooksOf returns a site.books for the recordings of a catalog.
 func (n *node) liveBooksOf(catalog *retransmit.Catalog) func(*Services) {
 	return func(s *Services) {
-		s.live = live.New(live.Config{Current: catalog.Current, Opener: s.opener, Images: booksOf(s.images), Clients: s.config.LiveClients, Log: s.log})
+		s.live = live.New(live.Config{Current: catalog.Current, Opener: s.opener, Images: s.books, Clients: s.config.LiveClients, Log: s.log})
 		s.addJob(s.live.Run)
 		n.awaitArchive(s)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Brief is too short to hide a session. An overlap of this length is harmless too, and each reload has a small one.
+// Brief is too short to hide a session. An overlap of this length is harmless too, and a reload that changes a channel has a small one.
 const Brief = moldcast.Stamp(time.Second)
 
 // A Process is one run of a capture. Its Times reach from its start to the latest thing that it has stored.
