@@ -42,11 +42,12 @@ type PeriodFunc func(v *store.View, day hours.Day) (Period, error)
 // A plan lists what a Request must judge.
 type plan struct {
 	Request
-	archive   *store.Archive
-	selection store.Selection
-	whole     []store.Ref // are reported without a period
-	subjects  []*subject
-	absences  []store.Absence
+	archive    *store.Archive
+	selection  store.Selection
+	whole      []store.Ref // are reported without a period
+	subjects   []*subject
+	absences   []store.Absence
+	unrecorded []*subject // with a Period: the trading days that no recording leads to
 }
 
 // Judge selects the recordings that a verdict covers, and verifies them as Run does. Then it reads the facts
@@ -121,10 +122,15 @@ func (p *plan) addName(name string) error {
 	}
 	s, err := store.Select(p.archive, p.Now, scope, name)
 	var subjects []*subject
-	if len(s.Days) > 0 && p.Period == nil {
+	if len(s.Days) > 0 {
 		day := s.Days[0]
 		day.HasRecordings = day.HasRecordings || p.OnlyHours // A statement must not miss a day before the first capture.
 		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs)
+	}
+	if p.Period != nil {
+		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
+		p.unrecorded = append(p.unrecorded, slices.DeleteFunc(subjects, mayBeRecorded)...)
+		subjects = nil
 	}
 	hasHours := slices.ContainsFunc(subjects, (*subject).hasHours)
 	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
@@ -205,7 +211,12 @@ func (p *plan) addPeriods() error {
 		}
 		p.subjects = slices.AppendSeq(p.subjects, maps.Values(subjects))
 	}
-	return nil
+	p.unrecorded = slices.DeleteFunc(p.unrecorded, func(s *subject) bool { return !slices.ContainsFunc(p.subjects, s.tradesWithin) })
+	return load(a, p.unrecorded...)
+}
+
+func (s *subject) tradesWithin(period *subject) bool {
+	return s.facts.Hours.From < period.facts.Hours.To && period.facts.Hours.From < s.facts.Hours.To
 }
 
 func (p *plan) subjectOf(channel string, period Period) *subject {
@@ -257,15 +268,33 @@ func (p *plan) judge(ctx context.Context, r *Report) error {
 	}
 	slices.SortStableFunc(r.Recordings, func(a, b Recording) int { return a.Ref().Compare(b.Ref()) })
 	if p.Period != nil {
-		r.Days = p.daysOfPeriods(reader)
+		missed, err := p.missedDays(ctx, reader)
+		if err != nil {
+			return err
+		}
+		r.Days = p.daysOfPeriods(reader, missed)
 	}
 	r.sum()
 	r.Notes = append(r.Notes, slices.DeleteFunc(faults, func(f store.Fault) bool { return slices.Contains(r.Faults, f) })...)
 	return nil
 }
 
-// daysOfPeriods returns the rows for a typed period, if a date has selected its recordings.
-func (p *plan) daysOfPeriods(reader *factReader) (days []*Day) {
+// missedDays returns the channels that trade within a typed period, but have recorded nothing.
+// Otherwise the verdict of the other channels would stand for all.
+func (p *plan) missedDays(ctx context.Context, reader *factReader) (days []*Day, _ error) {
+	for _, s := range p.unrecorded {
+		if err := reader.judge(ctx, s); err != nil {
+			return nil, err
+		}
+		if s.day.Absence != "" && s.day.Verdict != "" {
+			days = append(days, &s.day)
+		}
+	}
+	return days, nil
+}
+
+// daysOfPeriods adds the rows for a typed period, if a date has selected its recordings.
+func (p *plan) daysOfPeriods(reader *factReader, days []*Day) []*Day {
 	for _, s := range p.subjects {
 		if len(s.takes) == 0 { // A recording of another day covers this period.
 			continue
@@ -278,7 +307,11 @@ func (p *plan) daysOfPeriods(reader *factReader) (days []*Day) {
 			days = append(days, &s.day)
 		}
 	}
-	for _, absent := range p.absences {
+	for i := range p.absences {
+		absent := &p.absences[i]
+		absent.Channels = slices.DeleteFunc(absent.Channels, func(channel string) bool {
+			return slices.ContainsFunc(days, func(d *Day) bool { return d.Date == absent.Date && d.Channel == channel && d.Absence != "" })
+		})
 		for _, channel := range absent.Channels {
 			days = append(days, &Day{Date: absent.Date, Channel: channel, Absence: Unknown})
 		}

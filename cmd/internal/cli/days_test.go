@@ -259,6 +259,9 @@ func TestAListedChannelIsMissedWhateverIsImportedLater(t *testing.T) {
 	importDay(t, archive, 15, 0, "--config", one)
 	for day, code := range map[int]int{12: 1, 14: 1, 15: 0} {
 		mustExit(t, code, archive, "verify", "--strict", fmt.Sprint("2016-09-", day))
+		period := []string{"verify", "--strict", fmt.Sprint("2016-09-", day), "--tz", "UTC", "--from-time", "21:00", "--to-time"}
+		mustExit(t, code, archive, append(period, "22:00")...)
+		mustExit(t, 0, archive, append(period, "21:20")...) // This one ends before the open.
 	}
 }
 
