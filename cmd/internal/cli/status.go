@@ -381,7 +381,7 @@ func (o statusTables) printProblems(w io.Writer, groups []health.Group) {
 			term.Fprintf(w, "  %s\n", strings.TrimPrefix(p.Channel+": "+p.Text, ": "))
 		}
 		if others := g.Channels()[1:]; len(others) > 0 && !o.All {
-			term.Fprintf(w, "  also %s\n", term.Some(others))
+			term.Fprintf(w, "  the same cause affects %s\n", term.Some(others))
 		}
 		term.Fprintf(w, "  next: %s\n\n", g.Advice)
 	}

@@ -161,7 +161,9 @@ func (n *Server) planRelay(c *config.Config) ([]part, error) {
 }
 
 // AddFileFault shows a fault of the files from which the archive was imported. The recordings alone may look sound.
-func (n *Server) AddFileFault(fault error) { n.problems.set(context.Background(), fault.Error(), health.FileFault, fault) }
+func (n *Server) AddFileFault(fault error) {
+	n.problems.set(context.Background(), fault.Error(), health.FileFault, fault)
+}
 
 // Start serves until ctx is done.
 func (n *Server) Start(ctx context.Context) {
