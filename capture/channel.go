@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store"
 )
@@ -43,7 +44,10 @@ type Channel struct {
 	copies   *sink  // of the lines as received, or nil
 	acks     *acker // or nil
 
-	started               moldcast.Stamp // when the lines were open
+	calendar atomic.Pointer[hours.Calendar] // replaces cfg.Calendar, because a reload may change it
+
+	watchStart            atomic.Int64 // see started
+	hasOpened             bool         // any line has been open
 	began, nextReview     moldcast.Instant
 	congestedAt, flowedAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
 	batchAt, resumed      moldcast.Instant // the last batch, and the first after the last pause
@@ -57,6 +61,7 @@ type Channel struct {
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
+	watchEnd moldcast.Stamp     // at the end of Run
 	handover arbiter.Handover   // at the end of Run
 	stop     context.CancelFunc // is set by a Node
 	err      error              // of Run
@@ -70,7 +75,9 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	problems := &health.Log{To: cfg.Receiver.Log}
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
-	c.started = c.clock.Wall()
+	c.calendar.Store(&c.cfg.Calendar)
+	c.watchStart.Store(int64(c.clock.Wall()))
+	c.noteOpening()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	cfg.Receiver.Peers.Channel = cfg.Channel
 	cfg.Receiver.Peers.AreWatched = true
@@ -96,6 +103,16 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 		c.acks, err = newAcker(cfg.Acks, c.log)
 	}
 	return c, err
+}
+
+// started returns since when the channel has had an open line. A verdict counts the time before as an outage.
+func (c *Channel) started() moldcast.Stamp { return moldcast.Stamp(c.watchStart.Load()) }
+
+func (c *Channel) noteOpening() {
+	c.hasOpened = c.hasOpened || c.openErr() == nil
+	if !c.hasOpened {
+		c.watchStart.Store(int64(c.clock.Wall()))
+	}
 }
 
 // Name returns the name of the channel.
@@ -153,7 +170,9 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		c.adviseOn(i)
 	}
 	c.handover = c.receiver.Arbiter.Handover()
+	c.noteOpening()
 	c.inbox.Close()
+	c.watchEnd = c.clock.Wall()
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
 	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
@@ -249,6 +268,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 }
 
 func (c *Channel) review(now moldcast.Instant) {
+	c.noteOpening()
 	c.watch(now)
 	c.sample(now)
 	c.isRecovering.Store(len(c.receiver.Recovering()) > 0)

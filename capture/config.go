@@ -75,7 +75,7 @@ type Config struct {
 	// Remotes are the servers of Receiver and Acks. The channel reports one whose name does not resolve.
 	Remotes []mcast.Remote
 
-	// Calendar, if it is set, says when packets are expected. A Node stores it in the archive.
+	// Calendar, if it is set, says when packets are expected. A Node stores it in the archive, and replaces it at each Reload.
 	Calendar hours.Calendar
 
 	// A Node compares these two to find out whether a channel has changed. Settings describes what the user has

@@ -287,15 +287,15 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 		for _, r := range list {
 			state += fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Restarts))
 			for _, w := range r.Witnesses() {
-				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started}); len(before) > 0 {
+				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started()}); len(before) > 0 {
 					state += fmt.Sprintln(before)
 				}
 			}
 			last[site] = max(last[site], r.To)
 		}
 	}
-	lead := max(time.Duration(last[1]-last[0]), 0)            // It grows while only our lines are silent.
-	hasPassedStart := last[1] > c.started+highestOffset(ours) // Only then can the peer cover our last outage by each offset of its clock.
+	lead := max(time.Duration(last[1]-last[0]), 0)              // It grows while only our lines are silent.
+	hasPassedStart := last[1] > c.started()+highestOffset(ours) // Only then can the peer cover our last outage by each offset of its clock.
 	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load(), hasPassedStart)
 }
 

@@ -235,11 +235,11 @@ func (c check) diagnosed() health.Problem {
 // expectsPackets reports whether a silence is a problem now. Only the silence after since counts.
 // Trading hours expect packets also after an End of Session, because that may be of an earlier day.
 func (c *Channel) expectsPackets(now moldcast.Instant) (since moldcast.Instant, expected bool) {
-	if !c.cfg.Calendar.IsSet() {
+	if !c.calendar.Load().IsSet() {
 		return 0, !c.receiver.Arbiter.Ending()
 	}
 	wall := c.wall(now)
-	opened, isOpen := c.cfg.Calendar.OpenSince(wall)
+	opened, isOpen := c.calendar.Load().OpenSince(wall)
 	if !isOpen {
 		return 0, false
 	}
@@ -284,7 +284,7 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	if c.receiver.Arbiter.Ended() {
 		st.State = StateEnded
 	}
-	if c.cfg.Calendar.IsSet() {
+	if c.calendar.Load().IsSet() {
 		_, isOpen := c.expectsPackets(now)
 		st.Trading = &isOpen
 		st.isClosed = !isOpen && !slices.ContainsFunc(st.Lines, func(l LineStatus) bool { return l.State == LineLive })

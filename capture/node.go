@@ -162,7 +162,7 @@ func (n *Node) start(c *Channel) {
 func (n *Node) StoreHours(source string) {
 	calendars := map[string]hours.Calendar{}
 	for _, c := range n.Channels() {
-		calendars[c.Name()] = c.cfg.Calendar
+		calendars[c.Name()] = *c.calendar.Load()
 	}
 	if err := calendar.StoreForCapture(n.archive, calendars, source); err != nil {
 		n.log.Warn("the trading hours may not be stored, so verify needs --config until the next start or reload", "err", err)
@@ -208,6 +208,11 @@ func (n *Node) Wait() error {
 
 // Channels are channels of one node.
 type Channels []*Channel
+
+// NeverOpened names the channels that have had no open line. They must have stopped.
+func (cs Channels) NeverOpened() []string {
+	return slices.DeleteFunc(slices.Clone(cs), func(c *Channel) bool { return c.hasOpened }).names()
+}
 
 // Named returns a channel, or nil.
 func (cs Channels) Named(name string) *Channel {

@@ -25,7 +25,10 @@ func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 		return nil, err
 	}
 	n.hub.SetDelay(cfgs[0].Delay)
-	for _, c := range n.Channels() {
+	for i, c := range n.Channels() {
+		if calendar := cfgs[i].Calendar; !calendar.Equal(*c.calendar.Load()) {
+			c.calendar.Store(&calendar)
+		}
 		for _, remote := range c.cfg.Remotes {
 			remote.Refresh()
 		}
@@ -159,9 +162,14 @@ func (cs Channels) awaitSlowLines() {
 // continueWatch lets a channel with unchanged lines continue the watch of its predecessor, which may be nil.
 // A silence around the handover then counts as no outage. The predecessor must have stopped, and c must not run yet.
 func (c *Channel) continueWatch(old *Channel) {
-	if old != nil && old.watched() == c.watched() && old.final.State != StateFailed {
-		c.started = old.started
+	switch {
+	case old == nil || !old.hasOpened || old.final.State == StateFailed:
+	case old.watched() == c.watched():
+		c.hasOpened = true
+		c.watchStart.Store(int64(old.started()))
 		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
+	default: // An overlap of the two would look like a clock that was set back.
+		c.watchStart.Store(int64(max(old.watchEnd, c.started())))
 	}
 }
 

@@ -200,7 +200,7 @@ func (c check) silentLine() string {
 		own = own.Add(maxLineLag) // The last packet before this pause may be the copy on a slower line.
 	}
 	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
-	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
+	sendsWhileClosed := c.calendar.Load().IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
 	cannotReceive := c.health.interfaces[c.cond.line].fault != nil || c.inbox.LineErr(c.cond.line) != nil
 	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || cannotReceive

@@ -352,7 +352,7 @@ func (r *recording) Close(t, next *merge.Take) {
 	s.sessionOf.Delete(r)
 	r.noteTail(t)
 	r.noteUndecided(false)
-	r.AddCaptureStats(s.channel.started, r.began, s.channel.clock.Wall(), r.encodeStats(t)) // The last statistics mark an orderly stop.
+	r.AddCaptureStats(s.channel.started(), r.began, s.channel.clock.Wall(), r.encodeStats(t)) // The last statistics mark an orderly stop.
 	r.reportDiscontinuities()
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
 	s.background.Go(func() {
@@ -386,7 +386,7 @@ func (r *recording) storeStats(t *merge.Take) {
 	r.statsAt = c.clock.Now()
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
-		r.AddCapture(store.CaptureInfo{Started: c.started.Time(), Began: r.began.Time(), Until: c.clock.Wall().Time(), Stats: stats, IsRunning: true})
+		r.AddCapture(store.CaptureInfo{Started: c.started().Time(), Began: r.began.Time(), Until: c.clock.Wall().Time(), Stats: stats, IsRunning: true})
 	}
 	if c.receiver.Arbiter.IsTrading {
 		r.stats = nil // The next ones are stored in any case, so that a silence does not look like an outage.

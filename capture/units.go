@@ -18,6 +18,7 @@ import (
 type unitWatcher struct {
 	received map[string]receivedUnit // within the last day
 	expected atomic.Pointer[expectedUnits]
+	readFor  *hours.Calendar // of the expected ones
 }
 
 type receivedUnit struct {
@@ -50,7 +51,7 @@ func (c check) findSilentUnits() []string {
 	slices.SortFunc(due, health.CompareNames)
 	return slices.DeleteFunc(slices.Compact(due), func(name string) bool {
 		u := c.units.received[name]
-		mayBeSilent := u.hasEnded && !c.cfg.Calendar.IsSet() // See expectsPackets.
+		mayBeSilent := u.hasEnded && !c.calendar.Load().IsSet() // See expectsPackets.
 		return mayBeSilent || c.isRecent(u.last, c.silence())
 	})
 }
@@ -87,10 +88,11 @@ func (c check) isLineOfSilentUnits(line int) bool {
 	return len(c.silentUnits) > 0
 }
 
-// expectedUnits returns those that were read last. It reads them again in the background on each date.
+// expectedUnits returns those that were read last. It reads them again in the background on each date, and for other hours.
 func (c *Channel) expectedUnits() []string {
-	known := c.units.expected.Load()
-	if now := c.clock.Wall(); now >= known.until {
+	known, calendar := c.units.expected.Load(), c.calendar.Load()
+	if now := c.clock.Wall(); now >= known.until || calendar != c.units.readFor {
+		c.units.readFor = calendar
 		c.units.expected.Store(&expectedUnits{known.names, store.Forever})
 		c.sink.background.Go(func() { c.units.expected.Store(c.readExpectedUnits(now)) })
 	}
@@ -99,10 +101,10 @@ func (c *Channel) expectedUnits() []string {
 
 // readExpectedUnits follows the running configuration, as the other rules do.
 func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
-	cs := store.Calendars{Now: now.Time().Local(), Given: store.Hours{Default: c.cfg.Calendar}}
+	cs := store.Calendars{Now: now.Time().Local(), Given: store.Hours{Default: *c.calendar.Load()}}
 	h := cs.Of(c.Name())
 	today := h.DayAt(cs.Now)
-	if c.cfg.Calendar.Units != nil {
+	if c.calendar.Load().Units != nil {
 		return &expectedUnits{cs.ExpectedUnits(c.Name(), today.Date, nil), store.Forever}
 	}
 	earlier := h.Day(cmp.Or(h.TradingDayBefore(today.Date), today.Date))

@@ -131,6 +131,7 @@ func processesOf(files []File) []*process {
 			}
 			current = cmp.Or(byStart[started], current)
 			current.To = max(current.To, until)
+			current.LastFile = f.Number
 			if !c.IsRunning {
 				current.closed = max(current.closed, until)
 			}

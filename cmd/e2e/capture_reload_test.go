@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Reload returns the next ready event.
@@ -231,7 +232,7 @@ func TestAReloadThatWouldBreakWhatWorksChangesNothing(t *testing.T) {
 	mustSucceed(t, client.readUntil(11))
 	for want, change := range map[string][2]string{
 		"192.0.2.1": {"localhost", "192.0.2.1"},
-		"192.0.2.2": {"127.0.0.2", "192.0.2.2"},
+		"nosuch0":   {"[127.0.0.2:0]", "[239.255.58.6:0], interface: nosuch0"},
 		"no.users":  {"http:", "recovery_users: no.users\nhttp:"},
 	} {
 		wrong := strings.Replace(right, change[0], change[1], 1)
@@ -406,7 +407,88 @@ func TestAcknowledgementsWithoutARouteAreAProblem(t *testing.T) {
 		return
 	}
 	envtest.IP(t, "link set lo up")
-	ready := Start(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "ack=192.0.2.1:9").Event("ready")
+	envtest.IP(t, "route add unreachable 127.0.0.9 table local")
+	ready := Start(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "ack=127.0.0.9:9").Event("ready")
 	SendAll(DialLines(t, ready)[0], Packet, 1, 10)
 	awaitProblems(t, ready["http"].(string), true, "acknowledgements are not sent")
+}
+
+// sendAround sends messages for some time before and after a change. It returns the flags for a period that they enclose.
+func sendAround(f *steadyFeed, change func()) []string {
+	f.send(10, 100)
+	from := time.Now()
+	f.send(150, 100)
+	change()
+	f.send(10, 100)
+	to := time.Now()
+	f.send(10, 100)
+	return []string{"--from-time", from.Format(time.RFC3339Nano), "--to-time", to.Format(time.RFC3339Nano)}
+}
+
+func TestAnAddedLineDoesNotLookLikeAClockThatWasSetBack(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const file = "channels: [{name: default, lines: [127.0.0.1:0, 127.0.0.2:0%s]}]"
+	p.file("node.yaml", file, "")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	period := sendAround(newSteadyFeed(t, node.Event("ready"), false), func() {
+		p.file("node.yaml", file, ", 127.0.0.3:0")
+		node.Reload()
+	})
+	node.Signal(syscall.SIGTERM)
+	node.Exit(0)
+	Run(t, p.dir, 0, append([]string{"verify", "latest", "--strict"}, period...)...)
+}
+
+func TestNewHoursApplyToAChannelThatKeepsRunning(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const file = "http: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0], heartbeat_interval: 10ms, %s}]"
+	p.file("node.yaml", file, "")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	ready := node.Event("ready")
+	http := ready["http"].(string)
+	SendAll(DialLines(t, ready)[0], Packet, 1, 10)
+	awaitProblems(t, http, true, "no_packets")
+	p.file("node.yaml", file, "hours: "+time.Now().AddDate(0, 0, 3).Format("Mon")+" 09:00-10:00 UTC")
+	node.Reload()
+	awaitProblems(t, http, false, "no_packets")
+	WaitStatus(t, http, func(c map[string]any) bool { return Number(t, c, "messages") == 10 })
+}
+
+func TestACaptureIsNotCompleteIfAChannelNeverHadALine(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.file("node.yaml", "channels: [{name: default, lines: [127.0.0.1:0]}, {name: blind, interface: nosuch0, lines: [239.255.58.5:9]}]")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml", "--strict")
+	line := DialLines(t, node.Event("ready"))[0]
+	SendAll(line, Packet, 1, 10)
+	_, _ = line.Write(Control(11, 0xffff))
+	node.Signal(syscall.SIGTERM)
+	if stopped := node.Event("stopped"); stopped["verdict"] != "unverified" || fmt.Sprint(stopped["never_opened"]) != "[blind]" {
+		t.Errorf("the summary is %v", stopped)
+	}
+	node.Exit(1)
+}
+
+func TestTheTimeBeforeALineOpensIsAnOutage(t *testing.T) {
+	t.Parallel()
+	p, addr := newPlant(t), "127.0.0.1:"+envtest.ReservePort(t)
+	other := must(mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort(addr)}))
+	defer other.Close()
+	p.file("node.yaml", "http: 127.0.0.1:0\nchannels: [{name: default, lines: [%s]}, {name: open, lines: [127.0.0.1:0]}]", addr)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http, wasClosed := node.Event("ready")["http"].(string), time.Now()
+	awaitProblems(t, http, true, "line_closed")
+	other.Close()
+	awaitProblems(t, http, false, "line_closed")
+	SendAll(Dial(t, addr), Packet, 1, 10)
+	node.Signal(syscall.SIGTERM)
+	node.Exit(0)
+	a := must(store.Open(filepath.Join(p.dir, "archive"), store.Options{}))
+	defer a.Close()
+	mustSucceed(t, a.Refresh())
+	if all := store.ProcessesOf(a.Views()...); !all[len(all)-1].From.Time().After(wasClosed) {
+		t.Errorf("the line was closed at %v, but the archive shows a watch: %+v", wasClosed, all)
+	}
 }

@@ -76,7 +76,7 @@ func finishCapture(e *env, n *node.Capture) error {
 	_ = e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) }) // Main reports a failed write.
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the recordings are not known to be complete", "summary", explain.VerdictLine(stopped.Recordings))
+		e.log.Warn("the recordings are not known to be complete", "summary", outcomeOf(stopped))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr); err != nil {
 		return err
@@ -93,6 +93,9 @@ func finishCapture(e *env, n *node.Capture) error {
 
 // outcomeOf returns the verdict of a capture, or why it has none.
 func outcomeOf(s node.Stopped) string {
+	if len(s.NeverOpened) > 0 {
+		return fmt.Sprintf("%s: no line of %s could be opened; `moldtape verify today` judges each channel", s.Verdict, term.Some(s.NeverOpened))
+	}
 	if len(s.Recordings) > 0 {
 		return explain.VerdictLine(s.Recordings)
 	}

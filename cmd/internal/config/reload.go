@@ -63,14 +63,14 @@ func (c *Config) Follow(running *Config) error {
 	return nil
 }
 
-// servingKeys are the keys of a channel that do not affect how it is received.
-var servingKeys = []string{"retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group", "to", "schema", "books", "market_depth"}
+// inPlaceKeys are the keys of a channel that change while it runs, because they do not affect how it is received.
+var inPlaceKeys = []string{"hours", "holidays", "retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group", "to", "schema", "books", "market_depth"}
 
 // receivingSettings returns capture.Config.Settings. Every key counts unless it is listed as an exception.
 func (c *Config) receivingSettings(channel *Channel) string {
 	var values []any
 	for _, f := range channel.Keys() {
-		if !slices.Contains(servingKeys, f.Name) {
+		if !slices.Contains(inPlaceKeys, f.Name) {
 			values = append(values, f.effective())
 		}
 	}

@@ -21,12 +21,10 @@ func TestEachChangeOfAReceivingKeyReplacesItsChannel(t *testing.T) {
 		"lines": with(line, "interface=a interface=b source=10.0.0.1 source=10.0.0.2 tap standby"),
 		"request_server": with(server, "login=a login=b answers=239.255.0.2:1 answers=1@239.255.0.2:1 interface=a interface=b "+
 			"product=1 product=2 channel=1 channel=2 quota=10 quota=20 window=1 window=2"),
-		"hours":    {"Mon-Fri 09:30-16:00 UTC", "Mon-Thu 09:30-16:00 UTC", "Mon-Fri 09:30-16:01 UTC", "Mon-Fri 09:30-16:00 Asia/Tokyo"},
-		"holidays": {"2026-12-24", "2026-12-25", "2026-12-24 13:00", "2026-12-24 14:00"},
 	}
 	usual := strings.Fields("3 4 3s 4s true 127.0.0.1:1 127.0.0.1:2 beginning live nic stall")
 	for i, key := range New().Defaults.Keys() {
-		if slices.Contains(servingKeys, key.Name) {
+		if slices.Contains(inPlaceKeys, key.Name) {
 			continue
 		}
 		tried, isListed := values[key.Name]

@@ -296,6 +296,7 @@ type Stopped struct {
 	Holes         int              `json:"holes"`
 	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
 	Channels      []capture.Status `json:"channels"`
+	NeverOpened   []string         `json:"never_opened,omitempty"` // the channels that have had no open line
 	Upload        *bucket.Backlog  `json:"upload,omitempty"`
 
 	// These are set if exactly one session was recorded.
@@ -312,6 +313,10 @@ func (n *Capture) Stopped() Stopped {
 	channels, _ := n.recorder.Channels().Status(context.Background()) // It fails only if the context ends.
 	s := n.earlier.with(channels)
 	s.Upload = bucket.BacklogOf(n.Archive)
+	s.NeverOpened = n.recorder.Channels().NeverOpened()
+	if len(s.NeverOpened) > 0 && s.Verdict.Sound() {
+		s.Verdict = store.Unverified
+	}
 	return s
 }
 

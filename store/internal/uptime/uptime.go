@@ -29,16 +29,21 @@ type Process struct {
 	Node      string // its folder in a bucket, or "" in a directory
 	Host      string // the name that reports show
 	FirstFile uint64 // the number of its first journal; 0 if it only stands for the packets that precede all known processes
+	LastFile  uint64 // the number of the last journal with its counters
 
 	HasStart       bool // is false for version 1.0, which has stored only when it opened each recording
 	IsOrderly      bool // it was stopped on request, and not by a kill or a power failure
 	IsSynchronized bool // a time daemon kept the clock right while it stored its last messages
 }
 
-// Restarts yields each restart, together with its node.
+// Restarts yields each restart, together with its node. It leaves out a reload that has replaced a channel within one
+// journal, unless the times show a step. The numbers of the files do not divide the packets there.
 func Restarts(processes []Process) iter.Seq2[string, ledger.Restart] {
 	return func(yield func(string, ledger.Restart) bool) {
 		for previous, next := range successions(processes) {
+			if previous.LastFile == next.FirstFile && !wasSetBack(previous, next) {
+				continue
+			}
 			r := ledger.Restart{Stopped: previous.To, Started: next.From, FirstFile: next.FirstFile, WasSynchronized: previous.IsSynchronized}
 			if !yield(next.Node, r) {
 				return
