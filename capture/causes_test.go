@@ -1,12 +1,17 @@
 package capture
 
 import (
+	"context"
 	"crypto/tls"
 	"log/slog"
+	"net"
 	"net/netip"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
@@ -71,4 +76,37 @@ func TestEachFaultOfAPeerIsOneProblemWhileItLasts(t *testing.T) {
 			l.logged("resolved: peer", 1)
 		})
 	}
+}
+
+// The peer accepts one connection in each look, so it lists its recordings but sends no message.
+func TestAFetchThatKeepsFailingIsAProblemAndIsRepeatedInTime(t *testing.T) {
+	runPlant(t, 0, func(p *plant) {
+		const limitEnds = 3000
+		ours, peer := p.sites[0], p.sites[1]
+		ours.kills, peer.kills = false, false
+		limit := rate.NewLimiter(rate.Every(firstLook/2), 1)
+		ours.change = func(c *Config) {
+			c.Receiver.Peers.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				if time.Since(p.began) < limitEnds*time.Second && !limit.Allow() {
+					return nil, syscall.ECONNREFUSED
+				}
+				return peer.dial(ctx, addr)
+			}
+		}
+		peer.isAlone = true
+		peer.start()
+		defer peer.end()
+		p.send(allRun)
+		ours.start()
+		defer ours.end()
+		l := &late{t: p.t, c: ours.channel.Load()}
+		p.until(allRun + 10)
+		l.wantProblems("")
+		p.until(limitEnds)
+		l.wantProblems("not_fetched")
+		time.Sleep(longestSkip*lookEvery + 10*time.Second)
+		l.wantProblems("")
+		o := ours.outcome()
+		o.want(len(o.messages) == len(p.sent))
+	})
 }

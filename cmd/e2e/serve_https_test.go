@@ -239,3 +239,26 @@ func TestAFloodOfHandshakesAndGuessesFillsNeitherMemoryNorTheLog(t *testing.T) {
 		t.Error(log)
 	}
 }
+
+// The toolkit itself admits every certificate of the authority if the list of names is empty.
+func TestOnlyTheListedNamesOfClientCertificatesAreAdmitted(t *testing.T) {
+	envtest.LongOnly(t)
+	s := newSite(t)
+	s.trust.Certificates = []tls.Certificate{must(tls.LoadX509KeyPair(s.dir+"/tape.pem", s.dir+"/tape.key"))}
+	for names, want := range map[string]bool{"[tape.example.com]": true, "[other.example.com]": false, "[]": false, "": false} {
+		s.write("web.yaml", `tls_server_config:
+  cert_file: tape.pem
+  key_file: tape.key
+  client_ca_file: tape.pem
+  client_auth_type: RequireAndVerifyClientCert
+  client_allowed_sans: `+names)
+		_, addr := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
+		answer, err := s.client().Get("https://" + addr + "/status")
+		if err == nil {
+			answer.Body.Close()
+		}
+		if isAdmitted := err == nil && answer.StatusCode == http.StatusOK; isAdmitted != want {
+			t.Errorf("with the names %q, the answer is %v: %v", names, answer, err)
+		}
+	}
+}
