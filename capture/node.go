@@ -158,15 +158,14 @@ func (n *Node) start(c *Channel) {
 	}()
 }
 
-// StoreHours follows Start and each Reload. For source, see calendar.StoreForCapture.
-func (n *Node) StoreHours(source string) {
+// StoreHours stores the trading hours of the channels. Call it after Start and after each Reload,
+// and again if it fails, as on a full disk. For source, see calendar.StoreForCapture.
+func (n *Node) StoreHours(source string) error {
 	calendars := map[string]hours.Calendar{}
 	for _, c := range n.Channels() {
 		calendars[c.Name()] = *c.calendar.Load()
 	}
-	if err := calendar.StoreForCapture(n.archive, calendars, source); err != nil {
-		n.log.Warn("the trading hours may not be stored, so verify needs --config until the next start or reload", "err", err)
-	}
+	return calendar.StoreForCapture(n.archive, calendars, source)
 }
 
 func (c *Channel) isRunning() bool {

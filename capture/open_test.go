@@ -216,6 +216,6 @@ func runAlone(ctx context.Context, c *Channel, archive *store.Archive) error {
 	n.archive = archive
 	n.use(Channels{c})
 	n.Start(ctx)
-	n.StoreHours("")
+	_ = n.StoreHours("") // Some tests start on a full disk.
 	return n.Wait()
 }

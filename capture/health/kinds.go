@@ -54,6 +54,7 @@ const (
 	OtherFeed     Kind = "peer_feed"          // Nothing is copied from a peer, because no common group or message shows that it receives our feed.
 	NotInUse      Kind = "not_in_use"         // A request server, a peer or a publisher is not used, because its login, key or interface is missing.
 	NoSchema      Kind = "no_schema"          // The file of the key schema cannot be read or stored.
+	NoHours       Kind = "no_hours"           // The trading hours of the configuration cannot be stored in the archive.
 	LineClosed    Kind = "line_closed"        // A line cannot be opened, for example because its port is in use.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
 	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
@@ -111,6 +112,7 @@ var Classes = []Class{
 	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; name its feed if that is unknown, or else get another copy of the file"},
 	{NotInUse, Warning, 0, "a setting cannot be used", "remove the cause; the node tries again every 2 s"},
 	{NoSchema, Warning, 0, "a schema is not stored", "the messages are recorded, but readers need --schema until you remove the cause"},
+	{NoHours, Warning, 0, "the trading hours are not stored", "the node tries again every 2 s; until it succeeds, verify needs --config"},
 	{LineClosed, Warning, 2 * time.Second, "line LINE cannot be opened", "remove the cause; the node tries again every second"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
@@ -142,7 +144,7 @@ var sharedTitles = map[Kind]string{
 
 // effects has the problems that follow from another one. They are not reported while that lasts.
 var effects = map[Kind][]Kind{
-	NotStoring:    {DiskLow, Lagging, Gap, NoSchema},
+	NotStoring:    {DiskLow, Lagging, Gap, NoSchema, NoHours},
 	DiskSlow:      {Lagging, Gap},
 	RequestServer: {Lagging, NotFetched},
 	Quota:         {Lagging, QuotaLow},

@@ -492,3 +492,63 @@ func TestTheTimeBeforeALineOpensIsAnOutage(t *testing.T) {
 		t.Errorf("the line was closed at %v, but the archive shows a watch: %+v", wasClosed, all)
 	}
 }
+
+// Without its hours, a channel that records nothing would not fail any day.
+func TestHoursThatAFullDiskRefusesAreStoredWhenItHasRoom(t *testing.T) {
+	t.Parallel()
+	disk, ok := tmpfs(t, 64<<20)
+	if !ok {
+		return
+	}
+	p := newPlant(t)
+	file := "archive: " + disk + "/archive\nhttp: 127.0.0.1:0\ndefaults: {hours: Mon-Sun 09:00-10:00 UTC}\nchannels:\n  - {name: default, lines: [127.0.0.1:0]}\n"
+	p.file("node.yaml", "%s", file)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	node.Event("ready")
+	node.Reload() // The first hours are stored now.
+	filler := filepath.Join(disk, "filler")
+	_ = os.WriteFile(filler, make([]byte, 64<<20), 0o644) // It takes all that is free.
+	const added = 40                                      // Their entries exceed the last page of the audit log.
+	for i := range added {
+		file += fmt.Sprintf("  - {name: c%d, lines: [127.0.0.1:0]}\n", i)
+	}
+	p.file("node.yaml", "%s", file)
+	node.Reload()
+	mustSucceed(t, os.Remove(filler))
+	a := must(store.Open(filepath.Join(disk, "archive"), store.Options{}))
+	defer a.Close()
+	envtest.Eventually(t, "the hours of all channels", func() bool {
+		return len(must(store.ReadCalendars(a, time.Now(), store.Indexed)).Channels("")) == 1+added
+	})
+	node.Signal(syscall.SIGTERM)
+	node.Exit(0)
+	if _, breaks, err := a.AuditLog(); len(breaks) > 0 || err != nil {
+		t.Errorf("the audit log has the breaks %v: %v", breaks, err)
+	}
+	if log := node.Stderr.String(); strings.Count(log, "part=hours") != 2 {
+		t.Errorf("want one line each for the fault and its end: %s", log)
+	}
+}
+
+func TestAnUnreadableAuditLogIsAProblemOfRetentionAndOfTheHours(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const file = "http: 127.0.0.1:0\nkeep: %dd\nchannels: [{name: default, lines: [127.0.0.1:0]}]"
+	p.file("node.yaml", file, 10)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http, log := node.Event("ready")["http"].(string), filepath.Join(p.dir, "archive", "audit.log")
+	envtest.Eventually(t, "the first run of retention", func() bool {
+		text, _ := os.ReadFile(log)
+		return bytes.Contains(text, []byte("limits"))
+	})
+	mustSucceed(t, os.Rename(log, log+".away"))
+	mustSucceed(t, os.Mkdir(log, 0o755))
+	p.file("node.yaml", file, 11)
+	node.Reload()
+	awaitProblems(t, http, true, "retention fails", "no_hours")
+	mustSucceed(t, os.Remove(log))
+	mustSucceed(t, os.Rename(log+".away", log))
+	p.file("node.yaml", file, 12) // Retention would wait for a minute otherwise.
+	node.Reload()
+	awaitProblems(t, http, false, "retention fails", "no_hours")
+}

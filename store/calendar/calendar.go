@@ -86,8 +86,10 @@ func (w *writer) removed(listed map[string]hours.Calendar, source string) []stri
 
 // end ends the hours of a channel at a date, or today for "".
 func (w *writer) end(channel, date string) {
-	w.archive.Options().Log.Warn("the configuration no longer lists a channel, so its trading hours end", "channel", channel)
 	w.write(channel, hours.Change{First: date})
+	if w.err == nil {
+		w.archive.Options().Log.Warn("the configuration no longer lists a channel, so its trading hours end", "channel", channel)
+	}
 }
 
 // StoreForCapture stores the hours of a capture's channels for the days to come, if they have changed. It ends those of
@@ -109,7 +111,7 @@ func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, sourc
 			kept = append(kept, channel+"/"+today)
 		}
 	}
-	if len(kept) > 0 {
+	if len(kept) > 0 && w.err == nil {
 		a.Options().Log.Warn("a day that has opened keeps its stored hours for the verdict; `moldtape hours` corrects them", "days", brief.List(kept, 5, ", "))
 	}
 	return w.err

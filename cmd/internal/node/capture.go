@@ -40,9 +40,10 @@ type Capture struct {
 	kept         mcast.FDStore // may be nil
 	stopping     atomic.Bool
 
-	omitted config.Faults // see Config.Capture
-	earlier Stopped       // of the channels that were replaced or removed
-	err     error         // is set before ended is closed
+	hasStarted bool          // The channels record.
+	omitted    config.Faults // see Config.Capture
+	earlier    Stopped       // of the channels that were replaced or removed
+	err        error         // is set before ended is closed
 }
 
 // OpenCapture joins the lines, opens the archive and binds the servers. The lines come first, so that packets
@@ -108,7 +109,6 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 	}
 	bucket.Tune(n.Archive, c.WriterOptions(n.storeOptions(c)))
 	c.UseRequestRate()
-	n.recorder.StoreHours(c.Source)
 	n.earlier = n.earlier.with(stopped)
 	n.reportOmitted(omitted)
 	return nil
@@ -149,6 +149,10 @@ func (n *Capture) reportOmitted(omitted config.Faults) {
 // channelJobs uses the addresses of the channels as settings, so a job is replaced together with its channel.
 func (n *Capture) channelJobs() (jobs []part) {
 	channels := n.recorder.Channels()
+	if n.hasStarted { // Each channel with new hours costs a sync of the disk, which must not delay the recording.
+		storeHours := func(*Services) error { return n.recorder.StoreHours(n.Config.Source) }
+		jobs = append(jobs, part{name: "hours", kind: health.NoHours, settings: fmt.Sprintf("%p", n.Config), open: storeHours})
+	}
 	for _, c := range channels {
 		serve := func(ctx context.Context) { n.recorder.ServeRepairs(ctx, c) }
 		jobs = append(jobs, newJob("repairs of "+c.Name(), fmt.Sprintf("%p", c), serve))
@@ -257,7 +261,8 @@ func (n *Capture) run(ctx, hurry context.Context) error {
 	var supervising sync.WaitGroup
 	supervising.Go(func() {
 		n.startParts(serving) // The status does not wait for the disk.
-		n.recorder.StoreHours(n.Config.Source)
+		n.hasStarted = true
+		n.report(n.openParts(recording, false))
 		n.supervise(recording, serving)
 	})
 	err := n.recorder.Wait()
