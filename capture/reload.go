@@ -36,25 +36,25 @@ func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 	return stopped, nil
 }
 
-// Retry is Reload for the running settings. It replaces only the channels that gain one of Config.Inputs.
+// Retry is Reload for the running settings. It replaces only the channels for which one of Config.Inputs is new or has changed.
 func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
-	return n.change(cfgs, (*Channel).gainsFrom)
+	return n.change(cfgs, func(c *Channel, cfg Config) bool { return c.isRunning() && c.lacksInputOf(cfg) })
 }
 
-// differsFrom ignores an input that cfg lacks. A file that has become unreadable is no reason to stop using it.
-func (c *Channel) differsFrom(cfg Config) bool {
+// lacksInputOf ignores an input that only c has. A file that has become unreadable is no reason to stop using it.
+func (c *Channel) lacksInputOf(cfg Config) bool {
 	for name, input := range cfg.Inputs {
 		if c.cfg.Inputs[name] != input {
 			return true
 		}
 	}
-	hasFailed := !c.isRunning() && c.err != nil
-	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
-	return hasFailed || isRefused || c.cfg.Settings != cfg.Settings
+	return false
 }
 
-func (c *Channel) gainsFrom(cfg Config) bool {
-	return c.isRunning() && len(cfg.Inputs) > len(c.cfg.Inputs)
+func (c *Channel) differsFrom(cfg Config) bool {
+	hasFailed := !c.isRunning() && c.err != nil
+	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
+	return hasFailed || isRefused || c.cfg.Settings != cfg.Settings || c.lacksInputOf(cfg)
 }
 
 func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool) ([]Status, error) {
