@@ -552,3 +552,37 @@ func TestAnUnreadableAuditLogIsAProblemOfRetentionAndOfTheHours(t *testing.T) {
 	node.Reload()
 	awaitProblems(t, http, false, "retention fails", "no_hours")
 }
+
+func TestANewLoginThatAReloadCannotReadIsUsedOnceItCan(t *testing.T) {
+	t.Parallel()
+	peer, p := newPlant(t), newPlant(t)
+	peer.file("users", "%s", usersFile("bob"))
+	Run(t, peer.dir, 0, ImportArgs(t, peer.dir, 1, 10)...)
+	addr := Start(t, peer.dir, "retransmit", "--recovery-listen", "127.0.0.1:0", "--set", "recovery_users=users").Event("ready")["recovery"]
+	p.file("node.yaml", "http: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0], recovery: [%s], recovery_login: login}]", addr)
+	p.file("login", "ann:secret\n")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http := node.Event("ready")["http"].(string)
+	awaitProblems(t, http, true, "refuses our password")
+	mustSucceed(t, os.Remove(filepath.Join(p.dir, "login")))
+	node.Reload()
+	awaitProblems(t, http, true, "not_in_use")
+	p.file("login", "bob:secret\n")
+	awaitProblems(t, http, false, "not_in_use", "refuses our password")
+}
+
+func TestAProgramThatHoldsThePortOfTheAnswersFailsNoStart(t *testing.T) {
+	t.Parallel()
+	p, answers := newPlant(t), netip.MustParseAddrPort(newGroup(t, 15))
+	fd := must(syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, 0))
+	other := os.NewFile(uintptr(fd), "other") // Package net would share the port of a group.
+	defer other.Close()
+	mustSucceed(t, syscall.Bind(fd, &syscall.SockaddrInet4{Addr: answers.Addr().As4(), Port: int(answers.Port())}))
+	p.file("login", "0001:FIRM:secret\n")
+	p.file("node.yaml", `http: 127.0.0.1:0
+channels: [{name: a, feed: cboe-pitch, interface: lo, lines: [127.0.0.1:0], request_server: ["127.0.0.1:9,login=login,answers=%v"]}]`, answers)
+	http := Start(t, p.dir, "capture", "--config", "node.yaml").Event("ready")["http"].(string)
+	awaitProblems(t, http, true, "not_in_use", "already in use")
+	other.Close()
+	awaitProblems(t, http, false, "not_in_use")
+}

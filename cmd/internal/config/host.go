@@ -8,10 +8,10 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -139,7 +139,7 @@ func (h *hostFaults) checkServerFiles() {
 			h.passes(s.Path+"snapshot_listen", h.checkLoginFile(s.Feed, port.Service))
 		}
 		for _, g := range groupsOf(s) {
-			group := mcast.ListenConfig{Addr: g.addr, Interface: s.Interface}
+			group := mcast.ListenConfig{Addr: netip.AddrPortFrom(g.addr.Addr(), 0), Interface: s.Interface} // A sender does not bind the port.
 			h.passes(s.Path+g.key, group.CheckHost())
 		}
 	}
@@ -195,18 +195,13 @@ func (h *hostFaults) isRunning() bool {
 
 // checkLookups resolves the hosts of request servers, peers and publishers.
 func (h *hostFaults) checkLookups(ctx context.Context) {
-	lookups := map[string]func() error{}
+	lookups := map[string]error{"": nil, "source": nil} // These two name no host.
 	check := func(path, addr string) {
 		host, _, _ := net.SplitHostPort(addr)
-		if lookups[host] == nil {
-			lookups[host] = sync.OnceValue(func() error {
-				_, err := net.DefaultResolver.LookupHost(ctx, host)
-				return err
-			})
+		if _, isKnown := lookups[host]; !isKnown {
+			_, lookups[host] = net.DefaultResolver.LookupHost(ctx, host)
 		}
-		if host != "" && host != "source" {
-			h.passes(path, lookups[host]())
-		}
+		h.passes(path, lookups[host])
 	}
 	for i, channel := range h.Channels {
 		for _, s := range channel.RequestServers {

@@ -81,7 +81,7 @@ func (c *ListenConfig) Check(backend Backend) error {
 }
 
 // CheckHost returns an error if this host lacks the interface, the route or the address of a line, or allows fewer senders.
-// It joins no group, and does not bind the port.
+// It also finds a program that does not share the port of a group. It joins no group, and binds no unicast port.
 func (c *ListenConfig) CheckHost() error {
 	if err := checkSenders(c.Addr.Addr(), c.Senders); err != nil && !c.Tap {
 		return err
@@ -90,13 +90,21 @@ func (c *ListenConfig) CheckHost() error {
 	switch {
 	case err != nil:
 	case !c.suitsRing():
-		var s *Conn
-		s, err = Listen(ListenConfig{Addr: netip.AddrPortFrom(c.Addr.Addr(), 0)})
-		if err == nil {
-			s.Close()
-		}
+		err = checkBind(netip.AddrPortFrom(c.Addr.Addr(), 0))
 	case c.Interface == "":
 		_, err = routeInterface(c.Addr.Addr())
+	}
+	if err == nil && c.Addr.Addr().IsMulticast() && !c.Tap {
+		return checkBind(c.Addr)
+	}
+	return err
+}
+
+// checkBind binds an address for a moment.
+func checkBind(addr netip.AddrPort) error {
+	s, err := Listen(ListenConfig{Addr: addr, ring: true}) // The socket of a ring does not join by itself.
+	if err == nil {
+		s.Close()
 	}
 	return err
 }
