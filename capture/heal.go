@@ -28,9 +28,8 @@ import (
 
 const (
 	// The pause between two looks at the sources doubles from firstLook to lookEvery.
-	firstLook  = 3 * time.Second
-	lookEvery  = 30 * time.Second
-	retryEvery = 10 * time.Second // between two looks, for a peer that has a fault
+	firstLook = 3 * time.Second
+	lookEvery = 30 * time.Second
 
 	longestSkip = 4 // looks from one attempt of a failing task to the next
 
@@ -188,17 +187,19 @@ func (p *peerList) update(ctx context.Context, q listing.Query) {
 	}
 	var err error
 	p.recordings, err = p.site.List(ctx, q)
-	if receiver.IsPeerFault(err) {
+	switch {
+	case err == nil:
+		p.fault = nil
+		p.failures = 0
+		p.rejections = 0
+	case receiver.IsPeerFault(err):
 		p.fault = fmt.Errorf("%w; %s", err, peerAdvice(err))
 		p.failures++
 		p.rejections = 0
-		return
-	}
-	p.fault = nil
-	p.failures = 0
-	p.rejections++ // An older node gives no list, and neither does the venue's own server.
-	if err == nil {
-		p.rejections = 0
+	default: // An older node gives no list, and neither does the venue's own server.
+		p.fault = nil
+		p.failures = 0
+		p.rejections++
 	}
 }
 

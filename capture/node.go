@@ -24,6 +24,9 @@ import (
 	"github.com/moldtape/moldtape/store/calendar"
 )
 
+// retryEvery is the pause before a job of a node tries again what has failed, such as a peer or a write to a full disk.
+const retryEvery = 10 * time.Second
+
 // A Node records channels into one archive. A channel or a line that fails does not stop the others,
 // and neither does one that is added, changed or removed. After Lock and Start,
 // it is safe for concurrent use, but only one goroutine may call Wait.
@@ -291,7 +294,6 @@ func (u Upstream) Want(s moldcast.Session, r moldcast.Range) {
 // Acknowledge starts the acknowledgements of some channels in the name of the archive. The
 // archive must first record this start. On a full disk, that is retried until ctx is done.
 func (n *Node) Acknowledge(ctx context.Context, channels Channels) {
-	const retry = 10 * time.Second
 	for n.ackNode.Load() == nil {
 		id, err := n.archive.Identify()
 		if err == nil {
@@ -300,7 +302,7 @@ func (n *Node) Acknowledge(ctx context.Context, channels Channels) {
 			break
 		}
 		n.log.Error("nothing is acknowledged until the archive can record this start", "err", err)
-		if mcast.Sleep(ctx, retry) != nil {
+		if mcast.Sleep(ctx, retryEvery) != nil {
 			return
 		}
 	}

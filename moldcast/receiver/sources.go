@@ -98,7 +98,7 @@ type Consumer interface {
 
 // Sources are the sources of repairs of one Consumer. One goroutine owns them. In a loop, it
 // calls Receive for the datagrams of the inbox, then RunCalls and Send. Other goroutines may
-// call only Do and Post.
+// call only Do, Post and Venues.
 type Sources struct {
 	StreamFailures atomic.Uint64         // connections to peers that failed
 	StreamError    atomic.Pointer[error] // why the last of them failed

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// No image is built while those in use exceed one of the first two sizes. All are in bytes.
+// No image is built while those in use exceed recordingMemory for its recording, or processMemory in total. All sizes are in bytes.
 const (
 	recordingMemory = 32 << 20
 	processMemory   = 256 << 20
@@ -91,7 +91,8 @@ func (t *transfer) suits(s *Server, m moment, othersWait bool) bool {
 	if isSpin := s.protocol.lag > 0; t.state == waiting && !isSpin {
 		return t.at.next <= m.next
 	}
-	// A late client prolongs holdTime. A degraded image may lack a repair that it could get.
+	// A late client may join only if nobody waits, because it restarts holdTime.
+	// It gets no degraded image, because a repair may have arrived since that was built.
 	admitsLate := t.state == sending && !othersWait && t.err == nil && t.image.Fault == ""
 	return t.at.next == m.next && (t.state <= building || admitsLate)
 }

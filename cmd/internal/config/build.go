@@ -140,6 +140,8 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 			return cfg, c.Wrong(channelPath(i, "ack"), err)
 		}
 		cfg.Acks.To = append(cfg.Acks.To, addr)
+	}
+	if len(channel.Ack) > 0 {
 		cfg.Acks.Key, err = c.ReadAckKey()
 		if err != nil {
 			return cfg, err
@@ -168,10 +170,6 @@ func (c *Channel) firstWanted() moldcast.Seq {
 	return 0
 }
 
-func (c *Channel) clientFiles() retransmit.ClientFiles {
-	return retransmit.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}
-}
-
 // Receiver returns the receiver that Defaults describes, with any further recovery streams. The error is of type Faults.
 func (c *Config) Receiver(peers ...Peer) (receiver.Config, error) {
 	return c.receiver(c.withPeers(slices.Concat(c.Defaults.Recovery, peers)), "defaults.")
@@ -192,7 +190,7 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 			return cfg, c.Wrong(prefix+"request_server", err)
 		}
 	}
-	client, err := channel.clientFiles().Open()
+	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
 	if err != nil {
 		return cfg, c.Wrong(prefix+"recovery", err)
 	}

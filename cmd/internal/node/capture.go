@@ -157,8 +157,9 @@ func (n *Capture) channelJobs() (jobs []part) {
 		serve := func(ctx context.Context) { n.recorder.ServeRepairs(ctx, c) }
 		jobs = append(jobs, newJob("repairs of "+c.Name(), fmt.Sprintf("%p", c), serve))
 	}
-	heal := func(ctx context.Context) { channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) }
-	jobs = append(jobs, newJob("heal", settingsOf(channels.WithSources()), heal))
+	healed := channels.WithSources()
+	heal := func(ctx context.Context) { healed.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) }
+	jobs = append(jobs, newJob("heal", settingsOf(healed), heal))
 	if slices.ContainsFunc(n.Config.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		acknowledge := func(ctx context.Context) { n.recorder.Acknowledge(ctx, channels) }
 		jobs = append(jobs, newJob("ack", settingsOf(channels), acknowledge))
