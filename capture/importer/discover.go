@@ -61,16 +61,19 @@ func (t traffic) add(p *merge.Packet) {
 
 // Discover is a dry run of capture files that returns their channels. It needs neither Config.Open nor Config.Seal.
 func Discover(ctx context.Context, cfg Config, names []string) (*Plant, error) {
+	const wantCaptures = ": want only pcap or pcapng files, because no other format has addresses"
 	cfg.DryRun = true
 	im := newImporter(cfg)
 	defer im.close()
 	err := im.openFiles(ctx, names)
-	hasMessageFile := slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() })
+	messageFile := slices.IndexFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() })
 	switch {
 	case len(im.unreadable) > 0:
 		return nil, errors.New("cannot read " + brief.List(im.unreadable, 5, "; "))
-	case hasMessageFile, errors.As(err, new(UsageError)):
-		return nil, UsageError(brief.List(names, 3, ", ") + ": want only pcap or pcapng files, because no other format has addresses")
+	case messageFile >= 0:
+		return nil, UsageError(im.files[messageFile].Name + wantCaptures)
+	case errors.As(err, new(UsageError)):
+		return nil, UsageError(brief.List(names, 3, ", ") + wantCaptures)
 	case err != nil:
 		return nil, err
 	}

@@ -26,7 +26,7 @@ func newRetransmitCommand(e *env) command {
 		short: "Answer retransmission requests, and serve recovery streams and order books from the archive.",
 		long: `It also serves a session that another process is recording. With --http, /live has its order books.
 With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,channel=N][,schema=core].
-Without such flags, it starts the servers of the file of --config. SIGHUP reloads that file.`,
+It starts the servers of --config only if no flag names an address. SIGHUP reloads that file.`,
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --config node.yaml`,
 		groups:   []string{"Where to serve: listen=retransmit_listen snapshot-listen snapshot-group recovery-listen http", "What to serve: channel feed session market-depth allow relay"},

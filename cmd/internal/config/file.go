@@ -63,6 +63,8 @@ func (c *loader) readFile(name string) Faults {
 	switch {
 	case err == nil:
 		d.faultf(&second, "", "the file has a second document; want one")
+	case errors.As(err, &syntax) && strings.HasPrefix(syntax.Message, "unknown anchor"):
+		d.faultf(&yaml.Node{Line: syntax.Mark.Line, Column: syntax.Mark.Column}, "", "this *NAME has no anchor; write &NAME above its first use")
 	case errors.As(err, &syntax):
 		d.faultf(&yaml.Node{Line: syntax.Mark.Line, Column: syntax.Mark.Column}, "", "this is not YAML: %s", quotedWord.ReplaceAllString(syntax.Message, ""))
 	case !errors.Is(err, io.EOF):
