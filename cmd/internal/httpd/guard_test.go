@@ -91,6 +91,24 @@ func TestWrongSecurityFilesAreRefusedWithoutTheirSecrets(t *testing.T) {
 	}
 }
 
+func TestAFileIsRefusedIfAProtectionInItWouldHaveNoEffect(t *testing.T) {
+	for text, want := range map[string]string{
+		"rate_limit: {interval: 1s, burst: 5}\n---\n" + usersWith("right"):                                                "second document",
+		usersWith("right") + "tls_server_config:":                                                                         "tls_server_config is empty",
+		`tls_server_config: {cert_file: "", key_file: ""}`:                                                                "cert_file is empty",
+		"tls_server_config: {cert_file: a, key_file: b, client_auth_type: RequireAndVerifyClientCert, client_ca_file: }":  "client_ca_file is empty",
+		"tls_server_config: {cert_file: a, key_file: b, client_allowed_sans: [ops]}":                                      "keeps nobody out",
+		"tls_server_config: {cert_file: a, key_file: b, client_allowed_sans: [ops], client_auth_type: RequestClientCert}": "keeps nobody out",
+	} {
+		if _, err := readSecurity(t, text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: the error is %v, want %q", text, err, want)
+		}
+	}
+	if s, err := readSecurity(t, "---\n"+usersWith("right")); err != nil || !s.HasPasswords {
+		t.Errorf("a file may begin with ---, but the result is %+v, %v", s, err)
+	}
+}
+
 func TestEverySettingOfTheToolkitIsAccepted(t *testing.T) {
 	s, err := readSecurity(t, usersWith("right")+`
 tls_server_config: {min_version: TLS13, cipher_suites: [TLS_AES_128_GCM_SHA256], curve_preferences: [X25519]}

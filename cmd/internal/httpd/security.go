@@ -1,8 +1,11 @@
 package httpd
 
 import (
+	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -23,6 +26,8 @@ type Security struct {
 
 	// admitsNobody is set if the file, or a list of clients in it, is empty. The toolkit would admit everybody.
 	admitsNobody bool
+
+	ignored string // see ignoredProtection
 
 	// The toolkit reads its file for each request, and a file that is being edited would
 	// admit everybody. So it gets this copy in memory, which never changes.
@@ -46,6 +51,9 @@ func ReadSecurity(name string) (s Security, err error) {
 	s, text, err := peekSecurity(name)
 	if err != nil {
 		return Security{}, err
+	}
+	if s.ignored != "" {
+		return Security{}, fmt.Errorf("%s: %s", name, s.ignored)
 	}
 	err = toolkit.Validate(name)
 	if err != nil {
@@ -86,7 +94,31 @@ func peekSecurity(name string) (_ Security, text []byte, err error) {
 	}
 	s := Security{HasTLS: file.TLSConfig.IsEnabled(), admitsNobody: listsNobody(file, keys)}
 	s.HasPasswords = len(file.Users) > 0 || s.admitsNobody
+	s.ignored = ignoredProtection(text, file, keys)
 	return s, text, nil
+}
+
+// ignoredProtection describes a protection that the file names and the toolkit would silently not apply, or returns "".
+func ignoredProtection(text []byte, file toolkit.Config, keys map[string]any) string {
+	documents := yaml.NewDecoder(bytes.NewReader(text))
+	_ = documents.Decode(new(yaml.Node)) // The caller has checked the first one.
+	if err := documents.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return "the file has a second document; remove the line ---"
+	}
+	section, hasSection := keys["tls_server_config"]
+	ofTLS, _ := section.(map[string]any)
+	if hasSection && len(ofTLS) == 0 {
+		return "tls_server_config is empty; to serve without TLS, remove the key"
+	}
+	for _, key := range []string{"cert", "cert_file", "key", "key_file", "client_ca", "client_ca_file", "client_auth_type"} {
+		if value, isSet := ofTLS[key]; isSet && (value == nil || value == "") {
+			return key + " is empty; give it a value, or remove the key"
+		}
+	}
+	if len(file.TLSConfig.ClientAllowedSans) > 0 && file.TLSConfig.ClientAuth != "RequireAndVerifyClientCert" {
+		return "client_allowed_sans keeps nobody out without client_auth_type: RequireAndVerifyClientCert"
+	}
+	return ""
 }
 
 // listsNobody tells an empty key from an absent one, which only the plain keys of the file show.
