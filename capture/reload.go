@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -14,11 +15,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Reload gives the node these channels. It replaces only those that have changed, have failed or are refused by their venue.
+// Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused by their venue.
 // Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
 //
 // An error leaves all as it was. That happens if another capture has one of the channels, or
-// if a channel that receives would be left without an open line.
+// if the node or a channel that receives would be left without a working line.
 func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 	stopped, err = n.change(cfgs, (*Channel).differsFrom)
 	if err != nil {
@@ -36,10 +37,14 @@ func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 	return stopped, nil
 }
 
-// Retry is Reload for the running settings. It replaces only the channels for which one of Config.Inputs is new or has changed.
+// Retry is Reload for the running settings. It replaces only the channels for which
+// one of Config.Inputs is new or has changed, and those that report IsRerouted.
 func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
-	return n.change(cfgs, func(c *Channel, cfg Config) bool { return c.isRunning() && c.lacksInputOf(cfg) })
+	return n.change(cfgs, func(c *Channel, cfg Config) bool { return c.isRunning() && c.lacksInputOf(cfg) || c.IsRerouted() })
 }
+
+// IsRerouted reports whether c runs, and a line that has not found its feed yet has got a route to another interface.
+func (c *Channel) IsRerouted() bool { return c.isRunning() && c.inbox.IsRerouted(false) }
 
 // lacksInputOf ignores an input that only c has. A file that has become unreadable is no reason to stop using it.
 func (c *Channel) lacksInputOf(cfg Config) bool {
@@ -54,7 +59,8 @@ func (c *Channel) lacksInputOf(cfg Config) bool {
 func (c *Channel) differsFrom(cfg Config) bool {
 	hasFailed := !c.isRunning() && c.err != nil
 	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
-	return hasFailed || isRefused || c.cfg.Settings != cfg.Settings || c.lacksInputOf(cfg)
+	hasChanged := c.cfg.Settings != cfg.Settings || c.lacksInputOf(cfg)
+	return hasFailed || isRefused || hasChanged || c.isRunning() && c.inbox.IsRerouted(true)
 }
 
 func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool) ([]Status, error) {
@@ -78,7 +84,7 @@ func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool)
 		return nil, err
 	}
 	defer n.unlockUnused(slices.Concat(added, replaced))
-	if err := n.admit(added); err != nil {
+	if err := n.admit(added, kept); err != nil {
 		n.hub.Remove(added.inboxes())
 		added.Close()
 		return nil, err
@@ -95,20 +101,47 @@ func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool)
 	return replaced.Status(context.Background())
 }
 
-// admit locks the new names, and refuses a successor that would end a recording, as after a typing error in its interface.
-func (n *Node) admit(added Channels) (err error) {
+// admit locks the new names, and refuses a change that would end a recording, as after a typing error in an interface.
+func (n *Node) admit(added, kept Channels) (err error) {
 	for _, c := range added {
 		switch old := n.Channels().Named(c.Name()); {
 		case old == nil:
 			err = n.archive.LockChannel(c.Name())
-		case old.openErr() == nil && !c.waitsForPortOf(old):
+		case c.waitsForPortOf(old):
+		case old.receiveErr() == nil:
+			err = c.receiveErr()
+		case old.openErr() == nil:
 			err = c.openErr()
 		}
 		if err != nil {
 			return err
 		}
 	}
+	// A renamed channel has no predecessor. So the rule of a start applies too: some line must open.
+	all := slices.Concat(added, kept)
+	opens := func(c *Channel) bool {
+		return c.openErr() == nil || slices.ContainsFunc(n.Channels(), c.waitsForPortOf)
+	}
+	if len(added) > 0 && !slices.ContainsFunc(all, opens) {
+		return added[0].openErr()
+	}
 	return nil
+}
+
+// receiveErr returns the faults of all lines, unless one of them is open and its interface is up.
+func (c *Channel) receiveErr() error {
+	var faults []string
+	for i := range c.cfg.Lines {
+		err := c.inbox.LineErr(i)
+		if err == nil {
+			err = c.inbox.LinkErr(i)
+		}
+		if err == nil {
+			return nil
+		}
+		faults = append(faults, fmt.Sprintf("line %s/%s: %v", c.Name(), moldcast.LineName(i), err))
+	}
+	return errors.New(strings.Join(faults, "; "))
 }
 
 // waitsForPortOf reports whether the first line of c needs a unicast port that its predecessor is about to free.

@@ -586,3 +586,73 @@ channels: [{name: a, feed: cboe-pitch, interface: lo, lines: [127.0.0.1:0], requ
 	other.Close()
 	awaitProblems(t, http, false, "not_in_use")
 }
+
+// addCard creates a pair of interfaces. This host has the address 10.NETWORK.0.1 on the first one.
+func addCard(t *testing.T, name string, network int) {
+	envtest.IP(t, fmt.Sprintf("link add %s type veth peer name %[1]s-far", name))
+	envtest.IP(t, fmt.Sprintf("addr add 10.%d.0.1/24 dev %s", network, name))
+	envtest.IP(t, "link set "+name+" up")
+	envtest.IP(t, "link set "+name+"-far up")
+}
+
+func TestALineWithoutAnInterfaceFindsACardThatAppearsLater(t *testing.T) {
+	t.Parallel()
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	p, group := newPlant(t), netip.MustParseAddrPort("239.255.0.1:7000")
+	p.file("node.yaml", "http: 127.0.0.1:0\nchannels: [{name: default, lines: [%v]}, {name: open, lines: [127.0.0.1:0]}]", group)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http := node.Event("ready")["http"].(string)
+	awaitJoin := func(card, other string) {
+		t.Helper()
+		envtest.Eventually(t, "the line uses "+card, func() bool {
+			return mcast.JoinedHere(card, group.Addr()) && !mcast.JoinedHere(other, group.Addr())
+		})
+	}
+	addCard(t, "office", 1)
+	envtest.IP(t, "route add default dev office")
+	awaitJoin("office", "feed")
+	addCard(t, "feed", 2)
+	envtest.IP(t, "route add 224.0.0.0/4 dev feed")
+	awaitJoin("feed", "office")
+	sender := must(mcast.Dial(mcast.SendConfig{Addr: group, Interface: "feed"}))
+	defer sender.Close()
+	envtest.Eventually(t, "a packet", func() bool {
+		_, _ = sender.Send([][]byte{Control(1, 0)})
+		return strings.Contains(fmt.Sprint(Status(t, http)["channels"]), Session.String())
+	})
+
+	// The line has found its feed, so it waits for that card although only the default route is left.
+	envtest.IP(t, "link del feed")
+	awaitProblems(t, http, true, "interface feed")
+	addCard(t, "feed", 2)
+	awaitJoin("feed", "office")
+	node.Reload()
+	awaitJoin("office", "feed")
+}
+
+func TestAReloadDoesNotTakeTheLastWorkingLine(t *testing.T) {
+	t.Parallel()
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	addCard(t, "unplugged", 1)
+	envtest.IP(t, "link set unplugged-far down")
+	p := newPlant(t)
+	const file = `http: 127.0.0.1:0
+channels: [{name: %s, lines: ["239.255.0.1:7000,interface=%s", "239.255.0.2:7000,interface=%s"]}]`
+	p.file("node.yaml", file, "default", "unplugged", "lo")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http := node.Event("ready")["http"].(string)
+	for _, wrong := range [][]any{{"default", "unplugged", "typo1"}, {"renamed", "typo2", "typo2"}} {
+		p.file("node.yaml", file, wrong...)
+		node.Signal(syscall.SIGHUP)
+		awaitProblems(t, http, true, wrong[2].(string), "the reload has failed")
+		if !mcast.JoinedHere("lo", netip.MustParseAddr("239.255.0.2")) {
+			t.Errorf("%v has closed line B", wrong)
+		}
+	}
+}

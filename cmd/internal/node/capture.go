@@ -115,7 +115,8 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 }
 
 func (n *Capture) retryChannels() {
-	if len(n.omitted) == 0 || slices.Equal(n.omitted, n.Config.Omitted()) {
+	mayOmitLess := len(n.omitted) > 0 && !slices.Equal(n.omitted, n.Config.Omitted())
+	if !mayOmitLess && !slices.ContainsFunc(n.recorder.Channels(), (*capture.Channel).IsRerouted) {
 		return
 	}
 	configs, omitted, err := n.channelsOf(n.Config, n.Log)

@@ -135,7 +135,9 @@ func (h *Hub) plan(l *line, replaced []*Inbox) error {
 		return fmt.Errorf("%w: %w %v is unicast", ErrNoRing, ErrAddress, c.Addr)
 	}
 	if c.Addr.Addr().IsMulticast() && c.Interface == "" {
-		c.Interface, _ = routeInterface(c.Addr.Addr()) // The join reports a missing route, and is tried again.
+		l.isRouted = true
+		l.routeSource, _ = routeSource(c.Addr.Addr()) // The join reports a missing route, and is tried again.
+		c.Interface = interfaceWith(l.routeSource).Name
 	}
 	i := slices.IndexFunc(h.pumps, func(p *pump) bool { return p.config.path() == c.path() })
 	if i < 0 {

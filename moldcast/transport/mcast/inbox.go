@@ -44,6 +44,9 @@ type line struct {
 	origin origin
 	state  atomic.Pointer[lineState]
 	isCut  atomic.Bool // see Hub.Remove
+
+	isRouted    bool       // The routing table has chosen the interface.
+	routeSource netip.Addr // of that route; invalid if there was none
 }
 
 // origin fills the queue of a line.

@@ -97,23 +97,53 @@ func interfaceNames(except string) string {
 	return strings.Join(names, ", ")
 }
 
-// routeInterface returns the interface that the routing table selects for a
-// group. The name is empty if the route has no source address.
-func routeInterface(group netip.Addr) (string, error) {
+// routeSource returns this host's address on the route that the routing table selects for a group.
+func routeSource(group netip.Addr) (netip.Addr, error) {
 	// Connecting a UDP socket sends nothing.
 	s, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(group, 1)))
 	if err != nil {
-		return "", noRoute(group)
+		return netip.Addr{}, noRoute(group)
 	}
 	defer s.Close()
-	sender := s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-	all, err := net.Interfaces()
+	return s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
+}
+
+// interfaceWith returns the interface that has an address, or the zero value.
+func interfaceWith(addr netip.Addr) net.Interface {
+	all, _ := net.Interfaces()
 	for _, ifi := range all {
-		if slices.Contains(addresses(&ifi), sender) {
-			return ifi.Name, nil
+		if slices.Contains(addresses(&ifi), addr) {
+			return ifi
 		}
 	}
-	return "", err
+	return net.Interface{}
+}
+
+// IsRerouted reports whether a line that names no interface would now be opened on another one, which is up.
+// That happens if its card appears after the start. Unless evenIfUsed is set, it ignores a line whose interface
+// has delivered, because the route of such a card may vanish only for an outage. Any goroutine may call it.
+func (in *Inbox) IsRerouted(evenIfUsed bool) bool {
+	return slices.ContainsFunc(in.lines, func(l *line) bool {
+		isUsed := l.config.Interface != "" && l.published.Load() > 0
+		if !l.isRouted || isUsed && !evenIfUsed {
+			return false
+		}
+		source, err := routeSource(l.config.Addr.Addr())
+		if err != nil || source == l.routeSource { // This spares the costly list of interfaces.
+			return false
+		}
+		ifi := interfaceWith(source)
+		return running(&ifi) && ifi.Name != l.config.Interface
+	})
+}
+
+// LinkErr returns an error if the interface of an open line is down or has vanished. Unlike InterfaceFault, it asks the kernel now.
+func (in *Inbox) LinkErr(line int) error {
+	ifi, err := lookupInterface(in.Line(line).Interface)
+	if ifi != nil && !running(ifi) {
+		return fmt.Errorf("interface %s is down", ifi.Name)
+	}
+	return err
 }
 
 func noRoute(to netip.Addr) error {

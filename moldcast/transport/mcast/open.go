@@ -92,7 +92,7 @@ func (c *ListenConfig) CheckHost() error {
 	case !c.suitsRing():
 		err = checkBind(netip.AddrPortFrom(c.Addr.Addr(), 0))
 	case c.Interface == "":
-		_, err = routeInterface(c.Addr.Addr())
+		_, err = routeSource(c.Addr.Addr())
 	}
 	if err == nil && c.Addr.Addr().IsMulticast() && !c.Tap {
 		return checkBind(c.Addr)
