@@ -3,6 +3,7 @@ package calendar_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,11 +16,12 @@ import (
 )
 
 func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
-	var now time.Time
-	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1, Clock: func() time.Time { return now }}))
+	var now atomic.Int64 // in seconds; the sealer of the archive reads the clock too
+	clock := func() time.Time { return time.Unix(now.Load(), 0) }
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1, Clock: clock}))
 	defer a.Close()
 	start := func(at, file, channels, close string) {
-		now = Must(time.Parse(time.RFC3339, "2026-01-"+at+":00:00-05:00"))
+		now.Store(Must(time.Parse(time.RFC3339, "2026-01-"+at+":00:00-05:00")).Unix())
 		listed := map[string]hours.Calendar{}
 		for channel := range strings.FieldsSeq(channels) {
 			var c hours.Calendar
@@ -40,7 +42,7 @@ func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
 	Equal(t, "lines after a restart", len(again), len(lines))
 
 	for _, scope := range []store.Scope{store.Indexed, store.WholeDay} {
-		stored := Must(store.ReadCalendars(a, now, scope))
+		stored := Must(store.ReadCalendars(a, clock(), scope))
 		for channel, want := range map[string][]int{
 			"early": {16, 16, 0, 0, 0}, "noon": {16, 16, 16, 0, 0},
 			"a": {16, 16, 17, 17, 18}, "b": {16, 16, 17, 17, 0}, "other": {16, 16, 16, 16, 16},
