@@ -3,6 +3,7 @@ package capture
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"net/netip"
 	"testing"
 	"time"
@@ -205,6 +206,24 @@ func TestPacketsOfANewAddressAreDurableAtOnce(t *testing.T) {
 			if r := d.wantAlways(store.Intact); r.Sessions != 1 || r.Messages != uint64(len(hosts)) {
 				d.t.Errorf("%d recordings with %d messages", r.Sessions, r.Messages)
 			}
+		})
+	}
+}
+
+func TestTwoLinesSettleAFailoverWhileTheServerIsDead(t *testing.T) {
+	t.Parallel()
+	for lines, verdict := range map[int]store.Verdict{1: store.Unverified, 2: store.Complete} {
+		runDay(t, 1, lines, func(d *day) {
+			d.hasServer = true
+			d.oldest = math.MaxUint64
+			d.start()
+			d.send(100)
+			time.Sleep(5 * time.Second)
+			d.host = 1
+			d.send(100)
+			d.end()
+			d.stop()
+			d.want(verdict)
 		})
 	}
 }

@@ -21,6 +21,7 @@ type venue struct {
 	*world
 	letter, host byte
 	next         Seq
+	oldest       Seq             // the first message that the server holds
 	size         int             // the most messages in a packet
 	lags         []time.Duration // of each line
 	cut          []bool          // for each line
@@ -29,7 +30,7 @@ type venue struct {
 	story        []string
 }
 
-func newVenue(t *testing.T, seed uint64) *venue {
+func newVenue(t *testing.T, seed uint64, changes ...func(*arbiter.Config)) *venue {
 	random := envtest.Rand(seed, 57)
 	name := []string{"", "", "iex-tp", "cboe-pitch", "nyse-pillar", "cta", "cme-mdp3"}[random.IntN(7)]
 	cfg := arbiter.Config{From: 1, Feed: propertiesOf(t, name), Lines: 1 + random.IntN(2), Gap: gap.Config{Seed: seed}}
@@ -41,7 +42,10 @@ func newVenue(t *testing.T, seed uint64) *venue {
 		cfg.KeepOpen = true
 		cfg.Gap.Timeout = gap.Forever
 	}
-	v := &venue{world: newWorld(t, cfg, seed), letter: 'a', host: 1, next: 1, hasEnd: name == ""}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	v := &venue{world: newWorld(t, cfg, seed), letter: 'a', host: 1, next: 1, oldest: 1, hasEnd: name == ""}
 	v.size = oneOf(v.world, 1, 10)
 	v.lags = make([]time.Duration, cfg.Lines)
 	v.cut = make([]bool, cfg.Lines)
@@ -90,7 +94,7 @@ func (v *venue) sendMessages(n Seq) {
 // serve gives the request server all that the venue has sent.
 func (v *venue) serve() {
 	for i := range v.servers {
-		v.servers[i] = server{v.letter, Range{First: 1, Next: v.next}}
+		v.servers[i] = server{v.letter, Range{First: v.oldest, Next: v.next}}
 	}
 }
 
@@ -224,10 +228,7 @@ var ordinaryDays = map[string]func(*venue){
 	"two lines see a failover after a silence": func(v *venue) {
 		v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, takes.ConfirmPackets))
 		for i := 0; i < 2 && v.linesSettleFailovers(); i++ {
-			v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
-			v.host = 3 - v.host
-			v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 2))
-			v.goOn()
+			v.failOverInSilence()
 		}
 	},
 	"a failover and back": func(v *venue) {
@@ -327,6 +328,64 @@ var ordinaryDays = map[string]func(*venue){
 			}
 		}
 	},
+}
+
+// failOverInSilence lets the other host continue with the next number after a silence.
+func (v *venue) failOverInSilence() {
+	v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
+	v.host = 3 - v.host
+	v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 2))
+	v.goOn()
+}
+
+// eachDayWithAServer plays the days on which the node has a server of the venue.
+func eachDayWithAServer(t *testing.T, play func(v *venue, seed uint64)) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(3000, 200)) {
+		v := newVenue(t, seed, func(cfg *arbiter.Config) {
+			if len(cfg.Gap.Sources) > 0 && cfg.Gap.Sources[0].Reports {
+				cfg.Gap.Sources[0].MaxMessages = 1000
+			}
+		})
+		if len(v.servers) > 0 {
+			v.goOn()
+			v.repeat(moldcast.Heartbeat, takes.ConfirmPackets)
+			play(v, seed)
+		}
+	}
+}
+
+func TestOnlyTwoLinesSettleAFailoverWhileTheServerIsDead(t *testing.T) {
+	eachDayWithAServer(t, func(v *venue, seed uint64) {
+		v.isServerDead = true
+		for range 1 + v.random.IntN(2) {
+			v.failOverInSilence()
+		}
+		v.finish()
+		hasTwoLines := len(v.lags) == 2
+		if len(v.takes) != 1 || v.isBest(v.takes[0]) != hasTwoLines {
+			v.fail(seed)
+		}
+	})
+}
+
+// The new site has another take, which hits the next number. Its server holds other first messages, or none.
+func TestLinesSettleNoFailoverThatALiveServerDoesNotConfirm(t *testing.T) {
+	eachDayWithAServer(t, func(v *venue, seed uint64) {
+		v.letter++
+		v.oldest = oneOf(v.world, 1, v.next)
+		v.serve()
+		v.failOverInSilence()
+		v.repeat(moldcast.Heartbeat, 1)
+		v.outlastLag()
+		v.isServerDead = v.random.IntN(2) == 0
+		v.finish()
+		for _, take := range v.takes {
+			if take.looksSound() && take.isMixed() {
+				v.fail(seed)
+			}
+		}
+	})
 }
 
 // The capture starts before the session, and at first receives only the old site.

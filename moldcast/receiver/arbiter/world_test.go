@@ -92,6 +92,8 @@ type world struct {
 
 	loss, repeat, late, requestLoss float64
 
+	isServerDead bool // no server answers, whatever it holds
+
 	distance time.Duration    // is added to the round trip of the servers
 	ignores  func(Range) bool // if set, the servers ignore these requests
 }
@@ -188,6 +190,9 @@ func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 	if a != w.arbiter {
 		return
 	}
+	if w.isServerDead {
+		s = server{}
+	}
 	if w.resends != 0 {
 		w.resend(r, s)
 		return
@@ -196,7 +201,7 @@ func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 		if !stream {
 			part.Next = min(part.Next, part.First+Seq(min(perAnswer, 1400/(11+w.padding))))
 		}
-		p := fill.Answer{Source: r.Source}
+		p := r.Answer()
 		for _, discontinuity := range w.declared {
 			switch shared := discontinuity.Intersect(part); {
 			case shared.Len() < 2:

@@ -25,6 +25,9 @@ type Discontinuity struct {
 
 	Filled   bool // A line has delivered new messages between its two sides.
 	Repaired bool // A source has done so.
+
+	FailoverAt moldcast.Instant // when two lines have seen another address continue here with exactly the next number, or 0
+	IsOverdue  bool             // The requests for its proof have timed out.
 }
 
 // Last returns the upper side of d.
@@ -214,6 +217,14 @@ func (t *Table) NoteRepair(r moldcast.Range) {
 	for i := range t.provable {
 		d := &t.provable[i]
 		d.Repaired = d.Repaired || d.Inner().Overlaps(r)
+	}
+}
+
+// NoteOverdue notes that the requests for some boundaries have timed out.
+func (t *Table) NoteOverdue(boundaries moldcast.Range) {
+	for i := range t.provable {
+		d := &t.provable[i]
+		d.IsOverdue = d.IsOverdue || Boundaries(d.Range).Overlaps(boundaries)
 	}
 }
 

@@ -105,6 +105,10 @@ func (f *repairer) receive(answer []Answer) Receipt {
 	for i := range answer {
 		match = max(match, t.Compare(&answer[i].Packet))
 	}
+	isFromServer := !ch.Gap.Sources[first.Source].IsStream() && !first.IsShared(ch)
+	if isFromServer || match == merge.Different {
+		f.respondedAt = ch.Now
+	}
 	switch {
 	case match == merge.Pending:
 		return Repeat

@@ -38,6 +38,9 @@ type repairer struct {
 	wanted     moldcast.Range   // includes what clients have requested below the take
 	forClients gap.ProbeLimiter // see requestBelow
 
+	// respondedAt is when a server has last answered or refused a request of ours, or any source has sent other bytes.
+	respondedAt moldcast.Instant
+
 	resenders  map[resenderID]*resender
 	fileServer resender       // of the answers in files
 	uncompared moldcast.Range // includes all that those have supplied without evidence

@@ -52,8 +52,13 @@ func (r *Request) Answer() Answer {
 // Finish reports that a source delivers no more of r.Range, which may be a part
 // of the request.
 func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
-	if r.schedule != nil && !r.repairer.isClosed {
-		r.schedule.Finish(now, r.Source, r.Range, outcome)
+	if r.schedule == nil || r.repairer.isClosed {
+		return
+	}
+	r.schedule.Finish(now, r.Source, r.Range, outcome)
+	isRefused := outcome != gap.Failed && outcome != gap.Deferred
+	if isRefused && r.repairer.channel.Gap.Sources[r.Source].IsBatch() {
+		r.repairer.respondedAt = now
 	}
 }
 
@@ -85,8 +90,11 @@ func (f *repairer) DiscontinuityEnded(r moldcast.Range) { f.proofs.Forget(contin
 // A prover is the gap.Owner of the schedule of proofs.
 type prover struct{ *repairer }
 
-func (prover) Lose(moldcast.Range, moldcast.HoleReason) {}
-func (prover) Room(moldcast.Seq) bool                   { return true } // A proof stores no message.
+func (prover) Room(moldcast.Seq) bool { return true } // A proof stores no message.
+
+func (p prover) Lose(boundaries moldcast.Range, _ moldcast.HoleReason) {
+	p.take.Discontinuities.NoteOverdue(boundaries)
+}
 
 func (p prover) Request(source int, r moldcast.Range, spare bool) {
 	p.request(Request{Range: r, Source: source, Spare: spare, schedule: p.proofs}, p.take.Sender)
@@ -129,7 +137,9 @@ func (f *repairer) poll() moldcast.Instant {
 	if len(t.Sources) > 0 {
 		f.scheduleProofs()
 	}
-	return min(t.Gaps.Poll(ch.Now, t.HighWaterMark), f.proofs.Poll(ch.Now, t.HighWaterMark), f.pollRefused())
+	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), f.proofs.Poll(ch.Now, t.HighWaterMark), f.pollRefused())
+	t.SettleFailovers(f.respondedAt)
+	return next
 }
 
 // pollRefused repeats the refused requests that are due, and returns when the next one is.

@@ -34,7 +34,8 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
 	t.noteTime(ch, p)
-	if p.First == t.failoverHead {
+	isAtFailover := p.First == t.failover.head
+	if isAtFailover {
 		t.noteFailover(snd)
 	}
 	snd.reached = max(snd.reached, p.Range().Next)
@@ -50,6 +51,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	}
 	onLine := p.OnLine()
 	t.link(snd, p, onLine, same > 0)
+	if isAtFailover {
+		t.markFailover()
+	}
 	if p.Kind == moldcast.Data {
 		stored = t.storeMessages(snd, p, onLine, same)
 	} else {

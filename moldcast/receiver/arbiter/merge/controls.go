@@ -1,13 +1,11 @@
 package merge
 
 import (
-	"math/bits"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
-	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
 // This file has the rules for heartbeats and ends. They have no bytes to compare. Those of an old
@@ -217,24 +215,6 @@ func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
 	}
 	delete(t.seqRegressions, snd)
 	t.unsureHead = 0
-}
-
-// noteFailover precedes a packet at the head where another address has taken over. Without a server of the venue, two lines rule out a
-// restart: each has received the old address up to that number, and the new one from exactly there.
-func (t *Take) noteFailover(snd *Sender) {
-	head := t.failoverHead
-	followsOld := snd.reached < head && slices.ContainsFunc(t.SendersOn(snd.Line), func(old *Sender) bool { return old.reached == head })
-	hasServer := slices.ContainsFunc(t.channel.Gap.Sources, func(l gap.Limits) bool { return !l.IsStream() })
-	if !followsOld || hasServer || t.HasRegressedAt(head) {
-		return
-	}
-	t.failoverLines |= 1 << snd.Line
-	if bits.OnesCount64(t.failoverLines) > 1 {
-		t.unsureHead = 0
-		t.Discontinuities.End(func(d *continuity.Discontinuity) bool {
-			return d.Reason == moldcast.Skipped && d.Range.Len() == 2 && d.Range.Contains(head-1)
-		})
-	}
 }
 
 // rangeAroundHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.

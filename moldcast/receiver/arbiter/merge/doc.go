@@ -30,6 +30,6 @@
 //   - It withdraws its own claim. One heartbeat is enough for that.
 //
 // The same discontinuity opens if another address continues the take after three silent intervals,
-// or after such a heartbeat of a standby on another line.
+// or after such a heartbeat of a standby on another line. The file failover.go says when two lines end it.
 // Package continuity has the other discontinuities between packets, and says how they end.
 package merge

@@ -55,8 +55,7 @@ type signs struct {
 	regressedHead  moldcast.Seq             // the head at which one has contradicted its own line, or 0
 	unsureHead     moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
 
-	failoverHead  moldcast.Seq // where that address has begun
-	failoverLines uint64       // a bit for each line that has seen the new address begin there
+	failover failover
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.
@@ -65,15 +64,6 @@ func (s *signs) Recall(stale []moldcast.StaleSender, seqRegressions []moldcast.S
 	s.storedRegressions = seqRegressions
 	for _, d := range seqRegressions {
 		s.regressedHead = max(s.regressedHead, d.Head)
-	}
-}
-
-// BecomeUnsure makes the packet that continues or ends the take at head open a discontinuity. The new address has begun at first.
-func (s *signs) BecomeUnsure(head, first moldcast.Seq) {
-	s.unsureHead = head
-	if first != s.failoverHead { // A slow line shows the same failover again.
-		s.failoverHead = first
-		s.failoverLines = 0
 	}
 }
 

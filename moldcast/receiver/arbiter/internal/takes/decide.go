@@ -151,7 +151,7 @@ func (s *Router) continueTarget(snd *sender) {
 	pr, t := snd.probation, snd.probation.target
 	mayBeOtherTake := pr.changesAddressInSilence(s.storedSenders) || pr.followsSeqRegression(s.storedSenders)
 	if pr.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
-		t.BecomeUnsure(t.Head, pr.First)
+		t.BecomeUnsure(pr.First, pr.began)
 	}
 	packets := s.endProbation(snd)
 	if pr.unproven() {
