@@ -3,6 +3,7 @@ package capture
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -82,6 +83,21 @@ func TestAFullDiskFailsItsDateAtAnyTimeOfDay(t *testing.T) {
 		p.run()
 		o := s.outcome()
 		o.want(len(o.messages) < len(p.sent) && !o.Verdict.Sound())
+	})
+}
+
+func TestAFullDiskThatRefusesOnlyHeartbeatsOutsideTheHoursFailsNoDate(t *testing.T) {
+	eachPlant(t, envtest.Size(18, 3), func(p *plant) {
+		s := p.alone()
+		from := []int{venueBegins, closes}[p.rng.IntN(2)] + 3
+		p.night = [2]int{from, from + 14}
+		s.full = [2]int{from + 1, from + 12}
+		if p.rng.IntN(2) == 0 {
+			p.changes = []int{from + 5}
+		}
+		p.run()
+		o := s.outcome()
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
 	})
 }
 

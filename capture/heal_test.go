@@ -63,6 +63,8 @@ type plant struct {
 	isOutOfStep   bool // no take can continue another one with exactly the next number, which no packet would show
 	goesOn        bool // the venue repeats its last heartbeat or end, and the end of its first session
 
+	night [2]int // the venue sends only heartbeats
+
 	resumes [2]int // the venue sends its end, and then continues the same session
 	standby int    // in this second, site 1 receives the last three numbers once more, with other bytes
 
@@ -202,7 +204,7 @@ func (p *plant) send(over int) {
 			host = hosts[1]
 		case second >= p.endsAt, second >= p.resumes[0] && second < p.resumes[1], p.precedesChange(second) && !p.isUnconfirmed:
 			emit(last(), "")
-		case take > 0 && second < p.changes[take-1]+p.idle:
+		case take > 0 && second < p.changes[take-1]+p.idle, second >= p.night[0] && second < p.night[1]:
 			emit(encoder.AppendHeartbeat(nil, next, moldcast.Header{}), "")
 		default:
 			p.sendExtras(next, encoder, host, emit)

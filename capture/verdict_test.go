@@ -364,3 +364,30 @@ func TestBackupBesideACaptureKeepsTheVerdictOfSealedRecordings(t *testing.T) {
 		}
 	})
 }
+
+// The venue is silent when there is room again, so no line can show which take the server holds.
+func TestSessionThatAFullDiskHasRefusedIsCompleteOnlyFromItsOwnServer(t *testing.T) {
+	t.Parallel()
+	for _, restarts := range []bool{false, true} {
+		runDay(t, 1, 1, func(d *day) {
+			d.hasServer = true
+			d.start()
+			d.disk.low.Store(true)
+			time.Sleep(2 * time.Second)
+			d.send(64)
+			d.end()
+			time.Sleep(2 * time.Minute)
+			verdict := store.Complete
+			if restarts {
+				d.loss = 1
+				d.restartSender()
+				d.send(100)
+				verdict = store.Incomplete
+			}
+			d.disk.low.Store(false)
+			time.Sleep(time.Minute)
+			d.stop()
+			d.want(verdict)
+		})
+	}
+}

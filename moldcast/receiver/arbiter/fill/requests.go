@@ -135,6 +135,7 @@ func (f *repairer) poll() moldcast.Instant {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
+		t.StoreRefused()
 		f.scheduleProofs()
 	}
 	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), f.proofs.Poll(ch.Now, t.HighWaterMark), f.pollRefused())

@@ -202,10 +202,34 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 		c.QueueDropped += r.Len()
 		t.ExtendDown(r.First, r.First, at)
 		t.SkipTo(r.Next, at)
+		t.keepRefused(p)
 		return 0
 	}
 	t.noteStored(p, stored, at, source)
 	return stored
+}
+
+// keepRefused keeps the highest packet that a full disk has refused, while the take has no message. The lines may
+// be silent when there is room again. Only this packet can then show that a source of repairs holds the same take.
+func (t *Take) keepRefused(p *moldcast.Piece) {
+	isHighest := p.Range().Next > t.refused.Range().Next
+	if !t.HasMessages() && isHighest {
+		t.refused = *p
+		t.refused.Msgs = p.Msgs.Clone()
+	}
+}
+
+// StoreRefused stores that packet once there is room. It must precede the requests, because they include it.
+func (t *Take) StoreRefused() {
+	if t.refused.Msgs.Len() == 0 || !t.Writer.Room(t.refused.First) {
+		return
+	}
+	p := t.refused
+	t.refused = moldcast.Piece{}
+	isMissing := t.Gaps.Missing(p.Range()) == p.Range()
+	if isMissing && !t.HasMessages() {
+		t.Store(&p, gap.Live)
+	}
 }
 
 // StoreRepair is Store for a piece of which all messages are missing. It gives them their times; see moldcast.Hole.Place.

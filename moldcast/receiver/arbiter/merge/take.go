@@ -27,6 +27,8 @@ type Take struct {
 
 	signs
 
+	refused moldcast.Piece // see keepRefused
+
 	Discontinuities *continuity.Table
 	Links           *continuity.Lines
 	Sources         []continuity.Source // one for each source of repairs
