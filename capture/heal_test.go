@@ -426,6 +426,7 @@ func eachPlant(t *testing.T, days int, play func(*plant)) {
 }
 
 func TestSitesThatTakeTurnsBothEndWithTheWholeDay(t *testing.T) {
+	envtest.RepeatFinding(t, 4397629118484, "26") // A site is killed while the first packets after a reset are undecided.
 	eachPlant(t, envtest.Size(60, 4), func(p *plant) {
 		p.addChanges()
 		p.isUnconfirmed = p.changes != nil && p.rng.IntN(5) == 0
@@ -441,6 +442,29 @@ func TestSitesThatTakeTurnsBothEndWithTheWholeDay(t *testing.T) {
 		for _, s := range p.sites {
 			o := s.outcome()
 			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == verdict)
+		}
+	})
+}
+
+// The peer shows which packets were undecided only if its line has delivered the reset.
+func TestAKillRightAfterAResetIsNoLossIfThePeerHasSeenThatReset(t *testing.T) {
+	eachPlant(t, envtest.Size(12, 3), func(p *plant) {
+		const change = opens + 20
+		ours, peer := p.sites[0], p.sites[1]
+		p.changes = []int{change}
+		p.isUnconfirmed = true
+		ours.kills = true
+		ours.outages = [][2]int{{change + 1, change + 2 + p.rng.IntN(20)}}
+		isPeerBlind := p.rng.IntN(3) == 0
+		if isPeerBlind {
+			peer.cut = [2]int{change - 1, change + 3}
+		}
+		p.run()
+		o := ours.outcome()
+		if isPeerBlind {
+			o.want(slices.Equal(o.messages, p.sent) || !o.Verdict.Sound())
+		} else {
+			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Intact)
 		}
 	})
 }

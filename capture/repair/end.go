@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
 )
 
@@ -100,7 +101,7 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
 
 // adoptEnd makes the further messages of a source holes. A loss ends if that source has seen
-// the end, or has received a packet after the loss. A stream without a list does not show its own losses.
+// the end, or has received a packet after the loss, or its next take explains the loss. A stream without a list does not show its own losses.
 func (f *filler) adoptEnd(theirs *listing.Recording) {
 	ours := f.w.View().Info()
 	if ours.HeadSeq == 0 {
@@ -116,10 +117,18 @@ func (f *filler) adoptEnd(theirs *listing.Recording) {
 	}
 	showsLosses := theirs.Take != 0
 	for _, d := range ours.Doubts {
-		if isLoss(d) && showsLosses && (hasEnded || theirs.To > d.Time) {
+		isExplained := hasEnded || theirs.To > d.Time || f.pair.wasOfSuccessor(d)
+		if isLoss(d) && showsLosses && isExplained {
 			f.settle(d)
 		}
 	}
+}
+
+// wasOfSuccessor reports whether the undecided packets of a killed capture were the first ones after a reset.
+// That is so if the other site was already receiving the next take when they began to wait.
+func (p pair) wasOfSuccessor(d moldcast.Doubt) bool {
+	wasRunning := func(next store.Times) bool { return next.From <= d.Time && d.Time < next.To }
+	return d.Reason == moldcast.Undecided && slices.ContainsFunc(p.successors, wasRunning)
 }
 
 // addEnd stores a fetched End of Session. The time may be 0.

@@ -49,7 +49,9 @@ type pair struct {
 
 	isAtMissedChange bool // see survey.isAtMissedChange
 
-	originals []*original // set by sourcesOf
+	// sourcesOf sets these.
+	originals  []*original
+	successors []store.Times // see survey.successorsOf
 }
 
 // newSurvey lists and pairs the recordings of both sites. Call setAsideMixed before anything is copied.
@@ -486,9 +488,24 @@ func (s *survey) sourcesOf(ref store.Ref) (sources []source) {
 	tails := only(s.pairs, func(p pair) bool { return p.ours.Ref() == ref && p.isTail() })
 	for _, p := range slices.Concat(takes, tails) {
 		p.originals = s.originalsOf(p.theirs)
+		p.successors = s.successorsOf(p.theirs)
 		sources = append(sources, p)
 	}
 	return sources
+}
+
+// successorsOf returns when the other site has received the takes that follow one of its own. It leaves out
+// those that we do not record from message 1, because our archive would not show what it lacks of them.
+func (s *survey) successorsOf(old *listing.Recording) (times []store.Times) {
+	tolerance := toleranceOf(s.ours)
+	for _, ours := range s.ours {
+		next := s.matchOf(ours)
+		follows := next != nil && next.Channel == old.Channel && next.From > old.To
+		if follows && ours.Extent.First == 1 {
+			times = append(times, store.Times{From: next.From - tolerance, To: next.To})
+		}
+	}
+	return times
 }
 
 // lacks reports whether none of our recordings stands for one of theirs. If we have recorded something else
