@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -607,7 +608,8 @@ func (w *world) verdict() {
 	// Check the costs. A packet that is late on all lines is requested, and arrives twice.
 	late := slices.Min(w.late)
 	needed += late
-	asks := uint64(w.requests*float64(needed)) + 5
+	asks := uint64(w.requests*float64(needed)) + 5 + w.badLuck(needed)
+	asks += 2 * uint64(len(w.steps)) // A loss at a step of the clock seems to follow a pause, so both of its sides are checked.
 	surplus := w.answered.Load() + n.Streamed + cannot.Count() - missing
 	extra := 2*needed + uint64(w.surplus*float64(missing+7*late)) + mostAnswer // Each answer may repeat two neighbours.
 	t.Logf("%d messages missing, in %d answers; %d requests of %d, %d messages for nothing of %d, repaired after %v of %v; %d gaps at once",
@@ -618,6 +620,19 @@ func (w *world) verdict() {
 	if w.check != nil {
 		w.check(t, w)
 	}
+}
+
+// badLuck returns three standard deviations of the tries that so many answers need from a server that
+// loses requests or answers at random. That matters if the lines lose little.
+func (w *world) badLuck(answers uint64) (tries uint64) {
+	for _, s := range w.servers {
+		success := (1 - s.deaf) * (1 - s.mute)
+		if success > 0 {
+			deviation := math.Sqrt(float64(answers)*(1-success)) / success
+			tries = max(tries, uint64(3*deviation))
+		}
+	}
+	return tries
 }
 
 // scenarioSize returns the number of messages in a session, and the number of
