@@ -32,7 +32,7 @@ const retryEvery = 10 * time.Second
 // it is safe for concurrent use, but only one goroutine may call Wait.
 type Node struct {
 	log      *slog.Logger
-	hub      mcast.Hub
+	hub      mcast.Lines
 	clock    mcast.Clock // With one clock, the idle channels share their wake-ups.
 	archive  *store.Archive
 	problems health.Log
@@ -50,11 +50,11 @@ type Node struct {
 
 // Open opens the lines of one or more channels, and keeps trying those that the host cannot open yet.
 // Lines with the same group and port must differ in sender or interface. It fails if no line opens.
-// Nothing is open after an error. If mayReload is set, the queues can hold the packets of a reload.
+// All channels must have the same Receiver.Host. Nothing is open after an error. If mayReload is set, the queues can hold the packets of a reload.
 func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
-	n := newNode(log)
-	n.hub.Backend = cfgs[0].RX
-	n.hub.Replaces = mayReload
+	host := mcast.HostOrSystem(cfgs[0].Receiver.Host)
+	n := newNode(log, host.NewClock())
+	n.hub = host.NewLines(cfgs[0].RX, mayReload)
 	channels, err := n.open(cfgs, len(cfgs) > 1, nil)
 	if err != nil {
 		return nil, err
@@ -67,8 +67,8 @@ func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
 	return n, nil
 }
 
-func newNode(log *slog.Logger) *Node {
-	return &Node{log: log, clock: mcast.NewClock(), problems: health.Log{To: log}, ends: make(chan struct{}, 1)}
+func newNode(log *slog.Logger, clock mcast.Clock) *Node {
+	return &Node{log: log, clock: clock, problems: health.Log{To: log}, ends: make(chan struct{}, 1)}
 }
 
 // open returns channels that do not run yet; see mcast.Hub.Open. For several, see Config.listen.

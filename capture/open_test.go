@@ -212,7 +212,7 @@ func open(cfgs ...Config) (Channels, error) {
 
 // runAlone runs the Node of one channel.
 func runAlone(ctx context.Context, c *Channel, archive *store.Archive) error {
-	n := newNode(c.health.log.To)
+	n := newNode(c.health.log.To, mcast.NewClock())
 	n.archive = archive
 	n.use(Channels{c})
 	n.Start(ctx)

@@ -276,7 +276,7 @@ func isNewer(v, other *store.View) bool {
 func hasStopped(v *store.View) bool {
 	const pause = 10 * time.Second
 	_, ended := v.Ended()
-	return ended || time.Since(v.Activity().LastTime.Time()) > pause
+	return ended || v.Archive().Now().Sub(v.Activity().LastTime.Time()) > pause
 }
 
 func rank(a store.Activity) int {

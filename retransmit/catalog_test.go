@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -136,7 +137,7 @@ func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Sessi
 // and so does the end of the test.
 func serveCatalog(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() retransmit.Stats) {
 	t.Helper()
-	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), nil)
+	conn, err := retransmit.Listen(mcast.System{}, netip.MustParseAddrPort("127.0.0.1:0"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
@@ -28,17 +29,20 @@ type ClientFiles struct {
 	Login string // the file with the line USER:PASSWORD; without one, the login is blank
 	TLS   bool
 	CA    string // PEM certificates that replace those of the system; implies TLS
+
+	Host mcast.Host // opens the connections; default mcast.System
 }
 
 // StreamClient dials recovery streams. It is safe for concurrent use.
 type StreamClient struct {
 	User, Password string
 	tls            *tls.Config
+	host           mcast.Host
 }
 
 // Open reads the files.
 func (f ClientFiles) Open() (c *StreamClient, err error) {
-	c = &StreamClient{}
+	c = &StreamClient{host: mcast.HostOrSystem(f.Host)}
 	if f.Login != "" {
 		c.User, c.Password, err = ReadLogin(f.Login, checkClientLogin)
 		if err != nil {
@@ -103,15 +107,20 @@ func ClientTLS(ca string) (*tls.Config, error) {
 // Dial connects to the recovery stream at HOST:PORT. With TLS, the certificate
 // must be valid for HOST.
 func (c *StreamClient) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: dialTimeout}
-	if c.tls == nil {
-		return dialer.DialContext(ctx, "tcp", addr)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := c.host.DialStream(ctx, "tcp", addr)
+	if err != nil || c.tls == nil {
+		return conn, err
 	}
-	conn, err := (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext(ctx, "tcp", addr)
-	if err != nil {
+	config := c.tls.Clone()
+	config.ServerName, _, _ = net.SplitHostPort(addr) // The dial has checked the form.
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return conn, nil
+	return secure, nil
 }
 
 // ServerTLS reads the PEM certificate and key of a server. It returns nil if both names are empty.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
@@ -17,7 +18,7 @@ var loopback = netip.MustParseAddrPort("127.0.0.1:0")
 // function stops it earlier and returns its counters.
 func serve(t *testing.T, cfg Config) (*Server, func() Stats) {
 	t.Helper()
-	conn, err := Listen(loopback, nil)
+	conn, err := Listen(mcast.System{}, loopback, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +34,7 @@ func serve(t *testing.T, cfg Config) (*Server, func() Stats) {
 	})
 	t.Cleanup(func() {
 		if st := stop(); t.Failed() {
-			t.Log(counted(st), conn.Counters())
+			t.Log(counted(st), conn.(*mcast.Conn).Counters())
 		}
 	})
 	return s, stop

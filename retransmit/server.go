@@ -61,8 +61,8 @@ const recvSize = 64
 
 // Listen opens the socket of a Server on a unicast address. Port 0 selects a
 // free port. Errors are those of mcast.Listen.
-func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
-	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
+func Listen(host mcast.Host, addr netip.AddrPort, log *slog.Logger) (mcast.Socket, error) {
+	return host.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
 }
 
 // Config configures a Server. Only Conn and Sessions are required.

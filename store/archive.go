@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -134,6 +135,9 @@ func (a *Archive) Dir() string { return a.backend.Name() }
 
 // Options returns the options with their defaults.
 func (a *Archive) Options() Options { return *a.tuned.Load() }
+
+// Now returns the time of Options.Clock. Only this time may be compared with stored ones.
+func (a *Archive) Now() time.Time { return a.opts.Clock() }
 
 // Backend returns the place of the archive, for the jobs.
 func (a *Archive) Backend() Backend { return a.backend }

@@ -23,10 +23,13 @@ const (
 // MaxJournalRuns is the number of recordings that one journal holds. One more begins the next journal.
 const MaxJournalRuns = journal.MaxRuns
 
+// FS is a file system. See also disk.Locker and remote.Sockets, which a simulated one can implement.
+type FS = vfs.FS
+
 // Options configure an Archive. The zero value of a field selects its default.
 // The caller checks the ranges of the numbers. None may be negative.
 type Options struct {
-	FS    vfs.FS           // default: the file system of the machine; any other has no locks
+	FS    FS               // default: the file system of the machine
 	Log   *slog.Logger     // default: nothing is logged
 	Clock func() time.Time // wall clock for seals, retention and the audit log
 	Node  string           // name of this machine in seals and in the audit log

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -16,7 +15,7 @@ import (
 
 // SetFindings replaces the findings of this process.
 func (v *View) SetFindings(faults []Fault) {
-	v.locked(func(h *holdings) { h.setFindings(faults, moldcast.StampOf(time.Now())) })
+	v.locked(func(h *holdings) { h.setFindings(faults, moldcast.StampOf(v.Archive().Now())) })
 }
 
 // StoreFindings makes the findings of this process those of the archive, if that can be written.

@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -54,6 +55,8 @@ type Config struct {
 	Rate        float64      // messages per second, beginning at the modification time
 	ITCH        bool         // use the ITCH 5.0 timestamps, which are in New York time; implied by ITCH with a date in its name
 	AssumesDate bool         // A name without a date stands for the day of the modification time.
+
+	Now func() time.Time // the time of day; default time.Now
 
 	// These are required.
 	Stdin    io.Reader                               // the file "-"
@@ -148,6 +151,9 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 }
 
 func newImporter(cfg Config) *importer {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
 	return &importer{
 		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
@@ -59,7 +58,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		paths = append(paths, f.path())
 	}
 	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
-	calendars, _ := store.ReadCalendars(im.archive, time.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := store.ReadCalendars(im.archive, im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
 	for _, t := range mixed {
 		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
 	}

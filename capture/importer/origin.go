@@ -46,7 +46,7 @@ func (t *take) beginChange() error {
 		return isOver
 	})
 	path := f.path()
-	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
+	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: im.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
 	if len(f.flows) > 0 { // Only a capture file has a period.
 		t.origin.fill.FileBegan = f.period.from.Time().UTC()
 	}

@@ -98,7 +98,7 @@ func (im *importer) isGuessed(group string) bool {
 
 // correctClocks returns s, unless a line has a wrong clock. Then it repeats the first pass with corrected times.
 func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, error) {
-	clocks := s.WrongClocks(moldcast.StampOf(time.Now()))
+	clocks := s.WrongClocks(moldcast.StampOf(im.Now()))
 	if len(clocks) == 0 {
 		return s, nil
 	}

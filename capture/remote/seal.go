@@ -3,10 +3,7 @@ package remote
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net/rpc"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -21,10 +18,16 @@ const sealLimit = 10 * time.Minute
 func Seal(ctx context.Context, a *store.Archive) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, sealLimit)
 	defer cancel()
-	sockets, _ := fs.Glob(os.DirFS(filepath.Join(a.Dir(), store.SocketDir)), "*"+socketSuffix) // The pattern is valid.
-	request := time.Now().UnixNano()                                                           // The channels of one process share a journal, and seal it once for each value.
-	for _, socket := range sockets {
-		err = errors.Join(err, DialerOf(a).call(ctx, strings.TrimSuffix(socket, socketSuffix), "Seal", request))
+	dir, err := a.Disk()
+	if err != nil {
+		return nil // No capture runs in a bucket.
+	}
+	names, _ := dir.List(store.SocketDir) // Without that folder, no capture runs.
+	request := time.Now().UnixNano()      // The channels of one process share a journal, and seal it once for each value.
+	for _, name := range names {
+		if channel, isSocket := strings.CutSuffix(name, socketSuffix); isSocket {
+			err = errors.Join(err, DialerOf(a).call(ctx, channel, "Seal", request))
+		}
 	}
 	return err
 }

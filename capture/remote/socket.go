@@ -19,15 +19,68 @@ const (
 	socketSuffix = ".sock"
 )
 
-// withAddress passes the address of a channel's socket to use. The address leads through
-// the open directory, because it may have only 107 bytes.
-func withAddress(a *store.Archive, channel string, use func(address string) error) error {
-	dir, err := os.Open(filepath.Join(a.Dir(), store.SocketDir))
+// Sockets are Unix domain sockets. A simulated file system implements them, to hold those of its archives.
+type Sockets interface {
+	// ListenAt replaces a socket that a killed process has left. Only the owner may connect.
+	ListenAt(path string) (net.Listener, error)
+	DialAt(path string) (net.Conn, error)
+}
+
+func socketsOf(a *store.Archive) Sockets {
+	if own, ok := a.Options().FS.(Sockets); ok {
+		return own
+	}
+	return hostSockets{}
+}
+
+func pathOf(a *store.Archive, channel string) string {
+	return filepath.Join(a.Dir(), store.SocketDir, channel+socketSuffix)
+}
+
+type hostSockets struct{}
+
+// shortAddress returns an address that leads through the open directory, because an address
+// may have only 107 bytes. It is valid until the caller closes the directory.
+func shortAddress(path string) (address string, dir *os.File, err error) {
+	dir, err = os.Open(filepath.Dir(path))
 	if err != nil {
-		return err
+		return "", nil, err
+	}
+	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)), dir, nil
+}
+
+func (hostSockets) DialAt(path string) (net.Conn, error) {
+	address, dir, err := shortAddress(path)
+	if err != nil {
+		return nil, err
 	}
 	defer dir.Close()
-	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), channel+socketSuffix))
+	return net.Dial("unix", address)
+}
+
+func (hostSockets) ListenAt(path string) (net.Listener, error) {
+	address, dir, err := shortAddress(path)
+	if err != nil {
+		return nil, err
+	}
+	_ = os.Remove(address) // Listen reports if it is still there.
+	listener, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(context.Background(), "unix", address)
+	if err != nil {
+		dir.Close()
+		return nil, err
+	}
+	return dirListener{listener, dir}, nil
+}
+
+// A dirListener keeps the directory open, because Close removes the socket by its address.
+type dirListener struct {
+	net.Listener
+	dir *os.File
+}
+
+func (l dirListener) Close() error {
+	defer l.dir.Close()
+	return l.Listener.Close()
 }
 
 // A Dialer connects to the capture of a channel. It fails if there is none.
@@ -35,25 +88,17 @@ type Dialer func(channel string) (net.Conn, error)
 
 // DialerOf returns the Dialer for the sockets of an archive.
 func DialerOf(a *store.Archive) Dialer {
-	return func(channel string) (net.Conn, error) { return dial(a, channel) }
+	return func(channel string) (net.Conn, error) { return socketsOf(a).DialAt(pathOf(a, channel)) }
 }
 
 // HasCapture reports whether a capture of a channel is running.
 func HasCapture(a *store.Archive, channel string) bool {
-	conn, err := dial(a, channel)
+	conn, err := DialerOf(a)(channel)
 	if err != nil {
 		return false
 	}
 	conn.Close()
 	return true
-}
-
-func dial(a *store.Archive, channel string) (conn net.Conn, err error) {
-	err = withAddress(a, channel, func(address string) error {
-		conn, err = net.Dial("unix", address)
-		return err
-	})
-	return conn, err
 }
 
 // A NewHandler returns a value with the methods that one connection calls. Those that begin to change a recording
@@ -62,25 +107,23 @@ type NewHandler func(awaitTurn func()) any
 
 // Serve serves the socket of a channel, until ctx is done or the socket fails. The caller holds the lock of the channel.
 func Serve(ctx context.Context, a *store.Archive, channel string, newHandler NewHandler) error {
-	var turn sync.Mutex
+	turn := make(chan struct{}, 1)
 	var serving sync.WaitGroup
 	defer serving.Wait()
-	return withAddress(a, channel, func(address string) error {
-		_ = os.Remove(address) // A killed capture leaves it behind. Listen reports if it is still there.
-		listener, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(ctx, "unix", address)
+	listener, err := socketsOf(a).ListenAt(pathOf(a, channel))
+	if err != nil {
+		return err
+	}
+	closeOnce := sync.OnceFunc(func() { listener.Close() })
+	defer closeOnce()
+	defer context.AfterFunc(ctx, closeOnce)()
+	for {
+		conn, err := listener.Accept()
 		if err != nil {
 			return err
 		}
-		defer listener.Close()
-		defer context.AfterFunc(ctx, func() { listener.Close() })()
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return err
-			}
-			serving.Go(func() { serveInTurn(ctx, conn, &turn, newHandler) })
-		}
-	})
+		serving.Go(func() { serveInTurn(ctx, conn, turn, newHandler) })
+	}
 }
 
 // restrictToOwner runs before the socket is bound. Linux then creates its file with this mode.
@@ -89,11 +132,11 @@ func restrictToOwner(_, _ string, socket syscall.RawConn) (err error) {
 	return cmp.Or(controlErr, err)
 }
 
-func serveInTurn(ctx context.Context, conn net.Conn, turn *sync.Mutex, newHandler NewHandler) {
+func serveInTurn(ctx context.Context, conn net.Conn, turn chan struct{}, newHandler NewHandler) {
 	endTurn := func() {}
 	awaitTurn := sync.OnceFunc(func() {
-		turn.Lock()
-		endTurn = turn.Unlock
+		turn <- struct{}{}
+		endTurn = func() { <-turn }
 	})
 	ServeConn(ctx, conn, newHandler(awaitTurn))
 	endTurn()

@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
@@ -51,7 +50,7 @@ func (j *Job) accept(ctx context.Context, a *store.Archive, hasFaults bool, r *R
 		err := j.acceptDoubts(w, r)
 		if err == nil && hasFaults {
 			all := moldcast.Range{First: 1, Next: max(w.View().Extent().Next, 2)}
-			w.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: all, Time: moldcast.StampOf(time.Now()), State: moldcast.Accepted})
+			w.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: all, Time: moldcast.StampOf(w.View().Archive().Now()), State: moldcast.Accepted})
 		}
 		return err
 	})

@@ -202,7 +202,7 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 // looks again instead of guessing their take, because the peer would copy that guess.
 func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
 	isCapture := c.Feed != nil
-	return isCapture && time.Since(r.View.Activity().LastTime.Time()).Abs() < time.Duration(longestLag)
+	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < time.Duration(longestLag)
 }
 
 // addContained adds the packets within a range of a redundant recording that another of our recordings holds too.

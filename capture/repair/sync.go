@@ -248,7 +248,7 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 	}
 	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.found.isLatest(r) }
 	for _, r := range slices.Concat(latest, only(c.found.redundant, needsReload)) {
-		_ = mcast.Sleep(ctx, decisionTime-max(time.Since(r.From.Time()), 0)) // The next step notices an interruption.
+		_ = mcast.Sleep(ctx, decisionTime-max(c.Archive.Now().Sub(r.From.Time()), 0)) // The next step notices an interruption.
 		remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
 	}
 }

@@ -99,6 +99,7 @@ type Config struct {
 	StepEvery time.Duration
 
 	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
+	Host     mcast.Host   // provides the default sockets and clock; default mcast.System
 	Clock    mcast.Clock
 	Log      *slog.Logger
 }
@@ -108,15 +109,17 @@ func (c *Config) EnsureDefaults() {
 	if c.Framing == nil {
 		c.Framing = feed.MoldUDP64{}
 	}
+	c.Host = mcast.HostOrSystem(c.Host)
 	if c.Clock == nil {
-		c.Clock = mcast.NewClock()
+		c.Clock = c.Host.NewClock()
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	if c.Peers.Dial == nil {
+		host := c.Host
 		c.Peers.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			return host.DialStream(ctx, "tcp", addr)
 		}
 	}
 	c.StepEvery = cmp.Or(c.StepEvery, 50*time.Millisecond)

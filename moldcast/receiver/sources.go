@@ -128,7 +128,7 @@ func OpenSources(cfg Config, inbox *mcast.Inbox) (*Sources, error) {
 		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
 	}
 	if len(cfg.Servers) > 0 && cfg.Requests == nil {
-		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
+		conn, err := cfg.Host.Listen(mcast.ListenConfig{Log: cfg.Log})
 		if err != nil {
 			return nil, fmt.Errorf("socket for requests: %w", err)
 		}

@@ -125,7 +125,7 @@ func TestAnOddAnswerIsNeverDamage(t *testing.T) {
 func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
 	envtest.LongOnly(t)
 	s := startBucket(t)
-	b := Must(s3.Open(plainURL, nil, s3.Protection{}))
+	b := Must(s3.Open(plainURL, nil, s3.Protection{}, nil))
 	s.Alter(func(request s3test.Request, r *http.Response) {
 		if path.Base(request.Path) == "key" {
 			clear(r.Header)

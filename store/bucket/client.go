@@ -57,7 +57,7 @@ func clientOf(a *store.Archive) *client {
 func (c *client) bucket(url string) (*s3.Bucket, error) {
 	known, ok := c.buckets.Load(url)
 	if !ok {
-		b, err := s3.Open(url, c.cache, c.protection())
+		b, err := s3.Open(url, c.cache, c.protection(), c.opts.Dial)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +88,7 @@ func Tune(a *store.Archive, o Options) {
 
 // Reach returns an error unless this process can list a bucket. It writes nothing.
 func Reach(ctx context.Context, url string) error {
-	b, err := s3.Open(url, nil, s3.Protection{})
+	b, err := s3.Open(url, nil, s3.Protection{}, nil)
 	if err == nil {
 		_, err = b.List(ctx, disk.IdentityFile+"/") // No archive has this folder, so the answer is short.
 	}

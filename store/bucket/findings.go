@@ -7,7 +7,6 @@ import (
 	"maps"
 	"regexp"
 	"strconv"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -74,7 +73,7 @@ func (c *catalog) storeFindings(v *store.View, found *history.Found) error {
 	}
 	v.Replace(func(s store.Sealed) store.Sealed {
 		s.Found = found.Faults
-		s.FoundAt = moldcast.StampOf(time.Now())
+		s.FoundAt = moldcast.StampOf(v.Archive().Now())
 		return s
 	})
 	return nil

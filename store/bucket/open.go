@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path"
 	"strings"
 	"time"
@@ -47,6 +48,9 @@ type Options struct {
 
 	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.
 	Interrupt context.Context
+
+	// Dial opens the connections to the object store. The default is TCP of this machine.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // IsURL reports whether the name of an archive means a bucket.

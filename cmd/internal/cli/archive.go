@@ -27,7 +27,6 @@ func (e *env) storeOptionsOf(c *config.Config, local store.Options) bucket.Optio
 	o := c.WithCache(local)
 	o.Log = e.log
 	o.Hours = c.Hours
-	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
 	return o
 }
 

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/node"
@@ -50,7 +48,7 @@ func runCapture(ctx context.Context, e *env) error {
 	n, err := node.OpenCapture(e.nodeOptions(), func(c *config.Config) bucket.Options {
 		o := c.StoreOptions()
 		o.Sync -= c.Delay()
-		o.HostClock = capture.HostClock(e.log)
+		o.HostClock = c.Host.ClockState(e.log)
 		return e.storeOptionsOf(c, o)
 	})
 	if err != nil {
@@ -178,5 +176,5 @@ func exitStalled(e *env, archive string, h store.Health) {
 	const format = "moldtape: stopped without a last sync, because nothing was written to %s for %v; messages that are not synced are lost (%s in memory); " +
 		"check the disk, and look for a moldtape process that is suspended\n"
 	e.stderr.Finish(fmt.Sprintf(format, archive, blockedLimit, term.Bytes(uint64(h.Waiting))), stderrHurry)
-	os.Exit(exitFault)
+	e.system.Exit(exitFault)
 }

@@ -67,6 +67,7 @@ var usageErrors = []error{
 
 // env is what the commands of one run share.
 type env struct {
+	system System
 	stdin  io.Reader
 	stdout *checkedWriter
 	stderr *term.Stderr
@@ -105,7 +106,12 @@ type env struct {
 
 // Main runs the command line and returns the exit code.
 func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	e := &env{stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}, remarks: map[string]int{}}
+	return MainOn(linux{}, args, stdin, stdout, stderr)
+}
+
+// MainOn is Main on another System, such as a machine of the simulation.
+func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	e := &env{system: system, stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}, remarks: map[string]int{}}
 	root := newRoot(e)
 	root.SetArgs(args)
 	ctx, stop := e.watchSignals()
@@ -163,6 +169,7 @@ func (e *env) load(command string) (*config.Config, error) {
 	if err := cfg.Zone.CheckDefault(); err != nil {
 		return nil, usagef("%v", err)
 	}
+	cfg.Host = e.system.Host()
 	return cfg, nil
 }
 
@@ -175,7 +182,7 @@ func (e *env) use(cfg *config.Config) {
 	} else {
 		e.stderr.SetLog(isJSON, level)
 	}
-	e.zone = term.Zone{Location: e.cfg.Zone.Location()}
+	e.zone = term.Zone{Location: e.cfg.Zone.Location(), Wall: e.cfg.Host.Now}
 	for _, warning := range e.cfg.Warnings {
 		e.log.Warn(warning.String())
 	}

@@ -27,7 +27,7 @@ func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, std
 
 // testEnv returns the env of a command that works on an archive and logs nothing.
 func testEnv(t testing.TB, archive string, stdout io.Writer) *env {
-	e := &env{stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(io.Discard), hurry: t.Context(), remarks: map[string]int{}}
+	e := &env{system: linux{}, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(io.Discard), hurry: t.Context(), remarks: map[string]int{}}
 	e.overrides = []config.Override{{Key: "archive", Value: archive}, {Key: "tz", Value: "UTC"}}
 	if err := e.setUp("test"); err != nil {
 		t.Fatal(err)

@@ -88,7 +88,7 @@ func openExisting(e *env) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	existing, err := store.Open(dir, store.Options{})
+	existing, err := store.Open(dir, store.Options{FS: e.cfg.Host.FS})
 	if err != nil && e.cfg.InBucket() {
 		return nil, fmt.Errorf("this user has recorded nothing for %s on this host, and only a node signs its statements: %w", e.cfg.ArchiveName(), err)
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"os"
-	"os/signal"
 	"syscall"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -11,9 +10,9 @@ import (
 
 // reloadOnHangup also works under nohup. Signals that arrive during a reload cause one more.
 func (e *env) reloadOnHangup() {
-	signal.Ignore(syscall.SIGHUP) // This takes it from watchSignals.
+	e.system.Ignore(syscall.SIGHUP) // This takes it from watchSignals.
 	e.hangups = make(chan os.Signal, 1)
-	signal.Notify(e.hangups, syscall.SIGHUP)
+	e.system.Notify(e.hangups, syscall.SIGHUP)
 }
 
 // A runningNode is a node of capture or retransmit.
@@ -50,6 +49,6 @@ func (e *env) reloadUntilEnd(command string, n runningNode) {
 // printReloaded prints the ready event again. The reader of the first one may have left, which must not end the node.
 func (e *env) printReloaded(ready node.Ready) {
 	e.log.Info("the configuration is reloaded", "channels", len(e.cfg.Channels))
-	signal.Ignore(syscall.SIGPIPE)
+	e.system.Ignore(syscall.SIGPIPE)
 	_ = e.printReady(ready)
 }

@@ -212,7 +212,7 @@ func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, e
 	addr, hasPrefix := strings.CutPrefix(from, "tcp://")
 	peer, isValid := config.ParsePeer(addr)
 	keys, err := c.cfg.Receiver(peer)
-	return receiver.Config{Peers: keys.Peers}, hasPrefix && isValid, err
+	return receiver.Config{Peers: keys.Peers, Host: keys.Host}, hasPrefix && isValid, err
 }
 
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.

@@ -7,6 +7,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
 )
 
 const (
@@ -21,6 +23,23 @@ const (
 	blockedLimit = 5 * time.Second
 )
 
+// A System is the operating system of a process. The methods are those of the packages signal and os.
+type System interface {
+	Host() config.Host
+	Notify(chan<- os.Signal, ...os.Signal)
+	Ignore(...os.Signal)
+	Stop(chan<- os.Signal)
+	Exit(code int)
+}
+
+type linux struct{}
+
+func (linux) Host() config.Host                               { return config.ThisHost() }
+func (linux) Notify(c chan<- os.Signal, signals ...os.Signal) { signal.Notify(c, signals...) }
+func (linux) Ignore(signals ...os.Signal)                     { signal.Ignore(signals...) }
+func (linux) Stop(c chan<- os.Signal)                         { signal.Stop(c) }
+func (linux) Exit(code int)                                   { os.Exit(code) }
+
 // watchSignals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels.
 // The last two also cancel e.hurry. A second signal cancels it with the
 // cause errInterrupted, and ends the process if the command does not return in time.
@@ -31,9 +50,9 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(hurry)
 	e.interrupt, e.hurry = ctx, hurry
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	e.system.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	if !signal.Ignored(syscall.SIGHUP) { // With nohup, the process outlives its terminal.
-		signal.Notify(signals, syscall.SIGHUP)
+		e.system.Notify(signals, syscall.SIGHUP)
 	}
 	go func() {
 		var first time.Time
@@ -44,10 +63,10 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 				return
 			case <-exit:
 				e.stderr.Finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
-				os.Exit(exitInterrupted)
+				e.system.Exit(exitInterrupted)
 			case <-blocked:
 				e.stderr.Finish("moldtape: stopped by a signal while it waited for input or output\n", stderrHurry)
-				os.Exit(exitInterrupted)
+				e.system.Exit(exitInterrupted)
 			case s := <-signals:
 				if s != os.Interrupt {
 					startHurry(nil)
@@ -66,7 +85,7 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 		}
 	}()
 	return ctx, func() {
-		signal.Stop(signals)
+		e.system.Stop(signals)
 		finish()
 	}
 }

@@ -48,10 +48,13 @@ func (c checker) checkBucket() (faults Faults) {
 	return faults
 }
 
-// WithCache adds the cache for reads from a bucket, and the protection of new objects,
+// WithCache adds the Host, the cache for reads from a bucket, and the protection of new objects,
 // to the options of an archive. Without a home directory, the cache is in memory.
 func (c *Config) WithCache(local store.Options) bucket.Options {
-	o := bucket.Options{Options: local}
+	o := bucket.Options{Options: local, Dial: c.Host.DialStream}
+	o.FS = c.Host.FS
+	o.Clock = c.Host.Now
+	o.Node = c.Host.Name
 	o.CacheDir, _ = ownDir("CACHE_DIRECTORY", "XDG_CACHE_HOME", ".cache")
 	o.CacheSize = int64(c.CacheSize)
 	o.ObjectLock = c.ObjectLock

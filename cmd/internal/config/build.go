@@ -176,6 +176,7 @@ func (c *Config) Receiver(peers ...Peer) (receiver.Config, error) {
 }
 
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
+	cfg.Host = c.Host.Host
 	cfg.Arbiter = arbiter.Config{
 		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval, From: channel.firstWanted(),
 		Gap: gap.Config{Timeout: channel.GapTimeout, Threshold: channel.RecoveryThreshold},
@@ -190,7 +191,7 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 			return cfg, c.Wrong(prefix+"request_server", err)
 		}
 	}
-	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
+	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA, Host: c.Host.Host}.Open()
 	if err != nil {
 		return cfg, c.Wrong(prefix+"recovery", err)
 	}

@@ -60,6 +60,9 @@ type Config struct {
 	Publish   `for:"publish"`
 	Listen    `for:"listen"`
 
+	// Host runs the command. It is no key.
+	Host Host
+
 	// Defaults apply to every channel. Commands other than capture read them directly.
 	Defaults Channel
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.

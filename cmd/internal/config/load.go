@@ -70,7 +70,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
+	c := &Config{Host: ThisHost(), owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	c.Opener = books.NewOpener(c.BookSettings)
 	return c

@@ -2,8 +2,10 @@ package config
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -127,6 +129,7 @@ func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) erro
 	if err := s.check(feedName); err != nil {
 		return err
 	}
+	cfg.Host = c.Host.Host
 	_, port, _ := splitAddress(string(s.Addr))
 	if s.IsAtSender() { // The receiver inserts the sender's address.
 		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: mcast.At(netip.AddrPortFrom(netip.Addr{}, port)), Window: s.Window})
@@ -165,6 +168,10 @@ func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 }
 
 func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
+	c.lasting.venues.Listen = c.Host.Listen
+	c.lasting.venues.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
+		return c.Host.DialStream(ctx, "tcp4", addr.String())
+	}
 	c.lasting.venues.Dir, err = c.quotaDir()
 	if err != nil {
 		return nil, err

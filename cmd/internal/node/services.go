@@ -64,7 +64,7 @@ func newShared(images venue.Images) *shared {
 }
 
 func (sh *shared) newServices(c *config.Config, log *slog.Logger, names *resolver) *Services {
-	return &Services{sockets: sockets{resolver: names}, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
+	return &Services{sockets: sockets{host: mcast.HostOrSystem(c.Host.Host), resolver: names}, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
 }
 
 // newServices returns the only Services of a process.
@@ -271,7 +271,7 @@ func (s *Services) listenRequests(o offer, refresh mcast.Socket) (server, error)
 }
 
 func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retransmit.Server, error) {
-	conn, err := retransmit.Listen(addr, s.log)
+	conn, err := retransmit.Listen(s.host, addr, s.log)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,7 @@ func (r *resolver) lookUp(host string) error {
 
 // sockets opens and owns those of the servers.
 type sockets struct {
+	host     mcast.Host
 	open     []io.Closer
 	named    []config.Address
 	resolver *resolver
@@ -81,7 +82,7 @@ func (s *sockets) listenTCP(addr config.Address) (net.Listener, error) {
 			network = "tcp4"
 		}
 	}
-	l, err := net.Listen(network, string(addr))
+	l, err := s.host.ListenStream(network, string(addr))
 	if err == nil {
 		s.open = append(s.open, l)
 	}

@@ -76,10 +76,13 @@ func (t Table) Rowf(label, format string, args ...any) { t.Row(label, fmt.Sprint
 
 // A Zone formats times in one time zone. The times do not name it, so a table
 // should name it once.
-type Zone struct{ *time.Location }
+type Zone struct {
+	*time.Location
+	Wall func() time.Time // the clock of the host; only Now needs it
+}
 
 // Now returns the current time in the zone.
-func (z Zone) Now() time.Time { return time.Now().In(z.Location) }
+func (z Zone) Now() time.Time { return z.Wall().In(z.Location) }
 
 // Time formats t to the second. It returns "-" for nil.
 func (z Zone) Time(t *time.Time) string { return z.format(t, time.DateTime) }

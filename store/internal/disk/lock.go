@@ -12,10 +12,18 @@ import (
 
 // A Lock excludes other writers from a name until Release, or until its process ends.
 // It is a write lock of fcntl(2) on one byte of LockFile, so it needs no free space.
-// A file system in memory has no other processes, so its locks always succeed.
+// On another file system than that of the host, the locks are those of its Locker. Without one, they always succeed.
 type Lock struct {
-	file     *os.File // nil in memory
-	released sync.Once
+	release func() // may be called twice
+}
+
+// A Locker is a file system in memory that several simulated processes share.
+type Locker interface {
+	// LockName takes the lock of a path. Unless it waits, it returns a nil release if another caller has that lock.
+	LockName(path string, waits bool) (release func(), err error)
+
+	// IsLocked reports whether any caller has the lock of a path.
+	IsLocked(path string) bool
 }
 
 // TryLock takes the lock of a name, which need not be that of a file. It returns ErrLocked
@@ -35,7 +43,7 @@ func (d Dir) Lock(name string) (*Lock, error) {
 
 func (d Dir) lock(name string, command int) (*Lock, error) {
 	if !d.isOfHost() {
-		return &Lock{}, nil
+		return d.lockInMemory(name, command == unix.F_OFD_SETLKW)
 	}
 	f, err := d.openLockFile()
 	if err != nil {
@@ -43,13 +51,28 @@ func (d Dir) lock(name string, command int) (*Lock, error) {
 	}
 	err = fcntl(f.Fd(), command, byteOf(name, unix.F_WRLCK))
 	if err == nil {
-		return &Lock{file: f}, nil
+		return &Lock{sync.OnceFunc(func() { unlock(f) })}, nil
 	}
 	f.Close()
 	if err == unix.EAGAIN || err == unix.EACCES {
 		return nil, ErrLocked
 	}
 	return nil, fmt.Errorf("lock %s: %s: %w; the file system must support the locks of fcntl", d.Path(name), f.Name(), err)
+}
+
+func (d Dir) lockInMemory(name string, waits bool) (*Lock, error) {
+	locker, hasLocks := d.FS.(Locker)
+	if !hasLocks {
+		return &Lock{func() {}}, nil
+	}
+	release, err := locker.LockName(d.Path(name), waits)
+	if err != nil {
+		return nil, err
+	}
+	if release == nil {
+		return nil, ErrLocked
+	}
+	return &Lock{sync.OnceFunc(release)}, nil
 }
 
 // openLockFile opens LockFile for writing, and creates it if necessary.
@@ -102,6 +125,9 @@ func (d Dir) Claim(name string) (*Lock, error) {
 
 // Claimed reports whether a writer holds the lock of a name. It needs only read access.
 func (d Dir) Claimed(name string) bool {
+	if locker, hasLocks := d.FS.(Locker); hasLocks {
+		return locker.IsLocked(d.Path(name))
+	}
 	f, err := d.Open(LockFile)
 	if err != nil {
 		return false
@@ -114,16 +140,16 @@ func (d Dir) Claimed(name string) bool {
 
 // Release ends the lock. It does nothing for nil, and for a second call.
 func (l *Lock) Release() {
-	if l != nil && l.file != nil {
-		l.released.Do(l.close)
+	if l != nil {
+		l.release()
 	}
 }
 
-// close ignores errors, because the file has no content.
-func (l *Lock) close() {
+// unlock closes the file of a lock. It ignores errors, because the file has no content.
+func unlock(f *os.File) {
 	// Closing alone would leave the lock to a child process that is between fork and exec.
-	_ = fcntl(l.file.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_UNLCK})
-	l.file.Close()
+	_ = fcntl(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_UNLCK})
+	f.Close()
 }
 
 // Locks are released together. They are safe for concurrent use.

@@ -83,8 +83,8 @@ func ParseEncryption(text string) (encrypt.ServerSide, error) {
 }
 
 // Open prepares the use of s3://BUCKET/PREFIX without a request. The environment
-// supplies the endpoint and the credentials.
-func Open(address string, cache *Cache, p Protection) (*Bucket, error) {
+// supplies the endpoint and the credentials. With a nil dial, the connections are those of this machine.
+func Open(address string, cache *Cache, p Protection, dial Dial) (*Bucket, error) {
 	if err := CheckURL(address); err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func Open(address string, cache *Cache, p Protection) (*Bucket, error) {
 		return nil, err
 	}
 	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
-	b.client, err = newClient()
+	b.client, err = newClient(dial)
 	if err != nil {
 		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
 	}
@@ -119,7 +119,7 @@ func (b *Bucket) Protect(p Protection) error {
 // URL returns the address of a key. For an empty key it is that of the prefix.
 func (b *Bucket) URL(key string) string { return scheme + path.Join(b.name, b.prefix, key) }
 
-func newClient() (*minio.Client, error) {
+func newClient(dial Dial) (*minio.Client, error) {
 	endpoint, err := url.Parse(Endpoint())
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, errors.New("AWS_ENDPOINT_URL is invalid; want http://HOST:PORT or https://HOST:PORT") // It may hold a secret.
@@ -130,7 +130,7 @@ func newClient() (*minio.Client, error) {
 		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
 	}
 	transport, _ := minio.DefaultTransport(false) // It cannot fail.
-	transport.DialContext = dial
+	transport.DialContext = dial.watched
 	transport.ResponseHeaderTimeout = 0 // It would count the time in which the kernel still sends.
 	transport.IdleConnTimeout = patience / 2
 	transport.MaxIdleConnsPerHost = 64

@@ -40,7 +40,7 @@ func TestErrorsMatchWhatTheyMean(t *testing.T) {
 	t.Setenv("AWS_ENDPOINT_URL_S3", "http://store.invalid")
 	t.Setenv("AWS_S3_ADDRESSING_STYLE", "")
 	t.Setenv("AWS_CA_BUNDLE", "")
-	b := Must(Open("s3://tape/a/", nil, Protection{}))
+	b := Must(Open("s3://tape/a/", nil, Protection{}, nil))
 	Check(b.explain("read", "key", nil))
 	for _, c := range []struct {
 		cause error
@@ -98,7 +98,7 @@ func openAt(t *testing.T, server *httptest.Server, bundle string) *Bucket {
 	} {
 		t.Setenv("AWS_"+name, value)
 	}
-	return Must(Open("s3://tape/a/", nil, Protection{}))
+	return Must(Open("s3://tape/a/", nil, Protection{}, nil))
 }
 
 func TestABucketIsOnlyUnavailableUntilItsCertificatesAppear(t *testing.T) {

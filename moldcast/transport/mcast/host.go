@@ -1,0 +1,75 @@
+package mcast
+
+import (
+	"context"
+	"net"
+	"time"
+)
+
+// A Host provides the clocks and sockets of a process. It is System, or a simulated machine
+// that runs in the virtual time of testing/synctest. It is safe for concurrent use.
+type Host interface {
+	// Now returns the time of day. It may step, so it must not measure a duration.
+	Now() time.Time
+
+	// NewClock returns a Clock whose time of day is that of Now.
+	NewClock() Clock
+
+	// NewLines returns the lines of a process, of which none is open yet. For the arguments, see Hub.
+	NewLines(backend Backend, replaces bool) Lines
+
+	// Listen is the function Listen.
+	Listen(ListenConfig) (Socket, error)
+
+	// DialStream and ListenStream are net.Dialer.DialContext and net.Listen, for TCP.
+	DialStream(ctx context.Context, network, address string) (net.Conn, error)
+	ListenStream(network, address string) (net.Listener, error)
+}
+
+// Lines are the lines of all channels of a process. Hub describes the methods.
+type Lines interface {
+	Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error)
+	Remove([]*Inbox)
+	SetDelay(time.Duration)
+}
+
+// System is the Host on which this process runs.
+type System struct{}
+
+// HostOrSystem returns System if h is nil.
+func HostOrSystem(h Host) Host {
+	if h == nil {
+		return System{}
+	}
+	return h
+}
+
+// Now implements Host.
+func (System) Now() time.Time { return time.Now() }
+
+// NewClock implements Host.
+func (System) NewClock() Clock { return NewClock() }
+
+// NewLines implements Host.
+func (System) NewLines(backend Backend, replaces bool) Lines {
+	return &Hub{Backend: backend, Replaces: replaces}
+}
+
+// Listen implements Host.
+func (System) Listen(c ListenConfig) (Socket, error) {
+	conn, err := Listen(c)
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// DialStream implements Host.
+func (System) DialStream(ctx context.Context, network, address string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+// ListenStream implements Host.
+func (System) ListenStream(network, address string) (net.Listener, error) {
+	return net.Listen(network, address)
+}
