@@ -22,7 +22,8 @@ const (
 type meanings struct {
 	all map[uint64]*meaning
 	// recent is a cache, because a look into the map would take a third of the time of a search in ITCH.
-	recent [recentKeys]binding
+	// It is nil until the first set, because the detection of a protocol creates dozens of selectors.
+	recent *[recentKeys]binding
 }
 
 type binding struct {
@@ -31,6 +32,9 @@ type binding struct {
 }
 
 func (ms *meanings) get(id uint64) *meaning {
+	if ms.recent == nil {
+		return noMeaning
+	}
 	b := &ms.recent[id%recentKeys]
 	if b.id != id {
 		*b = binding{id, ms.all[id]}
@@ -39,6 +43,9 @@ func (ms *meanings) get(id uint64) *meaning {
 }
 
 func (ms *meanings) set(id uint64, m *meaning) {
+	if ms.recent == nil {
+		ms.recent = new([recentKeys]binding)
+	}
 	if len(ms.all) >= maxKeys {
 		clear(ms.all)
 	}
@@ -48,5 +55,7 @@ func (ms *meanings) set(id uint64, m *meaning) {
 
 func (ms *meanings) forget(id uint64) {
 	delete(ms.all, id)
-	ms.recent[id%recentKeys] = binding{id, nil}
+	if ms.recent != nil {
+		ms.recent[id%recentKeys] = binding{id, nil}
+	}
 }
