@@ -37,7 +37,7 @@ const (
 	healWorkers = 4               // channels at a time
 
 	lastDay      = moldcast.Stamp(24 * time.Hour)
-	longestReach = 7 * lastDay // of an outage whose recordings are fetched
+	longestReach = 7 * lastDay // of the first search, and of one after a long fault
 )
 
 // A healer fetches the messages that the receiver does not request, such as those of an earlier session.
@@ -56,7 +56,7 @@ type healTask struct {
 	addr   string
 	source receiver.Config
 	peer   *peerList      // has no list for a request server
-	since  moldcast.Stamp // where the search begins until it has succeeded, or 0
+	synced moldcast.Stamp // when the last search that has succeeded began, or 0
 
 	feed repair.FeedCheck
 
@@ -98,8 +98,9 @@ func (c *Channel) faultOf(f sourceFault) string {
 // isDue doubles the pause after each failure, up to longestSkip.
 func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 || looks%longestSkip == 0 }
 
-// Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. It covers the last
-// day, and the time in which the capture was down. The servers of other venues allow only the receiver's login.
+// Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. Its first search covers
+// a week, and each later one reaches a day before the last success. So it also covers an outage, a new disk,
+// or a peer that was unreachable for days. The servers of other venues allow only the receiver's login.
 func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote.Dialer, by string) {
 	h := &healer{archive: archive, dial: dial, by: by, tasks: map[*Channel][]*healTask{}, peers: map[string]*peerList{}}
 	for _, c := range cs {
@@ -126,7 +127,7 @@ func (h *healer) addTasks(c *Channel) {
 	}
 	all := c.cfg.Receiver
 	for _, addr := range all.Peers.Addrs {
-		source := receiver.Config{Peers: all.Peers}
+		source := receiver.Config{Peers: all.Peers, Host: all.Host}
 		source.Peers.Addrs = []string{addr}
 		key := fmt.Sprintln(addr, all.Peers.User, all.Peers.Password)
 		if h.peers[key] == nil {
@@ -136,7 +137,7 @@ func (h *healer) addTasks(c *Channel) {
 	}
 	for _, server := range all.Servers {
 		if !server.IsAtSender() { // Only a live stream shows its sender.
-			source := receiver.Config{Servers: []receiver.Server{server}, Clock: all.Clock}
+			source := receiver.Config{Servers: []receiver.Server{server}, Host: all.Host, Clock: all.Clock}
 			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
 			h.tasks[c] = append(h.tasks[c], &healTask{addr: server.String(), source: source, peer: new(peerList)})
 		}
@@ -336,14 +337,15 @@ func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*
 		return err
 	}
 	now := c.clock.Wall()
-	for _, r := range ours {
-		t.since = moldcast.MinNonZero(t.since, max(r.To, now-longestReach))
-	}
 	calendars, _ := store.ReadCalendars(s.Archive, now.Time(), store.Indexed) // Without hours, the evidence is only less exact.
-	within := store.Times{From: moldcast.MinNonZero(t.since, now-lastDay), To: now + lastDay}
-	if err := s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), within); err != nil {
-		return err
+	search := func(from moldcast.Stamp) error {
+		return s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), store.Times{From: from, To: now + lastDay})
 	}
-	t.since = 0
-	return nil
+	err = search(max(min(t.synced, now)-lastDay, now-longestReach))
+	if err == nil {
+		t.synced = now
+	} else if !errors.As(err, new(*repair.OtherFeedError)) {
+		_ = search(now - lastDay) // Damage of an earlier day must not keep today incomplete. The first error is reported.
+	}
+	return err
 }
