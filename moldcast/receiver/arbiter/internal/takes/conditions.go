@@ -83,6 +83,14 @@ func (pr *probation) endsTarget() bool {
 	return (isLater || pr.conflicts()) && pr.sample(t) != merge.Same
 }
 
+// followsEmptyDay reports whether pr goes back below the heartbeats of an earlier day, of which no message is stored.
+// No conflict can then show the restart, and today's messages would fill yesterday's hole.
+func (pr *probation) followsEmptyDay() bool {
+	t := pr.target
+	goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
+	return goesBack && !t.HasMessages() && !pr.channel.Offline && pr.nextDay()
+}
+
 // beginsBelow reports whether pr begins a session of a dated feed, far below a take that
 // was joined late. A new line of a new take may only be slow.
 func (pr *probation) beginsBelow() bool {
