@@ -1,0 +1,152 @@
+package simulation
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// drawFeatures switches each feature on or off.
+func drawFeatures(rng *rand.Rand) features {
+	f := features{"feed": pick(rng, mold, mold, nyse, cboe, iex, cme), "days": fmt.Sprint(pick(rng, 1, 2, 2, 3, 3, 5))}
+	maybe := func(oneIn int, name string, values ...string) {
+		if rng.IntN(oneIn) == 0 {
+			f[name] = pick(rng, values...)
+		}
+	}
+	maybe(5, "alone", "")    // There is only site a.
+	maybe(2, "lines", "2")   // Each site has lines A and B.
+	maybe(2, "server", "")   // The venue answers requests.
+	maybe(4, "week", "")     // One session lasts for all days.
+	maybe(2, "extended", "") // The venue also trades outside the hours.
+	maybe(2, "repeats", "")  // The venue repeats its end or its last heartbeat until the evening.
+	maybe(3, "bucket", "")
+	maybe(2, "segment_time", "20s", "50s")
+	maybe(6, "keep", "30h")
+	if f.has("bucket") {
+		maybe(2, "keep_local", "30s", "30h")
+	}
+	if f["feed"] == mold {
+		maybe(2, "renames", "") // A reset gives the session another name.
+	}
+	if f["feed"] == cboe {
+		maybe(2, "units", "2")
+	}
+	return f
+}
+
+// draw returns the script of a seed. It uses only some kinds of events, because a few kinds
+// meet each other more often than all would. See: Groce and others, "Swarm Testing", 2012.
+func draw(rng *rand.Rand) script {
+	s := script{features: drawFeatures(rng)}
+	var swarm []*kind
+	for oneIn := pick(rng, 2, 4, 6); len(swarm) == 0; {
+		swarm = slices.DeleteFunc(slices.Clone(kinds), func(k *kind) bool {
+			return rng.IntN(oneIn) != 0 || k.needs != "" && !s.features.has(k.needs)
+		})
+	}
+	for range s.days() * (1 + rng.IntN(7)) {
+		k := pick(rng, swarm...)
+		e := event{kind: k.name, site: pick(rng, "a", "b"), at: s.drawMoment(rng)}
+		if k.isShared {
+			e.site = "-"
+		} else if s.features.has("alone") {
+			e.site = "a"
+		}
+		if k.args != nil {
+			e.arg = pick(rng, k.args...)
+		}
+		if k.lasts {
+			e.until = s.drawEnd(rng, e.at)
+		}
+		s.events = append(s.events, e)
+	}
+	s.sort()
+	return s
+}
+
+// drawMoment mostly returns a time near an edge of the day, or near an earlier event, which may be a reset or cause a seal.
+func (s script) drawMoment(rng *rand.Rand) moment {
+	const grain = 10 * time.Millisecond
+	near := moment(rng.IntN(s.days()))*dayLength + pick(rng, 0, venueWakes, venueBegins, opens, closes, venueEnds)
+	switch choice := rng.IntN(5); {
+	case choice == 0:
+		near = moment(rng.Int64N(int64(s.end())))
+	case choice <= 2 && len(s.events) > 0:
+		e := pick(rng, s.events...)
+		near = pick(rng, e.at, max(e.at, e.until))
+	}
+	spread := pick(rng, 100*time.Millisecond, 3*time.Second, 15*time.Second)
+	at := near + moment(rng.Int64N(int64(2*spread))) - spread
+	return min(max(at, time.Second), s.end()-time.Second).Truncate(grain)
+}
+
+func (s script) drawEnd(rng *rand.Rand, begin moment) moment {
+	if end := s.drawMoment(rng); end > begin && rng.IntN(3) == 0 {
+		return end
+	}
+	longest := pick(rng, 3*time.Second, 20*time.Second, 20*time.Second, 80*time.Second)
+	return min(begin+moment(1+rng.Int64N(longest.Milliseconds()/100))*100*time.Millisecond, s.end())
+}
+
+// shrink returns the shortest script that it can find for which fails is still true.
+func shrink(s script, fails func(script) bool) script {
+	for isSimpler := true; isSimpler; {
+		before := s.String()
+		for s.days() > 1 && fails(s.without("days")) { // Days cost the most time.
+			s = s.without("days")
+		}
+		for s.days() > 1 && fails(s.withoutFirstDay()) {
+			s = s.withoutFirstDay()
+		}
+		for size := (len(s.events) + 1) / 2; size > 0; size /= 2 {
+			for i := 0; i+size <= len(s.events); {
+				if shorter := (script{s.features, slices.Delete(slices.Clone(s.events), i, i+size)}); fails(shorter) {
+					s = shorter
+				} else {
+					i += size
+				}
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(s.features)) {
+			if simpler := s.without(name); name != "days" && simpler.String() != s.String() && fails(simpler) {
+				s = simpler
+			}
+		}
+		isSimpler = s.String() != before
+	}
+	return s
+}
+
+// without removes a feature or the last day, or replaces the feed by MoldUDP64.
+func (s script) without(name string) script {
+	s.features = maps.Clone(s.features)
+	switch name {
+	case "alone":
+	case "feed":
+		s.features[name] = mold
+		delete(s.features, "units")
+	case "days":
+		s.features[name] = fmt.Sprint(max(s.days()-1, 1))
+		s.events = slices.DeleteFunc(slices.Clone(s.events), func(e event) bool { return e.at >= s.end() })
+	default:
+		delete(s.features, name)
+	}
+	return s
+}
+
+func (s script) withoutFirstDay() script {
+	later := script{features: s.without("days").features}
+	for _, e := range s.events {
+		if e.at > dayLength {
+			e.at -= dayLength
+			e.until = max(e.until-dayLength, 0)
+			later.events = append(later.events, e)
+		}
+	}
+	return later
+}

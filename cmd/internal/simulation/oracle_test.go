@@ -1,0 +1,619 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// The oracle knows what the venue has sent, what each site has received, and what the operator has done.
+// It reads the archives as any user could, and takes from the program only messages and verdicts.
+
+// The rules of the oracle. Each finding names one.
+const (
+	completeIsTrue   = "wrong complete"
+	bytesAreTrue     = "foreign bytes"
+	nothingIsLost    = "lost message"
+	archiveIsUsable  = "unreadable archive"
+	recorderRuns     = "capture has ended"
+	commandsAreValid = "command is refused"
+	sitesConverge    = "sites differ"
+	goodDaysPass     = "good day fails"
+	writingStops     = "endless writing"
+)
+
+const (
+	// syncTime is how long a site may need to make a stored message durable.
+	syncTime = 2 * time.Second
+
+	// repairTime is how long a capture may await a gap, or compare a packet with its sources before it stores that packet.
+	repairTime = 15 * time.Second
+)
+
+// knowledge is what the oracle knows about a site. The mutex of the plant guards it.
+type knowledge struct {
+	inArchive, inBackup, inBucket *ledger
+
+	receipts     []*receipt
+	allowedHours map[string]bool // all that the operator has given
+	held         map[int]bool    // by day
+	heldInBackup map[int]bool
+	prunedBefore time.Time // the latest limit of a prune
+	sessions     []string  // the names that the archive has shown
+
+	clockError time.Duration // the largest so far
+	longestLag time.Duration
+	roomSince  moment // the end of the last full disk
+	isDamaged  bool
+	soundFrom  int // the first day that the damage cannot concern
+	lostDisks  int // that are not replaced yet
+	losses     int // counts the lost disks
+	crashes    int // counts the losses of unsynced data
+	commands   int // that have not ended
+}
+
+// A ledger lists the messages that an archive, a backup or a bucket must be able to read.
+type ledger struct {
+	name   string // of the folder, or the URL
+	exists bool
+	since  map[*message]moment // A message is durable syncTime later.
+
+	// forgives is set after damage. The next check drops what is unreadable.
+	forgives bool
+}
+
+// A receipt says that a packet has reached a running capture.
+type receipt struct {
+	*packet
+	capture  *process
+	at       moment
+	isStored bool // The disk had room, and the site has lost neither its power nor that disk too early.
+	isServed bool // The request server was up for long enough afterwards, and still had the take.
+}
+
+// inPause is the time of a receipt until the pause ends.
+const inPause = 1000 * time.Hour
+
+func newKnowledge(s *site) knowledge {
+	newLedger := func(name string) *ledger { return &ledger{name: name, since: map[*message]moment{}} }
+	return knowledge{
+		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
+		allowedHours: map[string]bool{s.hours: true}, held: map[int]bool{}, roomSince: -time.Hour,
+	}
+}
+
+func (l *ledger) add(m *message, now moment) {
+	if earlier, isListed := l.since[m]; !isListed || now < earlier {
+		l.since[m] = now
+	}
+}
+
+func (s *site) hasRoom() bool {
+	const noticeTime = 3 * time.Second // A capture looks at a full disk only every second.
+	return s.machine.lowDisks+s.machine.noSpaces == 0 && s.plant.now() > s.roomSince+noticeTime
+}
+
+func (s *site) noteReceived(p *packet) {
+	if s.isStopping {
+		return
+	}
+	w := s.plant
+	r := &receipt{packet: p, capture: s.capture, at: w.now(), isStored: s.hasRoom()}
+	if s.pauses > 0 {
+		r.at = inPause
+	}
+	s.receipts = append(s.receipts, r)
+	s.expect(r)
+	if w.features.has("server") {
+		w.after(repairTime, func() {
+			isServerUp := w.venue.serverOutages == 0 && w.venue.serverUpSince < r.at
+			couldAsk := s.capture == r.capture && !s.isStopping && !r.capture.isDead.Load() && s.pauses == 0
+			hadRoom := s.hasRoom() && s.roomSince < r.at
+			r.isServed = isServerUp && couldAsk && hadRoom && slices.Contains(w.venue.units, p.take)
+		})
+	}
+}
+
+func (s *site) expect(r *receipt) {
+	for _, m := range r.messages {
+		if r.isStored {
+			s.inArchive.add(m, r.at+repairTime)
+		}
+	}
+}
+
+func (s *site) noteResumed() {
+	for _, r := range s.receipts {
+		if r.at == inPause && !r.capture.isDead.Load() {
+			r.at = s.plant.now()
+			r.isStored = r.isStored && s.hasRoom()
+			s.expect(r)
+		}
+	}
+}
+
+// forgetUnsynced drops the duty to keep what a site may not have synced yet.
+func (s *site) forgetUnsynced() { s.forgetAfter(s.plant.now() - syncTime) }
+
+func (s *site) forgetAfter(limit moment) {
+	s.crashes++
+	maps.DeleteFunc(s.inArchive.since, func(_ *message, since moment) bool { return since > limit })
+	isForgotten := func(m *message) bool { return s.inArchive.since[m] == 0 }
+	for _, r := range s.receipts {
+		mayBeUndecided := r.at+repairTime > limit && slices.ContainsFunc(r.messages, isForgotten)
+		r.isStored = r.isStored && r.at <= limit && !mayBeUndecided
+	}
+}
+
+func (s *site) noteLostDisk() {
+	s.forgetAfter(-1)
+	s.inArchive.exists = false
+	s.lostDisks++
+	s.losses++
+	clear(s.held)
+}
+
+func (s *site) noteDamage(file string) {
+	w := s.plant
+	s.soundFrom = w.days()
+	if isOfOneDay := strings.HasSuffix(file, ".sst") && !w.features.has("week"); isOfOneDay {
+		s.soundFrom = dayOf(w.now()) + 2 // A loss at its end may lie on the next day too.
+	}
+	s.forgetUnsynced()
+	s.isDamaged = true
+	s.inArchive.forgives = true
+	for _, r := range s.receipts {
+		r.isStored = false
+	}
+}
+
+func (s *site) restoreSources() []*ledger {
+	return slices.DeleteFunc([]*ledger{s.inBackup, s.inBucket}, func(l *ledger) bool { return !l.exists })
+}
+
+func (s *site) noteRestored(sources []*ledger) {
+	for _, source := range sources {
+		maps.Copy(s.inArchive.since, source.since)
+	}
+	maps.Copy(s.held, s.heldInBackup)
+}
+
+// noteBackup demands that the backup has all that was durable when the command was given.
+func (s *site) noteBackup(began moment) {
+	s.plant.locked(func() {
+		s.inBackup.exists = true
+		s.heldInBackup = maps.Clone(s.held)
+		for m, since := range s.inArchive.since {
+			if since+syncTime < began {
+				s.inBackup.add(m, since)
+			}
+		}
+	})
+	s.checkCopy(s.inBackup, quick)
+}
+
+// noteCrash handles a capture that has ended by itself. Only damage allows that.
+func (s *site) noteCrash(code int, output string) {
+	s.forgetUnsynced()
+	if !s.isDamaged {
+		s.plant.reportf(recorderRuns, "the capture of site %s has ended with the code %d: %s", s.name, code, output)
+	}
+}
+
+// noteExit counts the result of a command. Many faults may fail it, but its arguments must be accepted.
+func (s *site) noteExit(args []string, code int, output string) {
+	const exitUsage = 2
+	s.plant.outcome.counts[fmt.Sprintf("command %s, exit %d", args[0], code)]++
+	if code == exitUsage {
+		s.plant.reportf(commandsAreValid, "site %s: moldtape %v: %s", s.name, args, output)
+	}
+}
+
+// mayDelete reports whether the retention or a prune was ever allowed to delete a message, if there was no hold.
+func (s *site) mayDelete(m *message) bool {
+	w := s.plant
+	sealed := w.script.wall(m.packet.sent).Add(-s.clockError) // at the earliest, by the clock of the site
+	isExpired := w.features.has("keep") && w.wall().Add(s.clockError).Sub(sealed) >= duration(w.features["keep"])
+	return isExpired || sealed.Before(s.prunedBefore)
+}
+
+// A depth says how much a check reads.
+type depth bool
+
+const (
+	quick    depth = false // the messages and the verdicts of the archive
+	thorough depth = true  // also the backup, the bucket and a replay of each date
+)
+
+func (w *plant) checkAll(d depth) {
+	for _, s := range w.sites {
+		s.check(d)
+	}
+}
+
+// check applies the rules that hold at every moment. Only the goroutine of the play may call it.
+func (s *site) check(d depth) *content {
+	if s.lostDisks > 0 {
+		return nil
+	}
+	if d == thorough && s.inBackup.exists {
+		s.checkCopy(s.inBackup, quick)
+	}
+	if d == thorough && s.plant.features.has("bucket") {
+		s.checkCopy(s.inBucket, quick)
+	}
+	return s.checkCopy(s.inArchive, d)
+}
+
+func (s *site) checkCopy(l *ledger, d depth) *content {
+	w := s.plant
+	var crashes int
+	w.locked(func() { crashes = s.crashes })
+	c := s.read(l.name, d)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if crashes != s.crashes { // The disk that was read is no longer that of the site.
+		return nil
+	}
+	if c.err != nil && len(l.since) > 0 && l.exists && !s.isDamaged {
+		w.reportf(archiveIsUsable, "%s: %v", l.name, c.err)
+	}
+	s.checkBytes(l, c)
+	s.checkDurable(l, c)
+	for day, reports := range c.days {
+		for _, report := range reports {
+			if report.Verdict == store.Complete {
+				s.checkComplete(l, c, day, report)
+			}
+		}
+	}
+	if l == s.inArchive {
+		s.sessions = c.sessions
+	}
+	return c
+}
+
+func (s *site) checkBytes(l *ledger, c *content) {
+	for _, text := range c.foreign {
+		s.plant.reportf(bytesAreTrue, "%s: %s", l.name, text)
+	}
+}
+
+func (s *site) checkDurable(l *ledger, c *content) {
+	w := s.plant
+	var lost []*message
+	for m, since := range l.since {
+		isHeld := s.held[dayOf(m.packet.sent)] && l == s.inArchive
+		switch {
+		case c.isReadable[m], since+syncTime > w.now():
+		case l.forgives, s.mayDelete(m) && !isHeld && l != s.inBucket:
+			delete(l.since, m)
+		default:
+			lost = append(lost, m)
+		}
+	}
+	l.forgives = false
+	if len(lost) > 0 {
+		w.reportf(nothingIsLost, "%s cannot read %s (%v)", l.name, describe(lost), c.err)
+	}
+	for m := range c.isReadable {
+		l.add(m, w.now())
+		l.exists = true
+	}
+}
+
+func describe(messages []*message) string {
+	first := slices.MinFunc(messages, func(a, b *message) int { return int(a.packet.sent-b.packet.sent) + a.seq - b.seq })
+	return fmt.Sprintf("%d messages, the first of which is %v", len(messages), first)
+}
+
+// checkComplete applies the first promise to the report on one unit.
+func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day) {
+	w := s.plant
+	if report.From.IsZero() && s.isDamaged { // The stored hours may be lost. The day must then have the usual ones.
+		begin := moment(day) * dayLength
+		report.From = w.script.wall(begin + opens)
+		report.To = w.script.wall(begin + closes)
+	}
+	const layout = "15:04"
+	hours := report.From.Format(layout) + "-" + report.To.Format(layout)
+	if !s.allowedHours[hours] {
+		w.reportf(completeIsTrue, "%s: %s is judged by the hours %s, which nobody has given", l.name, report.Date, hours)
+	}
+	unit := 1
+	if _, number, hasUnit := strings.Cut(report.Channel, "."); hasUnit {
+		_, _ = fmt.Sscan(number, &unit)
+	}
+	var lacking, repeated []*message
+	for m := range s.owedMessages(l, day, report) {
+		copies := c.copies[m]
+		if c.replayed != nil {
+			copies = c.replayed[day][m]
+		}
+		switch {
+		case m.packet.take.unit != unit:
+		case c.copies[m] == 0 && w.isUnprovable(s, m.packet):
+		case c.copies[m] == 0 || copies == 0:
+			lacking = append(lacking, m)
+		case c.copies[m] > 1 || copies > 1:
+			repeated = append(repeated, m)
+		}
+	}
+	if len(lacking) > 0 {
+		w.reportf(completeIsTrue, "%s: %s/%s is complete, but lacks %s", l.name, report.Channel, report.Date, describe(lacking))
+	}
+	if len(repeated) > 0 {
+		w.reportf(completeIsTrue, "%s: %s/%s is complete, but repeats %s", l.name, report.Channel, report.Date, describe(repeated))
+	}
+}
+
+// owedMessages returns what a complete date must have: the messages of its hours,
+// and all others of which a running capture has had a sign.
+func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message]bool {
+	w := s.plant
+	margin := w.timeError()
+	owed := map[*message]bool{}
+	for _, p := range w.venue.packets {
+		sent := w.script.wall(p.sent)
+		isInHours := !sent.Before(report.From.Add(margin)) && sent.Before(report.To.Add(-margin))
+		for _, m := range p.messages {
+			if isInHours {
+				owed[m] = true
+			}
+		}
+	}
+	if l != s.inArchive { // A copy may end before the date does.
+		return owed
+	}
+	for watch, seen := range s.signs(day) {
+		for _, m := range watch.take.messages[seen[0]-1 : seen[1]-1] {
+			owed[m] = true
+		}
+	}
+	return owed
+}
+
+// A watch is one capture that receives one take.
+type watch struct {
+	capture *process
+	take    *take
+}
+
+// signs returns the first and the next number that each watch has seen on a day.
+// A sign counts once its capture has been able to store it.
+func (s *site) signs(day int) map[watch][2]int {
+	seen := map[watch][2]int{}
+	couldStore := map[*process]bool{}
+	for _, r := range slices.Backward(s.receipts) {
+		couldStore[r.capture] = couldStore[r.capture] || r.isStored && r.at+syncTime < s.plant.now()
+		if !couldStore[r.capture] || dayOf(r.sent) != day || r.at+repairTime > s.plant.now() {
+			continue
+		}
+		key, first := watch{r.capture, r.take}, r.first()
+		if earlier, isKnown := seen[key]; isKnown {
+			seen[key] = [2]int{min(earlier[0], first), max(earlier[1], r.next)}
+		} else {
+			seen[key] = [2]int{first, r.next}
+		}
+	}
+	return seen
+}
+
+// checkRecovery lets the plant rest, and applies the rules that hold when all faults have ended.
+func (w *plant) checkRecovery() {
+	const recoveryTime, quietTime = 3 * time.Minute, 70 * time.Second
+	for waited := time.Duration(0); w.isBusy() && waited < time.Hour; waited += time.Minute {
+		w.serveCallsUntil(w.now() + time.Minute)
+	}
+	w.serveCallsUntil(w.now() + recoveryTime)
+	writes := w.writes()
+	w.serveCallsUntil(w.now() + quietTime)
+	for i, after := range w.writes() {
+		if s := w.sites[i]; after > writes[i] && !s.isDamaged {
+			w.locked(func() {
+				w.reportf(writingStops, "site %s has written %d times in the last %v, at last to %s", s.name, after-writes[i], quietTime, s.machine.lastWrite)
+			})
+		}
+	}
+	for _, s := range w.sites {
+		if c := s.check(thorough); c != nil {
+			w.locked(func() { s.checkHealed(c) })
+		}
+	}
+}
+
+func (w *plant) isBusy() (isBusy bool) {
+	w.locked(func() { isBusy = slices.ContainsFunc(w.sites, func(s *site) bool { return s.commands > 0 }) })
+	return isBusy
+}
+
+func (w *plant) writes() (counts []int) {
+	w.locked(func() {
+		for _, s := range w.sites {
+			counts = append(counts, s.machine.writes)
+		}
+	})
+	return counts
+}
+
+func (s *site) checkHealed(c *content) {
+	w := s.plant
+	for day := range w.days() {
+		verdict := worstOf(c.days[day])
+		w.outcome.counts["verdict "+string(verdict)]++
+		if !w.mustPass(day) || day < s.soundFrom { // Damage needs the command repair.
+			continue
+		}
+		w.outcome.counts["verdicts that had to pass"]++
+		if !verdict.Sound() {
+			w.reportf(goodDaysPass, "%s: %s is %s", s.archive, dateOf(day), verdict)
+		}
+	}
+	peer := s.peer()
+	if peer == nil || s.isDamaged || peer.isDamaged {
+		return
+	}
+	var lacking []*message
+	for m := range peer.inArchive.since {
+		if !c.isReadable[m] && !s.mayDelete(m) && !peer.mayDelete(m) {
+			lacking = append(lacking, m)
+		}
+	}
+	if len(lacking) > 0 {
+		w.reportf(sitesConverge, "site %s lacks %s, although its peer has them", s.name, describe(lacking))
+	}
+}
+
+func worstOf(reports []*verify.Day) store.Verdict {
+	for _, verdict := range []store.Verdict{store.Incomplete, store.Unverified, store.Intact, store.Complete} {
+		if slices.ContainsFunc(reports, func(r *verify.Day) bool { return r.Verdict == verdict }) {
+			return verdict
+		}
+	}
+	return "none"
+}
+
+// mustPass reports whether one site has received a day from before its open to after its close,
+// and nothing gives it a right to fail.
+func (w *plant) mustPass(day int) bool {
+	packets := slices.DeleteFunc(slices.Clone(w.venue.packets), func(p *packet) bool { return dayOf(p.sent) != day })
+	for _, s := range w.sites {
+		mayBePruned := func(p *packet) bool { return slices.ContainsFunc(p.messages, s.mayDelete) }
+		for hours := range s.allowedHours {
+			if !w.hasTraded(packets, hours) { // No program can tell that from a wrong calendar.
+				return false
+			}
+		}
+		if s.clockError > 0 || slices.ContainsFunc(packets, mayBePruned) {
+			return false
+		}
+	}
+	hasWitness := slices.ContainsFunc(w.sites, func(s *site) bool { return s.hasReceivedHours(day) })
+	return hasWitness && w.isSettled(day)
+}
+
+func (w *plant) hasTraded(packets []*packet, hours string) bool {
+	from, to, _ := strings.Cut(hours, "-")
+	return slices.ContainsFunc(packets, func(p *packet) bool {
+		clock := w.script.wall(p.sent).Format("15:04")
+		return len(p.messages) > 0 && from <= clock && clock < to
+	})
+}
+
+func (s *site) hasReceivedHours(day int) bool {
+	begin := moment(day) * dayLength
+	wasEarly := map[*process]bool{}
+	for _, r := range s.receipts {
+		switch {
+		case !r.isStored || dayOf(r.sent) != day || r.followsEnd && r.take.endedAt > begin+closes:
+		case r.at < begin+opens:
+			wasEarly[r.capture] = true
+		case r.sent > begin+closes && wasEarly[r.capture]:
+			return true
+		}
+	}
+	return false
+}
+
+// isSettled reports whether some source can settle each loss and doubt among the packets of a day. That needs a
+// witness for each step from one packet of a unit to the next: a capture that has stored both, or that could ask
+// the server. A step to another address needs two lines or sites, or the server.
+func (w *plant) isSettled(day int) bool {
+	type witness struct {
+		capture *process
+		packet  *packet
+	}
+	copies := map[witness]int{}
+	served := map[*take]int{} // the index of the last packet up to which the server could be asked
+	var captures []*process
+	for _, s := range w.sites {
+		for _, r := range s.receipts {
+			if !r.isStored {
+				continue
+			}
+			copies[witness{r.capture, r.packet}]++
+			captures = append(captures, r.capture)
+			if r.isServed {
+				served[r.take] = max(served[r.take], r.index)
+			}
+		}
+	}
+	captures = slices.Compact(captures)
+	earlier := map[int]*packet{} // by unit
+	for _, p := range w.venue.packets {
+		before := earlier[p.take.unit]
+		earlier[p.take.unit] = p
+		if before == nil || !concerns(day, before, p) {
+			continue
+		}
+		witnesses := 0
+		for _, capture := range captures {
+			witnesses += min(copies[witness{capture, before}], copies[witness{capture, p}])
+		}
+		isNextDay := before.take != p.take && dayOf(before.sent) != dayOf(p.sent)
+		isHarmless := isNextDay || len(before.messages) == 0 && before.take.repeatedEnds > 0 && before.sent%dayLength > venueEnds
+		needed := map[bool]int{false: 1, true: 2}[before.sender != p.sender]
+		isServed := 0 < p.index && p.index <= served[p.take]
+		const longestSilence = 12 * time.Hour // See "What if the venue restarts or fails over?" in the manual.
+		isWitnessed := witnesses >= needed && w.script.wall(p.sent).Sub(w.script.wall(before.sent)) < longestSilence
+		if !isWitnessed && !isServed && !isHarmless {
+			return false
+		}
+	}
+	return true
+}
+
+// concerns reports whether a doubt between two packets may lie on a day. It reaches from one message to the next.
+func concerns(day int, before, after *packet) bool {
+	from, to := before.sent, after.sent
+	if before.next > 1 {
+		from = before.take.messages[before.next-2].packet.sent
+	}
+	if later := after.take.messages[after.first()-1:]; len(later) > 0 {
+		to = later[0].packet.sent
+	}
+	return dayOf(from) <= day && day <= dayOf(to)
+}
+
+// request sends MoldUDP64 requests to the sites, and checks each answer, until ctx is done.
+func (w *plant) request(ctx context.Context) {
+	const every, mostMessages = 6700 * time.Millisecond, 30
+	var p *process
+	w.locked(func() { p = w.client.newProcess() })
+	socket := p.listen(netip.AddrPort{})
+	defer socket.Close()
+	for turn := 0; mcast.Sleep(ctx, every) == nil; turn++ {
+		for len(socket.queue) > 0 {
+			answer := <-socket.queue
+			w.locked(func() { w.checkAnswer(answer.Data) })
+		}
+		s := w.sites[turn%len(w.sites)]
+		var session string
+		w.locked(func() {
+			if len(s.sessions) > 0 {
+				session = s.sessions[turn/2%len(s.sessions)]
+			}
+		})
+		request := be.AppendUint16(be.AppendUint64(fmt.Appendf(nil, "%-10s", session), uint64(1+turn*37%250)), mostMessages)
+		_, _ = socket.WriteBatch([]mcast.Datagram{{Data: request, Dst: s.address(requestPort)}})
+	}
+}
+
+func (w *plant) checkAnswer(answer []byte) {
+	w.outcome.counts["answered requests"]++
+	session := string(answer[:10])
+	for seq, data := range messagesOf(answer) {
+		m := w.venue.find(seq, data)
+		if m == nil || w.venue.feed == mold && m.packet.take.name() != session {
+			w.reportf(bytesAreTrue, "a request for message %d of %s is answered with %q", seq, session, data)
+		}
+	}
+}

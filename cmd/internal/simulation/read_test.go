@@ -1,0 +1,186 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"math"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// content is what a user can read from an archive, a backup or a bucket.
+type content struct {
+	isReadable map[*message]bool
+	copies     map[*message]int         // in the recordings that count for a verdict
+	replayed   map[int]map[*message]int // by day; nil unless the check is thorough
+	foreign    []string                 // describes the messages that the venue has not sent with their numbers
+	days       map[int][]*verify.Day    // those that have closed, with one report for each unit
+	sessions   []string
+	err        error
+}
+
+// find returns the message that the venue has sent with a number and some bytes, or nil. The caller holds the mutex.
+func (v *venue) find(seq int, data []byte) *message {
+	if m := v.messages[string(data)]; m != nil && m.seq == seq {
+		return m
+	}
+	return nil
+}
+
+// identify returns nil for a foreign message.
+func (c *content) identify(w *plant, where any, seq int, data []byte) (m *message) {
+	w.locked(func() { m = w.venue.find(seq, data) })
+	if m == nil {
+		c.foreign = append(c.foreign, fmt.Sprintf("%v has %q as message %d", where, data, seq))
+	}
+	return m
+}
+
+// read opens a folder or a bucket with the clock and the disk of the site.
+func (s *site) read(name string, d depth) *content {
+	w := s.plant
+	c := &content{isReadable: map[*message]bool{}, copies: map[*message]int{}, days: map[int][]*verify.Day{}}
+	var p *process
+	w.locked(func() { p = s.machine.newReader() })
+	defer w.locked(p.end)
+	a, err := bucket.Open(name, bucket.Options{Options: store.Options{FS: p.disk, Clock: p.Now}, Dial: p.DialStream})
+	if err != nil {
+		c.err = err
+		return c
+	}
+	defer a.Close()
+	c.err = c.readMessages(w, a)
+	if d == thorough {
+		c.replayed = map[int]map[*message]int{}
+	}
+	for day := 0; day < w.days() && moment(day)*dayLength+closes+s.longestLag < w.now(); day++ {
+		report, err := verify.Judge(context.Background(), a, verify.Request{Names: []string{dateOf(day)}, Now: a.Now(), NeedsProof: true})
+		if !errors.Is(err, store.ErrNotFound) {
+			c.err = errors.Join(c.err, err)
+		}
+		c.days[day] = report.Days
+		w.traceReport(name, report, d)
+		if d == thorough {
+			c.replay(w, a, day)
+		}
+	}
+	return c
+}
+
+func (c *content) readMessages(w *plant, a *store.Archive) error {
+	infos, failure := a.Sessions()
+	for _, info := range infos {
+		c.sessions = append(c.sessions, info.Session)
+		for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(context.Background(), math.MaxUint64) {
+			failure = errors.Join(failure, err)
+			for _, piece := range block {
+				for seq := int(piece.First); piece.Msgs.Len() > 0; seq++ {
+					c.add(c.identify(w, info.Ref(), seq, piece.Msgs.Next()), !info.IsVoid())
+				}
+			}
+		}
+	}
+	return failure
+}
+
+func (c *content) add(m *message, counts bool) {
+	if m == nil {
+		return
+	}
+	c.isReadable[m] = true
+	if counts {
+		c.copies[m]++
+	}
+}
+
+func (w *plant) traceReport(name string, report verify.Report, d depth) {
+	if d == quick || w.trace == io.Discard {
+		return
+	}
+	for _, day := range report.Days {
+		w.tracef("CHECK %s: %s/%s is %s with %d messages; not proved: %v", name, day.Channel, day.Date, day.Verdict, day.Messages, day.Blind)
+	}
+	for _, r := range report.Recordings {
+		w.tracef("CHECK   %v: %s, %+v, doubts %v", r.Ref(), r.Verdict, r.Extent, r.Doubts)
+	}
+	for _, fault := range report.Faults {
+		w.tracef("CHECK   fault: %v", fault)
+	}
+}
+
+// replay plays a date as MoldUDP64. A replay that fails has given nothing, which is wrong only for a complete date.
+func (c *content) replay(w *plant, a *store.Archive, day int) {
+	c.replayed[day] = map[*message]int{}
+	spans, _ := span.Named(a, a.Now(), dateOf(day), store.Compared)
+	for _, part := range spans {
+		stream := replay.StreamOf(part)
+		stream.Convert = true
+		stream.Sender = sender(func(datagram []byte) {
+			for seq, data := range messagesOf(datagram) {
+				c.replayed[day][c.identify(w, "a replay", seq, data)]++
+			}
+		})
+		cfg := replay.Config{Streams: []replay.Stream{stream}, Pace: pace.Config{Max: true}, ReadAhead: 256 << 10, Waiter: &hasty{SystemClock: mcast.NewClock()}}
+		player, err := replay.New(cfg)
+		if err == nil {
+			_, err = player.Run(context.Background())
+		}
+		if err != nil {
+			w.tracef("CHECK the replay of %v has failed: %v", part.View.Ref(), err)
+		}
+	}
+}
+
+type sender func(datagram []byte)
+
+func (send sender) Send(batch [][]byte) (int, error) {
+	for _, datagram := range batch {
+		send(datagram)
+	}
+	return len(batch), nil
+}
+
+// hasty is a replay.Waiter that skips each wait, so that no virtual time passes during a check.
+type hasty struct {
+	*mcast.SystemClock
+	now moldcast.Instant
+}
+
+func (h *hasty) Now() moldcast.Instant { return h.now + 1 }
+
+func (h *hasty) Until(t moldcast.Instant, wake <-chan struct{}) {
+	if t.Sub(h.now) > 100*time.Millisecond { // The player waits for its read-ahead.
+		select {
+		case <-wake:
+			return
+		case <-time.After(time.Nanosecond):
+		}
+	}
+	h.now = t
+}
+
+// messagesOf returns the numbers and bytes of the messages in a packet of MoldUDP64.
+func messagesOf(datagram []byte) iter.Seq2[int, []byte] {
+	const header = 20
+	return func(yield func(int, []byte) bool) {
+		seq := int(be.Uint64(datagram[10:]))
+		for rest := datagram[header:]; len(rest) > 0; seq++ {
+			end := 2 + int(be.Uint16(rest))
+			if !yield(seq, rest[2:end]) {
+				return
+			}
+			rest = rest[end:]
+		}
+	}
+}

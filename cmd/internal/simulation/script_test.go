@@ -1,0 +1,177 @@
+package simulation
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A moment is the virtual time since the start of a play. Each day lasts dayLength, and begins at dayBegins UTC.
+// Between two days, the clocks of all machines skip the night.
+type moment = time.Duration
+
+const (
+	dayLength = 4 * time.Minute
+	dayBegins = 9*time.Hour + 29*time.Minute
+	night     = 24*time.Hour - dayLength
+)
+
+// The schedule of each day.
+const (
+	venueWakes  = 30 * time.Second // Heartbeats begin.
+	venueBegins = 40 * time.Second // Trading outside the hours begins.
+	opens       = 60 * time.Second
+	closes      = 180 * time.Second
+	venueEnds   = 200 * time.Second
+	venueSleeps = 220 * time.Second
+)
+
+// allHours are the trading hours that a site can have. The first ones are the usual ones, and contain the others.
+var allHours = []string{"09:30-09:32", "09:30-09:31", "09:31-09:32"}
+
+var firstDate = time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC) // a Monday
+
+func dayOf(m moment) int { return int(m / dayLength) }
+
+func dateOf(day int) string { return firstDate.AddDate(0, 0, day).Format(time.DateOnly) }
+
+// A script is all that decides a play. Its text has the features in the first line, and then one event a line:
+//
+//	plant days=2 feed=nyse-pillar lines=2 peers
+//	1/09:30:05.200 a stop until 1/09:30:25.000
+//	2/09:29:10.000 b prune 1h
+//
+// An event has a day and a time, a site or "-", a kind, an argument if its kind has one, and an end if it lasts.
+type script struct {
+	features features
+	events   []event
+}
+
+// features have the value "" if they are only on or off; see drawFeatures.
+type features map[string]string
+
+func (f features) has(name string) bool {
+	_, isOn := f[name]
+	return isOn
+}
+
+func (f features) number(name string) int {
+	n, _ := strconv.Atoi(f[name]) // A feature that is off gives 0.
+	return n
+}
+
+type event struct {
+	at, until moment // The latter is 0 unless the event lasts.
+	site      string
+	kind      string
+	arg       string
+}
+
+const clockLayout = "15:04:05.000"
+
+func formatMoment(m moment) string {
+	return fmt.Sprintf("%d/%s", dayOf(m)+1, firstDate.Add(dayBegins+m%dayLength).Format(clockLayout))
+}
+
+func parseMoment(text string) (moment, error) {
+	var day int
+	var clock string
+	_, dayErr := fmt.Sscanf(text, "%d/%s", &day, &clock)
+	t, clockErr := time.Parse(time.DateTime, dateOf(0)+" "+clock)
+	inDay := t.Sub(firstDate) - dayBegins
+	if dayErr != nil || clockErr != nil || inDay < 0 || inDay >= dayLength {
+		return 0, fmt.Errorf("%q is no time; want DAY/HH:MM:SS from 09:29:00 to 09:32:59", text)
+	}
+	return moment(day-1)*dayLength + inDay, nil
+}
+
+func (e event) String() string {
+	words := []string{formatMoment(e.at), e.site, e.kind}
+	if e.arg != "" {
+		words = append(words, e.arg)
+	}
+	if e.until != 0 {
+		words = append(words, "until", formatMoment(e.until))
+	}
+	return strings.Join(words, " ")
+}
+
+func parseEvent(words []string) (e event, err error) {
+	if n := len(words); n > 2 && words[n-2] == "until" {
+		e.until, err = parseMoment(words[n-1])
+		if err != nil {
+			return e, err
+		}
+		words = words[:n-2]
+	}
+	if len(words) < 3 || kindNamed(words[2]) == nil {
+		return e, fmt.Errorf("%v is no event; want TIME SITE KIND [ARGUMENT] [until TIME]", words)
+	}
+	e.site = words[1]
+	e.kind = words[2]
+	e.arg = strings.Join(words[3:], " ")
+	e.at, err = parseMoment(words[0])
+	return e, err
+}
+
+func (s script) String() string {
+	text := "plant"
+	for _, name := range slices.Sorted(maps.Keys(s.features)) {
+		text += " " + strings.TrimSuffix(name+"="+s.features[name], "=")
+	}
+	for _, e := range s.events {
+		text += "\n" + e.String()
+	}
+	return text + "\n"
+}
+
+func parseScript(text string) (script, error) {
+	s := script{features: features{}}
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(line, "#")
+		switch words := strings.Fields(line); {
+		case len(words) == 0:
+		case words[0] == "plant":
+			for _, word := range words[1:] {
+				name, value, _ := strings.Cut(word, "=")
+				s.features[name] = value
+			}
+		default:
+			e, err := parseEvent(words)
+			if err != nil {
+				return s, err
+			}
+			s.events = append(s.events, e)
+		}
+	}
+	s.sort()
+	return s, nil
+}
+
+func (s script) sort() {
+	slices.SortStableFunc(s.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
+}
+
+func (s script) days() int { return s.features.number("days") }
+
+// end is the moment at which the venue and all faults have ended.
+func (s script) end() moment { return moment(s.days())*dayLength - time.Second }
+
+// wall returns the true time of day. The last day has no night, so that the sites have time to converge.
+// A night is skipped in three steps, between which a session of a week sends heartbeats, as it would all night.
+func (s script) wall(m moment) time.Time {
+	const edge, step = 3 * time.Second, 8 * time.Hour
+	day := min(dayOf(m), s.days()-1)
+	t := firstDate.Add(dayBegins + m + moment(day)*night)
+	switch inDay := m - moment(day)*dayLength; {
+	case inDay < edge:
+		return t.Add(-step)
+	case inDay >= dayLength-edge && day < s.days()-1:
+		return t.Add(step)
+	}
+	return t
+}

@@ -1,0 +1,218 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+)
+
+const (
+	channel      = "feed"
+	requestPort  = 26402
+	recoveryPort = 26403
+)
+
+// A site is a machine with a capture, and with an operator who runs commands. The mutex of the plant guards it.
+type site struct {
+	plant   *plant
+	machine *machine
+	name    string
+	lines   []line
+
+	// Only archive and backup are on the simulated disk.
+	dir, archive, backup, configFile string
+
+	hours      string
+	gapTimeout time.Duration
+
+	capture    *process // the latest one
+	isStopping bool     // The script has asked that capture to stop.
+	outages    int      // While it is not 0, no capture starts.
+	pauses     int
+	operator   chan struct{} // Its holder may run a command.
+
+	knowledge
+}
+
+func (w *plant) addSite(name string) {
+	dir := filepath.Join(w.dir, name)
+	s := &site{plant: w, name: name, dir: dir, hours: allHours[0], gapTimeout: 10 * time.Second, operator: make(chan struct{}, 1)}
+	s.archive = filepath.Join(dir, "archive")
+	s.backup = filepath.Join(dir, "backup")
+	s.configFile = filepath.Join(dir, "node.yaml")
+	s.lines = make([]line, max(w.features.number("lines"), 1))
+	s.machine = w.newMachine(name, byte(1+len(w.sites)))
+	s.machine.site = s
+	s.knowledge = newKnowledge(s)
+	must(os.MkdirAll(s.backup, 0o755)) // The command repair looks whether a source is a folder.
+	must(os.WriteFile(filepath.Join(dir, "login"), []byte(serverOptions[w.features["feed"]][1]), 0o600))
+	w.sites = append(w.sites, s)
+}
+
+// peer returns the other site, or nil.
+func (s *site) peer() *site {
+	for _, other := range s.plant.sites {
+		if other != s {
+			return other
+		}
+	}
+	return nil
+}
+
+func (s *site) address(port uint16) netip.AddrPort { return netip.AddrPortFrom(s.machine.addr, port) }
+
+func (s *site) bucket() string { return "s3://tape/" + s.name }
+
+func (s *site) requestServer() string {
+	options := serverOptions[s.plant.features["feed"]]
+	if options[1] == "" {
+		return serverAddr.String()
+	}
+	return fmt.Sprintf("%v%s,login=%s/login", serverAddr, options[0], s.dir)
+}
+
+func (s *site) writeConfig() {
+	f := s.plant.features
+	var text bytes.Buffer
+	add := func(isOn bool, format string, args ...any) {
+		if isOn {
+			fmt.Fprintf(&text, format+"\n", args...)
+		}
+	}
+	add(true, "archive: %s\ntz: UTC\nallow: [10.0.0.0/8]", s.archive)
+	add(true, "retransmit_listen: %v\nrecovery_listen: %v", s.address(requestPort), s.address(recoveryPort))
+	add(true, "evidence_key: %s", keyFile)
+	add(f.has("bucket"), "bucket: %s", s.bucket())
+	add(f.has("bucket") && f.has("keep_local"), "keep_local: %s", f["keep_local"])
+	add(f.has("keep"), "keep: %s", f["keep"])
+	add(f.has("segment_time"), "segment_time: %s", f["segment_time"])
+	add(true, "channels:\n  - name: %s\n    feed: %s", channel, f["feed"])
+	add(true, "    hours: Mon-Sun %s UTC\n    gap_timeout: %v\n    lines:", s.hours, s.gapTimeout)
+	for _, group := range groups[:len(s.lines)] {
+		add(true, "      - %v", group)
+	}
+	add(f.has("server"), "    request_server: [%q]", s.requestServer())
+	if peer := s.peer(); peer != nil {
+		add(true, "    recovery: [%q]", peer.address(recoveryPort))
+	}
+	must(os.WriteFile(s.configFile, text.Bytes(), 0o600))
+}
+
+// supervise keeps the capture running, as systemd does.
+func (s *site) supervise(ctx context.Context) {
+	const pause = 500 * time.Millisecond
+	w := s.plant
+	w.sleepUntil(time.Duration(s.machine.addr.As4()[1]) * 31 * time.Millisecond) // The sites do not run in step.
+	for mcast.Sleep(ctx, pause) == nil {
+		var p *process
+		w.locked(func() {
+			if s.outages == 0 && s.pauses == 0 && !w.isOver {
+				p = s.machine.newProcess()
+				s.capture = p
+				s.isStopping = false
+			}
+		})
+		if p == nil {
+			continue
+		}
+		w.running.Go(func() {
+			code, output := s.run(p, "capture")
+			w.locked(func() {
+				isUnwanted := !p.isDead.Load() && !s.isStopping
+				if isUnwanted {
+					s.noteCrash(code, output)
+				}
+				p.end()
+			})
+		})
+		<-p.ended
+	}
+}
+
+// run runs a command with the configuration of the site. It returns the exit code and the last line.
+func (s *site) run(p *process, args ...string) (code int, output string) {
+	out := &transcript{process: p, command: args[0]}
+	code = cli.MainOn(p, append(args, "--config", s.configFile), strings.NewReader(""), out, out)
+	s.plant.tracef("%s: moldtape %s: exit %d", s.name, strings.Join(args, " "), code)
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	return code, out.last
+}
+
+// A transcript passes the output of a process to the trace.
+type transcript struct {
+	process *process
+	command string
+	mu      sync.Mutex
+	last    string
+}
+
+func (t *transcript) Write(b []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last = strings.TrimSpace(string(b))
+	if p := t.process; p.plant.trace != io.Discard && !p.isDead.Load() {
+		p.plant.tracef("%s %s: %s", p.machine.name, t.command, t.last)
+	}
+	return len(b), nil
+}
+
+// command lets the operator run a command after the earlier ones. The caller holds the mutex.
+// Unless done is nil, the goroutine of the play calls it with the exit code, which is -1 after a kill.
+func (s *site) command(done func(code int), args ...string) {
+	w := s.plant
+	s.commands++
+	w.running.Go(func() {
+		s.operator <- struct{}{}
+		var p *process
+		w.locked(func() {
+			p = s.machine.newProcess()
+			if w.isOver {
+				p.end()
+			}
+		})
+		code := -1
+		w.running.Go(func() {
+			result, output := s.run(p, args...)
+			w.locked(func() {
+				if !p.isDead.Load() {
+					code = result
+					s.noteExit(args, code, output)
+				}
+				p.end()
+			})
+		})
+		<-p.ended
+		w.calls <- func() {
+			if done != nil {
+				done(code)
+			}
+			w.locked(func() { s.commands-- })
+		}
+		<-s.operator
+	})
+}
+
+// kill ends all processes of the site without a warning.
+func (s *site) kill() {
+	s.forgetUnsynced()
+	for _, p := range s.machine.processes {
+		p.end()
+	}
+}
+
+func (s *site) resume() {
+	if resumed := s.machine.resumed.Swap(nil); resumed != nil {
+		close(*resumed)
+	}
+}

@@ -1,0 +1,103 @@
+package simulation
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A blindSpot is a run of packets of one unit that a site has not received, between two that it has.
+type blindSpot struct {
+	before, after *packet
+}
+
+func (b blindSpot) length() time.Duration { return b.after.sent - b.before.sent }
+
+// endsWithMessageOne reports whether the site has received the beginning of a new take right after b.
+func (b blindSpot) endsWithMessageOne() bool { return b.after.first() == 1 }
+
+func (p *packet) first() int { return p.next - len(p.messages) }
+
+// unprovable lists what no packet can show. A complete date may lack the messages of such a blind spot.
+// Each one has a change of the take in it. The texts are those of the manual.
+var unprovable = []struct {
+	text    string
+	applies func(blindSpot) bool
+}{
+	{
+		"Nothing was lost just before a reset, and the sender did not restart unseen at the expected number.",
+		func(b blindSpot) bool {
+			const justBefore = 4 * time.Second
+			return b.endsWithMessageOne() && b.length() <= justBefore || b.after.first() == b.before.next
+		},
+	},
+	{
+		"No whole session lay between an End of Session and a message 1 that followed within a minute, while all lines were dead.",
+		func(b blindSpot) bool {
+			return b.before.take.repeatedEnds > 0 && b.endsWithMessageOne() && b.length() <= time.Minute
+		},
+	},
+}
+
+// wrongTimes is the last item of that list; see timeError.
+const wrongTimes = "The times are right."
+
+// timeError is how far the time of an arrival may be from the true time of sending.
+// A complete date may lack the messages that were sent so near to its open or its close.
+func (w *plant) timeError() (worst time.Duration) {
+	for _, s := range w.sites {
+		worst = max(worst, s.clockError+s.longestLag)
+	}
+	return worst
+}
+
+// isUnprovable reports whether no packet could show a site that it lacks p. The packets of its peer may stand in for its own.
+func (w *plant) isUnprovable(s *site, p *packet) bool {
+	if _, isMissed := s.blindSpotOf(p); !isMissed {
+		return false
+	}
+	for _, witness := range w.sites {
+		b, isMissed := witness.blindSpotOf(p)
+		if !isMissed || b.before == nil || b.after == nil || b.before.take == b.after.take {
+			continue
+		}
+		for _, item := range unprovable {
+			if item.applies(b) {
+				w.outcome.counts["unprovable: "+item.text]++
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// blindSpotOf returns false if the site has received p. A side of the result is nil if the site has received nothing there.
+func (s *site) blindSpotOf(p *packet) (b blindSpot, isMissed bool) {
+	for _, r := range s.receipts {
+		switch {
+		case r.packet == p:
+			return b, false
+		case r.take.unit != p.take.unit:
+		case r.sent < p.sent && (b.before == nil || r.sent > b.before.sent):
+			b.before = r.packet
+		case r.sent > p.sent && (b.after == nil || r.sent < b.after.sent):
+			b.after = r.packet
+		}
+	}
+	return b, true
+}
+
+func TestManualListsWhatNoPacketCanShow(t *testing.T) {
+	manual, err := os.ReadFile("../../manual/10-compliance.md")
+	must(err)
+	texts := []string{wrongTimes}
+	for _, item := range unprovable {
+		texts = append(texts, item.text)
+	}
+	for _, text := range texts {
+		if !strings.Contains(string(manual), "| "+text) {
+			t.Errorf("the oracle allows an exception that the manual does not list: %s", text)
+		}
+	}
+}
