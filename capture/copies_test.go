@@ -83,7 +83,7 @@ func (p *plant) healAgain() {
 }
 
 func (s *site) backUpTo(target *site) {
-	a := must(store.OpenWriter(s.dir, store.Options{}))
+	a := must(store.OpenWriter(s.dir, store.Options{FS: PlantFS}))
 	defer a.Close()
 	must(0, a.Seal(s.plant.t.Context(), nil))
 	must(backup.Run(s.plant.t.Context(), a, target.dir))
@@ -496,7 +496,7 @@ func TestOurBackupFromBeforeAConflictDoesNotSettleIt(t *testing.T) {
 		s.isAlone = true
 		p.run()
 		s.backUpTo(copied)
-		a := must(store.OpenWriter(s.dir, store.Options{}))
+		a := must(store.OpenWriter(s.dir, store.Options{FS: PlantFS}))
 		w := must(a.Record(must(a.Refs(""))[0]))
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Conflict, Range: moldcast.Range{First: 297, Next: 301}})
 		must(0, errors.Join(w.Close(), a.Close()))
@@ -514,7 +514,7 @@ func TestACopyInheritsALossOfUnknownSize(t *testing.T) {
 		s := p.alone()
 		s.cut = [2]int{closes + 10, math.MaxInt}
 		p.run()
-		a := must(store.OpenWriter(s.dir, store.Options{}))
+		a := must(store.OpenWriter(s.dir, store.Options{FS: PlantFS}))
 		w := must(a.Record(must(a.Refs(""))[0]))
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped})
 		must(0, errors.Join(w.Close(), a.Close()))

@@ -240,7 +240,7 @@ func (s *site) group() netip.AddrPort {
 func (s *site) start() {
 	p := s.plant
 	log := slog.New(slog.DiscardHandler)
-	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{vfs.Default, s}, Clock: func() time.Time { return time.Now().Add(s.clockAhead()) }, HostClock: func() store.Clock { return store.Clock{} }}))
+	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{PlantFS, s}, Clock: func() time.Time { return time.Now().Add(s.clockAhead()) }, HostClock: func() store.Clock { return store.Clock{} }}))
 	cfg := Config{Channel: "test", Lines: []Line{{Addr: s.group()}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
 	if err := cfg.Calendar.Week.UnmarshalText([]byte(plantHours)); err != nil {
 		p.t.Error(err)

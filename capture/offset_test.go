@@ -84,7 +84,7 @@ func (s *site) witnesses() (offsets []time.Duration, all []store.Witness) {
 
 // repairFrom fetches the day of a plant into a directory.
 func repairFrom(ctx context.Context, source repair.Site, dir string) error {
-	a := must(store.OpenWriter(dir, store.Options{}))
+	a := must(store.OpenWriter(dir, store.Options{FS: PlantFS}))
 	defer a.Close()
 	calendars := must(store.ReadCalendars(a, time.Now(), store.WholeDay))
 	midnight := moldcast.StampOf(must(time.Parse(time.DateOnly, plantDate)))
@@ -438,7 +438,7 @@ func dayInBucket(t *testing.T, seed uint64, prepare func(*plant)) (inBucket, cop
 	t.Log(story)
 	url := fmt.Sprint("s3://plain/", t.Name())
 	for _, dir := range dirs {
-		a := must(bucket.OpenWriter(dir, bucket.Options{URL: url}))
+		a := must(bucket.OpenWriter(dir, bucket.Options{Options: store.Options{FS: PlantFS}, URL: url}))
 		must(0, errors.Join(a.Seal(t.Context(), nil), bucket.Upload(t.Context(), a, nil), a.Close()))
 	}
 	a := must(bucket.Open(url, bucket.Options{}))
