@@ -303,16 +303,21 @@ func TestRestartWhileTheNodeIsDownIsNeverOneSoundTake(t *testing.T) {
 	}
 }
 
+// refuseWholeSession starts a node that has a request server, and plays a session while its disk is full.
+func (d *day) refuseWholeSession() {
+	d.hasServer = true
+	d.start()
+	d.disk.low.Store(true)
+	time.Sleep(2 * time.Second)
+	d.send(64)
+	d.end()
+}
+
 func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
 	t.Parallel()
 	for _, loss := range []float64{0, 1} { // The line fills the hole, or the server does.
 		runDay(t, 1, 1, func(d *day) {
-			d.hasServer = true
-			d.start()
-			d.disk.low.Store(true)
-			time.Sleep(2 * time.Second)
-			d.send(64)
-			d.end()
+			d.refuseWholeSession()
 			d.restartSender()
 			d.disk.low.Store(false)
 			time.Sleep(2 * time.Second)
@@ -370,12 +375,7 @@ func TestSessionThatAFullDiskHasRefusedIsCompleteOnlyFromItsOwnServer(t *testing
 	t.Parallel()
 	for _, restarts := range []bool{false, true} {
 		runDay(t, 1, 1, func(d *day) {
-			d.hasServer = true
-			d.start()
-			d.disk.low.Store(true)
-			time.Sleep(2 * time.Second)
-			d.send(64)
-			d.end()
+			d.refuseWholeSession()
 			time.Sleep(2 * time.Minute)
 			verdict := store.Complete
 			if restarts {
