@@ -3,6 +3,7 @@ package receiver
 import (
 	"encoding/binary"
 	"net/netip"
+	"syscall"
 	"testing"
 	"time"
 
@@ -70,6 +71,32 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 		q += 40
 	}
 	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || r.Counters().Messages != q-1 || r.Counters().Duplicates != q-1 {
+		t.Errorf("%v allocations a packet; %+v", n, r.Counters())
+	}
+}
+
+// A fullDisk is a sink, and a recording that refuses every message.
+type fullDisk struct {
+	discarder
+}
+
+func (*fullDisk) Create(arbiter.ID, string) (merge.TakeWriter, error) { return new(fullDisk), nil }
+func (*fullDisk) Append(moldcast.Piece) (int, error)                  { return 0, syscall.ENOSPC }
+func (*fullDisk) Room(moldcast.Seq) bool                              { return false }
+
+func TestRefusedDatagramsDoNotAllocate(t *testing.T) {
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 1}, inbox, new(fullDisk)))
+	d := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}
+	q := uint64(1)
+	receive := func() {
+		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
+		now, _ := r.work()
+		r.receive(now, &d)
+		q += 40
+	}
+	if n := testing.AllocsPerRun(5000, receive); n > 0 || r.Counters().QueueDropped != q-1 {
 		t.Errorf("%v allocations a packet; %+v", n, r.Counters())
 	}
 }

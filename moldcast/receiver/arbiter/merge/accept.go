@@ -214,8 +214,9 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 func (t *Take) keepRefused(p *moldcast.Piece) {
 	isHighest := p.Range().Next > t.refused.Range().Next
 	if !t.HasMessages() && isHighest {
+		buffer := t.refused.Msgs.Framed()[:0]
 		t.refused = *p
-		t.refused.Msgs = p.Msgs.Clone()
+		t.refused.Msgs = moldcast.MessagesOf(append(buffer, p.Msgs.Framed()...), p.Msgs.Len())
 	}
 }
 
