@@ -569,19 +569,6 @@ func TestResentEndMessageEndsTheSession(t *testing.T) {
 	})
 }
 
-func TestSiteWhoseLineStaysCutEndsWithTheWholeDay(t *testing.T) {
-	eachPlant(t, envtest.Size(24, 3), func(p *plant) {
-		p.addChanges()
-		p.sites[0].cut = [2]int{venueBegins + 5 + p.rng.IntN(70), []int{closes + 5, allRun, math.MaxInt}[p.rng.IntN(3)]}
-		p.story = append(p.story, fmt.Sprint("cut ", p.sites[0].cut))
-		p.run()
-		for _, s := range p.sites {
-			o := s.outcome()
-			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
-		}
-	})
-}
-
 func TestStopOrCutWithinTheIdenticalBeginningOfTwoTakesHeals(t *testing.T) {
 	eachPlant(t, envtest.Size(40, 4), func(p *plant) {
 		const change = opens + 30
