@@ -221,6 +221,7 @@ func failPower(s *site, arg string) func() {
 func pauseCapture(s *site, _ string) func() {
 	s.machine.resumed.CompareAndSwap(nil, new(make(chan struct{})))
 	s.pauses++
+	s.notePaused()
 	return func() {
 		s.pauses--
 		if s.pauses == 0 {
@@ -319,6 +320,7 @@ func loseDisk(s *site, _ string) func() {
 			s.lostDisks--
 		}
 		if len(sources) == 0 || s.lostDisks > 1 {
+			s.hasBegunAnew = s.hasBegunAnew || s.lostDisks == 1
 			ready()
 			return
 		}
@@ -327,6 +329,8 @@ func loseDisk(s *site, _ string) func() {
 			s.plant.locked(func() {
 				if code == 0 && losses == s.losses {
 					s.noteRestored(sources)
+				} else {
+					s.hasBegunAnew = true
 				}
 				ready()
 			})

@@ -48,6 +48,7 @@ type knowledge struct {
 	heldInBackup map[int]bool
 	prunedBefore time.Time // the latest limit of a prune
 	sessions     []string  // the names that the archive has shown
+	hasBegunAnew bool      // A lost disk was not restored, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
@@ -130,7 +131,21 @@ func (s *site) expect(r *receipt) {
 	}
 }
 
+// notePaused stops the time that a capture has for its latest packets.
+func (s *site) notePaused() {
+	for m, since := range s.inArchive.since {
+		if since > s.plant.now() {
+			s.inArchive.since[m] = inPause
+		}
+	}
+}
+
 func (s *site) noteResumed() {
+	for m, since := range s.inArchive.since {
+		if since == inPause {
+			s.inArchive.since[m] = s.plant.now() + repairTime
+		}
+	}
 	for _, r := range s.receipts {
 		if r.at == inPause && !r.capture.isDead.Load() {
 			r.at = s.plant.now()
@@ -181,6 +196,9 @@ func (s *site) restoreSources() []*ledger {
 
 func (s *site) noteRestored(sources []*ledger) {
 	for _, source := range sources {
+		if source == s.inBucket && s.hasBegunAnew { // A restore continues only one archive. The bucket must still have the others.
+			continue
+		}
 		maps.Copy(s.inArchive.since, source.since)
 	}
 	maps.Copy(s.held, s.heldInBackup)
@@ -333,9 +351,9 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		_, _ = fmt.Sscan(number, &unit)
 	}
 	var lacking, repeated []*message
-	for m := range s.owedMessages(l, day, report) {
+	for m, isInHours := range s.owedMessages(l, day, report) {
 		copies := c.copies[m]
-		if c.replayed != nil {
+		if c.replayed != nil && isInHours { // A wrong clock may give the others another date.
 			copies = c.replayed[day][m]
 		}
 		switch {
@@ -356,11 +374,18 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 }
 
 // owedMessages returns what a complete date must have: the messages of its hours,
-// and all others of which a running capture has had a sign.
+// and all others of which a running capture has had a sign. Only the former have the value true.
 func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message]bool {
 	w := s.plant
-	margin := w.timeError()
 	owed := map[*message]bool{}
+	if l == s.inArchive { // A copy may end before the date does.
+		for watch, seen := range s.signs(day) {
+			for _, m := range watch.take.messages[seen[0]-1 : seen[1]-1] {
+				owed[m] = false
+			}
+		}
+	}
+	margin := w.timeError()
 	for _, p := range w.venue.packets {
 		sent := w.script.wall(p.sent)
 		isInHours := !sent.Before(report.From.Add(margin)) && sent.Before(report.To.Add(-margin))
@@ -368,14 +393,6 @@ func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message
 			if isInHours {
 				owed[m] = true
 			}
-		}
-	}
-	if l != s.inArchive { // A copy may end before the date does.
-		return owed
-	}
-	for watch, seen := range s.signs(day) {
-		for _, m := range watch.take.messages[seen[0]-1 : seen[1]-1] {
-			owed[m] = true
 		}
 	}
 	return owed
@@ -564,11 +581,18 @@ func (w *plant) isSettled(day int) bool {
 		isServed := 0 < p.index && p.index <= served[p.take]
 		const longestSilence = 12 * time.Hour // See "What if the venue restarts or fails over?" in the manual.
 		isWitnessed := witnesses >= needed && w.script.wall(p.sent).Sub(w.script.wall(before.sent)) < longestSilence
-		if !isWitnessed && !isServed && !isHarmless {
+		if !isWitnessed && !isServed && !isHarmless || mayHideSession(before, p) {
 			return false
 		}
 	}
 	return true
+}
+
+// mayHideSession reports whether the venue was silent for long within the hours, and has then ended. That end may
+// be a repeated one, so nothing shows that the lines were not dead during another session.
+func mayHideSession(before, end *packet) bool {
+	const longestChange = 10 * time.Second
+	return end.sent == end.take.endedAt && end.sent-before.sent > longestChange && before.sent%dayLength < closes
 }
 
 // concerns reports whether a doubt between two packets may lie on a day. It reaches from one message to the next.

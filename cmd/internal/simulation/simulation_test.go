@@ -67,7 +67,7 @@ func playInBubble(t *testing.T, s script, trace io.Writer) (o outcome) {
 	return o
 }
 
-func traceOf(t *testing.T) io.Writer {
+func traceOutput() io.Writer {
 	if *trace {
 		return os.Stdout
 	}
@@ -86,7 +86,7 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if o := playInBubble(t, s, traceOf(t)); o.finding != nil {
+			if o := playInBubble(t, s, traceOutput()); o.finding != nil {
 				report(t, s, o.finding)
 			}
 		})
@@ -106,7 +106,7 @@ func TestPlantKeepsItsPromises(t *testing.T) {
 	playSeed := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := draw(envtest.Rand(seed, 98))
-			o := playInBubble(t, s, traceOf(t))
+			o := playInBubble(t, s, traceOutput())
 			if o.finding != nil {
 				o.counts["finding: "+o.finding.rule]++
 				report(t, s, o.finding)
