@@ -152,5 +152,26 @@ func (h *holdings) sumFiles(i *Info) {
 	all.Add(bounds.From, bounds.To)
 	all.Include(controls.UnsequencedTimes)
 	all.Include(h.LostTimes)
+	all.Include(h.witnessedTimes())
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
+}
+
+// witnessedTimes returns when other sites have received the messages. Our own times of those may be only estimates.
+func (h *holdings) witnessedTimes() (t Times) {
+	add := func(witnesses []Witness) {
+		for _, w := range witnesses {
+			for _, p := range w.Packets {
+				if !p.Seqs().Empty() {
+					t.Add(p.Time)
+				}
+			}
+		}
+	}
+	for _, s := range h.segments {
+		add(s.Witnesses)
+	}
+	for _, r := range h.runs {
+		add(r.notes.Witnesses)
+	}
+	return t
 }

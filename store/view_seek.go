@@ -2,6 +2,7 @@ package store
 
 import (
 	"io"
+	"iter"
 	"math"
 	"slices"
 	"time"
@@ -100,12 +101,18 @@ func withHoleBefore(v *View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 
 // SeqsOfDay returns the messages of a day, by the times that a replay uses. Each stored message lies in
 // exactly one day. A hole at a border lies in both, unless heartbeats show its side.
+// A message with an estimated time lies on the side that the packets of another site show.
 func SeqsOfDay(v *View, day hours.Day) (moldcast.Range, error) {
-	begin, err := borderAt(v, moldcast.StampOf(day.Begin))
+	return SeqsBetween(v, Times{From: moldcast.StampOf(day.Begin), To: moldcast.StampOf(day.End)})
+}
+
+// SeqsBetween is SeqsOfDay for the beginning and the end of a day.
+func SeqsBetween(v *View, day Times) (moldcast.Range, error) {
+	begin, err := borderAt(v, day.From)
 	if err != nil {
 		return begin, err
 	}
-	end, err := borderAt(v, moldcast.StampOf(day.End))
+	end, err := borderAt(v, day.To)
 	return v.Extent().Intersect(moldcast.Range{First: begin.First, Next: end.Next}), err
 }
 
@@ -127,8 +134,57 @@ func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
 	} else if err != nil {
 		return border, err
 	}
+	border.Next = byWitnesses(v, border.Next, t)
 	border.First = withHoleBefore(v, border.Next, t)
 	return byHeartbeats(v, border, t), nil
+}
+
+// byWitnesses moves a border across messages with estimated times, if another site has seen them on the other side of t.
+// A node that joins on Tuesday gets Monday from a request server, with times of Tuesday. The packets of its peer
+// then prove Monday, so Monday must also select those messages.
+func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+	witness := Witnessed(v)
+	lowest, highest := border, border
+	for _, p := range witness.Packets {
+		switch {
+		case p.Seqs().Empty(): // A heartbeat may be of a neighbouring take.
+		case p.Time < t:
+			highest = max(highest, p.Next)
+		default:
+			lowest = min(lowest, p.First)
+		}
+	}
+	timed := moldcast.SetOf(witness.Timed)
+	isEstimated := func(p moldcast.Piece) bool { return p.Flags&moldcast.Repaired != 0 && !timed.Includes(p.Range()) }
+	if highest > border {
+		for p := range piecesIn(v, moldcast.Range{First: border, Next: highest}) {
+			if !isEstimated(p) {
+				return max(p.First, border)
+			}
+		}
+		return min(highest, v.Extent().Next)
+	}
+	moved := border
+	for p := range piecesIn(v, moldcast.Range{First: lowest, Next: border}) {
+		if isEstimated(p) {
+			moved = min(moved, max(p.First, lowest))
+		} else {
+			moved = border
+		}
+	}
+	return moved
+}
+
+// piecesIn yields the stored packets that have a message of r. It ends at an error, which the reading of those messages reports.
+func piecesIn(v *View, r moldcast.Range) iter.Seq[moldcast.Piece] {
+	return func(yield func(moldcast.Piece) bool) {
+		for c := v.Cursor(r.First); !r.Empty(); {
+			p, err := c.NextHeld()
+			if err != nil || p.First >= r.Next || !yield(p) {
+				return
+			}
+		}
+	}
 }
 
 // byHeartbeats removes from a hole what heartbeats show to lie before or after t. After an error, the rest stays.

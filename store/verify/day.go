@@ -51,6 +51,9 @@ type Day struct {
 	// UnusedLines have delivered nothing, so the channel may lack a unit. The key units settles that.
 	UnusedLines []string `json:"unused_lines,omitempty"`
 
+	// MayBeMisdated says that fetched messages of the hours may have estimated times on another date, so that a replay of this date lacks them.
+	MayBeMisdated bool `json:"may_be_misdated,omitempty"`
+
 	// ClockAhead is set if another clock is so many seconds ahead of ours, and the verdict would be better otherwise.
 	ClockAhead float64 `json:"clock_ahead_seconds,omitempty"`
 
@@ -111,6 +114,7 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
 	d.UnusedLines = result.UnusedLines
+	d.MayBeMisdated = result.MayBeMisdated
 	d.ClockAhead = result.ClockAhead.Seconds()
 	if facts.Kind == judge.DateWithHours && d.Verdict != "" {
 		period := cmp.Or(facts.Hours, facts.Date)

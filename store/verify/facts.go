@@ -115,6 +115,9 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 			HasEnded: summary.HasEnd, Heartbeat: store.QuietOf(v), Refused: refusalsOf(v),
 		}
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
+		if f.Kind == judge.DateWithHours {
+			t.FetchedNeighbours = fetchedNeighbours(v, f.Date)
+		}
 		if err := addTake(ctx, &f, t, v); err != nil {
 			return f, err
 		}
@@ -160,6 +163,17 @@ func contentsOf(v *store.View, s store.Summary) judge.Contents {
 		Holes: v.Holes(), Doubts: s.Doubts, Faults: s.Faults, Pruned: v.Pruned(),
 		IsUnreadable: s.Fault != "" && len(s.Faults) == 0, LostPackets: s.UnsequencedLost, IsRaw: s.IsRaw(),
 	}
+}
+
+// fetchedNeighbours returns judge.Take.FetchedNeighbours.
+func fetchedNeighbours(v *store.View, date store.Times) (neighbours []moldcast.Seq) {
+	selected, _ := store.SeqsBetween(v, date) // Reading the packets of the take reports an error.
+	for _, q := range []moldcast.Seq{selected.First - 1, selected.Next} {
+		if p, err := v.Cursor(q).Next(); err == nil && p.First == q && p.Flags&moldcast.Repaired != 0 {
+			neighbours = append(neighbours, q)
+		}
+	}
+	return neighbours
 }
 
 // refusalsOf returns the last message that each journal has refused.

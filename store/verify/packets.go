@@ -277,10 +277,13 @@ func (s *sample) list() (packets []judge.Packet) {
 		}
 	}
 	// An estimate lies between two measured times. So another node has measured the time of an answer beyond those.
-	for _, p := range []judge.Packet{s.fetched.earliest, s.fetched.latest} {
-		isBeyond := p.Time < measured.From || p.Time > measured.To
-		if p.Time != 0 && isBeyond && s.Invented.Len() == 0 {
-			packets = append(packets, p)
+	// That holds only for the outermost answers. Any other one may be an estimate between those and our packets.
+	if earliest, latest := s.fetched.earliest, s.fetched.latest; earliest.Time != 0 && s.Invented.Len() == 0 {
+		if earliest.Time < cmp.Or(measured.From, store.Forever) {
+			packets = append(packets, earliest)
+		}
+		if latest.Time > measured.To {
+			packets = append(packets, latest)
 		}
 	}
 	files := slices.Collect(s.view.Files())

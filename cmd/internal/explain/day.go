@@ -53,6 +53,9 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 		side := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
 		text += fmt.Sprintf("; the clock of the other site or file is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
 	}
+	if d.MayBeMisdated {
+		text += "; estimated times may put some fetched messages on another date, so replay the session by its name"
+	}
 	text += FullClause("this trusts a clock that could not be compared with ours", d.TrustedClocks)
 	text += FullClause("a unit may be missing, because these lines have never delivered", d.UnusedLines)
 	clauses := slices.DeleteFunc(strings.Split(text, "; "), func(clause string) bool { return clause == "" })

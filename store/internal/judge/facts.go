@@ -99,6 +99,10 @@ type Take struct {
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
 	Repeated []Period
 
+	// FetchedNeighbours are the messages just before and just after those that the date selects, if a repair has supplied them.
+	// Their times may be estimates.
+	FetchedNeighbours []moldcast.Seq
+
 	// Refused has messages that arrived while the disk was full.
 	Refused []ledger.Sighting
 
@@ -162,6 +166,9 @@ type Result struct {
 
 	Parts    []Part     // one for each of Facts.Takes
 	Unproved []Unproved // the times that may hide messages
+
+	// MayBeMisdated says that estimated times may have put messages of the hours on another date. The verdict is then at best intact.
+	MayBeMisdated bool
 
 	UnusedLines []string      // may carry a missing unit, so the verdict is at best intact
 	ClockAhead  time.Duration // is set if the offset of a clock has made the verdict worse

@@ -81,6 +81,10 @@ func byGivenTimes(f Facts) Result {
 	for _, t := range d.takes {
 		scope := d.scopeOf(t)
 		scope.Limit = d.limitOf(t, r.Unproved)
+		if t.mayBeMisdated() {
+			r.MayBeMisdated = true
+			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
+		}
 		r.add(scope.Judge(t.Contents))
 	}
 	if r.Absence == Closed && r.Verdict != "" { // No holiday excuses what a recording shows.
