@@ -16,12 +16,12 @@ type take struct {
 	differsFrom []string // the directories of the parts that are proved to be other takes
 }
 
-// A grouping says how the parts of one session name form takes. It is kept while they do not
+// A grouping says how the parts of one session form takes. It is kept while they do not
 // change, because making it may read segments.
 type grouping struct {
 	fingerprint string
-	takes       map[int][]string    // the directories of the parts of each take, by rank
-	differs     map[string][]string // for each directory, those that are proved to be other takes
+	takes       map[store.Ref][]string // the directories of the parts of each take, by rank
+	differs     map[string][]string    // for each directory, those that are proved to be other takes
 }
 
 // show gives each recording its new value. A View only ever gains parts. Otherwise it is
@@ -43,7 +43,7 @@ func (c *catalog) show() error {
 		sealed := c.sealedOf(t.parts)
 		sealed.Differences = c.differencesOf(ref, t.parts)
 		sealed.Settled = c.logs.settled
-		sealed.IsPending = c.survey.pending[nameOf(ref)]
+		sealed.IsPending = slices.ContainsFunc(t.parts, func(p *part) bool { return c.survey.pending[nameOf(p.ref)] })
 		sealed.Hold, sealed.HoldIsBorrowed = c.holdOf(ref, t)
 		if err := c.addFindings(&sealed, ref, findings.of(t.parts).object); err != nil {
 			return err
@@ -68,23 +68,24 @@ func (c *catalog) takes() (map[store.Ref]take, error) {
 	clear(c.groupings)
 	takes := map[store.Ref]take{}
 	for i, name := range names {
-		c.groupings[name] = groupings[i]
-		for number, dirs := range groupings[i].takes {
+		for _, p := range sessions[name] {
+			c.groupings[nameOf(p.ref)] = groupings[i]
+		}
+		for ref, dirs := range groupings[i].takes {
 			var t take
 			for _, dir := range dirs {
 				t.parts = append(t.parts, c.survey.parts[dir])
 				t.differsFrom = append(t.differsFrom, groupings[i].differs[dir]...)
 			}
-			name.Take = number
-			takes[name] = t
+			takes[ref] = t
 		}
 	}
 	return takes, nil
 }
 
-// join divides the parts of one session name into takes, by their numbers.
+// join divides the parts of one session into takes. Each take gets the name of its first upload.
 func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
-	g := grouping{takes: map[int][]string{}, differs: map[string][]string{}}
+	g := grouping{takes: map[store.Ref][]string{}, differs: map[string][]string{}}
 	for _, p := range all {
 		g.fingerprint += p.fingerprint()
 	}
@@ -104,17 +105,17 @@ func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
 	if err != nil {
 		return g, err
 	}
-	takeOf := map[int]int{} // of each label
+	refs := map[int]store.Ref{} // of each label
 	for _, x := range candidates {
-		take := takeOf[x.label]
-		if take == 0 {
-			take = x.part.ref.Take
-			for g.takes[take] != nil {
-				take++
+		ref, isNamed := refs[x.label]
+		if !isNamed {
+			ref = x.part.ref
+			for g.takes[ref] != nil {
+				ref.Take++
 			}
-			takeOf[x.label] = take
+			refs[x.label] = ref
 		}
-		g.takes[take] = append(g.takes[take], x.part.dir)
+		g.takes[ref] = append(g.takes[ref], x.part.dir)
 	}
 	return g, nil
 }

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
@@ -170,15 +171,42 @@ func named(faults []store.Fault, name string) []store.Fault {
 	return faults
 }
 
-// sessions groups the parts by channel and session name.
+// sessions groups the parts that may be one take. Each group is listed under one of its names, with the take 0.
 func (s *survey) sessions() map[store.Ref][]*part {
-	sessions := map[store.Ref][]*part{}
+	var shown []*part
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
 		if p := s.parts[dir]; len(p.segments) > 0 {
-			sessions[nameOf(p.ref)] = append(sessions[nameOf(p.ref)], p)
+			shown = append(shown, p)
 		}
 	}
+	aliases := aliasesOf(shown)
+	sessions := map[store.Ref][]*part{}
+	for _, p := range shown {
+		name := cmp.Or(aliases[nameOf(p.ref)], nameOf(p.ref))
+		sessions[name] = append(sessions[name], p)
+	}
 	return sessions
+}
+
+// aliasesOf maps the names of a dated feed that have messages of the same time to one of them. Each node names such
+// a session by the date on which it has joined. So a session of a week has two names if a node has started on Wednesday.
+func aliasesOf(parts []*part) map[store.Ref]store.Ref {
+	dated := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p.times.From == 0 || !feed.IsDated(p.facts().Feed) })
+	slices.SortStableFunc(dated, func(a, b *part) int { return cmp.Compare(a.times.From, b.times.From) })
+	aliases := map[store.Ref]store.Ref{}
+	longest := map[string]*part{} // of each channel, the part so far that ends last
+	for _, p := range dated {
+		name, earlier := nameOf(p.ref), longest[p.ref.Channel]
+		alias := name
+		if earlier != nil && p.times.From <= earlier.times.To {
+			alias = aliases[nameOf(earlier.ref)]
+		}
+		aliases[name] = cmp.Or(aliases[name], alias)
+		if earlier == nil || p.times.To > earlier.times.To {
+			longest[p.ref.Channel] = p
+		}
+	}
+	return aliases
 }
 
 // differencesOf returns the faults of a recording, and those that may hide a loss of it.
