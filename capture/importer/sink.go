@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/remote"
@@ -67,8 +68,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		if err != nil {
 			return nil, err
 		}
-		last := v.Info().LastTime
-		running := last != nil && s.offered.Time().Sub(*last) < continuity.NewDay
+		lastPacket := store.PacketTimes(v).To // A session of a week sends only heartbeats at night.
+		running := lastPacket != 0 && time.Duration(s.offered-lastPacket) < continuity.NewDay
 		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)
 		}
