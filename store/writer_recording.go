@@ -413,6 +413,13 @@ func (r *Recording) refuseControl(l *ledger.Ledger, m moldcast.ControlPacket) {
 	if m.Kind == moldcast.Unsequenced {
 		r.refusedControls++
 		r.recordRefusedIfDue(l)
+		return
+	}
+	// Without any time, a hole would fail all dates, and no source could be matched with its take.
+	hasNoTime := l.Bounds.To == 0 && l.RefusedTime == 0
+	if hasNoTime && !m.Unnumbered && m.Next > 1 {
+		l.RefusedTime = m.Stamp
+		r.reviseFacts(l)
 	}
 }
 

@@ -89,7 +89,7 @@ type Facts struct {
 	Refused       moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
 	Doubts        Doubts        `json:"doubts,omitempty"`
 
-	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
+	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take, or of a packet that has announced one
 
 	// CopyOf is set if a repair has created the recording. It names the original, also in a copy of a copy.
 	CopyOf string `json:"copy_of,omitempty"`

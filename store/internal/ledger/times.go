@@ -53,7 +53,7 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if min(announced.Next, l.Limit()) > l.Head() {
 		t.Add(announced.Time)
 	}
-	if l.Refused > l.Head() {
+	if l.Refused > l.Head() || l.Bounds.Next == 0 { // Without a message, a refused heartbeat or end may have shown the loss.
 		t.Add(l.RefusedTime)
 	}
 	for _, d := range l.Remaining(true) {
