@@ -227,7 +227,7 @@ func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
 
 // judgeUncompared refuses a source without any of our messages, if it is likely to hold another take.
 func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
-	if f.w.View().Feed().Name != moldcast.DefaultFeed {
+	if f.w.View().Feed().Name != moldcast.DefaultFeed && !f.pair.hasOneNameAndGroup() {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", f.src.Name())
 	}

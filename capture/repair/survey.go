@@ -122,6 +122,12 @@ func (s *survey) remove(list []*listing.Recording) {
 
 func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs == r }
 
+// hasOneNameAndGroup reports whether both sites have received a session of that name on the same multicast group. It is false for the zero pair.
+func (p pair) hasOneNameAndGroup() bool {
+	isOurs := func(group string) bool { return slices.Contains(p.ours.Lines, group) }
+	return p.theirs != nil && p.ours.Session == p.theirs.Session && slices.ContainsFunc(p.theirs.Lines, isOurs)
+}
+
 // clashes reports whether the two have different messages at the same time.
 func (p pair) clashes() bool {
 	return p.Agreement == compare.Different && overlap(p.ours, p.theirs) > skew
@@ -162,7 +168,8 @@ func (p pair) wasPruned() bool {
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
 	for _, theirs := range list {
 		for _, ours := range s.ours {
-			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay || isKeptEnd(ours) {
+			seemOfTwoDays := overlap(ours, theirs) <= -newDay
+			if !haveOneSession(ours, theirs) || seemOfTwoDays && !mayReachBack(ours, theirs) || isKeptEnd(ours) {
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
@@ -170,7 +177,9 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
-			s.pairs = append(s.pairs, p)
+			if !seemOfTwoDays || p.IsSameTake() {
+				s.pairs = append(s.pairs, p)
+			}
 		}
 	}
 	slices.SortStableFunc(s.pairs, func(p, o pair) int {
@@ -181,6 +190,14 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 		s.pairs[i].since = s.endOfEarlier(p)
 	}
 	return nil
+}
+
+// mayReachBack reports whether the later of two recordings may have begun earlier than its times say, because no site
+// has seen its first message on a line. After a late join on Tuesday, a request server supplies Monday with times of Tuesday.
+func mayReachBack(a, b *listing.Recording) bool {
+	later := slices.MaxFunc([]*listing.Recording{a, b}, func(x, y *listing.Recording) int { return cmp.Compare(x.From, y.From) })
+	hasFirst := func(seen store.Sighting) bool { return seen.Seqs().Contains(later.Held[0].First) }
+	return len(later.Held) > 0 && !slices.ContainsFunc(later.Witnessed().Packets, hasFirst)
 }
 
 // endOfEarlier returns when we last received an earlier take of the same session, or 0. It skips a take that the
@@ -386,8 +403,11 @@ func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.
 	replaced := only(ours.View.Info().Doubts, isReplaced)
 	if ours.From >= theirs.From {
 		// Our clock may be ahead, or our line may lag. But a source of another time must not clear the doubt that it has caused.
-		refused := cmp.Or(listing.RefusedTime(ours.View), store.Forever)
-		return len(replaced) > 0 && distance(theirs, min(replaced[0].Time, refused)) <= longestLag
+		seen := cmp.Or(listing.RefusedTime(ours.View), store.Forever)
+		for _, p := range ours.Packets { // The fill may be much later than the packets of our lines, for example after a full disk.
+			seen = min(seen, p.Time)
+		}
+		return len(replaced) > 0 && distance(theirs, min(replaced[0].Time, seen)) <= longestLag
 	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
