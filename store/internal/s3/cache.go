@@ -28,7 +28,7 @@ type Cache struct {
 	dir    string
 	size   atomic.Int64 // is 0 if only memory is used
 	log    *slog.Logger
-	memory *lru.Cache[string, func() ([]byte, error)] // each waits for its chunk
+	memory *lru.Cache[string, *cachedChunk]
 	warn   sync.Once
 
 	mu   sync.Mutex // held while a file is written
@@ -43,7 +43,7 @@ func NewCache(dir string, size int64, log *slog.Logger) *Cache {
 		c.dir = filepath.Join(dir, "chunks")
 	}
 	c.Resize(size)
-	c.memory, _ = lru.New[string, func() ([]byte, error)](chunksInMemory) // It fails only for sizes below 1.
+	c.memory, _ = lru.New[string, *cachedChunk](chunksInMemory) // It fails only for sizes below 1.
 	return c
 }
 
@@ -56,39 +56,54 @@ func (c *Cache) Resize(size int64) {
 
 func (c *Cache) recent(name string) bool { return c.memory.Contains(name) }
 
+// A cachedChunk is loaded once. Its fields are valid when loaded is closed.
+type cachedChunk struct {
+	loaded chan struct{}
+	data   []byte
+	err    error
+}
+
 // get returns a chunk. Concurrent callers share one call of fetch.
 func (c *Cache) get(name string, fetch func() ([]byte, error)) ([]byte, error) {
-	wait, ok := c.memory.Get(name)
-	if !ok {
-		wait, _ = c.add(name, fetch)
+	found, exists := c.memory.Get(name)
+	if !exists {
+		found, exists = c.add(name)
 	}
-	return wait()
+	if !exists {
+		c.load(found, name, fetch)
+	}
+	<-found.loaded
+	return found.data, found.err
 }
 
 // prefetch begins to load a chunk. An error is left to the reader that needs it.
 func (c *Cache) prefetch(name string, fetch func() ([]byte, error)) {
-	if wait, added := c.add(name, fetch); added {
-		go wait()
+	if added, exists := c.add(name); !exists {
+		go c.load(added, name, fetch)
 	}
 }
 
-func (c *Cache) add(name string, fetch func() ([]byte, error)) (wait func() ([]byte, error), added bool) {
-	wait = sync.OnceValues(func() ([]byte, error) {
-		if data, ok := c.read(name); ok {
-			return data, nil
-		}
-		data, err := fetch()
-		if err != nil {
-			c.memory.Remove(name)
-		} else if err := c.write(name, data); err != nil {
-			c.warn.Do(func() { c.log.Warn("the cache on disk cannot be written; reading continues without it", "err", err) })
-		}
-		return data, err
-	})
-	if other, exists, _ := c.memory.PeekOrAdd(name, wait); exists {
-		return other, false
+// add returns the chunk of a name. Unless that chunk exists already, the caller must load it.
+func (c *Cache) add(name string) (_ *cachedChunk, exists bool) {
+	added := &cachedChunk{loaded: make(chan struct{})}
+	if other, exists, _ := c.memory.PeekOrAdd(name, added); exists {
+		return other, true
 	}
-	return wait, true
+	return added, false
+}
+
+func (c *Cache) load(into *cachedChunk, name string, fetch func() ([]byte, error)) {
+	defer close(into.loaded)
+	if data, ok := c.read(name); ok {
+		into.data = data
+		return
+	}
+	into.data, into.err = fetch()
+	if into.err != nil {
+		c.memory.Remove(name)
+	} else if err := c.write(name, into.data); err != nil {
+		c.warn.Do(func() { c.log.Warn("the cache on disk cannot be written; reading continues without it", "err", err) })
+	}
 }
 
 func (c *Cache) remove(name string) {
