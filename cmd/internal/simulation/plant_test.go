@@ -191,6 +191,9 @@ func (w *plant) playEvents() bool {
 			w.locked(step.do)
 		}
 		if w.hasFinding() {
+			if w.trace != io.Discard {
+				w.checkAll(thorough) // Only such a check prints the verdicts.
+			}
 			return false
 		}
 	}
