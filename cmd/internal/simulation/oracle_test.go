@@ -36,6 +36,9 @@ const (
 
 	// repairTime is how long a capture may await a gap, or compare a packet with its sources before it stores that packet.
 	repairTime = 15 * time.Second
+
+	// After longestSilence, only a source can show that a take continues. See "What if the venue restarts or fails over?" in the manual.
+	longestSilence = 12 * time.Hour
 )
 
 // knowledge is what the oracle knows about a site. The mutex of the plant guards it.
@@ -352,7 +355,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	}
 	var lacking, repeated []*message
 	for m, isInHours := range s.owedMessages(l, day, report) {
-		copies := c.copies[m]
+		copies := min(c.copies[m], 1)
 		if c.replayed != nil && isInHours { // A wrong clock may give the others another date.
 			copies = c.replayed[day][m]
 		}
@@ -361,7 +364,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		case c.copies[m] == 0 && w.isUnprovable(s, m.packet):
 		case c.copies[m] == 0 || copies == 0:
 			lacking = append(lacking, m)
-		case c.copies[m] > 1 || copies > 1:
+		case copies > 1, c.copies[m] > 1 && !s.hadLongSilence(m.packet.take):
 			repeated = append(repeated, m)
 		}
 	}
@@ -371,6 +374,23 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	if len(repeated) > 0 {
 		w.reportf(completeIsTrue, "%s: %s/%s is complete, but repeats %s", l.name, report.Channel, report.Date, describe(repeated))
 	}
+}
+
+// hadLongSilence reports whether the site has stored no packet of a take for so long that it may have begun another recording.
+// A request server then fills that one from message 1, with times of the later date.
+func (s *site) hadLongSilence(t *take) bool {
+	var earlier time.Time
+	for _, r := range s.receipts {
+		if r.take != t || !r.isStored {
+			continue
+		}
+		at := s.plant.script.wall(r.at)
+		if !earlier.IsZero() && at.Sub(earlier) >= longestSilence {
+			return true
+		}
+		earlier = at
+	}
+	return false
 }
 
 // owedMessages returns what a complete date must have: the messages of its hours,
@@ -579,7 +599,6 @@ func (w *plant) isSettled(day int) bool {
 		isHarmless := isNextDay || len(before.messages) == 0 && before.take.repeatedEnds > 0 && before.sent%dayLength > venueEnds
 		needed := map[bool]int{false: 1, true: 2}[before.sender != p.sender]
 		isServed := 0 < p.index && p.index <= served[p.take]
-		const longestSilence = 12 * time.Hour // See "What if the venue restarts or fails over?" in the manual.
 		isWitnessed := witnesses >= needed && w.script.wall(p.sent).Sub(w.script.wall(before.sent)) < longestSilence
 		if !isWitnessed && !isServed && !isHarmless || mayHideSession(before, p) {
 			return false
