@@ -230,12 +230,16 @@ func (v *View) Extent() moldcast.Range {
 func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
 	var head moldcast.Seq
+	var latest moldcast.Stamp
 	v.locked(func(h *holdings) {
 		held = h.ledger.Resume()
 		head = h.ledger.Head()
+		latest = h.ledger.Bounds.To
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
+	held.HeadTime = cmp.Or(held.HeadTime, latest) // If all messages are lost, the next day must still not look like their continuation.
+
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
 		highest, _ := v.Cursor(head - 1).Next() // After an error, the index counts.
