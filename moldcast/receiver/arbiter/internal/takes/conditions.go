@@ -24,10 +24,13 @@ func (pr *probation) nextDay() bool {
 	if pr.channel.Offline {
 		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
-	if t := pr.target; t.IsDormant() {
-		return t.LastStamp != 0 && time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
+	t := pr.target
+	betweenArrivals := time.Duration(pr.Packets[0].Stamp - t.LastStamp).Abs()
+	if t.IsDormant() {
+		return t.LastStamp != 0 && betweenArrivals >= continuity.NewDay
 	}
-	return pr.began.Sub(pr.target.ActiveAt()) >= continuity.NewDay
+	hasOnlyWaited := betweenArrivals < time.Minute // in the kernel's buffer, while the process was paused
+	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && !hasOnlyWaited
 }
 
 // The conditions of judge.
