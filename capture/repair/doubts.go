@@ -19,10 +19,7 @@ import (
 
 // inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
 func (f *filler) inheritDoubts() {
-	theirs := f.pair.theirs
-	if archive, isArchive := f.src.(*archiveSource); isArchive {
-		theirs = archive.Recording
-	}
+	theirs := f.listedSource()
 	if theirs == nil || f.delivered.Len() == 0 {
 		return
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -84,6 +85,14 @@ func (r Result) after(earlier Result) Result {
 
 // isListed reports whether a survey has chosen the current source.
 func (f *filler) isListed() bool { return f.pair.theirs != nil }
+
+// listedSource describes the recording of an archive or a peer. It returns nil for any other source.
+func (f *filler) listedSource() *listing.Recording {
+	if archive, isArchive := f.src.(*archiveSource); isArchive {
+		return archive.Recording
+	}
+	return f.pair.theirs
+}
 
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}

@@ -72,7 +72,9 @@ func (f *filler) prove(ctx context.Context) error {
 		if err := f.combineLines(ctx, archive); err != nil {
 			return err
 		}
-		f.proof.All = f.proof.All || f.equalsArchive(archive)
+	}
+	if theirs := f.listedSource(); theirs != nil {
+		f.proof.All = f.proof.All || f.equalsAll(theirs)
 	}
 	f.combineSites()
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
@@ -147,14 +149,13 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForBoundaries: true}, nil)
 }
 
-// equalsArchive reports whether the source has the whole recording without a doubt, up to the same end.
-func (f *filler) equalsArchive(src *archiveSource) bool {
+// equalsAll reports whether the source has the whole recording without a doubt, up to the same end.
+func (f *filler) equalsAll(theirs *listing.Recording) bool {
 	v := f.w.View()
-	ourEnd, hasEnded := v.Ended()
-	theirEnd, _ := src.View.Ended()
-	hasUnsequenced := v.Info().Unsequenced+src.View.Info().Unsequenced > 0 // They cannot be compared.
-	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && src.Declared(v.Extent().Widen()).Empty()
-	return isEqual && hasEnded && ourEnd == theirEnd && !hasUnsequenced
+	end, hasEnded := v.Ended()
+	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered
+	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && theirs.Declared(v.Extent().Widen()).Empty()
+	return isEqual && hasEnded && end == theirs.End && isComparable
 }
 
 // combineLines shows the boundaries at which our lines and those of another site take turns. If each site

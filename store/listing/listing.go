@@ -47,6 +47,9 @@ type Recording struct {
 	CopyOf string `json:"copy_of,omitempty"` // see store.Recording.SetCopyOf
 	Bytes  uint64 `json:"bytes,omitempty"`   // of its files; version 1.2 does not list them
 
+	// IsAllNumbered says that it has no unsequenced packet, so that equal messages show an equal recording. Version 1.2 does not list that.
+	IsAllNumbered bool `json:"all_numbered,omitempty"`
+
 	Outages int `json:"outages,omitempty"` // of its own capture between its packets, and those that a later import has filled
 
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
@@ -220,6 +223,7 @@ func Describe(v *store.View) *Recording {
 	r.Held = held.Ranges()
 	info := v.Info()
 	r.Bytes = info.BytesDisk
+	r.IsAllNumbered = info.Unsequenced == 0
 	r.addDoubts(info)
 	return r
 }

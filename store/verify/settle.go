@@ -17,7 +17,7 @@ import (
 type Proof struct {
 	Messages moldcast.Set
 
-	// All says that one archive has the same messages, up to the same End of Session.
+	// All says that one archive or peer has the same messages, up to the same End of Session.
 	All bool
 }
 
