@@ -64,6 +64,10 @@ func draw(rng *rand.Rand) script {
 			e.until = s.drawEnd(rng, e.at)
 		}
 		s.events = append(s.events, e)
+		if hitsBoth := e.site == "b" && k.lasts && rng.IntN(2) == 0; hitsBoth { // The sites may share a carrier, or an upgrade.
+			e.site = "a"
+			s.events = append(s.events, e)
+		}
 	}
 	s.sort()
 	return s

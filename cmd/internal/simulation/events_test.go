@@ -58,7 +58,7 @@ var kinds = []*kind{
 	{name: "disk-full", lasts: true, args: []string{"reserve", "reserve", "ENOSPC"}, begin: fillDisk},
 	{name: "clock", lasts: true, args: []string{"2s", "-2s", "37s", "-37s", "1h", "-1h"}, begin: setClock},
 	{name: "damage", args: []string{"flip .sst", "flip .sst", "remove .sst", "flip journal/", "flip manifest", "flip audit"}, begin: damageFile},
-	{name: "disk-lost", lasts: true, begin: loseDisk},
+	{name: "disk-lost", lasts: true, args: []string{"all", "all", "backup", "bucket"}, begin: loseDisk},
 
 	// The operator
 	{name: "reload", begin: reloadChannel},
@@ -299,8 +299,8 @@ func filesBelow(disk vfs.FS, dir string) (files []string) {
 	return files
 }
 
-// loseDisk empties the disk of the archive. At the end, the operator restores it from the backup and the bucket, if there are any.
-func loseDisk(s *site, _ string) func() {
+// loseDisk empties the disk of the archive. At the end, the operator restores it from the backup, the bucket or both, if they exist.
+func loseDisk(s *site, from string) func() {
 	s.kill()
 	must(s.machine.disk.RemoveAll(s.archive))
 	if parent, err := s.machine.disk.OpenDir(s.dir); err == nil {
@@ -311,7 +311,7 @@ func loseDisk(s *site, _ string) func() {
 	s.outages++
 	return func() {
 		args := []string{"restore", s.archive}
-		sources := s.restoreSources()
+		sources := s.restoreSources(from)
 		for _, source := range sources {
 			args = append(args, "--from", source.name)
 		}
@@ -331,6 +331,7 @@ func loseDisk(s *site, _ string) func() {
 					s.noteRestored(sources)
 				} else {
 					s.hasBegunAnew = true
+					s.needsRepair = true
 				}
 				ready()
 			})
@@ -384,10 +385,12 @@ func correctHours(s *site, hours string) func() {
 	return s.operate(nil, "hours", dateOf(s.dayNamed("today")), "--hours", "Mon-Sun "+hours+" UTC", "--reason", "test")
 }
 
-// repairDate names all sources that the site has. A venue allows its login only once, so it names no such server.
-func repairDate(s *site, name string) func() {
+func repairDate(s *site, name string) func() { return s.repair(s.dayNamed(name)) }
+
+// repair names all sources that the site has. A venue allows its login only once, so it names no such server.
+func (s *site) repair(day int) func() {
 	w := s.plant
-	args := []string{"repair", dateOf(s.dayNamed(name))}
+	args := []string{"repair", dateOf(day)}
 	if peer := s.peer(); peer != nil {
 		args = append(args, "--from", fmt.Sprint("tcp://", peer.address(recoveryPort)))
 	}

@@ -51,6 +51,7 @@ type knowledge struct {
 	heldInBackup map[int]bool
 	prunedBefore time.Time // the latest limit of a prune
 	sessions     []string  // the names that the archive has shown
+	needsRepair  bool      // A restore has failed, and has asked for the command repair.
 	hasBegunAnew bool      // A lost disk was not restored, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
@@ -193,8 +194,14 @@ func (s *site) noteDamage(file string) {
 	}
 }
 
-func (s *site) restoreSources() []*ledger {
-	return slices.DeleteFunc([]*ledger{s.inBackup, s.inBucket}, func(l *ledger) bool { return !l.exists })
+func (s *site) restoreSources(from string) (sources []*ledger) {
+	if s.inBackup.exists && from != "bucket" {
+		sources = append(sources, s.inBackup)
+	}
+	if s.inBucket.exists && from != "backup" {
+		sources = append(sources, s.inBucket)
+	}
+	return sources
 }
 
 func (s *site) noteRestored(sources []*ledger) {
@@ -291,7 +298,7 @@ func (s *site) checkCopy(l *ledger, d depth) *content {
 	s.checkDurable(l, c)
 	for day, reports := range c.days {
 		for _, report := range reports {
-			if report.Verdict == store.Complete {
+			if report.Verdict.Sound() {
 				s.checkComplete(l, c, day, report)
 			}
 		}
@@ -336,7 +343,7 @@ func describe(messages []*message) string {
 	return fmt.Sprintf("%d messages, the first of which is %v", len(messages), first)
 }
 
-// checkComplete applies the first promise to the report on one unit.
+// checkComplete applies the first promise to the report on one unit. A known loss must also keep its date from being intact.
 func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day) {
 	w := s.plant
 	if report.From.IsZero() && s.isDamaged { // The stored hours may be lost. The day must then have the usual ones.
@@ -346,7 +353,8 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	}
 	const layout = "15:04"
 	hours := report.From.Format(layout) + "-" + report.To.Format(layout)
-	if !s.allowedHours[hours] {
+	isComplete := report.Verdict == store.Complete
+	if isComplete && !s.allowedHours[hours] {
 		w.reportf(completeIsTrue, "%s: %s is judged by the hours %s, which nobody has given", l.name, report.Date, hours)
 	}
 	unit := 1
@@ -361,6 +369,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		}
 		switch {
 		case m.packet.take.unit != unit:
+		case !isComplete && (c.copies[m] > 0 || s.mayDelete(m)):
 		case c.copies[m] == 0 && w.isUnprovable(s, m.packet):
 		case c.copies[m] == 0 || copies == 0:
 			lacking = append(lacking, m)
@@ -369,7 +378,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		}
 	}
 	if len(lacking) > 0 {
-		w.reportf(completeIsTrue, "%s: %s/%s is complete, but lacks %s", l.name, report.Channel, report.Date, describe(lacking))
+		w.reportf(completeIsTrue, "%s: %s/%s is %s, but lacks %s", l.name, report.Channel, report.Date, report.Verdict, describe(lacking))
 	}
 	if len(repeated) > 0 {
 		w.reportf(completeIsTrue, "%s: %s/%s is complete, but repeats %s", l.name, report.Channel, report.Date, describe(repeated))
@@ -404,6 +413,9 @@ func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message
 				owed[m] = false
 			}
 		}
+	}
+	if report.Verdict != store.Complete {
+		return owed
 	}
 	margin := w.timeError()
 	for _, p := range w.venue.packets {
@@ -447,10 +459,11 @@ func (s *site) signs(day int) map[watch][2]int {
 // checkRecovery lets the plant rest, and applies the rules that hold when all faults have ended.
 func (w *plant) checkRecovery() {
 	const recoveryTime, quietTime = 3 * time.Minute, 70 * time.Second
-	for waited := time.Duration(0); w.isBusy() && waited < time.Hour; waited += time.Minute {
-		w.serveCallsUntil(w.now() + time.Minute)
-	}
-	w.serveCallsUntil(w.now() + recoveryTime)
+	w.awaitCommands()
+	w.serveCallsUntil(w.now() + recoveryTime/2)
+	w.locked(w.repairAfterRestores)
+	w.awaitCommands()
+	w.serveCallsUntil(w.now() + recoveryTime/2)
 	writes := w.writes()
 	w.serveCallsUntil(w.now() + quietTime)
 	for i, after := range w.writes() {
@@ -463,6 +476,21 @@ func (w *plant) checkRecovery() {
 	for _, s := range w.sites {
 		if c := s.check(thorough); c != nil {
 			w.locked(func() { s.checkHealed(c) })
+		}
+	}
+}
+
+func (w *plant) awaitCommands() {
+	for waited := time.Duration(0); w.isBusy() && waited < time.Hour; waited += time.Minute {
+		w.serveCallsUntil(w.now() + time.Minute)
+	}
+}
+
+// repairAfterRestores follows the advice of each restore that has failed.
+func (w *plant) repairAfterRestores() {
+	for _, s := range w.sites {
+		for day := 0; day < w.days() && s.needsRepair; day++ {
+			s.repair(day)
 		}
 	}
 }
