@@ -344,8 +344,9 @@ func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*
 	err = search(max(min(t.synced, now)-lastDay, now-longestReach))
 	if err == nil {
 		t.synced = now
-	} else if !errors.As(err, new(*repair.OtherFeedError)) {
-		_ = search(now - lastDay) // Damage of an earlier day must not keep today incomplete. The first error is reported.
+	} else if ctx.Err() == nil && !errors.As(err, new(*repair.OtherFeedError)) {
+		// An earlier day may be damaged, or lie in a bucket that is down. That must not keep today incomplete. The first error is reported.
+		_ = search(now - lastDay)
 	}
 	return err
 }

@@ -111,7 +111,7 @@ func firstTime(i store.Info) moldcast.Stamp {
 func lastTime(i store.Info) moldcast.Stamp { return moldcast.StampOf(moldcast.TimeOrZero(i.LastTime)) }
 
 func (k *Keeper) horizonsOf(infos []store.Info) horizons {
-	now := moldcast.StampOf(k.archive.Options().Clock()) // A time in the future must not make today old.
+	now := moldcast.StampOf(k.archive.Now()) // A time in the future must not make today old.
 	found := horizons{}
 	for _, i := range infos {
 		found[i.Channel] = max(found[i.Channel], (min(lastTime(i), now)/day-keptDays)*day)

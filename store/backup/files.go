@@ -106,7 +106,7 @@ func (j *job) copyManifest(ctx context.Context, r recording, name string) error 
 	if err := j.to.add(ctx, name, lines); err != nil {
 		return err
 	}
-	return j.to.appendTo(name, j.corrections(r), j.archive.Options().Clock().UTC())
+	return j.to.appendTo(name, j.corrections(r), j.archive.Now().UTC())
 }
 
 // corrections returns the lines for what the manifest of the original says, and what is not true of the copy.

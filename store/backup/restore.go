@@ -54,7 +54,7 @@ type Restored struct {
 func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOptions) (_ Restored, err error) {
 	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*rebuilt{}, damaged: map[string]store.Ref{}, lost: map[store.Ref][]store.Fault{}}
 	r.FS = from[0].Options().FS
-	r.now = from[0].Options().Clock().UTC()
+	r.now = from[0].Now().UTC()
 	r.sources, err = readSources(from)
 	if err != nil {
 		return Restored{}, err

@@ -32,7 +32,7 @@ func (c *catalog) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	for _, name := range names {
 		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
 		if store.MeansTime(name) {
-			near := store.Near(times, periodOf(name, c.archive.Options().Clock()))
+			near := store.Near(times, periodOf(name, c.archive.Now()))
 			isSelected = func(p *part) bool { return near[p.onNode()] || void[p.dir] }
 		}
 		selected := slices.DeleteFunc(slices.Collect(maps.Values(parts)), func(p *part) bool { return !isSelected(p) })

@@ -119,7 +119,7 @@ func (u *uploader) pass(ctx context.Context, a *store.Archive, progress func(sto
 		defer lock.Release()
 		err = u.uploadAll(ctx, a, progress)
 	}
-	u.trouble.Set(err, a.Options().Clock())
+	u.trouble.Set(err, a.Now())
 	return err
 }
 
@@ -280,7 +280,7 @@ func (u *uploader) isDueForRemoval(f store.File) bool {
 
 func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
 	keep := u.client.tuned.Load().KeepLocal
-	return keep != 0 && a.Options().Clock().Sub(sealed) >= keep
+	return keep != 0 && a.Now().Sub(sealed) >= keep
 }
 
 func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {

@@ -243,7 +243,7 @@ func (x *exporter) findDays(refs []store.Ref) {
 		first = x.chain.Links[0].Signed
 	}
 	var last time.Time // zero for today
-	if newest := x.chain.NewestStamp(); x.result.IsStamped && IsOverdue(newest, x.archive.Options().Clock()) {
+	if newest := x.chain.NewestStamp(); x.result.IsStamped && IsOverdue(newest, x.archive.Now()) {
 		x.notef("the newest timestamp is of %s, so check.sh needs a last day", newest.Format(time.RFC3339))
 		last = newest
 	}

@@ -40,7 +40,7 @@ func (s *signer) addHours(ctx context.Context) error {
 	for _, account := range s.next.Accounts {
 		refs = append(refs, account.Ref)
 	}
-	now := s.archive.Options().Clock()
+	now := s.archive.Now()
 	calendars, err := store.ReadCalendars(s.archive, now, store.WholeDay)
 	if err != nil {
 		return err

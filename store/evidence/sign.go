@@ -212,7 +212,7 @@ func (s *signer) copyLog(log io.ReaderAt) error {
 // has to sign a text that it has only found on the disk.
 func (s *signer) commit() error {
 	r := &s.result
-	s.next.Signed = s.archive.Options().Clock().UTC().Truncate(time.Second)
+	s.next.Signed = s.archive.Now().UTC().Truncate(time.Second)
 	text := s.next.Encode()
 	link := statement.Link{Number: s.next.Number, Hash: sha256.Sum256(text), AwaitsStamp: true}
 	signature, err := statement.Sign(s.Key.signer, text)
@@ -274,7 +274,7 @@ func (s *signer) stampAll(ctx context.Context) {
 func (s *signer) noteOddities(number uint64, stamp statement.Stamp) {
 	const maxOffset = 10 * time.Minute
 	advice := fmt.Sprintf("if that is a mistake, delete %s, and sign again", s.dir.Path(statement.Path(number, statement.StampSuffix)))
-	if offset := stamp.Time.Sub(s.archive.Options().Clock()).Abs(); offset > maxOffset {
+	if offset := stamp.Time.Sub(s.archive.Now()).Abs(); offset > maxOffset {
 		s.notef("the authority's time differs from this host's by %v; %s", offset.Round(time.Minute), advice)
 	}
 	if before := s.chain.NewestStamped().Issuer; before != "" && before != stamp.Issuer {

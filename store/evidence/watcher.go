@@ -63,7 +63,7 @@ func (w *Watcher) update(a *store.Archive) error {
 		return nil
 	}
 	names, err := files.List(disk.EvidenceDir)
-	now := a.Options().Clock()
+	now := a.Now()
 	isCurrent := slices.Equal(names, w.names) && w.status.Problem == "" && now.Sub(w.read).Abs() < rereadEvery
 	if err != nil || isCurrent {
 		return err

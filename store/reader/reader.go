@@ -96,7 +96,7 @@ func Open(archive, name string) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	spans, err := span.Named(a, time.Now(), name, store.Compared) // Only the audit log shows that the last segments were deleted.
+	spans, err := span.Named(a, a.Now(), name, store.Compared) // Only the audit log shows that the last segments were deleted.
 	if len(spans) > 1 {
 		err = span.Ambiguous(name, spans)
 	}

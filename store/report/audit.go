@@ -40,7 +40,7 @@ func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Au
 		Entries: slices.DeleteFunc(append([]store.AuditEntry{}, entries...), isHidden),
 		Lines:   len(entries),
 		Breaks:  append([]store.Break{}, breaks...),
-		Checked: a.Options().Clock().UTC(),
+		Checked: a.Now().UTC(),
 	}, err
 }
 

@@ -55,7 +55,7 @@ func ForecastNeeds(x *store.Outline, now time.Time) bool {
 
 // ForecastOf extrapolates the recent growth of an archive. Space is nil if it is unknown. It does no I/O.
 func ForecastOf(a *store.Archive, all store.Overview, space *store.Space, l Limits) Forecast {
-	u := usage{now: a.Options().Clock(), space: space, retention: l.Retention, keepLocal: l.KeepLocal}
+	u := usage{now: a.Now(), space: space, retention: l.Retention, keepLocal: l.KeepLocal}
 	for _, x := range all.Outlines {
 		u.bytes += x.OnDisk.Bytes
 	}

@@ -103,7 +103,7 @@ func confirm(a *store.Archive, r Rules, by string) error {
 
 // judge sets Waiting if stricter limits must still wait.
 func (g *Guard) judge(a *store.Archive, last store.AuditEntry) error {
-	now, wanted := a.Options().Clock(), limitsOf(g.Rules)
+	now, wanted := a.Now(), limitsOf(g.Rules)
 	if g.deadline.IsZero() {
 		var waited time.Duration
 		if last.Limits == wanted {

@@ -119,7 +119,7 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 func mayBeTooOld(a *store.Archive, r Rules) func(*store.Outline) bool {
 	latest := r.Before.Sub(time.Unix(0, 0))
 	if r.Keep >= 0 {
-		latest = max(latest, a.Options().Clock().Add(-r.Keep).Sub(time.Unix(0, 0)))
+		latest = max(latest, a.Now().Add(-r.Keep).Sub(time.Unix(0, 0)))
 	}
 	return func(x *store.Outline) bool { return x.Oldest <= moldcast.Stamp(latest) }
 }
@@ -239,7 +239,7 @@ func (p *pruner) run(ctx context.Context, all store.Overview) (failure error) {
 // sortByAge puts the oldest segments first, and returns their ages.
 func (p *pruner) sortByAge(segments []store.File) (age []time.Duration) {
 	slices.SortFunc(segments, compareAge)
-	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
+	age, p.ClockSteps = ages(segments, p.archive.Now())
 	return age
 }
 

@@ -22,7 +22,7 @@ import (
 // nothing, or replaces a damaged file. Errors wrap ErrSeq, ErrPruned, ErrExists,
 // store.ErrInBucket or store.ErrDiskFull.
 func Put(v *store.View, seq moldcast.Seq, src io.Reader, by string) (Info, error) {
-	now := v.Archive().Options().Clock().UTC()
+	now := v.Archive().Now().UTC()
 	return put(v, Info{Seq: seq, Time: now}, src, store.AuditEntry{Event: history.AuditSnapshot, By: by})
 }
 

@@ -20,7 +20,7 @@ type Monitor struct{ judged map[resultKey]result }
 // A day that cannot be read keeps its last result. So do the days that remain when ctx ends, and the next call
 // continues with them. The end of ctx interrupts no day, because a large one would then never be finished.
 func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Overview, since time.Time) (unproved []*Day) {
-	calendars, _ := store.ReadCalendars(a, a.Options().Clock().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
+	calendars, _ := store.ReadCalendars(a, a.Now().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
 	if len(calendars.Stored) == 0 {
 		return nil
 	}

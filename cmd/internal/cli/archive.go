@@ -24,7 +24,7 @@ func (e *env) storeOptions(local store.Options) bucket.Options {
 }
 
 func (e *env) storeOptionsOf(c *config.Config, local store.Options) bucket.Options {
-	o := c.WithCache(local)
+	o := c.BucketOptions(local)
 	o.Log = e.log
 	o.Hours = c.Hours
 	return o

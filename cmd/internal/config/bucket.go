@@ -48,9 +48,9 @@ func (c checker) checkBucket() (faults Faults) {
 	return faults
 }
 
-// WithCache adds the Host, the cache for reads from a bucket, and the protection of new objects,
+// BucketOptions adds the Host, the cache for reads from a bucket, and the protection of new objects,
 // to the options of an archive. Without a home directory, the cache is in memory.
-func (c *Config) WithCache(local store.Options) bucket.Options {
+func (c *Config) BucketOptions(local store.Options) bucket.Options {
 	o := bucket.Options{Options: local, Dial: c.Host.DialStream}
 	o.FS = c.Host.FS
 	o.Clock = c.Host.Now

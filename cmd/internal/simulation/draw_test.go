@@ -130,7 +130,7 @@ func shrink(s script, fails func(script) bool) script {
 func (s script) without(name string) script {
 	s.features = maps.Clone(s.features)
 	switch name {
-	case "alone":
+	case "alone": // A second site is not simpler.
 	case "feed":
 		s.features[name] = mold
 		delete(s.features, "units")

@@ -81,6 +81,25 @@ func kindNamed(name string) *kind {
 	return nil
 }
 
+// String shows how a script names the kind.
+func (k *kind) String() string {
+	text := map[bool]string{true: "- ", false: "a|b "}[k.isShared] + k.name
+	if k.args != nil {
+		text += " " + strings.Join(slices.Compact(slices.Clone(k.args)), "|")
+	}
+	if k.lasts {
+		text += " until TIME"
+	}
+	return text
+}
+
+func describeKinds() (text string) {
+	for _, k := range kinds {
+		text += fmt.Sprintln(k)
+	}
+	return text
+}
+
 // while counts a fault, so that two of them may overlap.
 func while(count *int) (end func()) {
 	*count++
@@ -149,9 +168,13 @@ func delayLines(s *site, arg string) func() {
 	})
 }
 
+func (w *plant) closeStreamsTo(addr netip.AddrPort) {
+	w.eachStreamTo(func(_ *machine, to netip.AddrPort) bool { return to == addr }, func(conn *stream) { conn.peer.close() })
+}
+
 func stopServer(s *site, _ string) func() {
 	w := s.plant
-	w.eachStreamTo(func(_ *machine, to netip.AddrPort) bool { return to == serverAddr }, func(conn *stream) { conn.peer.close() })
+	w.closeStreamsTo(serverAddr)
 	w.venue.serverOutages++
 	return func() {
 		w.venue.serverOutages--
@@ -172,7 +195,7 @@ func partition(s *site, _ string) func() {
 
 func stopBucket(s *site, _ string) func() {
 	w := s.plant
-	w.eachStreamTo(func(_ *machine, to netip.AddrPort) bool { return to == bucketAddr }, func(conn *stream) { conn.peer.close() })
+	w.closeStreamsTo(bucketAddr)
 	return while(&w.bucketOutages)
 }
 
@@ -397,7 +420,7 @@ func (s *site) repair(day int) func() {
 	if s.inBackup.exists {
 		args = append(args, "--from", s.backup)
 	}
-	if w.features.has("server") && serverOptions[w.venue.feed][1] == "" {
+	if w.features.has("server") && serverOptions[w.venue.feed].login == "" {
 		args = append(args, "--from", s.requestServer())
 	}
 	return s.operate(nil, args...)

@@ -211,7 +211,9 @@ func (s *site) noteRestored(sources []*ledger) {
 		}
 		maps.Copy(s.inArchive.since, source.since)
 	}
-	maps.Copy(s.held, s.heldInBackup)
+	if slices.Contains(sources, s.inBackup) {
+		maps.Copy(s.held, s.heldInBackup)
+	}
 }
 
 // noteBackup demands that the backup has all that was durable when the command was given.
@@ -294,7 +296,9 @@ func (s *site) checkCopy(l *ledger, d depth) *content {
 	if c.err != nil && len(l.since) > 0 && l.exists && !s.isDamaged {
 		w.reportf(archiveIsUsable, "%s: %v", l.name, c.err)
 	}
-	s.checkBytes(l, c)
+	for _, text := range c.foreign {
+		w.reportf(bytesAreTrue, "%s: %s", l.name, text)
+	}
 	s.checkDurable(l, c)
 	for day, reports := range c.days {
 		for _, report := range reports {
@@ -307,12 +311,6 @@ func (s *site) checkCopy(l *ledger, d depth) *content {
 		s.sessions = c.sessions
 	}
 	return c
-}
-
-func (s *site) checkBytes(l *ledger, c *content) {
-	for _, text := range c.foreign {
-		s.plant.reportf(bytesAreTrue, "%s: %s", l.name, text)
-	}
 }
 
 func (s *site) checkDurable(l *ledger, c *content) {

@@ -41,8 +41,8 @@ func dateOf(day int) string { return firstDate.AddDate(0, 0, day).Format(time.Da
 
 // A script is all that decides a play. Its text has the features in the first line, and then one event a line:
 //
-//	plant days=2 feed=nyse-pillar lines=2 peers
-//	1/09:30:05.200 a stop until 1/09:30:25.000
+//	plant days=2 feed=nyse-pillar lines=2 server
+//	1/09:30:05.200 a stop TERM until 1/09:30:25.000
 //	2/09:29:10.000 b prune 1h
 //
 // An event has a day and a time, a site or "-", a kind, an argument if its kind has one, and an end if it lasts.
@@ -109,11 +109,16 @@ func parseEvent(words []string) (e event, err error) {
 		words = words[:n-2]
 	}
 	if len(words) < 3 || kindNamed(words[2]) == nil {
-		return e, fmt.Errorf("%v is no event; want TIME SITE KIND [ARGUMENT] [until TIME]", words)
+		return e, fmt.Errorf("%v is no event; want TIME SITE KIND [ARGUMENT] [until TIME], with one of these kinds:\n%s", words, describeKinds())
 	}
 	e.site = words[1]
 	e.kind = words[2]
 	e.arg = strings.Join(words[3:], " ")
+	k := kindNamed(e.kind)
+	hasRightSite := k.isShared && e.site == "-" || !k.isShared && (e.site == "a" || e.site == "b")
+	if !hasRightSite || (e.arg == "") != (k.args == nil) {
+		return e, fmt.Errorf("%v has a wrong site or argument; want %v", words, k)
+	}
 	e.at, err = parseMoment(words[0])
 	return e, err
 }
@@ -149,7 +154,20 @@ func parseScript(text string) (script, error) {
 		}
 	}
 	s.sort()
-	return s, nil
+	return s, s.features.check()
+}
+
+func (f features) check() error {
+	known := strings.Fields("days feed alone lines server week extended repeats bucket segment_time keep keep_local renames units")
+	for name := range f {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("%q is no feature of a plant; want one of %v", name, known)
+		}
+	}
+	if feeds := []string{mold, nyse, cboe, iex, cme}; f.number("days") < 1 || !slices.Contains(feeds, f["feed"]) {
+		return fmt.Errorf("a script needs the line: plant days=NUMBER feed=NAME, with one of the feeds %v", feeds)
+	}
+	return nil
 }
 
 func (s script) sort() {

@@ -77,6 +77,9 @@ func traceOutput() io.Writer {
 // Each script in testdata has once found a fault.
 func TestScripts(t *testing.T) {
 	names, _ := filepath.Glob(filepath.Join(*scripts, "*.txt")) // The pattern is valid.
+	if len(names) == 0 {
+		t.Fatalf("the folder %s has no file NAME.txt", *scripts)
+	}
 	for _, name := range names {
 		t.Run(strings.TrimSuffix(filepath.Base(name), ".txt"), func(t *testing.T) {
 			t.Parallel()

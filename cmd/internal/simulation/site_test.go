@@ -55,7 +55,7 @@ func (w *plant) addSite(name string) {
 	s.machine.site = s
 	s.knowledge = newKnowledge(s)
 	must(os.MkdirAll(s.backup, 0o755)) // The command repair looks whether a source is a folder.
-	must(os.WriteFile(filepath.Join(dir, "login"), []byte(serverOptions[w.features["feed"]][1]), 0o600))
+	must(os.WriteFile(filepath.Join(dir, "login"), []byte(serverOptions[w.features["feed"]].login), 0o600))
 	w.sites = append(w.sites, s)
 }
 
@@ -74,11 +74,11 @@ func (s *site) address(port uint16) netip.AddrPort { return netip.AddrPortFrom(s
 func (s *site) bucket() string { return "s3://tape/" + s.name }
 
 func (s *site) requestServer() string {
-	options := serverOptions[s.plant.features["feed"]]
-	if options[1] == "" {
+	server := serverOptions[s.plant.features["feed"]]
+	if server.login == "" {
 		return serverAddr.String()
 	}
-	return fmt.Sprintf("%v%s,login=%s/login", serverAddr, options[0], s.dir)
+	return fmt.Sprintf("%v%s,login=%s/login", serverAddr, server.options, s.dir)
 }
 
 func (s *site) writeConfig() {
@@ -168,7 +168,7 @@ func (t *transcript) Write(b []byte) (int, error) {
 }
 
 // command lets the operator run a command after the earlier ones. The caller holds the mutex.
-// Unless done is nil, the goroutine of the play calls it with the exit code, which is -1 after a kill.
+// The goroutine of the play calls done with the exit code, which is -1 after a kill.
 func (s *site) command(done func(code int), args ...string) {
 	w := s.plant
 	s.commands++
@@ -194,9 +194,7 @@ func (s *site) command(done func(code int), args ...string) {
 		})
 		<-p.ended
 		w.calls <- func() {
-			if done != nil {
-				done(code)
-			}
+			done(code)
 			w.locked(func() { s.commands-- })
 		}
 		<-s.operator

@@ -10,9 +10,8 @@ import (
 // A blindSpot is a run of packets of one unit that a site has not received, between two that it has.
 type blindSpot struct {
 	before, after *packet
+	length        time.Duration // from before to after
 }
-
-func (b blindSpot) length() time.Duration { return b.after.sent - b.before.sent }
 
 // endsWithMessageOne reports whether the site has received the beginning of a new take right after b.
 func (b blindSpot) endsWithMessageOne() bool { return b.after.first() == 1 }
@@ -29,13 +28,14 @@ var unprovable = []struct {
 		"Nothing was lost just before a reset, and the sender did not restart unseen at the expected number.",
 		func(b blindSpot) bool {
 			const justBefore = 4 * time.Second
-			return b.endsWithMessageOne() && b.length() <= justBefore || b.after.first() == b.before.next
+			return b.endsWithMessageOne() && b.length <= justBefore || b.after.first() == b.before.next
 		},
 	},
 	{
 		"No whole session lay between an End of Session and a message 1 that followed within a minute, while all lines were dead.",
 		func(b blindSpot) bool {
-			return b.before.take.repeatedEnds > 0 && b.endsWithMessageOne() && b.length() <= time.Minute
+			endedAt := b.before.take.endedAt
+			return endedAt != 0 && endedAt <= b.before.sent && b.endsWithMessageOne() && b.length <= time.Minute
 		},
 	},
 }
@@ -62,6 +62,7 @@ func (w *plant) isUnprovable(s *site, p *packet) bool {
 		if !isMissed || b.before == nil || b.after == nil || b.before.take == b.after.take {
 			continue
 		}
+		b.length = w.script.wall(b.after.sent).Sub(w.script.wall(b.before.sent))
 		for _, item := range unprovable {
 			if item.applies(b) {
 				w.outcome.counts["unprovable: "+item.text]++

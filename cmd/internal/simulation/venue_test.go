@@ -106,7 +106,7 @@ func newVenue(ctx context.Context, w *plant) *venue {
 }
 
 // The options of the request server in a configuration, and the content of its login file.
-var serverOptions = map[string][2]string{
+var serverOptions = map[string]struct{ options, login string }{
 	cboe: {",answers=" + answerGroup.String(), "0001:FIRM:secret"},
 	nyse: {",product=1,channel=1,answers=" + answerGroup.String(), "FIRM"},
 	cme:  {",channel=1", "FIRM:secret"},

@@ -34,8 +34,8 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
 	t.noteTime(ch, p)
-	isAtFailover := p.First == t.failover.head
-	if isAtFailover {
+	beginsAtFailover := p.First == t.failover.head
+	if beginsAtFailover {
 		t.noteFailover(snd)
 	}
 	snd.reached = max(snd.reached, p.Range().Next)
@@ -51,7 +51,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	}
 	onLine := p.OnLine()
 	t.link(snd, p, onLine, same > 0)
-	if isAtFailover {
+	if beginsAtFailover {
 		t.markFailover()
 	}
 	if p.Kind == moldcast.Data {
