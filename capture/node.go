@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,7 +41,7 @@ type Node struct {
 	ackNode  atomic.Pointer[AckNode] // nil until the archive has recorded this start
 
 	// All channels stop together, because they share their receive rings. So the stop waits for a change.
-	changing  sync.Mutex
+	changing  chan struct{} // see lockChanges
 	receiving context.Context
 	stop      context.CancelFunc
 	ends      chan struct{} // gets a value when a channel has ended
@@ -68,7 +67,13 @@ func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
 }
 
 func newNode(log *slog.Logger, clock mcast.Clock) *Node {
-	return &Node{log: log, clock: clock, problems: health.Log{To: log}, ends: make(chan struct{}, 1)}
+	return &Node{log: log, clock: clock, problems: health.Log{To: log}, changing: make(chan struct{}, 1), ends: make(chan struct{}, 1)}
+}
+
+// lockChanges uses a channel, because the holder waits for timers. A wait for a mutex would stop the virtual time of a test.
+func (n *Node) lockChanges() (unlock func()) {
+	n.changing <- struct{}{}
+	return func() { <-n.changing }
 }
 
 // open returns channels that do not run yet; see mcast.Hub.Open. For several, see Config.listen.
@@ -135,8 +140,8 @@ func (n *Node) Lock(archive *store.Archive) error {
 func (n *Node) Start(ctx context.Context) {
 	n.receiving, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
-		n.changing.Lock()
-		defer n.changing.Unlock()
+		unlock := n.lockChanges()
+		defer unlock()
 		n.Channels().awaitSlowLines()
 		n.stop()
 	})
@@ -182,8 +187,8 @@ func (c *Channel) isRunning() bool {
 
 // stopIfEnded reports whether all channels have ended. No reload can start one afterwards.
 func (n *Node) stopIfEnded() bool {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	unlock := n.lockChanges()
+	defer unlock()
 	if slices.ContainsFunc(n.Channels(), (*Channel).isRunning) {
 		return false
 	}

@@ -64,8 +64,8 @@ func (c *Channel) differsFrom(cfg Config) bool {
 }
 
 func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool) ([]Status, error) {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	unlock := n.lockChanges()
+	defer unlock()
 	if n.receiving.Err() != nil {
 		return nil, errors.New("the node is stopping")
 	}

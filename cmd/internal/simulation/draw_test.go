@@ -25,6 +25,7 @@ func drawFeatures(rng *rand.Rand) features {
 	maybe(2, "extended", "") // The venue also trades outside the hours.
 	maybe(2, "repeats", "")  // The venue repeats its end or its last heartbeat until the evening.
 	maybe(3, "bucket", "")
+	maybe(2, "backups", "") // Each site runs a backup each evening.
 	maybe(2, "segment_time", "20s", "50s")
 	maybe(6, "keep", "30h")
 	if f.has("bucket") {

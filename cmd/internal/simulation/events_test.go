@@ -420,6 +420,9 @@ func (s *site) repair(day int) func() {
 	if s.inBackup.exists {
 		args = append(args, "--from", s.backup)
 	}
+	if s.inBucket.exists {
+		args = append(args, "--from", s.bucket())
+	}
 	if w.features.has("server") && serverOptions[w.venue.feed].login == "" {
 		args = append(args, "--from", s.requestServer())
 	}

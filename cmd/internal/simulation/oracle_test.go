@@ -56,6 +56,7 @@ type knowledge struct {
 
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
+	pausedAt   moment // the beginning of the latest pause
 	roomSince  moment // the end of the last full disk
 	isDamaged  bool
 	soundFrom  int // the first day that the damage cannot concern
@@ -137,6 +138,9 @@ func (s *site) expect(r *receipt) {
 
 // notePaused stops the time that a capture has for its latest packets.
 func (s *site) notePaused() {
+	if s.pauses == 1 {
+		s.pausedAt = s.plant.now()
+	}
 	for m, since := range s.inArchive.since {
 		if since > s.plant.now() {
 			s.inArchive.since[m] = inPause
@@ -439,9 +443,13 @@ type watch struct {
 func (s *site) signs(day int) map[watch][2]int {
 	seen := map[watch][2]int{}
 	couldStore := map[*process]bool{}
+	ranUntil := s.plant.now()
+	if s.pauses > 0 {
+		ranUntil = s.pausedAt
+	}
 	for _, r := range slices.Backward(s.receipts) {
-		couldStore[r.capture] = couldStore[r.capture] || r.isStored && r.at+syncTime < s.plant.now()
-		if !couldStore[r.capture] || dayOf(r.sent) != day || r.at+repairTime > s.plant.now() {
+		couldStore[r.capture] = couldStore[r.capture] || r.isStored && r.at+syncTime < ranUntil
+		if !couldStore[r.capture] || dayOf(r.sent) != day || r.at+repairTime > ranUntil {
 			continue
 		}
 		key, first := watch{r.capture, r.take}, r.first()
@@ -524,7 +532,15 @@ func (s *site) checkHealed(c *content) {
 	if peer == nil || s.isDamaged || peer.isDamaged {
 		return
 	}
-	var lacking []*message
+	var lacking, repeated []*message
+	for m, copies := range c.copies {
+		if copies > 1 && !s.hadLongSilence(m.packet.take) {
+			repeated = append(repeated, m)
+		}
+	}
+	if len(repeated) > 0 {
+		w.reportf(sitesConverge, "site %s still repeats %s", s.name, describe(repeated))
+	}
 	for m := range peer.inArchive.since {
 		if !c.isReadable[m] && !s.mayDelete(m) && !peer.mayDelete(m) {
 			lacking = append(lacking, m)

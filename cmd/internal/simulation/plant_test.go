@@ -173,6 +173,13 @@ func (w *plant) steps() (steps []step) {
 		}
 	}
 	for day := range w.days() {
+		if w.features.has("backups") {
+			steps = append(steps, step{moment(day)*dayLength + venueSleeps + 7*time.Microsecond, "the backups of the evening", func() {
+				for _, s := range w.sites {
+					backUp(s, "")
+				}
+			}})
+		}
 		steps = append(steps, step{at: moment(day+1)*dayLength - 100*time.Millisecond})
 	}
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at, b.at) })
