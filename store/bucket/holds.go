@@ -76,7 +76,12 @@ func (c *catalog) lenders(ref store.Ref, t take) []string {
 	if c.only != "" {
 		return nil // The parts of the other nodes are hidden on purpose.
 	}
-	return slices.DeleteFunc(slices.Clone(c.logs.held[nameOf(ref)]), func(dir string) bool { return slices.Contains(t.differsFrom, dir) })
+	dirs := slices.Clone(c.logs.held[nameOf(ref)])
+	for _, p := range t.parts { // They may have other names; see aliasesOf.
+		dirs = append(dirs, c.logs.held[nameOf(p.ref)]...)
+	}
+	slices.Sort(dirs)
+	return slices.DeleteFunc(slices.Compact(dirs), func(dir string) bool { return slices.Contains(t.differsFrom, dir) })
 }
 
 func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {

@@ -96,7 +96,8 @@ func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
 	parts := slices.DeleteFunc(slices.Clone(all), func(p *part) bool {
 		replaces := func(o *part) bool {
 			isOtherCopy := o.node != p.node && o.patches() == nil && !slices.Contains(p.patches(), o.dir)
-			return isOtherCopy && o.hasObject()
+			isOfSession := o.ref.Session == p.ref.Session || o.runsBeside(p)
+			return isOtherCopy && isOfSession && o.hasObject()
 		}
 		return p.pruned() && p.Faults == nil && slices.ContainsFunc(all, replaces)
 	})

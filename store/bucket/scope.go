@@ -29,6 +29,8 @@ func (c *catalog) scopeOf(parts map[string]*part, void map[string]bool) scope {
 		}
 		hidden[nameOf(p.ref)] = len(names) > 0
 	}
+	aliases := aliasesOf(slices.Collect(maps.Values(parts))) // Half of a recording would hide the holds of the other half.
+	shown := map[store.Ref]bool{}                            // by alias
 	for _, name := range names {
 		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
 		if store.MeansTime(name) {
@@ -40,10 +42,10 @@ func (c *catalog) scopeOf(parts map[string]*part, void map[string]bool) scope {
 			return nil
 		}
 		for _, p := range selected {
-			delete(hidden, nameOf(p.ref))
+			shown[aliases[nameOf(p.ref)]] = true
 		}
 	}
-	maps.DeleteFunc(hidden, func(_ store.Ref, isHidden bool) bool { return !isHidden })
+	maps.DeleteFunc(hidden, func(name store.Ref, isHidden bool) bool { return !isHidden || shown[aliases[name]] })
 	return hidden
 }
 

@@ -179,7 +179,7 @@ func (s *survey) sessions() map[store.Ref][]*part {
 			shown = append(shown, p)
 		}
 	}
-	aliases := aliasesOf(shown)
+	aliases := aliasesOf(slices.DeleteFunc(slices.Clone(shown), func(p *part) bool { return !feed.IsDated(p.facts().Feed) }))
 	sessions := map[store.Ref][]*part{}
 	for _, p := range shown {
 		name := cmp.Or(aliases[nameOf(p.ref)], nameOf(p.ref))
@@ -188,17 +188,18 @@ func (s *survey) sessions() map[store.Ref][]*part {
 	return sessions
 }
 
-// aliasesOf maps the names of a dated feed that have messages of the same time to one of them. Each node names such
-// a session by the date on which it has joined. So a session of a week has two names if a node has started on Wednesday.
+// aliasesOf maps the names that have messages of the same time to one of them. Each node names a session of
+// a dated feed by the date on which it has joined. So a session of a week has two names if a node has started on Wednesday.
 func aliasesOf(parts []*part) map[store.Ref]store.Ref {
-	dated := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p.times.From == 0 || !feed.IsDated(p.facts().Feed) })
-	slices.SortStableFunc(dated, func(a, b *part) int { return cmp.Compare(a.times.From, b.times.From) })
+	parts = slices.SortedFunc(slices.Values(parts), func(a, b *part) int {
+		return cmp.Or(cmp.Compare(a.times.From, b.times.From), cmp.Compare(a.dir, b.dir))
+	})
 	aliases := map[store.Ref]store.Ref{}
 	longest := map[string]*part{} // of each channel, the part so far that ends last
-	for _, p := range dated {
+	for _, p := range parts {
 		name, earlier := nameOf(p.ref), longest[p.ref.Channel]
 		alias := name
-		if earlier != nil && p.times.From <= earlier.times.To {
+		if earlier != nil && p.runsBeside(earlier) {
 			alias = aliases[nameOf(earlier.ref)]
 		}
 		aliases[name] = cmp.Or(aliases[name], alias)
