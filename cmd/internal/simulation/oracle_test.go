@@ -390,13 +390,13 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 // hadLongSilence reports whether the site has stored no packet of a take for so long that it may have begun another recording.
 // A request server then fills that one from message 1, with times of the later date.
 func (s *site) hadLongSilence(t *take) bool {
-	var earlier time.Time
+	earlier := s.plant.script.wall(t.packets[0].sent)
 	for _, r := range s.receipts {
 		if r.take != t || !r.isStored {
 			continue
 		}
 		at := s.plant.script.wall(r.at)
-		if !earlier.IsZero() && at.Sub(earlier) >= longestSilence {
+		if at.Sub(earlier) >= longestSilence {
 			return true
 		}
 		earlier = at
