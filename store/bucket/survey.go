@@ -182,7 +182,8 @@ func (s *survey) sessions() map[store.Ref][]*part {
 	aliases := aliasesOf(slices.DeleteFunc(slices.Clone(shown), func(p *part) bool { return !feed.IsDated(p.facts().Feed) }))
 	sessions := map[store.Ref][]*part{}
 	for _, p := range shown {
-		name := cmp.Or(aliases[nameOf(p.ref)], nameOf(p.ref))
+		name := nameOf(p.ref)
+		name = cmp.Or(aliases[name], name)
 		sessions[name] = append(sessions[name], p)
 	}
 	return sessions

@@ -90,6 +90,7 @@ func (s *site) writeConfig() {
 		}
 	}
 	add(true, "archive: %s\ntz: UTC\nallow: [10.0.0.0/8]", s.archive)
+	add(true, "defaults: {interface: lo}") // The node looks whether the real host has it, and otherwise for a route.
 	add(true, "retransmit_listen: %v\nrecovery_listen: %v", s.address(requestPort), s.address(recoveryPort))
 	add(true, "evidence_key: %s", keyFile)
 	add(f.has("bucket"), "bucket: %s", s.bucket())
