@@ -365,17 +365,18 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	}
 	var lacking, repeated []*message
 	for m, isInHours := range s.owedMessages(l, day, report) {
-		copies := min(c.copies[m], 1)
+		stored := len(c.copies[m])
+		replayed := 1
 		if c.replayed != nil && isInHours { // A wrong clock may give the others another date.
-			copies = c.replayed[day][m]
+			replayed = c.replayed[day][m]
 		}
 		switch {
 		case m.packet.take.unit != unit:
-		case !isComplete && (c.copies[m] > 0 || s.mayDelete(m)):
-		case c.copies[m] == 0 && w.isUnprovable(s, m.packet):
-		case c.copies[m] == 0 || copies == 0:
+		case !isComplete && (stored > 0 || s.mayDelete(m)):
+		case stored == 0 && w.isUnprovable(s, m.packet):
+		case stored == 0, replayed == 0:
 			lacking = append(lacking, m)
-		case copies > 1, c.copies[m] > 1 && !s.hadLongSilence(m.packet.take):
+		case replayed > 1, c.isTwiceOn(report, m), stored > 1 && !s.hadLongSilence(m.packet.take):
 			repeated = append(repeated, m)
 		}
 	}
@@ -534,7 +535,7 @@ func (s *site) checkHealed(c *content) {
 	}
 	var lacking, repeated []*message
 	for m, copies := range c.copies {
-		if copies > 1 && !s.hadLongSilence(m.packet.take) {
+		if len(copies) > 1 && !s.hadLongSilence(m.packet.take) {
 			repeated = append(repeated, m)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -22,7 +23,7 @@ import (
 // content is what a user can read from an archive, a backup or a bucket.
 type content struct {
 	isReadable map[*message]bool
-	copies     map[*message]int         // in the recordings that count for a verdict
+	copies     map[*message][]string    // the recordings that have it, and that count for a verdict
 	replayed   map[int]map[*message]int // by day; nil unless the check is thorough
 	foreign    []string                 // describes the messages that the venue has not sent with their numbers
 	days       map[int][]*verify.Day    // those that have closed, with one report for each unit
@@ -50,7 +51,7 @@ func (c *content) identify(w *plant, where any, seq int, data []byte) (m *messag
 // read opens a folder or a bucket with the clock and the disk of the site.
 func (s *site) read(name string, d depth) *content {
 	w := s.plant
-	c := &content{isReadable: map[*message]bool{}, copies: map[*message]int{}, days: map[int][]*verify.Day{}}
+	c := &content{isReadable: map[*message]bool{}, copies: map[*message][]string{}, days: map[int][]*verify.Day{}}
 	var p *process
 	w.locked(func() { p = s.machine.newReader() })
 	defer w.locked(p.end)
@@ -86,7 +87,7 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 			failure = errors.Join(failure, err)
 			for _, piece := range block {
 				for seq := int(piece.First); piece.Msgs.Len() > 0; seq++ {
-					c.add(c.identify(w, info.Ref(), seq, piece.Msgs.Next()), !info.IsVoid())
+					c.add(c.identify(w, info.Ref(), seq, piece.Msgs.Next()), info)
 				}
 			}
 		}
@@ -94,14 +95,20 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 	return failure
 }
 
-func (c *content) add(m *message, counts bool) {
+func (c *content) add(m *message, in store.Info) {
 	if m == nil {
 		return
 	}
 	c.isReadable[m] = true
-	if counts {
-		c.copies[m]++
+	if !in.IsVoid() {
+		c.copies[m] = append(c.copies[m], in.Ref().String())
 	}
+}
+
+// isTwiceOn reports whether two of the recordings that a report lists have a message.
+func (c *content) isTwiceOn(report *verify.Day, m *message) bool {
+	isUnlisted := func(name string) bool { return !slices.Contains(report.Names, name) }
+	return len(c.copies[m]) > 1 && len(slices.DeleteFunc(slices.Clone(c.copies[m]), isUnlisted)) > 1
 }
 
 func (w *plant) traceReport(name string, report verify.Report, d depth) {
