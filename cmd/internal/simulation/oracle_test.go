@@ -26,6 +26,7 @@ const (
 	recorderRuns     = "capture has ended"
 	commandsAreValid = "command is refused"
 	sitesConverge    = "sites differ"
+	uploadsResume    = "bucket is behind"
 	goodDaysPass     = "good day fails"
 	writingStops     = "endless writing"
 )
@@ -529,6 +530,9 @@ func (s *site) checkHealed(c *content) {
 			w.reportf(goodDaysPass, "%s: %s is %s", s.archive, dateOf(day), verdict)
 		}
 	}
+	if w.features.has("bucket") && !s.isDamaged {
+		s.checkUploaded(c)
+	}
 	peer := s.peer()
 	if peer == nil || s.isDamaged || peer.isDamaged {
 		return
@@ -549,6 +553,21 @@ func (s *site) checkHealed(c *content) {
 	}
 	if len(lacking) > 0 {
 		w.reportf(sitesConverge, "site %s lacks %s, although its peer has them", s.name, describe(lacking))
+	}
+}
+
+// checkUploaded demands that the bucket has all messages whose segments must have been sealed by now.
+func (s *site) checkUploaded(c *content) {
+	w := s.plant
+	var lacking []*message
+	for m := range c.isReadable {
+		isSealed := w.features.has("segment_time") || dayOf(m.packet.sent) < w.days()-1 && !w.features.has("week")
+		if _, isUploaded := s.inBucket.since[m]; isSealed && !isUploaded && !s.mayDelete(m) {
+			lacking = append(lacking, m)
+		}
+	}
+	if len(lacking) > 0 {
+		w.reportf(uploadsResume, "%s lacks %s", s.inBucket.name, describe(lacking))
 	}
 }
 
