@@ -93,13 +93,14 @@ func (f *filler) prove(ctx context.Context) error {
 // 1..484 from a site with the doubt 448..459. No answer links message 1 to our lines, so all of 1..485 is in doubt at first.
 // The days before message 448 would then fail here, although they pass at that site.
 func (f *filler) narrowToSource(d moldcast.Doubt) {
-	if d.Reason != moldcast.Source || d.State != moldcast.Open || !f.isListed() || !f.isSameTake {
+	if !d.HasTwoSides() || d.State != moldcast.Open || !f.isListed() || !f.isSameTake {
 		return
 	}
 	unshown := setOf(f.shown.Missing(continuity.Boundaries(d.Range))).Bounds()
 	rest := moldcast.Range{First: unshown.First - 1, Next: unshown.Next}
-	if rest != d.Range && !f.pair.theirs.Declared(rest).Empty() {
-		f.table.Open(moldcast.Source, rest) // It precedes the end of d, so that a crash leaves both.
+	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2 // Our copy would then confirm that of the source.
+	if rest != d.Range && !f.pair.theirs.Declared(rest).Empty() && !looksLikeFailover {
+		f.table.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
 	}
 }
