@@ -126,7 +126,7 @@ type Held struct {
 	First, Next, Head Seq
 	Holes             []Hole
 	Discontinuities   []Doubt // the possible restarts that are open
-	HeadTime          Stamp   // the time of the highest message, or 0
+	HeadTime          Stamp   // the time of the highest message; without one, that of the latest packet, or 0
 	Skew              Stamp   // its Piece.Skew, within 10 ms
 	Ended             bool
 	End               Seq // one past the last message, when Ended

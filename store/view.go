@@ -234,12 +234,13 @@ func (v *View) Held() (held moldcast.Held) {
 	v.locked(func(h *holdings) {
 		held = h.ledger.Resume()
 		head = h.ledger.Head()
-		latest = h.ledger.Bounds.To
+		latest = cmp.Or(h.ledger.Bounds.To, h.ledger.RefusedTime)
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
-	held.HeadTime = cmp.Or(held.HeadTime, latest) // If all messages are lost, the next day must still not look like their continuation.
-
+	if held.HeadTime == 0 { // Even without a stored message, the next day must not look like a continuation.
+		held.HeadTime = cmp.Or(latest, PacketTimes(v).To)
+	}
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
 		highest, _ := v.Cursor(head - 1).Next() // After an error, the index counts.
