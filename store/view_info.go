@@ -152,17 +152,22 @@ func (h *holdings) sumFiles(i *Info) {
 	all.Add(bounds.From, bounds.To)
 	all.Include(controls.UnsequencedTimes)
 	all.Include(h.LostTimes)
-	all.Include(h.witnessedTimes())
+	messages, packets := h.witnessedTimes()
+	all.Include(messages)
+	if all.From == 0 { // A copy of a recording with only heartbeats has no other time. Its hole would then fail all dates.
+		all = packets
+	}
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
 }
 
-// witnessedTimes returns when other sites have received the messages. Our own times of those may be only estimates.
-func (h *holdings) witnessedTimes() (t Times) {
+// witnessedTimes returns when other sites have received the messages, and any packets. Our own times of those may be only estimates.
+func (h *holdings) witnessedTimes() (messages, packets Times) {
 	add := func(witnesses []Witness) {
 		for _, w := range witnesses {
 			for _, p := range w.Packets {
+				packets.Add(p.Time)
 				if !p.Seqs().Empty() {
-					t.Add(p.Time)
+					messages.Add(p.Time)
 				}
 			}
 		}
@@ -173,5 +178,5 @@ func (h *holdings) witnessedTimes() (t Times) {
 	for _, r := range h.runs {
 		add(r.notes.Witnesses)
 	}
-	return t
+	return messages, packets
 }

@@ -54,6 +54,9 @@ type Day struct {
 	// MayBeMisdated says that fetched messages of the hours may have estimated times on another date, so that a replay of this date lacks them.
 	MayBeMisdated bool `json:"may_be_misdated,omitempty"`
 
+	// IsStoredTwice says that two of the recordings have the same messages, so that a replay of this date repeats them.
+	IsStoredTwice bool `json:"stored_twice,omitempty"`
+
 	// ClockAhead is set if another clock is so many seconds ahead of ours, and the verdict would be better otherwise.
 	ClockAhead float64 `json:"clock_ahead_seconds,omitempty"`
 

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -117,6 +118,8 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
 		if f.Kind == judge.DateWithHours {
 			t.FetchedNeighbours = fetchedNeighbours(v, f.Date)
+			t.IsStoredTwice = t.OnDate && slices.ContainsFunc(r.views(s.onDate), func(o *store.View) bool { return repeats(v, o) })
+			s.day.IsStoredTwice = s.day.IsStoredTwice || t.IsStoredTwice
 		}
 		if err := addTake(ctx, &f, t, v); err != nil {
 			return f, err
@@ -163,6 +166,25 @@ func contentsOf(v *store.View, s store.Summary) judge.Contents {
 		Holes: v.Holes(), Doubts: s.Doubts, Faults: s.Faults, Pruned: v.Pruned(),
 		IsUnreadable: s.Fault != "" && len(s.Faults) == 0, LostPackets: s.UnsequencedLost, IsRaw: s.IsRaw(),
 	}
+}
+
+// repeats reports whether two recordings have the same message at the first or the last number that both hold.
+// That lasts while a repair replaces a recording. Takes that only begin alike have such a message at different times.
+func repeats(v, other *store.View) bool {
+	if v == other || v.Activity().IsVoid() || other.Activity().IsVoid() {
+		return false
+	}
+	common, inOther := moldcast.SetOf(v.Coverage()), moldcast.SetOf(other.Coverage())
+	for _, r := range inOther.Missing(v.Coverage()...) {
+		common.Remove(r)
+	}
+	isEqual := func(q moldcast.Seq) bool {
+		a, errA := v.Cursor(q).Next()
+		b, errB := other.Cursor(q).Next()
+		isSimultaneous := time.Duration(a.Time-b.Time).Abs() <= moldcast.ClockSkew
+		return errA == nil && errB == nil && isSimultaneous && bytes.Equal(a.Msgs.Next(), b.Msgs.Next())
+	}
+	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(common.Bounds().Next-1))
 }
 
 // fetchedNeighbours returns judge.Take.FetchedNeighbours.

@@ -53,6 +53,9 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 		side := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
 		text += fmt.Sprintf("; the clock of the other site or file is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
 	}
+	if d.IsStoredTwice {
+		text += "; two recordings have the same messages, which a repair from another node ends"
+	}
 	if d.MayBeMisdated {
 		text += "; estimated times may put some fetched messages on another date, so replay the session by its name"
 	}

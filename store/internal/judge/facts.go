@@ -103,6 +103,9 @@ type Take struct {
 	// Their times may be estimates.
 	FetchedNeighbours []moldcast.Seq
 
+	// IsStoredTwice says that another take of the date has one of its messages too, with the same bytes and about the same time.
+	IsStoredTwice bool
+
 	// Refused has messages that arrived while the disk was full.
 	Refused []ledger.Sighting
 

@@ -85,6 +85,9 @@ func byGivenTimes(f Facts) Result {
 			r.MayBeMisdated = true
 			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
 		}
+		if t.IsStoredTwice {
+			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
+		}
 		r.add(scope.Judge(t.Contents))
 	}
 	if r.Absence == Closed && r.Verdict != "" { // No holiday excuses what a recording shows.
