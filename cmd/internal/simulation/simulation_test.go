@@ -89,6 +89,9 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if isChosen := *trace || *scripts != "testdata"; s.days() > 1 && !isChosen {
+				envtest.LongOnly(t)
+			}
 			if o := playInBubble(t, s, traceOutput()); o.finding != nil {
 				report(t, s, o.finding)
 			}
