@@ -323,8 +323,9 @@ func (s *site) checkDurable(l *ledger, c *content) {
 	var lost []*message
 	for m, since := range l.since {
 		isHeld := s.held[dayOf(m.packet.sent)] && l == s.inArchive
+		isOnlyInBucket := s.isDamaged && l == s.inArchive && s.inBucket.since[m] != 0 // A damaged manifest may have named that copy.
 		switch {
-		case c.isReadable[m], since+syncTime > w.now():
+		case c.isReadable[m], since+syncTime > w.now(), isOnlyInBucket:
 		case l.forgives, s.mayDelete(m) && !isHeld && l != s.inBucket:
 			delete(l.since, m)
 		default:
@@ -522,7 +523,11 @@ func (s *site) checkHealed(c *content) {
 	for day := range w.days() {
 		verdict := worstOf(c.days[day])
 		w.outcome.counts["verdict "+string(verdict)]++
-		if !w.mustPass(day) || day < s.soundFrom { // Damage needs the command repair.
+		soundFrom := s.soundFrom
+		if peer := s.peer(); peer != nil && !s.hasReceivedHours(day) {
+			soundFrom = max(soundFrom, peer.soundFrom)
+		}
+		if !w.mustPass(day) || day < soundFrom { // Damage needs the command repair.
 			continue
 		}
 		w.outcome.counts["verdicts that had to pass"]++
