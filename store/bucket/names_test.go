@@ -31,7 +31,9 @@ func TestTwoNamesOfADatedSessionAreOneRecordingWithOneHold(t *testing.T) {
 	monday, tuesday := Named("c", "20270301"), Named("c", "20270302")
 	uploadPartOfWeek(t, monday, moldcast.Range{First: 1, Next: 200})
 	uploadPartOfWeek(t, tuesday, moldcast.Range{First: 100, Next: 300})
-	openFor := func(ref store.Ref) *store.Archive { return openURL(t, plainURL, Options{Names: []string{ref.String()}}) }
+	openFor := func(ref store.Ref) *store.Archive {
+		return openURL(t, plainURL, Options{Names: []string{ref.String()}})
+	}
 
 	Check(openFor(monday).Hold(monday, "case", "me"))
 	deletion := retention.Deletion{Ref: tuesday, Reason: "test", By: "me"}
