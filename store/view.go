@@ -238,7 +238,7 @@ func (v *View) Held() (held moldcast.Held) {
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
-	if held.HeadTime == 0 { // Even without a stored message, the next day must not look like a continuation.
+	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
 		held.HeadTime = cmp.Or(latest, PacketTimes(v).To)
 	}
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
