@@ -38,5 +38,9 @@ func distance(a, b Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) 
 // NewDay is the silence after which a session name is assumed to be reused.
 const NewDay = 12 * time.Hour
 
+// LongestAlike is the number of messages with which the takes of two days may begin alike, such as a Unit Clear
+// and the first Time messages of Cboe. Across a silence of NewDay, only a later common message shows one take.
+const LongestAlike Seq = 100
+
 // SameDay reports whether two times are less than NewDay apart.
 func SameDay(a, b Stamp) bool { return distance(a, b) < uint64(NewDay) }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
@@ -86,12 +87,19 @@ func (pr *probation) endsTarget() bool {
 	return (isLater || pr.conflicts()) && pr.sample(t) != merge.Same
 }
 
-// followsEmptyDay reports whether pr goes back below the heartbeats of an earlier day, of which no message is stored.
-// No conflict can then show the restart, and today's messages would fill yesterday's hole.
-func (pr *probation) followsEmptyDay() bool {
+// followsBlankDay reports whether the target of pr is from an earlier day, and has no message that could show
+// a restart: either none at all, or only those with which each day may begin. Today's messages would
+// then fill yesterday's hole, and today's packets would prove yesterday's hours.
+func (pr *probation) followsBlankDay() bool {
 	t := pr.target
-	goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
-	return goesBack && !t.HasMessages() && !pr.channel.Offline && pr.nextDay()
+	if !t.HasMessages() {
+		goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
+		return goesBack && !pr.channel.Offline && pr.nextDay()
+	}
+	hasOnlyBeginning := t.Head-1 <= moldcast.LongestAlike
+	addsMessages := pr.data > 0 || pr.First > t.HighWaterMark
+	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
+	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()
 }
 
 // beginsBelow reports whether pr begins a session of a dated feed, far below a take that
