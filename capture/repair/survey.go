@@ -168,7 +168,8 @@ func (p pair) wasPruned() bool {
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
 	for _, theirs := range list {
 		for _, ours := range s.ours {
-			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay || isKeptEnd(ours) {
+			seemOfTwoDays := overlap(ours, theirs) <= -newDay
+			if !haveOneSession(ours, theirs) || seemOfTwoDays && !mayReachBack(ours, theirs) || isKeptEnd(ours) {
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
@@ -176,7 +177,9 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
-			s.pairs = append(s.pairs, p)
+			if !seemOfTwoDays || p.IsBeyondBeginning() {
+				s.pairs = append(s.pairs, p)
+			}
 		}
 	}
 	slices.SortStableFunc(s.pairs, func(p, o pair) int {
@@ -187,6 +190,14 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 		s.pairs[i].since = s.endOfEarlier(p)
 	}
 	return nil
+}
+
+// mayReachBack reports whether the later of two recordings may have begun earlier than its times say, because no site
+// has seen its first message on a line. After a late join on Tuesday, a request server supplies Monday with times of Tuesday.
+func mayReachBack(a, b *listing.Recording) bool {
+	later := slices.MaxFunc([]*listing.Recording{a, b}, func(x, y *listing.Recording) int { return cmp.Compare(x.From, y.From) })
+	hasFirst := func(seen store.Sighting) bool { return seen.Seqs().Contains(later.Held[0].First) }
+	return len(later.Held) > 0 && !slices.ContainsFunc(later.Witnessed().Packets, hasFirst)
 }
 
 // endOfEarlier returns when we last received an earlier take of the same session, or 0. It skips a take that the

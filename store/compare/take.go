@@ -35,6 +35,9 @@ const (
 // IsSameTake reports whether common messages show one take.
 func (a Agreement) IsSameTake() bool { return a > Incomparable }
 
+// IsBeyondBeginning reports whether common messages show one take even if the times lie on different days; see moldcast.LongestAlike.
+func (a Agreement) IsBeyondBeginning() bool { return a > Agreement(moldcast.LongestAlike+1) }
+
 // A Match is the result of Takes.
 type Match struct {
 	Agreement
