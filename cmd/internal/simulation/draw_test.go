@@ -28,6 +28,7 @@ func drawFeatures(rng *rand.Rand) features {
 	maybe(2, "backups", "") // Each site runs a backup each evening.
 	maybe(2, "segment_time", "20s", "50s")
 	maybe(6, "keep", "30h")
+	maybe(3, "alike", "5", "20", "60") // Each day begins with so many equal messages.
 	if f.has("bucket") {
 		maybe(2, "keep_local", "30s", "30h")
 	}

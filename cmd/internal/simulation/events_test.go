@@ -452,6 +452,7 @@ func importTap(s *site, length string) func() {
 	}
 	name := filepath.Join(s.dir, fmt.Sprintf("tap-%d.pcap", w.now()))
 	must(os.WriteFile(name, file.Bytes(), 0o600))
+	w.hasImported = true
 	return s.operate(nil, "import", name)
 }
 

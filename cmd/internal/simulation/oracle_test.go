@@ -52,7 +52,7 @@ type knowledge struct {
 	heldInBackup map[int]bool
 	prunedBefore time.Time // the latest limit of a prune
 	sessions     []string  // the names that the archive has shown
-	needsRepair  bool      // A restore has failed, and has asked for the command repair.
+	needsRepair  bool      // A restore has failed, and has recommended the command repair.
 	hasBegunAnew bool      // A lost disk was not restored, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
@@ -378,7 +378,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		case stored == 0 && w.isUnprovable(s, m.packet):
 		case stored == 0, replayed == 0:
 			lacking = append(lacking, m)
-		case replayed > 1, c.isTwiceOn(report, m), stored > 1 && !s.hadLongSilence(m.packet.take):
+		case replayed > 1, c.isTwiceOn(report, m), stored > 1 && !w.mayBeOnTwoDates(m.packet.take):
 			repeated = append(repeated, m)
 		}
 	}
@@ -390,25 +390,35 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	}
 }
 
-// hadLongSilence reports whether the site has stored no packet of a take for so long that it may have begun another recording.
-// A request server then fills that one from message 1, with times of the later date.
-func (s *site) hadLongSilence(t *take) bool {
-	earlier := s.plant.script.wall(t.packets[0].sent)
-	for _, r := range s.receipts {
-		if r.take != t || !r.isStored {
-			continue
+// mayBeOnTwoDates reports whether a site had a reason to begin a second recording of a take on a later date.
+// A request server then fills that one from message 1. There are two reasons: a site has stored no packet
+// of the take for 12 hours, or the first day has left only messages with which any day may begin.
+func (w *plant) mayBeOnTwoDates(t *take) bool {
+	const longestAlike = 100
+	firstDay := dayOf(t.packets[0].sent)
+	hasOnlyBeginning := dayOf(t.packets[len(t.packets)-1].sent) > firstDay
+	for _, s := range w.sites {
+		var earlier time.Time
+		for _, r := range s.receipts {
+			if r.take != t || !r.isStored {
+				continue
+			}
+			at := w.script.wall(r.at)
+			if !earlier.IsZero() && at.Sub(earlier) >= longestSilence {
+				return true
+			}
+			earlier = at
+			if dayOf(r.sent) == firstDay && r.next-1 > longestAlike {
+				hasOnlyBeginning = false
+			}
 		}
-		at := s.plant.script.wall(r.at)
-		if at.Sub(earlier) >= longestSilence {
-			return true
-		}
-		earlier = at
 	}
-	return false
+	return hasOnlyBeginning
 }
 
 // owedMessages returns what a complete date must have: the messages of its hours,
 // and all others of which a running capture has had a sign. Only the former have the value true.
+// An intact date owes the same, except for the unseen messages before a reset.
 func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message]bool {
 	w := s.plant
 	owed := map[*message]bool{}
@@ -419,15 +429,17 @@ func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message
 			}
 		}
 	}
-	if report.Verdict != store.Complete {
+	isComplete := report.Verdict == store.Complete
+	if !isComplete && w.hasImported { // Nothing is known beyond the edges of a file.
 		return owed
 	}
 	margin := w.timeError()
 	for _, p := range w.venue.packets {
 		sent := w.script.wall(p.sent)
 		isInHours := !sent.Before(report.From.Add(margin)) && sent.Before(report.To.Add(-margin))
+		mayBeUnseen := !isComplete && p.take.resetOn == day+1
 		for _, m := range p.messages {
-			if isInHours {
+			if isInHours && !mayBeUnseen {
 				owed[m] = true
 			}
 		}
@@ -544,7 +556,7 @@ func (s *site) checkHealed(c *content) {
 	}
 	var lacking, repeated []*message
 	for m, copies := range c.copies {
-		if len(copies) > 1 && !s.hadLongSilence(m.packet.take) {
+		if len(copies) > 1 && !w.mayBeOnTwoDates(m.packet.take) {
 			repeated = append(repeated, m)
 		}
 	}
@@ -721,8 +733,8 @@ func (w *plant) checkAnswer(answer []byte) {
 	w.outcome.counts["answered requests"]++
 	session := string(answer[:10])
 	for seq, data := range messagesOf(answer) {
-		m := w.venue.find(seq, data)
-		if m == nil || w.venue.feed == mold && m.packet.take.name() != session {
+		isOfSession := func(m *message) bool { return w.venue.feed != mold || m.packet.take.name() == session }
+		if !slices.ContainsFunc(w.venue.find(seq, data), isOfSession) {
 			w.reportf(bytesAreTrue, "a request for message %d of %s is answered with %q", seq, session, data)
 		}
 	}

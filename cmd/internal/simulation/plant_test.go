@@ -37,6 +37,7 @@ type plant struct {
 	ports         int
 	partitions    int
 	bucketOutages int
+	hasImported   bool
 	isOver        bool
 	outcome       outcome
 

@@ -31,17 +31,23 @@ type content struct {
 	err        error
 }
 
-// find returns the message that the venue has sent with a number and some bytes, or nil. The caller holds the mutex.
-func (v *venue) find(seq int, data []byte) *message {
-	if m := v.messages[string(data)]; m != nil && m.seq == seq {
-		return m
+// find returns the messages that the venue has sent with a number and some bytes. The caller holds the mutex.
+func (v *venue) find(seq int, data []byte) []*message {
+	if equal := v.messages[string(data)]; equal != nil && equal[0].seq == seq {
+		return equal
 	}
 	return nil
 }
 
-// identify returns nil for a foreign message.
-func (c *content) identify(w *plant, where any, seq int, data []byte) (m *message) {
-	w.locked(func() { m = w.venue.find(seq, data) })
+// identify returns nil for a foreign message. If several days have begun with that message, it prefers the given day.
+func (c *content) identify(w *plant, where any, day, seq int, data []byte) (m *message) {
+	w.locked(func() {
+		for _, equal := range w.venue.find(seq, data) {
+			if m == nil || dayOf(equal.packet.sent) == day {
+				m = equal
+			}
+		}
+	})
 	if m == nil {
 		c.foreign = append(c.foreign, fmt.Sprintf("%v has %q as message %d", where, data, seq))
 	}
@@ -86,8 +92,9 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 		for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(context.Background(), math.MaxUint64) {
 			failure = errors.Join(failure, err)
 			for _, piece := range block {
+				day := int(piece.Time.Time().Sub(firstDate) / (24 * time.Hour))
 				for seq := int(piece.First); piece.Msgs.Len() > 0; seq++ {
-					c.add(c.identify(w, info.Ref(), seq, piece.Msgs.Next()), info)
+					c.add(c.identify(w, info.Ref(), day, seq, piece.Msgs.Next()), info)
 				}
 			}
 		}
@@ -135,7 +142,7 @@ func (c *content) replay(w *plant, a *store.Archive, day int) {
 		stream.Convert = true
 		stream.Sender = sender(func(datagram []byte) {
 			for seq, data := range messagesOf(datagram) {
-				c.replayed[day][c.identify(w, "a replay", seq, data)]++
+				c.replayed[day][c.identify(w, "a replay", day, seq, data)]++
 			}
 		})
 		cfg := replay.Config{Streams: []replay.Stream{stream}, Pace: pace.Config{Max: true}, ReadAhead: 256 << 10, Waiter: &hasty{SystemClock: mcast.NewClock()}}

@@ -158,7 +158,7 @@ func parseScript(text string) (script, error) {
 }
 
 func (f features) check() error {
-	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units")
+	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike")
 	for name := range f {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("%q is no feature of a plant; want one of %v", name, known)

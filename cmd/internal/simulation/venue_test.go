@@ -40,7 +40,7 @@ type venue struct {
 	units    []*take // the current take of each unit
 	takes    []*take
 	packets  []*packet
-	messages map[string]*message // by their bytes, which are unique
+	messages map[string][]*message // by their bytes, which are unique unless the days begin alike
 
 	sessions    int    // counts the names of sessions
 	sender      int    // the index in senders
@@ -61,6 +61,8 @@ type take struct {
 	bytes                 int // of all messages with their lengths, for IEX
 	repeatedEnds          int // is 1 or more after the end
 	endedAt               moment
+	resetOn               int  // the day on which a reset has ended it, counted from 1
+	beginsDay             bool // It does not follow a reset.
 }
 
 type message struct {
@@ -95,7 +97,7 @@ type server struct {
 }
 
 func newVenue(ctx context.Context, w *plant) *venue {
-	v := &venue{plant: w, feed: w.features["feed"], messages: map[string]*message{}, servers: map[*machine]server{}}
+	v := &venue{plant: w, feed: w.features["feed"], messages: map[string][]*message{}, servers: map[*machine]server{}}
 	v.units = make([]*take, max(w.features.number("units"), 1))
 	for _, s := range w.sites {
 		if w.features.has("server") && v.feed != mold {
@@ -193,6 +195,9 @@ func (v *venue) tick(now moment) {
 	case isFirstTick && (day == 0 || !isWeek):
 		v.beginTakes(true)
 	case v.resetAt != 0 && now >= v.resetAt && v.units[0] != nil:
+		for _, t := range v.units {
+			t.resetOn = day + 1
+		}
 		v.beginTakes(v.feed == iex || w.features.has("renames"))
 	}
 	isNight := inDay < venueWakes || inDay >= venueSleeps
@@ -229,6 +234,7 @@ func (v *venue) beginTakes(hasNewName bool) {
 	}
 	for i := range v.units {
 		v.units[i] = &take{number: len(v.takes) + 1, unit: i + 1, session: v.sessions}
+		v.units[i].beginsDay = v.plant.now()%dayLength < venueWakes+time.Second
 		v.takes = append(v.takes, v.units[i])
 		if v.feed == nyse {
 			v.sendData(v.units[i], 1, reset)
@@ -282,7 +288,7 @@ func (v *venue) sendData(t *take, count int, r role) {
 		m := &message{packet: p, seq: seq, bytes: v.newMessage(t, seq, r)}
 		p.messages = append(p.messages, m)
 		t.messages = append(t.messages, m)
-		v.messages[string(m.bytes)] = m
+		v.messages[string(m.bytes)] = append(v.messages[string(m.bytes)], m)
 	}
 	p.datagram = v.encode(t, first, p.messages)
 	for _, m := range p.messages {
@@ -300,6 +306,9 @@ func (v *venue) sendData(t *take, count int, r role) {
 // newMessage returns a message as an archive stores it. No venue has defined the type of a plain one.
 func (v *venue) newMessage(t *take, seq int, r role) []byte {
 	id := fmt.Sprintf("%03d/%04d", t.number, seq)
+	if t.beginsDay && seq <= v.plant.features.number("alike") {
+		id = fmt.Sprintf("u%02d/%04d", t.unit, seq)
+	}
 	switch v.feed {
 	case nyse:
 		kind := map[role]uint16{plain: 999, reset: 1}[r]
