@@ -49,6 +49,9 @@ const (
 	// ClockSkew is the most by which the clocks of two sites are expected to differ.
 	ClockSkew = time.Second
 
+	// LongestLag is the most by which the lines of one site are expected to lag behind those of another.
+	LongestLag = 15 * time.Second
+
 	// timeGrain is how far apart the estimates for the messages of one piece may be.
 	timeGrain = time.Millisecond
 )

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -202,7 +201,7 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 // looks again instead of guessing their take, because the peer would copy that guess.
 func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
 	isCapture := c.Feed != nil
-	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < time.Duration(longestLag)
+	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < moldcast.LongestLag
 }
 
 // addContained adds the packets within a range of a redundant recording that another of our recordings holds too.

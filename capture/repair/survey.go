@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -20,10 +19,9 @@ import (
 // choose among equally good partners, and show a recording that has continued across a change of take.
 
 const (
-	skew   = moldcast.Stamp(moldcast.ClockSkew)
-	newDay = moldcast.Stamp(continuity.NewDay)
-
-	longestLag = moldcast.Stamp(15 * time.Second) // of the lines of one site behind those of the other
+	skew       = moldcast.Stamp(moldcast.ClockSkew)
+	newDay     = moldcast.Stamp(continuity.NewDay)
+	longestLag = moldcast.Stamp(moldcast.LongestLag)
 )
 
 // A survey compares the recordings of one channel at both sites.
