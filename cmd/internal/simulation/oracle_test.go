@@ -38,6 +38,9 @@ const (
 	// repairTime is how long a capture may await a gap, or compare a packet with its sources before it stores that packet.
 	repairTime = 15 * time.Second
 
+	// overdueTime is how long a date may stay intact without a packet. That is three heartbeat intervals of CME.
+	overdueTime = 90 * time.Second
+
 	// After longestSilence, only a source can show that a take continues. See "What if the venue restarts or fails over?" in the manual.
 	longestSilence = 12 * time.Hour
 )
@@ -366,7 +369,7 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 		_, _ = fmt.Sscan(number, &unit)
 	}
 	var lacking, repeated []*message
-	for m, isInHours := range s.owedMessages(l, day, report) {
+	for m, isInHours := range s.owedMessages(l, c, day, report) {
 		stored := len(c.copies[m])
 		replayed := 1
 		if c.replayed != nil && isInHours { // A wrong clock may give the others another date.
@@ -419,7 +422,7 @@ func (w *plant) mayBeOnTwoDates(t *take) bool {
 // owedMessages returns what a complete date must have: the messages of its hours,
 // and all others of which a running capture has had a sign. Only the former have the value true.
 // An intact date owes the same, except for the unseen messages before a reset.
-func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message]bool {
+func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) map[*message]bool {
 	w := s.plant
 	owed := map[*message]bool{}
 	if l == s.inArchive { // A copy may end before the date does.
@@ -430,7 +433,9 @@ func (s *site) owedMessages(l *ledger, day int, report *verify.Day) map[*message
 		}
 	}
 	isComplete := report.Verdict == store.Complete
-	if !isComplete && w.hasImported { // Nothing is known beyond the edges of a file.
+	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+w.timeError()
+	passes := worstOf(c.days[day]).Sound()
+	if !isComplete && (mayAwaitPacket || !passes || w.hasImported) { // Nothing is known beyond the edges of a file.
 		return owed
 	}
 	margin := w.timeError()
