@@ -190,11 +190,14 @@ func (w *plant) steps() (steps []step) {
 // playEvents reports whether the script has ended without a finding.
 func (w *plant) playEvents() bool {
 	for _, step := range w.steps() {
+		isAtOnce := step.at-w.now() < latency // The earlier event has had no effect yet, as in a fault of both sites.
 		w.serveCallsUntil(step.at)
 		if step.do == nil {
 			w.checkAll(thorough)
 		} else {
-			w.checkAll(quick) // The earlier event has had the most time to show its effect.
+			if !isAtOnce {
+				w.checkAll(quick) // The earlier event has had the most time to show its effect.
+			}
 			w.tracef("EVENT %s", step.name)
 			w.locked(step.do)
 		}
