@@ -349,6 +349,9 @@ func loseDisk(s *site, from string) func() {
 		}
 		losses := s.losses
 		s.command(func(code int) {
+			if code == 0 && losses == s.losses && !slices.Contains(sources, s.inBucket) {
+				s.checkRestoredBackup()
+			}
 			s.plant.locked(func() {
 				if code == 0 && losses == s.losses {
 					s.noteRestored(sources)
@@ -372,7 +375,7 @@ func reloadChannel(s *site, _ string) func() {
 
 func reloadHours(s *site, hours string) func() {
 	s.hours = hours
-	s.allowedHours[hours] = true
+	s.allowHours(hours, s.firstUnopenedDay())
 	s.reload()
 	return nil
 }
@@ -404,7 +407,7 @@ func (s *site) dayNamed(name string) int {
 }
 
 func correctHours(s *site, hours string) func() {
-	s.allowedHours[hours] = true
+	s.allowHours(hours, 0) // The first hours of an archive apply to all days.
 	return s.operate(nil, "hours", dateOf(s.dayNamed("today")), "--hours", "Mon-Sun "+hours+" UTC", "--reason", "test")
 }
 

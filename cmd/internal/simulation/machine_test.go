@@ -65,7 +65,8 @@ type process struct {
 	isDead atomic.Bool
 	ended  chan struct{}
 
-	isOracle bool // No fault concerns it.
+	isOracle    bool // No fault concerns it.
+	wasAnswered bool // It has received some bytes from another machine.
 }
 
 func (m *machine) newProcess() *process {

@@ -101,6 +101,7 @@ func (m *machine) deliver(d mcast.Datagram) (isReceived bool) {
 			if s.addr == d.Dst && !s.isMuted && len(s.queue) < cap(s.queue) {
 				s.queue <- d
 				isReceived = true
+				p.wasAnswered = true
 			}
 		}
 	}
@@ -219,6 +220,9 @@ func (s *stream) tryRead(b []byte) (n int, retryAt time.Time, err error) {
 	}
 	first := &s.unread[0]
 	n = copy(b, first.data)
+	if isRemote := s.peer.process == nil || s.delay > 0; isRemote && s.process != nil {
+		s.process.wasAnswered = true
+	}
 	first.data = first.data[n:]
 	if len(first.data) == 0 {
 		s.unread = s.unread[1:]

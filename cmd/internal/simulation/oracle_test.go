@@ -19,16 +19,20 @@ import (
 
 // The rules of the oracle. Each finding names one.
 const (
-	completeIsTrue   = "wrong complete"
-	bytesAreTrue     = "foreign bytes"
-	nothingIsLost    = "lost message"
-	archiveIsUsable  = "unreadable archive"
-	recorderRuns     = "capture has ended"
-	commandsAreValid = "command is refused"
-	sitesConverge    = "sites differ"
-	uploadsResume    = "bucket is behind"
-	goodDaysPass     = "good day fails"
-	writingStops     = "endless writing"
+	completeIsTrue    = "wrong complete"
+	bytesAreTrue      = "foreign bytes"
+	nothingIsLost     = "lost message"
+	archiveIsUsable   = "unreadable archive"
+	nothingIsReplaced = "replaced object"
+	restoreIsWhole    = "restore needs the bucket"
+	recorderRuns      = "capture has ended"
+	recorderListens   = "capture does not listen"
+	successIsTrue     = "wrong success"
+	commandsAreValid  = "command is refused"
+	sitesConverge     = "sites differ"
+	uploadsResume     = "bucket is behind"
+	goodDaysPass      = "good day fails"
+	writingStops      = "endless writing"
 )
 
 const (
@@ -50,8 +54,8 @@ type knowledge struct {
 	inArchive, inBackup, inBucket *ledger
 
 	receipts     []*receipt
-	allowedHours map[string]bool // all that the operator has given
-	held         map[int]bool    // by day
+	allowedHours map[string]int // all that the operator has given, with the first day on which they may apply
+	held         map[int]bool   // by day
 	heldInBackup map[int]bool
 	prunedBefore time.Time // the latest limit of a prune
 	sessions     []string  // the names that the archive has shown
@@ -61,6 +65,7 @@ type knowledge struct {
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
 	pausedAt   moment // the beginning of the latest pause
+	runsSince  moment // the latest start of a capture, or the end of a later pause
 	roomSince  moment // the end of the last full disk
 	isDamaged  bool
 	soundFrom  int // the first day that the damage cannot concern
@@ -85,8 +90,9 @@ type receipt struct {
 	*packet
 	capture  *process
 	at       moment
-	isStored bool // The disk had room, and the site has lost neither its power nor that disk too early.
-	isServed bool // The request server was up for long enough afterwards, and still had the take.
+	ahead    time.Duration // the error of the clock
+	isStored bool          // The disk had room, and the site has lost neither its power nor that disk too early.
+	isServed bool          // The request server was up for long enough afterwards, and still had the take.
 }
 
 // inPause is the time of a receipt until the pause ends.
@@ -96,7 +102,7 @@ func newKnowledge(s *site) knowledge {
 	newLedger := func(name string) *ledger { return &ledger{name: name, since: map[*message]moment{}} }
 	return knowledge{
 		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
-		allowedHours: map[string]bool{s.hours: true}, held: map[int]bool{}, roomSince: -time.Hour,
+		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, roomSince: -time.Hour,
 	}
 }
 
@@ -116,7 +122,7 @@ func (s *site) noteReceived(p *packet) {
 		return
 	}
 	w := s.plant
-	r := &receipt{packet: p, capture: s.capture, at: w.now(), isStored: s.hasRoom()}
+	r := &receipt{packet: p, capture: s.capture, at: w.now(), ahead: time.Duration(s.machine.ahead.Load()), isStored: s.hasRoom()}
 	if s.pauses > 0 {
 		r.at = inPause
 	}
@@ -129,6 +135,15 @@ func (s *site) noteReceived(p *packet) {
 			hadRoom := s.hasRoom() && s.roomSince < r.at
 			r.isServed = isServerUp && couldAsk && hadRoom && slices.Contains(w.venue.units, p.take)
 		})
+	}
+}
+
+// noteUnreceived handles a packet for which the site has had no socket. No other fault may keep a capture from its lines.
+func (s *site) noteUnreceived(p *packet) {
+	const startTime = 5 * time.Second
+	isRunning := s.capture != nil && !s.capture.isDead.Load() && !s.isStopping && s.pauses == 0
+	if isRunning && s.plant.now() > s.runsSince+startTime && !s.isDamaged {
+		s.plant.reportf(recorderListens, "site %s has no socket for the packet that was sent at %s", s.name, formatMoment(p.sent))
 	}
 }
 
@@ -153,6 +168,7 @@ func (s *site) notePaused() {
 }
 
 func (s *site) noteResumed() {
+	s.runsSince = s.plant.now()
 	for m, since := range s.inArchive.since {
 		if since == inPause {
 			s.inArchive.since[m] = s.plant.now() + repairTime
@@ -202,6 +218,38 @@ func (s *site) noteDamage(file string) {
 	}
 }
 
+// allowHours notes that the operator has given some hours for a day and all later ones.
+func (s *site) allowHours(hours string, day int) {
+	if earlier, isAllowed := s.allowedHours[hours]; !isAllowed || day < earlier {
+		s.allowedHours[hours] = day
+	}
+}
+
+// firstUnopenedDay returns the first day whose hours a reload may change. The first hours of an archive apply to all days.
+func (s *site) firstUnopenedDay() int {
+	now := s.plant.now()
+	hasRecorded := slices.ContainsFunc(s.receipts, func(r *receipt) bool { return r.isStored && r.at+syncTime < now })
+	hasAlwaysHadRoom := s.roomSince < 0 && s.hasRoom()
+	if !hasRecorded || !hasAlwaysHadRoom {
+		return 0
+	}
+	today := dayOf(now)
+	for hours, firstDay := range s.allowedHours {
+		opensAt, _, _ := strings.Cut(hours, "-")
+		if firstDay <= today && s.plant.wall().Format("15:04") < opensAt {
+			return today
+		}
+	}
+	return today + 1
+}
+
+// mayJudgeBy reports whether a day may have some hours. A site that has lost its stored hours, or the time, may take any that it was given.
+func (s *site) mayJudgeBy(hours string, day int) bool {
+	firstDay, isAllowed := s.allowedHours[hours]
+	mayBeMistaken := s.losses > 0 || s.isDamaged || s.clockError > 0
+	return isAllowed && (firstDay <= day || mayBeMistaken)
+}
+
 func (s *site) restoreSources(from string) (sources []*ledger) {
 	if s.inBackup.exists && from != "bucket" {
 		sources = append(sources, s.inBackup)
@@ -238,6 +286,29 @@ func (s *site) noteBackup(began moment) {
 	s.checkCopy(s.inBackup, quick)
 }
 
+// noteReplaced handles an object of the bucket that has got other bytes. Only a damaged one may be replaced.
+func (w *plant) noteReplaced(key string) {
+	if !slices.ContainsFunc(w.sites, func(s *site) bool { return s.isDamaged }) {
+		w.reportf(nothingIsReplaced, "the object %s has got other bytes", key)
+	}
+}
+
+// checkRestoredBackup demands that a restore from only the backup has copied all that the backup has without the bucket.
+func (s *site) checkRestoredBackup() {
+	inBackup, inArchive := s.readLocal(s.backup), s.readLocal(s.archive)
+	s.plant.mu.Lock()
+	defer s.plant.mu.Unlock()
+	var lacking []*message
+	for m := range inBackup.isReadable {
+		if !inArchive.isReadable[m] && !s.mayDelete(m) {
+			lacking = append(lacking, m)
+		}
+	}
+	if len(lacking) > 0 {
+		s.plant.reportf(restoreIsWhole, "%s has no file with %s, although the backup has one", s.archive, describe(lacking))
+	}
+}
+
 // noteCrash handles a capture that has ended by itself. Only damage allows that.
 func (s *site) noteCrash(code int, output string) {
 	s.forgetUnsynced()
@@ -247,12 +318,22 @@ func (s *site) noteCrash(code int, output string) {
 }
 
 // noteExit counts the result of a command. Many faults may fail it, but its arguments must be accepted.
-func (s *site) noteExit(args []string, code int, output string) {
+func (s *site) noteExit(p *process, args []string, code int, output string) {
 	const exitUsage = 2
 	s.plant.outcome.counts[fmt.Sprintf("command %s, exit %d", args[0], code)]++
 	if code == exitUsage {
 		s.plant.reportf(commandsAreValid, "site %s: moldtape %v: %s", s.name, args, output)
 	}
+	if args[0] == "repair" && code == 0 && s.needsAnswer(args) && !p.wasAnswered {
+		s.plant.reportf(successIsTrue, "site %s: moldtape %v has succeeded, although no source has answered", s.name, args)
+	}
+}
+
+// needsAnswer reports whether a command has only sources that it must ask over the network.
+// A server that is not of MoldUDP64 gets no needless request, because that would cost quota.
+func (s *site) needsAnswer(args []string) bool {
+	hasQuota := s.plant.venue.feed != mold && slices.Contains(args, s.requestServer())
+	return slices.Contains(args, "--from") && !slices.Contains(args, s.backup) && !hasQuota
 }
 
 // mayDelete reports whether the retention or a prune was ever allowed to delete a message, if there was no hold.
@@ -361,8 +442,8 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 	const layout = "15:04"
 	hours := report.From.Format(layout) + "-" + report.To.Format(layout)
 	isComplete := report.Verdict == store.Complete
-	if isComplete && !s.allowedHours[hours] {
-		w.reportf(completeIsTrue, "%s: %s is judged by the hours %s, which nobody has given", l.name, report.Date, hours)
+	if isComplete && !s.mayJudgeBy(hours, day) {
+		w.reportf(completeIsTrue, "%s: %s is judged by the hours %s, which nobody has given in time", l.name, report.Date, hours)
 	}
 	unit := 1
 	if _, number, hasUnit := strings.Cut(report.Channel, "."); hasUnit {
@@ -433,12 +514,12 @@ func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) 
 		}
 	}
 	isComplete := report.Verdict == store.Complete
-	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+w.timeError()
+	margin := s.timeError(l, day)
+	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin
 	passes := worstOf(c.days[day]).Sound()
 	if !isComplete && (mayAwaitPacket || !passes || w.hasImported) { // Nothing is known beyond the edges of a file.
 		return owed
 	}
-	margin := w.timeError()
 	for _, p := range w.venue.packets {
 		sent := w.script.wall(p.sent)
 		isInHours := !sent.Before(report.From.Add(margin)) && sent.Before(report.To.Add(-margin))

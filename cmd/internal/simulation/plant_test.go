@@ -238,12 +238,24 @@ func (w *plant) serveBucket(ctx context.Context) {
 	objects := s3mem.New()
 	must(objects.CreateBucket("tape"))
 	fake := gofakes3.New(objects).Server()
+	hashOf := func(key string) string {
+		object, err := objects.HeadObject("tape", key)
+		if err != nil {
+			return ""
+		}
+		return string(object.Hash)
+	}
 	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("object-lock") { // gofakes3 would answer with a listing.
 			http.Error(out, "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>", http.StatusNotFound)
 			return
 		}
+		key := strings.TrimPrefix(r.URL.Path, "/tape/")
+		before := hashOf(key)
 		fake.ServeHTTP(out, r)
+		if after := hashOf(key); r.Method == http.MethodPut && before != "" && after != before {
+			w.locked(func() { w.noteReplaced(key) })
+		}
 	})}
 	l, err := w.listen(nil, bucketAddr.String(), bucketAddr)
 	must(err)

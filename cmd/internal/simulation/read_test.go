@@ -85,6 +85,23 @@ func (s *site) read(name string, d depth) *content {
 	return c
 }
 
+// readLocal returns the messages for which a folder needs no bucket.
+func (s *site) readLocal(dir string) *content {
+	w := s.plant
+	c := &content{isReadable: map[*message]bool{}, copies: map[*message][]string{}}
+	var p *process
+	w.locked(func() { p = s.machine.newReader() })
+	defer w.locked(p.end)
+	a, err := store.Open(dir, store.Options{FS: p.disk, Clock: p.Now})
+	if err != nil {
+		c.err = err
+		return c
+	}
+	defer a.Close()
+	c.err = c.readMessages(w, a)
+	return c
+}
+
 func (c *content) readMessages(w *plant, a *store.Archive) error {
 	infos, failure := a.Sessions()
 	for _, info := range infos {

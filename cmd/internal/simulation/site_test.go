@@ -121,6 +121,7 @@ func (s *site) supervise(ctx context.Context) {
 				p = s.machine.newProcess()
 				s.capture = p
 				s.isStopping = false
+				s.runsSince = w.now()
 			}
 		})
 		if p == nil {
@@ -188,7 +189,7 @@ func (s *site) command(done func(code int), args ...string) {
 			w.locked(func() {
 				if !p.isDead.Load() {
 					code = result
-					s.noteExit(args, code, output)
+					s.noteExit(p, args, code, output)
 				}
 				p.end()
 			})

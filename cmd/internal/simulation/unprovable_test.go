@@ -1,10 +1,14 @@
 package simulation
 
 import (
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // A blindSpot is a run of packets of one unit that a site has not received, between two that it has.
@@ -43,13 +47,37 @@ var unprovable = []struct {
 // wrongTimes is the last item of that list; see timeError.
 const wrongTimes = "The times are right."
 
-// timeError is how far the time of an arrival may be from the true time of sending.
+// timeError is how far the time of an arrival may be from the true time of sending, unless the site can measure that.
 // A complete date may lack the messages that were sent so near to its open or its close.
-func (w *plant) timeError() (worst time.Duration) {
-	for _, s := range w.sites {
-		worst = max(worst, s.clockError+s.longestLag)
+func (s *site) timeError(l *ledger, day int) time.Duration {
+	own := s.clockError + s.longestLag
+	peer := s.peer()
+	switch {
+	case peer == nil:
+		return own
+	case l == s.inArchive && s.clockError == 0 && s.canCompareClock(peer, day):
+		return own + peer.longestLag + moldcast.ClockSkew
 	}
-	return worst
+	return max(own, peer.clockError+peer.longestLag)
+}
+
+// canCompareClock reports whether the clock of the peer has had one error for a whole day,
+// and both sites have stored a common message of each take that the peer has received on it.
+func (s *site) canCompareClock(peer *site, day int) bool {
+	isOurs := map[*packet]bool{}
+	for _, r := range s.receipts {
+		isOurs[r.packet] = isOurs[r.packet] || r.isStored
+	}
+	clockErrors := map[time.Duration]bool{}
+	hasCommon := map[*take]bool{}
+	for _, r := range peer.receipts {
+		if dayOf(r.sent) == day {
+			clockErrors[r.ahead] = true
+			isCommon := r.isStored && isOurs[r.packet] && len(r.messages) > 0
+			hasCommon[r.take] = hasCommon[r.take] || isCommon
+		}
+	}
+	return len(clockErrors) == 1 && !slices.Contains(slices.Collect(maps.Values(hasCommon)), false)
 }
 
 // isUnprovable reports whether no packet could show a site that it lacks p. The packets of its peer may stand in for its own.

@@ -394,6 +394,8 @@ func (l *line) carry(s *site, p *packet, group netip.AddrPort) {
 	w.after(l.lastArrival-w.now(), func() {
 		if s.machine.deliver(mcast.Datagram{Data: p.datagram, Src: senders[p.sender], Dst: group}) {
 			s.noteReceived(p)
+		} else {
+			s.noteUnreceived(p)
 		}
 	})
 }
