@@ -59,6 +59,7 @@ var kinds = []*kind{
 	{name: "clock", lasts: true, args: []string{"2s", "-2s", "37s", "-37s", "1h", "-1h"}, begin: setClock},
 	{name: "damage", args: []string{"flip .sst", "flip .sst", "remove .sst", "flip journal/", "flip manifest", "flip audit"}, begin: damageFile},
 	{name: "disk-lost", lasts: true, args: []string{"all", "all", "backup", "bucket"}, begin: loseDisk},
+	{name: "rollback", lasts: true, begin: rollBack},
 
 	// The operator
 	{name: "reload", begin: reloadChannel},
@@ -363,6 +364,28 @@ func loseDisk(s *site, from string) func() {
 			})
 			s.check(quick)
 		}, args...)
+	}
+}
+
+// rollBack takes a snapshot of the machine. At the end, the archive returns to that state, while the backup and the bucket do not.
+func rollBack(s *site, _ string) func() {
+	m := s.machine
+	whole := vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: s.plant.rng}
+	snapshot := m.disk.CrashClone(whole)
+	then := s.remember()
+	hadDisk := s.lostDisks == 0
+	return func() {
+		if isSameDisk := hadDisk && then.losses == s.losses; !isSameDisk {
+			return
+		}
+		must(snapshot.RemoveAll(s.backup))
+		for _, name := range filesBelow(m.disk, s.backup) {
+			must(snapshot.MkdirAll(filepath.Dir(name), 0o755))
+			must(vfs.CopyAcrossFS(m.disk, name, snapshot, name))
+		}
+		m.disk = snapshot
+		m.losePower(whole.UnsyncedDataPercent, whole.RNG)
+		s.noteRolledBack(then)
 	}
 }
 

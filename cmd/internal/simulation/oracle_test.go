@@ -59,8 +59,8 @@ type knowledge struct {
 	heldInBackup map[int]bool
 	prunedBefore time.Time // the latest limit of a prune
 	sessions     []string  // the names that the archive has shown
-	needsRepair  bool      // A restore has failed, and has recommended the command repair.
-	hasBegunAnew bool      // A lost disk was not restored, so the site has had two archives.
+	needsRepair  bool      // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
+	hasBegunAnew bool      // A lost disk was not restored or has gone back in time, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
@@ -70,7 +70,7 @@ type knowledge struct {
 	isDamaged  bool
 	soundFrom  int // the first day that the damage cannot concern
 	lostDisks  int // that are not replaced yet
-	losses     int // counts the lost disks
+	losses     int // counts the lost disks, and those that have gone back in time
 	crashes    int // counts the losses of unsynced data
 	commands   int // that have not ended
 }
@@ -202,6 +202,30 @@ func (s *site) noteLostDisk() {
 	s.lostDisks++
 	s.losses++
 	clear(s.held)
+}
+
+// A memory is what an archive had to keep at one moment.
+type memory struct {
+	durableUntil moment
+	since        map[*message]moment
+	held         map[int]bool
+	exists       bool
+	losses       int
+}
+
+func (s *site) remember() memory {
+	durableUntil := s.plant.now() - syncTime
+	return memory{durableUntil, maps.Clone(s.inArchive.since), maps.Clone(s.held), s.inArchive.exists, s.losses}
+}
+
+func (s *site) noteRolledBack(then memory) {
+	s.inArchive.since = then.since
+	s.inArchive.exists = then.exists
+	s.forgetAfter(then.durableUntil)
+	s.held = then.held
+	s.losses++
+	s.hasBegunAnew = true
+	s.needsRepair = true
 }
 
 func (s *site) noteDamage(file string) {
@@ -593,7 +617,7 @@ func (w *plant) awaitCommands() {
 	}
 }
 
-// repairAfterRestores follows the advice of each restore that has failed.
+// repairAfterRestores follows the advice for a restore that has failed, and for a disk that has gone back in time.
 func (w *plant) repairAfterRestores() {
 	for _, s := range w.sites {
 		for day := 0; day < w.days() && s.needsRepair; day++ {
