@@ -5,16 +5,19 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 )
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-// drawFeatures switches each feature on or off.
-func drawFeatures(rng *rand.Rand) features {
+// drawFeatures switches each feature on or off. It is more often on if the swarm touches it, and always if the swarm needs it.
+func drawFeatures(rng *rand.Rand, swarm []*kind) features {
 	f := features{"feed": pick(rng, mold, mold, nyse, cboe, iex, cme), "days": fmt.Sprint(pick(rng, 1, 2, 2, 3, 3, 5))}
 	maybe := func(oneIn int, name string, values ...string) {
-		if rng.IntN(oneIn) == 0 {
+		isNeeded := slices.ContainsFunc(swarm, func(k *kind) bool { return k.needs == name })
+		isTouched := slices.ContainsFunc(swarm, func(k *kind) bool { return slices.Contains(strings.Fields(k.touches), name) })
+		if isNeeded || isTouched && rng.IntN(3) == 0 || rng.IntN(oneIn) == 0 {
 			f[name] = pick(rng, values...)
 		}
 	}
@@ -44,14 +47,12 @@ func drawFeatures(rng *rand.Rand) features {
 // draw returns the script of a seed. It uses only some kinds of events, because a few kinds
 // meet each other more often than all would. See: Groce and others, "Swarm Testing", 2012.
 func draw(rng *rand.Rand) script {
-	s := script{features: drawFeatures(rng)}
 	var swarm []*kind
-	for oneIn := pick(rng, 2, 4, 6); len(swarm) == 0; {
-		swarm = slices.DeleteFunc(slices.Clone(kinds), func(k *kind) bool {
-			return rng.IntN(oneIn) != 0 || k.needs != "" && !s.features.has(k.needs)
-		})
+	for oneIn := pick(rng, 2, 3, 5); len(swarm) < 2; {
+		swarm = slices.DeleteFunc(slices.Clone(kinds), func(*kind) bool { return rng.IntN(oneIn) != 0 })
 	}
-	for range s.days() * (1 + rng.IntN(7)) {
+	s := script{features: drawFeatures(rng, swarm)}
+	for range s.days() * (3 + rng.IntN(6)) {
 		k := pick(rng, swarm...)
 		e := event{kind: k.name, site: pick(rng, "a", "b"), at: s.drawMoment(rng)}
 		if k.isShared {
@@ -63,7 +64,7 @@ func draw(rng *rand.Rand) script {
 			e.arg = pick(rng, k.args...)
 		}
 		if k.lasts {
-			e.until = s.drawEnd(rng, e.at)
+			e.at, e.until = s.drawPeriod(rng, e.at, k.lingers)
 		}
 		s.events = append(s.events, e)
 		if hitsBoth := e.site == "b" && k.lasts && rng.IntN(2) == 0; hitsBoth { // The sites may share a carrier, or an upgrade.
@@ -89,6 +90,22 @@ func (s script) drawMoment(rng *rand.Rand) moment {
 	spread := pick(rng, 100*time.Millisecond, 3*time.Second, 15*time.Second)
 	at := near + moment(rng.Int64N(int64(2*spread))) - spread
 	return min(max(at, time.Second), s.end()-time.Second).Truncate(grain)
+}
+
+// drawPeriod returns the beginning and the end of a fault around a moment. A short fault mostly
+// heals at once, so some cover the whole morning or evening, or even whole days.
+func (s script) drawPeriod(rng *rand.Rand, at moment, lingers bool) (begin, end moment) {
+	morning := moment(dayOf(at))*dayLength + time.Second
+	evening := morning + dayLength - 2*time.Second
+	switch choice := rng.IntN(8); {
+	case choice == 0 && at > morning:
+		return morning, at
+	case choice == 1 && at < evening:
+		return at, evening
+	case choice >= 4 && lingers:
+		return morning, min(evening+moment(rng.IntN(3))*dayLength, s.end())
+	}
+	return at, s.drawEnd(rng, at)
 }
 
 func (s script) drawEnd(rng *rand.Rand, begin moment) moment {

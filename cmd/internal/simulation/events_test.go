@@ -24,12 +24,17 @@ type kind struct {
 	name     string
 	isShared bool     // It concerns no single site.
 	lasts    bool     // It has an end.
+	lingers  bool     // It stops no recording, so it may last for days before somebody ends it.
 	needs    string   // a feature
+	touches  string   // the features whose work it disturbs or uses, separated by spaces
 	args     []string // A seed draws one of these.
 
 	// begin is called with the mutex of the plant. If the kind lasts, it returns the function that ends it.
 	begin func(s *site, arg string) (end func())
 }
+
+// copies are the features that give a message further files.
+const copies = "segment_time bucket keep_local backups"
 
 var (
 	whichLines = []string{"A", "B", "AB", "AB"}
@@ -46,20 +51,20 @@ var kinds = []*kind{
 	{name: "loss", lasts: true, args: []string{"A 30", "B 30", "AB 10", "AB 40"}, begin: losePackets},
 	{name: "cut", lasts: true, args: whichLines, begin: cutLines},
 	{name: "lag", lasts: true, args: []string{"A 200ms", "B 200ms", "B 3s", "AB 3s"}, begin: delayLines},
-	{name: "server-down", isShared: true, lasts: true, needs: "server", begin: stopServer},
-	{name: "partition", isShared: true, lasts: true, begin: partition},
-	{name: "bucket-down", isShared: true, lasts: true, needs: "bucket", begin: stopBucket},
+	{name: "server-down", isShared: true, lasts: true, lingers: true, needs: "server", begin: stopServer},
+	{name: "partition", isShared: true, lasts: true, lingers: true, begin: partition},
+	{name: "bucket-down", isShared: true, lasts: true, lingers: true, needs: "bucket", touches: "segment_time keep_local", begin: stopBucket},
 
 	// The host
 	{name: "stop", lasts: true, args: []string{"TERM", "INT"}, begin: stopCapture},
 	{name: "kill", lasts: true, begin: killProcesses},
-	{name: "power", lasts: true, args: []string{"0 0", "0 50", "3 0", "7 50", "15 0", "30 50", "60 0"}, begin: failPower},
+	{name: "power", lasts: true, args: []string{"0 0", "0 50", "3 0", "7 50", "15 0", "30 50", "60 0"}, touches: "segment_time", begin: failPower},
 	{name: "pause", lasts: true, begin: pauseCapture},
 	{name: "disk-full", lasts: true, args: []string{"reserve", "reserve", "ENOSPC"}, begin: fillDisk},
-	{name: "clock", lasts: true, args: []string{"2s", "-2s", "37s", "-37s", "1h", "-1h"}, begin: setClock},
-	{name: "damage", args: []string{"flip .sst", "flip .sst", "remove .sst", "flip journal/", "flip manifest", "flip audit"}, begin: damageFile},
-	{name: "disk-lost", lasts: true, args: []string{"all", "all", "backup", "bucket"}, begin: loseDisk},
-	{name: "rollback", lasts: true, begin: rollBack},
+	{name: "clock", lasts: true, lingers: true, args: []string{"2s", "-2s", "37s", "-37s", "1h", "-1h"}, begin: setClock},
+	{name: "damage", args: []string{"flip .sst", "flip .sst", "remove .sst", "flip journal/", "flip manifest", "flip audit"}, touches: copies, begin: damageFile},
+	{name: "disk-lost", lasts: true, args: []string{"all", "backup", "bucket"}, touches: copies, begin: loseDisk},
+	{name: "rollback", lasts: true, touches: copies, begin: rollBack},
 
 	// The operator
 	{name: "reload", begin: reloadChannel},
@@ -67,9 +72,9 @@ var kinds = []*kind{
 	{name: "hours", args: allHours, begin: correctHours},
 	{name: "repair", args: whichDate, begin: repairDate},
 	{name: "import", args: []string{"10s", "1m", "4m", "10m"}, begin: importTap},
-	{name: "hold", args: whichDate, begin: holdDate},
-	{name: "prune", args: []string{"0s", "1m", "12h"}, begin: pruneOlder},
-	{name: "backup", begin: backUp},
+	{name: "hold", args: whichDate, touches: "keep segment_time", begin: holdDate},
+	{name: "prune", args: []string{"0s", "1m", "12h"}, touches: copies, begin: pruneOlder},
+	{name: "backup", touches: copies, begin: backUp},
 	{name: "sign", begin: signEvidence},
 }
 
