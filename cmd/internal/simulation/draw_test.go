@@ -52,6 +52,8 @@ func draw(rng *rand.Rand) script {
 		swarm = slices.DeleteFunc(slices.Clone(kinds), func(*kind) bool { return rng.IntN(oneIn) != 0 })
 	}
 	s := script{features: drawFeatures(rng, swarm)}
+	// Two sites hide most faults of one, and short faults heal at once. So some plants have mostly shared or long ones.
+	sharedOneIn, longOneIn := pick(rng, 1, 2, 6), pick(rng, 1, 2, 6)
 	for range s.days() * (3 + rng.IntN(6)) {
 		k := pick(rng, swarm...)
 		e := event{kind: k.name, site: pick(rng, "a", "b"), at: s.drawMoment(rng)}
@@ -64,11 +66,15 @@ func draw(rng *rand.Rand) script {
 			e.arg = pick(rng, k.args...)
 		}
 		if k.lasts {
-			e.at, e.until = s.drawPeriod(rng, e.at, k.lingers)
+			e.until = s.drawEnd(rng, e.at)
+		}
+		if isLong := rng.IntN(longOneIn) == 0; k.lasts && isLong {
+			e = s.lengthen(rng, e)
 		}
 		s.events = append(s.events, e)
-		if hitsBoth := e.site == "b" && k.lasts && rng.IntN(2) == 0; hitsBoth { // The sites may share a carrier, or an upgrade.
-			e.site = "a"
+		mayHitBoth := e.site != "-" && !s.features.has("alone") && k.lasts && (!k.lingers || rng.IntN(2) == 0)
+		if mayHitBoth && rng.IntN(sharedOneIn) == 0 { // The sites may share a carrier, or an upgrade.
+			e.site = map[string]string{"a": "b", "b": "a"}[e.site]
 			s.events = append(s.events, e)
 		}
 	}
@@ -79,7 +85,7 @@ func draw(rng *rand.Rand) script {
 // drawMoment mostly returns a time near an edge of the day, or near an earlier event, which may be a reset or cause a seal.
 func (s script) drawMoment(rng *rand.Rand) moment {
 	const grain = 10 * time.Millisecond
-	near := moment(rng.IntN(s.days()))*dayLength + pick(rng, 0, venueWakes, venueBegins, opens, closes, venueEnds)
+	near := moment(rng.IntN(s.days()))*dayLength + pick(rng, 0, venueWakes, venueBegins, opens, opens, closes, closes, venueEnds)
 	switch choice := rng.IntN(5); {
 	case choice == 0:
 		near = moment(rng.Int64N(int64(s.end())))
@@ -92,20 +98,20 @@ func (s script) drawMoment(rng *rand.Rand) moment {
 	return min(max(at, time.Second), s.end()-time.Second).Truncate(grain)
 }
 
-// drawPeriod returns the beginning and the end of a fault around a moment. A short fault mostly
-// heals at once, so some cover the whole morning or evening, or even whole days.
-func (s script) drawPeriod(rng *rand.Rand, at moment, lingers bool) (begin, end moment) {
-	morning := moment(dayOf(at))*dayLength + time.Second
+// lengthen mostly lets a fault cover the whole morning or evening. One that lingers may cover whole days.
+func (s script) lengthen(rng *rand.Rand, e event) event {
+	morning := moment(dayOf(e.at))*dayLength + time.Second
 	evening := morning + dayLength - 2*time.Second
-	switch choice := rng.IntN(8); {
-	case choice == 0 && at > morning:
-		return morning, at
-	case choice == 1 && at < evening:
-		return at, evening
-	case choice >= 4 && lingers:
-		return morning, min(evening+moment(rng.IntN(3))*dayLength, s.end())
+	switch choice := rng.IntN(4); {
+	case choice > 0 && kindNamed(e.kind).lingers:
+		e.at = morning
+		e.until = min(evening+moment(rng.IntN(3))*dayLength, s.end())
+	case choice == 1:
+		e.at = morning
+	case choice > 1:
+		e.until = max(e.until, evening)
 	}
-	return at, s.drawEnd(rng, at)
+	return e
 }
 
 func (s script) drawEnd(rng *rand.Rand, begin moment) moment {
