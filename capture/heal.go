@@ -37,7 +37,7 @@ const (
 	healWorkers = 4               // channels at a time
 
 	lastDay      = moldcast.Stamp(24 * time.Hour)
-	longestReach = 7 * lastDay // of the first search, and of one after a long fault
+	longestReach = 7 * lastDay // of the lists of the peers, and of a search
 )
 
 // A healer fetches the messages that the receiver does not request, such as those of an earlier session.
@@ -46,7 +46,7 @@ type healer struct {
 	dial    remote.Dialer
 	by      string
 
-	query listing.Query // of the latest look
+	query listing.Query // for the peers, at the latest look
 	tasks map[*Channel][]*healTask
 	peers map[string]*peerList // by their addresses and logins
 }
@@ -56,7 +56,11 @@ type healTask struct {
 	addr   string
 	source receiver.Config
 	peer   *peerList      // has no list for a request server
-	synced moldcast.Stamp // when the last search that has succeeded began, or 0
+
+	// synced is the time before which the peer has nothing new: the beginning of the last search that has
+	// succeeded, or the end of an older recording that has changed since then. It is 0 after a start.
+	synced moldcast.Stamp
+	known  map[store.Ref]string // the state of each recording of the peer
 
 	feed repair.FeedCheck
 
@@ -99,8 +103,8 @@ func (c *Channel) faultOf(f sourceFault) string {
 func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 || looks%longestSkip == 0 }
 
 // Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. Its first search covers
-// a week, and each later one reaches a day before the last success. So it also covers an outage, a new disk,
-// or a peer that was unreachable for days. The servers of other venues allow only the receiver's login.
+// a week, and each later one reaches a day before the last success or change. So it also covers an outage, a new disk,
+// a peer that was unreachable for days, or one that has repaired an older day. The servers of other venues allow only the receiver's login.
 func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote.Dialer, by string) {
 	h := &healer{archive: archive, dial: dial, by: by, tasks: map[*Channel][]*healTask{}, peers: map[string]*peerList{}}
 	for _, c := range cs {
@@ -146,9 +150,11 @@ func (h *healer) addTasks(c *Channel) {
 
 // look compares brief lists, so that a plant without a change costs one request to each peer.
 func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
-	h.query = listing.Query{Times: store.Times{From: now - lastDay, To: now + lastDay}, IsBrief: true}
+	h.query = listing.Query{Times: store.Times{From: now - longestReach, To: now + lastDay}, IsBrief: true}
 	h.updatePeers(ctx, func(*peerList) bool { return true })
-	ours, _ := listing.Offered(ctx, h.archive, h.query) // A task reports the error.
+	recent := h.query
+	recent.From = now - lastDay
+	ours, _ := listing.Offered(ctx, h.archive, recent) // A task reports the error.
 	var workers errgroup.Group
 	workers.SetLimit(healWorkers)
 	for c, tasks := range h.tasks {
@@ -243,6 +249,7 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	if len(theirs) == 0 { // Without a list, a source needs a stored message to compare. The receiver repairs its own recordings.
 		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local || len(r.Held) == 0 })
 	}
+	t.noteChanges(theirs)
 	if state := stateOf(c, ours, theirs); state != t.state {
 		t.state = state
 		t.looks = 0
@@ -282,12 +289,29 @@ func (t *healTask) report(c *Channel, err error) {
 	}
 }
 
+// noteChanges lets the next search reach back to each recording of the peer that is new or has changed.
+func (t *healTask) noteChanges(theirs []*listing.Recording) {
+	known := map[store.Ref]string{}
+	for _, r := range theirs {
+		known[r.Ref()] = stateOfOne(r)
+		if known[r.Ref()] != t.known[r.Ref()] {
+			t.synced = min(t.synced, r.To)
+		}
+	}
+	t.known = known
+}
+
+// stateOfOne stays the same while a recording grows without a loss.
+func stateOfOne(r *listing.Recording) string {
+	return fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Restarts))
+}
+
 // stateOf describes what both sites lack. It stays the same while both receive the feed.
 func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
 		for _, r := range list {
-			state += fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Restarts))
+			state += stateOfOne(r)
 			for _, w := range r.Witnesses() {
 				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started()}); len(before) > 0 {
 					state += fmt.Sprintln(before)
