@@ -127,7 +127,8 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 }
 
 // Screen returns false if the heartbeat or end p must be ignored.
-func (t *Take) Screen(snd *Sender, p *Packet) bool {
+// followsRestart says that p continues other messages than those of t, which still wait for their take.
+func (t *Take) Screen(snd *Sender, p *Packet, followsRestart bool) bool {
 	ch := t.channel
 	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
 	isStale := p.First != t.Head && (snd.report.outvoted || t.HasOvertaken(snd) || slices.Contains(t.staleSenders, site))
@@ -150,7 +151,7 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 		if !isOnlyStale && !t.Ended { // The next day's heartbeats must not change a finished recording.
 			t.Writer.AddSeqRegression(snd.seqRegressionOf(t))
 		}
-		if !isStale && t.isStandingSeqRegression(snd, p) {
+		if !isStale && !followsRestart && t.isStandingSeqRegression(snd, p) {
 			snd.report.doubted = true // No message may follow, so the discontinuity cannot wait for one.
 			t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(t.End != 0))
 		}

@@ -167,7 +167,9 @@ func (s *Router) screen(snd *sender, p *merge.Packet) bool {
 		return true
 	}
 	if t := s.targetOf(snd, p); t != nil {
-		return t.Screen(snd.Sender, p)
+		pr := snd.probation
+		followsRestart := pr != nil && pr.conflicts() && p.First == pr.Next
+		return t.Screen(snd.Sender, p, followsRestart)
 	}
 	return !snd.IsOutvoted()
 }
