@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/store"
@@ -58,9 +59,10 @@ type sink struct {
 
 // loaded is the current take of a session. rec is nil if there is none.
 type loaded struct {
-	rec  *store.Recording
-	held moldcast.Held
-	err  error
+	rec       *store.Recording
+	held      moldcast.Held
+	idleUntil moldcast.Stamp
+	err       error
 }
 
 func newSink(c *Channel, f feed.Properties) *sink {
@@ -109,7 +111,10 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	s.channel.acks.follow(l.rec)
 	v := l.rec.View()
 	senders := v.Senders()
-	return []arbiter.Stored{{Writer: r, Session: v.Ref().Session, Held: l.held, Senders: senders.Addrs, StaleSenders: senders.StaleSenders, SeqRegressions: senders.SeqRegressions}}, nil
+	return []arbiter.Stored{{
+		Writer: r, Session: v.Ref().Session, Held: l.held, IdleUntil: l.idleUntil,
+		Senders: senders.Addrs, StaleSenders: senders.StaleSenders, SeqRegressions: senders.SeqRegressions,
+	}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.
@@ -140,7 +145,24 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if err != nil {
 		return loaded{err: err}
 	}
-	return loaded{rec: rec, held: s.heldForReceiver(rec)}
+	held := s.heldForReceiver(rec)
+	return loaded{rec: rec, held: held, idleUntil: s.idleUntil(rec.View(), held)}
+}
+
+// idleUntil returns 0 if the highest message is recent enough to link the next packet, because the packets wait while it reads.
+func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
+	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
+		return 0
+	}
+	cursor := v.Controls(held.Head)
+	return continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {
+		for {
+			m, err := cursor.Next()
+			if err != nil || !yield(m) { // An error of the disk only leaves a doubt.
+				return
+			}
+		}
+	})
 }
 
 // heldForReceiver leaves the hole before a part of a mixed recording to the healer, which compares all takes first.

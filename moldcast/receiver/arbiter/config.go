@@ -86,6 +86,7 @@ type Stored struct {
 	Writer         merge.TakeWriter
 	Session        moldcast.Session // its name; only a dated feed needs it
 	Held           moldcast.Held
+	IdleUntil      moldcast.Stamp // see continuity.IdleUntil; 0 means Held.HeadTime
 	History        merge.History
 	Senders        []netip.Addr             // that TakeWriter.AddSender has received
 	StaleSenders   []moldcast.StaleSender   // that TakeWriter.AddStaleSender has received

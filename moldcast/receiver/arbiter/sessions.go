@@ -150,7 +150,7 @@ func (s *session) resume(name moldcast.Session, stored []Stored) {
 	var senders []netip.Addr
 	for _, st := range stored {
 		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Writer)
-		t.Resume(st.Held, st.History)
+		t.Resume(st.Held, st.History, st.IdleUntil)
 		t.Recall(st.StaleSenders, st.SeqRegressions)
 		loaded = append(loaded, t)
 		senders = st.Senders

@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
@@ -343,6 +344,7 @@ func (t *take) reopen() arbiter.Stored {
 	h.Discontinuities = slices.Clone(t.discontinuities)
 	t.closed = false
 	stored := arbiter.Stored{Writer: t, Session: t.name, Held: h, Senders: t.senders, StaleSenders: t.staleSenders, SeqRegressions: t.seqRegressions}
+	stored.IdleUntil = continuity.IdleUntil(h, slices.Values(t.heartbeats))
 	if len(t.times) > 0 {
 		stored.History = merge.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
@@ -376,6 +378,7 @@ type take struct {
 	current, closed bool
 	discontinuities []moldcast.Doubt // the open ones
 	pieces          []piece
+	heartbeats      []moldcast.ControlPacket
 	senders         []netip.Addr
 	staleSenders    []moldcast.StaleSender
 	seqRegressions  []moldcast.SeqRegression
@@ -481,6 +484,8 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 		t.end = m.Next
 	} else if m.Kind == moldcast.Unsequenced {
 		t.unsequenced++
+	} else {
+		t.heartbeats = append(t.heartbeats, m)
 	}
 }
 

@@ -24,7 +24,7 @@
 // # The rule for lines
 //
 // The new messages of a packet need no discontinuity if their sender had no time to restart:
-//   - They have the next number, within 12 hours or in a file without times.
+//   - They have the next number, within 12 hours or in a file without times. Heartbeats extend that time, also stored ones ([IdleUntil]).
 //   - They skip up to four packets, within 1.25 heartbeat intervals. That interval is 30 s for CME, and 10 s for CTA.
 //   - They arrive within 100 ms of a stored neighbour, or fill a hole within 1 s while their sender continues the take.
 //   - Their sender has just repeated a stored message.

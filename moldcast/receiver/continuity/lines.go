@@ -1,6 +1,7 @@
 package continuity
 
 import (
+	"iter"
 	"slices"
 	"time"
 
@@ -115,6 +116,19 @@ func NewLines(table *Table, held *Holdings, isEqual func(moldcast.Seq, moldcast.
 
 // ContinueAt lets the lines continue after a message that has not passed Link. next is the number after it.
 func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = point{next, stamp} }
+
+// IdleUntil returns the time of the last stored heartbeat that continues a take, or else that of its highest message.
+// The controls are in the order of their arrival. A heartbeat continues nothing after a silence of NewDay, and neither do those after it.
+func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldcast.Stamp {
+	last := h.HeadTime
+	for m := range controls {
+		announcesHead := m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next == h.Head
+		if announcesHead && time.Duration(m.Stamp-last) < NewDay {
+			last = max(last, m.Stamp)
+		}
+	}
+	return last
+}
 
 func (l *Lines) isStored(p *Packet) bool { return l.isEqual(p.First, p.Msgs) }
 

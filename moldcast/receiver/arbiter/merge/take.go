@@ -89,8 +89,8 @@ func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.First, Next: q}, After: stamp})
 }
 
-// Resume continues a stored take.
-func (t *Take) Resume(h moldcast.Held, history History) {
+// Resume continues a stored take. For idleUntil, which may be 0, see continuity.IdleUntil.
+func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp) {
 	t.Since = 0
 	t.History = history
 	t.LowestStamp = history.From
@@ -109,7 +109,11 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	}
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
-	t.Links.ContinueAt(t.Head, t.HeadStamp)
+	linked := t.HeadStamp
+	if t.Head == h.Head { // Otherwise the heartbeats follow a hole.
+		linked = max(linked, idleUntil.Shift(-h.Skew))
+	}
+	t.Links.ContinueAt(t.Head, linked)
 	for _, d := range h.Discontinuities {
 		t.Discontinuities.Load(d)
 	}
