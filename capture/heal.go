@@ -301,12 +301,13 @@ func (t *healTask) noteChanges(theirs []*listing.Recording) {
 	t.known = known
 }
 
-// stateOfOne stays the same while a recording grows without a loss.
+// stateOfOne stays the same while a recording grows without a loss. A doubt may be listed
+// as a failover only later, when its recording shows the new address and that the capture was running.
 func stateOfOne(r *listing.Recording) string {
-	return fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Restarts))
+	return fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Failovers), len(r.Restarts))
 }
 
-// stateOf describes what both sites lack. It stays the same while both receive the feed.
+// stateOf describes what both sites lack, and what can settle their doubts. It stays the same while both receive the feed.
 func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
