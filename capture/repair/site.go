@@ -57,12 +57,14 @@ func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
 	return site
 }
 
-// queryFor requests the packets that enclose our trading hours of a channel within some time.
+// queryFor requests the packets that enclose our dates and trading hours of a channel within some time.
+// A verdict needs both, because a loss fails each date on which it may lie.
 func queryFor(cs store.Calendars, channel string, within store.Times) listing.Query {
-	const longest = moldcast.Stamp(31 * 24 * time.Hour) // The query must fit a login.
+	const longest = moldcast.Stamp(28 * 24 * time.Hour) // The query must fit a login, and each day adds 60 bytes.
 	q := listing.Query{Channel: channel, Times: within}
 	history := cs.Of(channel)
 	for _, day := range history.Days(max(q.From, q.To-longest).Time(), q.To.Time()) {
+		q.Borders = append(q.Borders, moldcast.StampOf(day.Begin))
 		if open, closing, trades := history.On(day.Date).Period(day.Date); trades {
 			q.Borders = append(q.Borders, moldcast.StampOf(open), moldcast.StampOf(closing))
 		}
