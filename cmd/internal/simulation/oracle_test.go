@@ -597,6 +597,13 @@ func (w *plant) checkRecovery() {
 	w.serveCallsUntil(w.now() + recoveryTime/2)
 	writes := w.writes()
 	w.serveCallsUntil(w.now() + quietTime)
+
+	// A site finds its damage only when it reads that file, which may be just now. Its peer then compares the archives once more.
+	if w.hasDamage() && !slices.Equal(writes, w.writes()) {
+		w.serveCallsUntil(w.now() + recoveryTime)
+		writes = w.writes()
+		w.serveCallsUntil(w.now() + quietTime)
+	}
 	for i, after := range w.writes() {
 		if s := w.sites[i]; after > writes[i] && !s.isDamaged {
 			w.locked(func() {
@@ -629,6 +636,11 @@ func (w *plant) repairAfterRestores() {
 func (w *plant) isBusy() (isBusy bool) {
 	w.locked(func() { isBusy = slices.ContainsFunc(w.sites, func(s *site) bool { return s.commands > 0 }) })
 	return isBusy
+}
+
+func (w *plant) hasDamage() (has bool) {
+	w.locked(func() { has = slices.ContainsFunc(w.sites, func(s *site) bool { return s.isDamaged }) })
+	return has
 }
 
 func (w *plant) writes() (counts []int) {
