@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -765,26 +766,19 @@ func (s *site) hasReceivedHours(day int) bool {
 // witness for each step from one packet of a unit to the next: a capture that has stored both, or that could ask
 // the server. A step to another address needs two lines or sites, or the server.
 func (w *plant) isSettled(day int) bool {
-	type witness struct {
-		capture *process
-		packet  *packet
-	}
-	copies := map[witness]int{}
+	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}}
 	served := map[*take]int{} // the index of the last packet up to which the server could be asked
-	var captures []*process
 	for _, s := range w.sites {
 		for _, r := range s.receipts {
 			if !r.isStored {
 				continue
 			}
-			copies[witness{r.capture, r.packet}]++
-			captures = append(captures, r.capture)
+			seen.add(r)
 			if r.isServed {
 				served[r.take] = max(served[r.take], r.index)
 			}
 		}
 	}
-	captures = slices.Compact(captures)
 	earlier := map[int]*packet{} // by unit
 	for _, p := range w.venue.packets {
 		before := earlier[p.take.unit]
@@ -792,20 +786,58 @@ func (w *plant) isSettled(day int) bool {
 		if before == nil || !concerns(day, before, p) {
 			continue
 		}
-		witnesses := 0
-		for _, capture := range captures {
-			witnesses += min(copies[witness{capture, before}], copies[witness{capture, p}])
-		}
+		pause := w.script.wall(p.sent).Sub(w.script.wall(before.sent))
 		isNextDay := before.take != p.take && dayOf(before.sent) != dayOf(p.sent)
-		isHarmless := isNextDay || len(before.messages) == 0 && before.take.repeatedEnds > 0 && before.sent%dayLength > venueEnds
+		isEvening := len(before.messages) == 0 && before.take.repeatedEnds > 0 && before.sent%dayLength > venueEnds
+		isHarmless := isNextDay || isEvening && !failsOverInSilence(before, p, pause)
 		needed := map[bool]int{false: 1, true: 2}[before.sender != p.sender]
 		isServed := 0 < p.index && p.index <= served[p.take]
-		isWitnessed := witnesses >= needed && w.script.wall(p.sent).Sub(w.script.wall(before.sent)) < longestSilence
+		isWitnessed := seen.witnesses(before, p, pause) >= needed && pause < longestSilence
 		if !isWitnessed && !isServed && !isHarmless || mayHideSession(before, p) {
 			return false
 		}
 	}
 	return true
+}
+
+// failsOverInSilence reports whether another address continues a running take after a silence, in which it may have restarted.
+func failsOverInSilence(before, after *packet, pause time.Duration) bool {
+	const shortestSilence = 3 * time.Second
+	hasEnded := before.take.endedAt != 0 && before.take.endedAt <= before.sent
+	return before.sender != after.sender && before.take == after.take && !hasEnded && pause > shortestSilence
+}
+
+// sightings says what each capture has stored.
+type sightings struct {
+	copies map[sighting]int    // one for each line
+	since  map[*process]moment // when its first packet was sent
+}
+
+type sighting struct {
+	capture *process
+	packet  *packet
+}
+
+func (s sightings) add(r *receipt) {
+	s.copies[sighting{r.capture, r.packet}]++
+	s.since[r.capture] = cmp.Or(s.since[r.capture], r.sent)
+}
+
+// witnesses counts the lines of all captures that have delivered both packets of a step.
+//
+// A heartbeat is stored without its address. So an archive with one line shows a failover after a silence only if one capture
+// has run from the message before it to the message after it. Otherwise it may have received only the heartbeats of the old site.
+func (s sightings) witnesses(before, after *packet, pause time.Duration) (count int) {
+	needsProof := failsOverInSilence(before, after, pause)
+	lower, upper := messagesAround(before, after)
+	for capture, since := range s.since {
+		lines := min(s.copies[sighting{capture, before}], s.copies[sighting{capture, after}])
+		showsFailover := since <= lower.sent && s.copies[sighting{capture, upper}] > 0
+		if lines > 1 || showsFailover || !needsProof {
+			count += lines
+		}
+	}
+	return count
 }
 
 // mayHideSession reports whether the venue was silent for long within the hours, and has then ended. That end may
@@ -817,14 +849,20 @@ func mayHideSession(before, end *packet) bool {
 
 // concerns reports whether a doubt between two packets may lie on a day. It reaches from one message to the next.
 func concerns(day int, before, after *packet) bool {
-	from, to := before.sent, after.sent
+	lower, upper := messagesAround(before, after)
+	return dayOf(lower.sent) <= day && day <= dayOf(upper.sent)
+}
+
+// messagesAround returns the nearest packets with messages on both sides of a step. A side without any keeps its own packet.
+func messagesAround(before, after *packet) (lower, upper *packet) {
+	lower, upper = before, after
 	if before.next > 1 {
-		from = before.take.messages[before.next-2].packet.sent
+		lower = before.take.messages[before.next-2].packet
 	}
 	if later := after.take.messages[after.first()-1:]; len(later) > 0 {
-		to = later[0].packet.sent
+		upper = later[0].packet
 	}
-	return dayOf(from) <= day && day <= dayOf(to)
+	return lower, upper
 }
 
 // request sends MoldUDP64 requests to the sites, and checks each answer, until ctx is done.
