@@ -368,7 +368,7 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 			for _, later := range pairs {
 				isEarlier := func(p pair) bool {
 					continuesOtherwise := p.Unequal.Overlaps(second) && p.partnerOf(r).Declared(first.Span(second)).Empty()
-					isShown := continuesOtherwise || later.Unequal.Overlaps(first) || areTwoTakes(p, later) && !r.IsPart() // see mustSplit
+					isShown := continuesOtherwise || later.Unequal.Overlaps(first) || areTwoTakes(r, p, later) && !r.IsPart() // see mustSplit
 					return p.sharesOnly(first, second) && isShown
 				}
 				if later.sharesOnly(second, first) && slices.ContainsFunc(pairs, isEarlier) {
@@ -380,11 +380,12 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 	return false
 }
 
-// areTwoTakes judges two partners of one recording, if no message shows a difference.
-func areTwoTakes(earlier, later pair) bool {
+// areTwoTakes judges two partners of r, if no message shows a difference. Both sites must get the same
+// result. Otherwise one of them refuses r for good, while the other one never splits it.
+func areTwoTakes(r *listing.Recording, earlier, later pair) bool {
 	mayBeginAlike := min(overlap(earlier.ours, earlier.theirs), overlap(later.ours, later.theirs)) < 0
-	wouldHideOurHole := later.theirs.Extent.First > earlier.theirs.Extent.Next // Neither of theirs knows of the messages between them.
-	return !mayBeginAlike && !wouldHideOurHole
+	wouldHideHole := later.partnerOf(r).Extent.First > earlier.partnerOf(r).Extent.Next // Neither partner knows of the messages between them.
+	return !mayBeginAlike && !wouldHideHole
 }
 
 // sharesOnly reports whether the two have the messages of one run in common, and not those of another.
