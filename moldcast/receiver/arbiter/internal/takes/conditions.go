@@ -87,16 +87,16 @@ func (pr *probation) endsTarget() bool {
 	return (isLater || pr.conflicts()) && pr.sample(t) != merge.Same
 }
 
-// followsBlankDay reports whether the target of pr is from an earlier day, and has no message that could show
-// a restart: either none at all, or only those with which each day may begin. Today's messages would
-// then fill yesterday's hole, and today's packets would prove yesterday's hours.
-func (pr *probation) followsBlankDay() bool {
+// mayHideNewDay reports whether the target of pr is from an earlier day, and no message could show a restart.
+// Either none is stored, or one of the two has only those with which each day may begin. Today's messages
+// would then fill yesterday's hole or count as its duplicates, and today's packets would prove yesterday's hours.
+func (pr *probation) mayHideNewDay() bool {
 	t := pr.target
 	if !t.HasMessages() {
 		goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
 		return goesBack && !pr.channel.Offline && pr.nextDay()
 	}
-	hasOnlyBeginning := t.Head-1 <= moldcast.LongestAlike
+	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
 	addsMessages := pr.data > 0 || pr.First > t.HighWaterMark
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
 	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()

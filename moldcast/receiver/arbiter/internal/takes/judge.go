@@ -96,7 +96,7 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
 	case t.BeginsAfterRollOver(&pr.Packets[0].Packet):
 		return "the file is from before a roll-over of the sequence numbers"
-	case pr.followsBlankDay():
+	case pr.mayHideNewDay():
 		return restart.alone().ifConfirmed("the session was silent for 12 hours")
 	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
