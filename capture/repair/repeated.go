@@ -66,7 +66,6 @@ func (p pair) isStoredTwice() bool {
 // times. A lagging line or a wrong clock causes that. Takes that only begin alike look the same, but then
 // the first one has an end, or a site has seen the numbers go back. Each site is judged by its own clock alone.
 func (s *survey) differOnlyInClock(p pair) bool {
-	endsBefore := func(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
 	if endsBefore(p.ours, p.theirs) || endsBefore(p.theirs, p.ours) || overlap(p.ours, p.theirs) < -verify.LongestChange {
 		return false
 	}

@@ -134,6 +134,15 @@ func (p pair) clashes() bool {
 // endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
 func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
 
+// cannotBeFilled reports whether ours has no message, and its heartbeats or its end leave no place for theirs.
+// It must then not stand for theirs, which would never be fetched.
+func (p pair) cannotBeFilled() bool {
+	isEmpty := len(p.ours.Held) == 0 && len(p.theirs.Held) > 0
+	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0)
+}
+
+func endsBefore(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
+
 // isTail reports whether theirs consists of the heartbeats or ends after our last message, as after a late start.
 // A receiver would add those to our take, so they need no recording of their own.
 func (p pair) isTail() bool {
@@ -475,7 +484,7 @@ func follows(later, earlier *listing.Recording) bool {
 func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 	above := compare.Different
 	for _, p := range s.pairs {
-		if p.ours.Ref() != ref || p.Agreement <= above {
+		if p.ours.Ref() != ref || p.Agreement <= above || p.cannotBeFilled() {
 			continue
 		}
 		seemsAnotherTake := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0

@@ -505,7 +505,8 @@ func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day)
 func (w *plant) mayBeOnTwoDates(t *take) bool {
 	const longestAlike = 100
 	firstDay := dayOf(t.packets[0].sent)
-	hasOnlyBeginning := dayOf(t.packets[len(t.packets)-1].sent) > firstDay
+	last := t.packets[len(t.packets)-1]
+	hasOnlyBeginning := dayOf(last.sent) > firstDay
 	for _, s := range w.sites {
 		var earlier time.Time
 		for _, r := range s.receipts {
@@ -520,6 +521,9 @@ func (w *plant) mayBeOnTwoDates(t *take) bool {
 			if dayOf(r.sent) == firstDay && r.next-1 > longestAlike {
 				hasOnlyBeginning = false
 			}
+		}
+		if w.hasImported && !earlier.IsZero() && w.script.wall(last.sent).Sub(earlier) >= longestSilence { // A file may end that silence too.
+			return true
 		}
 	}
 	return hasOnlyBeginning
