@@ -92,12 +92,13 @@ func (pr *probation) endsTarget() bool {
 // would then fill yesterday's hole or count as its duplicates, and today's packets would prove yesterday's hours.
 func (pr *probation) mayHideNewDay() bool {
 	t := pr.target
+	skips := pr.First > t.HighWaterMark
 	if !t.HasMessages() {
 		goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
-		return goesBack && !pr.channel.Offline && pr.nextDay()
+		return (skips || goesBack) && !pr.channel.Offline && pr.nextDay()
 	}
+	addsMessages := pr.data > 0 || skips
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
-	addsMessages := pr.data > 0 || pr.First > t.HighWaterMark
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
 	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()
 }
