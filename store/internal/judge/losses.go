@@ -102,6 +102,8 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 		return true // The wrong sender may also have supplied messages that the other one lost.
 	case d.Reason == moldcast.Skipped && slices.ContainsFunc(s.Skipped, isAcross):
 		return false // A restart of the sender during a chosen stop changes nothing of what was recorded.
+	case d.Reason == moldcast.Undecided && d.Time > s.Date.To:
+		return false // The first packets of a morning wait beside yesterday's take, but their loss is not of yesterday.
 	case d.IsDiscontinuity():
 		return d.Range.Intersect(s.DateSeqs.Widen()).Len() > 1 || d.Range.Overlaps(s.DateSeqs)
 	}
