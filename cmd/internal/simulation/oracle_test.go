@@ -546,7 +546,9 @@ func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) 
 	margin := s.timeError(l, day)
 	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin
 	passes := worstOf(c.days[day]).Sound()
-	if !isComplete && (mayAwaitPacket || !passes || w.hasImported) { // Nothing is known beyond the edges of a file.
+	mayBePruned := slices.ContainsFunc(w.venue.packets, func(p *packet) bool { return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, s.mayDelete) })
+	mayLackProof := mayBePruned || w.hasImported // Nothing is known beyond the edges of a file.
+	if !isComplete && (mayAwaitPacket || !passes || mayLackProof) {
 		return owed
 	}
 	for _, p := range w.venue.packets {

@@ -36,6 +36,13 @@ var unprovable = []struct {
 		},
 	},
 	{
+		"No session of the same name began and was reset during an outage, before which only heartbeats with the number 1 had arrived.",
+		func(b blindSpot) bool {
+			hasOneName := b.before.take.session == b.after.take.session
+			return b.before.next == 1 && hasOneName && b.length < longestSilence
+		},
+	},
+	{
 		"No whole session lay between an End of Session and a message 1 that followed within a minute, while all lines were dead.",
 		func(b blindSpot) bool {
 			endedAt := b.before.take.endedAt
