@@ -74,7 +74,7 @@ func (f *filler) prove(ctx context.Context) error {
 		}
 	}
 	if theirs := f.listedSource(); theirs != nil {
-		f.proof.All = f.proof.All || f.equalsAll(theirs)
+		f.proof.AllUntil = max(f.proof.AllUntil, f.equalsAllUntil(theirs))
 	}
 	f.combineSites()
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
@@ -150,13 +150,23 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForBoundaries: true}, nil)
 }
 
-// equalsAll reports whether the source has the whole recording without a doubt, up to the same end.
-func (f *filler) equalsAll(theirs *listing.Recording) bool {
+// equalsAllUntil returns verify.Proof.AllUntil for the source. A recording without an
+// End of Session, as one of CME or NYSE, is proved up to the last packet of that source.
+func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	v := f.w.View()
-	end, hasEnded := v.Ended()
+	compared := moldcast.Range{First: v.Extent().First, Next: theirs.Extent.Next}
 	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered
-	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && theirs.Declared(v.Extent().Widen()).Empty()
-	return isEqual && hasEnded && end == theirs.End && isComparable
+	isEqual := len(f.delivered.Missing(compared)) == 0 && theirs.Declared(compared.Widen()).Empty()
+	end, hasEnded := v.Ended()
+	switch {
+	case !isComparable || !isEqual:
+		return 0
+	case hasEnded && end == theirs.End && compared == v.Extent():
+		return store.Forever
+	case compared.Empty(): // Without a common message, the source may hold a later take.
+		return 0
+	}
+	return theirs.To
 }
 
 // combineLines shows the boundaries at which our lines and those of another site take turns. If each site

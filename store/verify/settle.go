@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -17,8 +18,9 @@ import (
 type Proof struct {
 	Messages moldcast.Set
 
-	// All says that one archive or peer has the same messages, up to the same End of Session.
-	All bool
+	// AllUntil says that one archive or peer has the same messages, and has seen no others until this time.
+	// It is store.Forever if that source has seen the take end, and 0 if there is no such source.
+	AllUntil moldcast.Stamp
 }
 
 // Needs says what a Proof must cover to end the faults of a report.
@@ -63,7 +65,8 @@ func (p *Proof) covers(v *store.View, f store.Fault) bool {
 			return len(p.Messages.Missing(held.Intersect(f.Seqs()))) > 0
 		})
 	case verdict.CompareAll:
-		return p.All && !(f.Kind == inventory.NotLogged && overlaps(v, f.File))
+		outlastsFault := p.AllUntil >= cmp.Or(f.Until, store.Forever)
+		return outlastsFault && !(f.Kind == inventory.NotLogged && overlaps(v, f.File))
 	}
 	return false
 }
