@@ -143,9 +143,8 @@ func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
 // A node that joins on Tuesday gets Monday from a request server, with times of Tuesday. The packets of its peer
 // then prove Monday, so Monday must also select those messages.
 func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
-	witness := Witnessed(v)
 	lowest, highest := border, border
-	for _, p := range witness.Packets {
+	for _, p := range Witnessed(v).Packets {
 		switch {
 		case p.Seqs().Empty(): // A heartbeat may be of a neighbouring take.
 		case p.Time < t:
@@ -154,11 +153,10 @@ func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 			lowest = min(lowest, p.First)
 		}
 	}
-	timed := moldcast.SetOf(witness.Timed)
-	isEstimated := func(p moldcast.Piece) bool { return p.Flags&moldcast.Repaired != 0 && !timed.Includes(p.Range()) }
+	isEstimated := func(p moldcast.Piece) bool { return p.Flags&moldcast.Repaired != 0 }
 	if highest > border {
 		for p := range piecesIn(v, moldcast.Range{First: border, Next: highest}) {
-			if !isEstimated(p) {
+			if !isEstimated(p) && p.Time >= t { // Earlier packets may follow the estimated ones, as after an import.
 				return max(p.First, border)
 			}
 		}
