@@ -391,7 +391,8 @@ func (s *site) check(d depth) *content {
 	if d == thorough && s.inBackup.exists {
 		s.checkCopy(s.inBackup, quick)
 	}
-	if d == thorough && s.plant.features.has("bucket") {
+	needsBucket := d == thorough || s.isDamaged // After damage, a segment that has just moved may be readable only there.
+	if needsBucket && s.plant.features.has("bucket") {
 		s.checkCopy(s.inBucket, quick)
 	}
 	return s.checkCopy(s.inArchive, d)
@@ -544,7 +545,7 @@ func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) 
 	}
 	isComplete := report.Verdict == store.Complete
 	margin := s.timeError(l, day)
-	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin
+	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin || report.Missing > 0 // Its gap is still requested.
 	passes := worstOf(c.days[day]).Sound()
 	mayBePruned := slices.ContainsFunc(w.venue.packets, func(p *packet) bool { return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, s.mayDelete) })
 	mayLackProof := mayBePruned || w.hasImported // Nothing is known beyond the edges of a file.
@@ -707,7 +708,8 @@ func (s *site) checkUploaded(c *content) {
 	w := s.plant
 	var lacking []*message
 	for m := range c.isReadable {
-		isSealed := w.features.has("segment_time") || dayOf(m.packet.sent) < w.days()-1 && !w.features.has("week")
+		stored := max(m.packet.sent, s.inArchive.since[m]) // A journal with fetched messages stays open for up to an hour too.
+		isSealed := w.features.has("segment_time") || dayOf(stored) < w.days()-1 && !w.features.has("week")
 		if _, isUploaded := s.inBucket.since[m]; isSealed && !isUploaded && !s.mayDelete(m) {
 			lacking = append(lacking, m)
 		}
