@@ -103,6 +103,12 @@ func (pr *probation) mayHideNewDay() bool {
 	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()
 }
 
+// mayOnlyBeginLike reports whether t is of another day, and pr has only messages with which each day may begin.
+func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
+	isOfOtherDay := t.HasMessages() && !moldcast.SameDay(pr.Packets[0].Stamp, t.HeadStamp)
+	return isOfOtherDay && pr.Next-1 <= moldcast.LongestAlike && !pr.channel.Offline
+}
+
 // beginsBelow reports whether pr begins a session of a dated feed, far below a take that
 // was joined late. A new line of a new take may only be slow.
 func (pr *probation) beginsBelow() bool {

@@ -130,6 +130,9 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			newer = false
 			continue
 		}
+		if pr.mayOnlyBeginLike(t) {
+			continue
+		}
 		switch pr.sample(t) {
 		case merge.Same:
 			return t, false
