@@ -11,7 +11,7 @@
 //	MOLDTAPE_SEED=N go test ./cmd/internal/simulation -v -search 10m    plays new seeds, and counts what occurs
 //	go test ./cmd/internal/simulation -v -run Scripts/NAME -trace       shows the logs and verdicts of a script
 //
-// Keep the script of a fault that is not fixed yet in testdata/open, and play it with -scripts testdata/open.
+// The scripts in testdata/open show faults that are not fixed yet. Play them with -scripts testdata/open.
 //
 // The order of goroutines is not fixed. So a fault that needs a race may not show in each play of its script.
 //
