@@ -55,7 +55,7 @@ type healer struct {
 type healTask struct {
 	addr   string
 	source receiver.Config
-	peer   *peerList      // has no list for a request server
+	peer   *peerList // has no list for a request server
 
 	// synced is the time before which the peer has nothing new: the beginning of the last search that has
 	// succeeded, or the end of an older recording that has changed since then. It is 0 after a start.

@@ -177,7 +177,7 @@ func Repair(a *store.Archive, ref store.Ref) {
 		Fill(r, h.Range.First, h.Range.Next)
 	}
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
-	proof := verify.Proof{All: true}
+	proof := verify.Proof{AllUntil: store.Forever}
 	proof.Messages.Add(r.View().Extent())
 	Acknowledge(a, ref, proof)
 }
