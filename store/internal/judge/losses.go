@@ -34,6 +34,7 @@ type Scope struct {
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
 	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
 	MissesBeginning  bool // see day.missesBeginning
+	HasClosed        bool // the hours of the date are over
 
 	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
 }
@@ -59,10 +60,12 @@ func (s Scope) Judge(c Contents) Part {
 		Pruned:   !s.NeedsNoProof && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
 		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
 	}
-	for _, h := range p.Holes {
-		if h.Awaited {
+	for i, h := range p.Holes {
+		isOverdue := s.HasClosed && h.Range.Overlaps(s.HoursSeqs) // A request may last for days, and the date must not pass meanwhile.
+		if h.Awaited && !isOverdue {
 			e.Pending = true
 		} else {
+			p.Holes[i].Awaited = false
 			e.Missing += h.Range.Len()
 		}
 	}
@@ -119,6 +122,7 @@ func (d *day) scopeOf(t *take) Scope {
 		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
 	}
 	s.MissesBeginning = d.missesBeginning(t)
+	s.HasClosed = d.Kind == DateWithHours && d.hasHours() && d.Now >= d.Hours.To
 	s.IsJudged = s.AlwaysCounts || t.OnDate
 	if s.NeedsNoProof || d.Kind == PeriodAlone {
 		s.HoursSeqs = s.DateSeqs
