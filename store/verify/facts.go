@@ -170,7 +170,7 @@ func contentsOf(v *store.View, s store.Summary) judge.Contents {
 
 // repeats reports whether two recordings have the same message at the first or the last number that both hold.
 // That lasts while a repair replaces a recording. Takes that only begin alike have such a message at different times.
-// But the time of a fetched message may be only an estimate, so beyond such a beginning its bytes decide alone.
+// But a time may be an estimate, or from a wrong clock, so beyond such a beginning the bytes decide alone.
 func repeats(v, other *store.View) bool {
 	if v == other || v.Activity().IsVoid() || other.Activity().IsVoid() {
 		return false
@@ -183,7 +183,7 @@ func repeats(v, other *store.View) bool {
 		a, errA := v.Cursor(q).Next()
 		b, errB := other.Cursor(q).Next()
 		isSimultaneous := time.Duration(a.Time-b.Time).Abs() <= moldcast.ClockSkew
-		needsNoTime := (a.Flags|b.Flags)&moldcast.Repaired != 0 && q > moldcast.LongestAlike
+		needsNoTime := q > moldcast.LongestAlike
 		return errA == nil && errB == nil && (isSimultaneous || needsNoTime) && bytes.Equal(a.Msgs.Next(), b.Msgs.Next())
 	}
 	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(common.Bounds().Next-1))
