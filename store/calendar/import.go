@@ -3,6 +3,7 @@ package calendar
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -97,12 +98,16 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 			added = append(added, d)
 		}
 		change := hours.Change{Calendar: given, First: d.Date, Source: im.source}
+		hasSameHours := given.Describe(d.Date) == old.Describe(d.Date)
+		wasExpected := old.IsSet() && old.First <= d.Date && strings.HasPrefix(old.Source, "capture ") // even if that capture was down
 		switch {
 		case given.Equal(old.Calendar):
+		case wasExpected && !hasSameHours:
+			kept = append(kept, d.Date)
 		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date):
 			im.addHolidaysBefore(w, channel, d.Date)
 			w.write(channel, change)
-		case given.Describe(d.Date) == old.Describe(d.Date):
+		case hasSameHours:
 		case isNew:
 			change.Last = d.Date
 			w.write(channel, change)
@@ -111,7 +116,7 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 		}
 	}
 	if len(kept) > 0 {
-		im.archive.Options().Log.Warn("days that the archive had keep their hours; `moldtape hours` corrects them", "channel", channel, "dates", kept)
+		im.archive.Options().Log.Warn("days that the archive had or expected keep their hours; `moldtape hours` corrects them", "channel", channel, "dates", kept)
 	}
 	return added
 }
