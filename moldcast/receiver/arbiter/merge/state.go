@@ -31,6 +31,7 @@ type times struct {
 	Since        moldcast.Instant // the seniority of its oldest sender
 
 	FirstStamp, LastStamp moldcast.Stamp // of its packets
+	IdleUntil             moldcast.Stamp // of the last stored packet that continues a loaded take; see continuity.IdleUntil
 	UnnumberedStamp       moldcast.Stamp // of the newest one without a number that is no heartbeat
 }
 

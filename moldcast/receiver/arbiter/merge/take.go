@@ -109,11 +109,11 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	}
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
-	linked := t.HeadStamp
+	t.IdleUntil = t.HeadStamp
 	if t.Head == h.Head { // Otherwise the heartbeats follow a hole.
-		linked = max(linked, idleUntil.Shift(-h.Skew))
+		t.IdleUntil = max(t.IdleUntil, idleUntil.Shift(-h.Skew))
 	}
-	t.Links.ContinueAt(t.Head, linked)
+	t.Links.ContinueAt(t.Head, t.IdleUntil)
 	for _, d := range h.Discontinuities {
 		t.Discontinuities.Load(d)
 	}

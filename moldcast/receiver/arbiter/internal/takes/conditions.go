@@ -26,11 +26,12 @@ func (pr *probation) nextDay() bool {
 		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
 	t := pr.target
-	betweenArrivals := time.Duration(pr.Packets[0].Stamp - t.LastStamp).Abs()
+	since := func(last moldcast.Stamp) time.Duration { return time.Duration(pr.Packets[0].Stamp - last).Abs() }
 	if t.IsDormant() {
-		return t.LastStamp != 0 && betweenArrivals >= continuity.NewDay
+		last := max(t.LastStamp, t.IdleUntil) // Heartbeats count, as they do for a capture that has kept running.
+		return last != 0 && since(last) >= continuity.NewDay
 	}
-	hasOnlyWaited := betweenArrivals < time.Minute // in the kernel's buffer, while the process was paused
+	hasOnlyWaited := since(t.LastStamp) < time.Minute // in the kernel's buffer, while the process was paused
 	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && !hasOnlyWaited
 }
 
@@ -109,6 +110,13 @@ func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
 	return isOfOtherDay && pr.Next-1 <= moldcast.LongestAlike && !pr.channel.Offline
 }
 
+// hasNextMessageOf reports whether pr begins with the message that a running take expects. After a failover
+// just behind a reset, that message comes from an address which is still compared with the take before.
+func (pr *probation) hasNextMessageOf(t *merge.Take) bool {
+	isRecent := time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() < time.Minute
+	return !t.Ended && pr.data > 0 && pr.First == t.HighWaterMark && isRecent
+}
+
 // beginsBelow reports whether pr begins a session of a dated feed, far below a take that
 // was joined late. A new line of a new take may only be slow.
 func (pr *probation) beginsBelow() bool {
@@ -132,6 +140,13 @@ func (pr *probation) controlsBelowHead() bool {
 // to compare. A restart looks the same, so it is judged like a probation that goes back.
 func (pr *probation) onlyFillsAfterPause() bool {
 	return !pr.targetLive && pr.fills > 0 && pr.same+pr.different == 0
+}
+
+// repeatsPrunedAfterPause reports whether pr begins among the pruned messages of a silent take, so that nothing can be compared.
+// A restart looks the same, and continuing the take would discard its messages.
+func (pr *probation) repeatsPrunedAfterPause() bool {
+	isPruned := pr.First < pr.target.Floor() && pr.First < pr.from
+	return isPruned && pr.sharesNoMessage() && !pr.targetLive && !pr.channel.Offline
 }
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to pr.

@@ -32,10 +32,12 @@ func (s *Router) DecideAll(force bool) {
 
 // isUndecided reports whether a kill could lose packets of t, or of its successor. That is so
 // while a probation with new messages or unsequenced packets has waited for 10 ms or more.
+// The first packets of another day do not count. The holes and hours of their own take show what a kill has cost.
 func (s *Router) isUndecided(t *merge.Take) bool {
 	for _, snd := range s.senders {
 		pr := snd.probation
-		if pr != nil && pr.target == t && s.channel.Now.Sub(pr.began) >= undecidedAfter && slices.ContainsFunc(pr.Packets, pr.isNew) {
+		hasWaited := pr != nil && pr.target == t && s.channel.Now.Sub(pr.began) >= undecidedAfter
+		if hasWaited && slices.ContainsFunc(pr.Packets, pr.isNew) && !pr.nextDay() {
 			return true
 		}
 	}
@@ -140,7 +142,7 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			pending = true
 		case merge.Unknown:
 			begun := (restarted || t.Began >= pr.began) && s.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
-			expected := restarted && s.Awaited(t)
+			expected := restarted && (s.Awaited(t) || pr.hasNextMessageOf(t))
 			if found == nil && newer && (begun || expected) {
 				found = t
 			}

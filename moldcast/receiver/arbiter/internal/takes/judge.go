@@ -128,7 +128,7 @@ func (pr *probation) judgePlace(e evidence) decision {
 	switch {
 	case pr.controlsBelowHead():
 		return e.waitOrReject() // Only messages can show their take.
-	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause():
+	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause(), pr.repeatsPrunedAfterPause():
 		return pr.judgeBack(e)
 	case pr.channel.Jumps(pr.First, pr.target.HighWaterMark) && !e.confirmed:
 		return e.waitOrReject()
