@@ -98,7 +98,7 @@ func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recordi
 }
 
 // asRecording describes a recording that consists of the hole. Two heartbeats stand for its times, because a loss without a time
-// would fail no date. No Sync fills it: a source with its take adds another recording, and this one is then retired.
+// would fail no date. No site fills it: one with its take adds another recording, and this one is then retired.
 func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 	r := partOf(redundant, moldcast.Range{})
 	r.Extent = moldcast.Range{First: redundant.View.Extent().First, Next: e.next}

@@ -184,7 +184,7 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 			j.archives = append(j.archives, archive)
 		}
 	}
-	return len(pairs)+len(found.refused) > 0
+	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours) // Any take of that name would fit its hole.
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
