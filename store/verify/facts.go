@@ -117,7 +117,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 		}
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
 		if f.Kind == judge.DateWithHours {
-			t.FetchedNeighbours = fetchedNeighbours(v, f.Date)
+			t.Estimated = estimatedSides(v, f.Date)
 			t.IsStoredTwice = t.OnDate && slices.ContainsFunc(r.views(s.onDate), func(o *store.View) bool { return repeats(v, o) })
 			s.day.IsStoredTwice = s.day.IsStoredTwice || t.IsStoredTwice
 		}
@@ -189,15 +189,20 @@ func repeats(v, other *store.View) bool {
 	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(common.Bounds().Next-1))
 }
 
-// fetchedNeighbours returns judge.Take.FetchedNeighbours.
-func fetchedNeighbours(v *store.View, date store.Times) (neighbours []moldcast.Seq) {
-	selected, _ := store.SeqsBetween(v, date) // Reading the packets of the take reports an error.
-	for _, q := range []moldcast.Seq{selected.First - 1, selected.Next} {
-		if p, err := v.Cursor(q).Next(); err == nil && p.First == q && p.Flags&moldcast.Repaired != 0 {
-			neighbours = append(neighbours, q)
-		}
+// estimatedSides returns judge.Take.Estimated.
+func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
+	isFetched := func(q moldcast.Seq) bool {
+		p, err := v.Cursor(q).Next()
+		return err == nil && p.First == q && p.Flags&moldcast.Repaired != 0
 	}
-	return neighbours
+	selected, _ := store.SeqsBetween(v, date) // Reading the packets of the take reports an error.
+	if isFetched(selected.First - 1) {
+		sides = append(sides, moldcast.Range{First: v.Extent().First, Next: selected.First})
+	}
+	if isFetched(selected.Next) {
+		sides = append(sides, moldcast.Range{First: selected.Next, Next: v.Extent().Next})
+	}
+	return sides
 }
 
 // refusalsOf returns the last message that each journal has refused.

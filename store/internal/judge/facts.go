@@ -99,9 +99,9 @@ type Take struct {
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
 	Repeated []Period
 
-	// FetchedNeighbours are the messages just before and just after those that the date selects, if a repair has supplied them.
-	// Their times may be estimates.
-	FetchedNeighbours []moldcast.Seq
+	// Estimated has the messages before and after those that the date selects, if a repair has supplied the nearest one of that side.
+	// Its time may be an estimate, so the border of the date may be wrong.
+	Estimated []moldcast.Range
 
 	// IsStoredTwice says that another take of the date has one of its messages too, with the same bytes and about the same time.
 	IsStoredTwice bool

@@ -27,7 +27,7 @@ func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
 // mayBeMisdated reports whether a replay of the date may leave out messages of the hours. For example, a capture is down
 // from Monday noon to Tuesday, and a request server fills that hole. The estimated times then spread Monday's afternoon over the night.
 func (t *take) mayBeMisdated() bool {
-	return slices.ContainsFunc(t.FetchedNeighbours, t.hours.seqs.Contains)
+	return slices.ContainsFunc(t.Estimated, t.hours.seqs.Overlaps)
 }
 
 // judged returns the hours up to now. An unbounded side of a period ends with the packets.
