@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -146,6 +147,10 @@ func (c *catalog) group(parts []*part, differs map[string][]string) (candidates 
 			agreement, err := c.agree(x, y)
 			if err != nil {
 				return nil, err
+			}
+			areOfTwoDays := !moldcast.SameDay(x.view.Activity().FirstTime, y.view.Activity().FirstTime)
+			if agreement.IsSameTake() && !agreement.IsBeyondBeginning() && areOfTwoDays { // They may only begin alike.
+				agreement = compare.Incomparable
 			}
 			pairs = append(pairs, pair{x, y, agreement})
 			if agreement == compare.Different {
