@@ -62,7 +62,8 @@ func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
 	skipsToHead := snd.Near(p.First, pr.from, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
-	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead
+	mayRestartAgain := p.First == 1 // That is near the head of a very short take too.
+	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !mayRestartAgain
 }
 
 func (pr *probation) noteRival() {
