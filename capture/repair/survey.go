@@ -415,8 +415,12 @@ func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.
 		for _, p := range ours.Packets { // The fill may be much later than the packets of our lines, for example after a full disk.
 			seen = min(seen, p.Time)
 		}
-		keepsLoss := setOf(theirs.Held).Bounds().Next < ours.Extent.Next // The date of our packets then still fails after a split.
-		return len(replaced) > 0 && (keepsLoss || distance(theirs, min(replaced[0].Time, seen)) <= longestLag)
+		next := setOf(theirs.Held).Bounds().Next
+		keepsLoss := next < ours.Extent.Next // The date of our packets then still fails after a split.
+
+		// Our lines have delivered only heartbeats or ends, and these follow exactly their last message.
+		isOnlyTail := next == ours.Extent.Next && listing.RefusedTime(ours.View) == 0
+		return len(replaced) > 0 && (keepsLoss || isOnlyTail || distance(theirs, min(replaced[0].Time, seen)) <= longestLag)
 	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
