@@ -354,7 +354,7 @@ func (s *site) noteExit(p *process, args []string, code int, output string) {
 	}
 }
 
-// needsAnswer reports whether a command has only sources that it must ask over the network.
+// needsAnswer reports whether a command has only sources that are reached over the network.
 // A server that is not of MoldUDP64 gets no needless request, because that would cost quota.
 func (s *site) needsAnswer(args []string) bool {
 	hasQuota := s.plant.venue.feed != mold && slices.Contains(args, s.requestServer())
@@ -545,7 +545,7 @@ func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) 
 	}
 	isComplete := report.Verdict == store.Complete
 	margin := s.timeError(l, day)
-	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin || report.Missing > 0 // Its gap is still requested.
+	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin
 	passes := worstOf(c.days[day]).Sound()
 	mayBePruned := slices.ContainsFunc(w.venue.packets, func(p *packet) bool { return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, s.mayDelete) })
 	mayLackProof := mayBePruned || w.hasImported // Nothing is known beyond the edges of a file.
@@ -597,18 +597,16 @@ func (s *site) signs(day int) map[watch][2]int {
 
 // checkRecovery lets the plant rest, and applies the rules that hold when all faults have ended.
 func (w *plant) checkRecovery() {
-	const recoveryTime, quietTime = 3 * time.Minute, 70 * time.Second
+	const recoveryTime, quietTime, longestAftermath = 3 * time.Minute, 70 * time.Second, 4 * time.Minute
 	w.awaitCommands()
 	w.serveCallsUntil(w.now() + recoveryTime/2)
 	w.locked(w.repairAfterRestores)
 	w.awaitCommands()
 	w.serveCallsUntil(w.now() + recoveryTime/2)
-	writes := w.writes()
-	w.serveCallsUntil(w.now() + quietTime)
 
-	// A site finds its damage only when it reads that file, which may be just now. Its peer then compares the archives once more.
-	if w.hasDamage() && !slices.Equal(writes, w.writes()) {
-		w.serveCallsUntil(w.now() + recoveryTime)
+	// One late repair causes further writes: the peer compares the archives again, and a segment is sealed.
+	var writes []int
+	for waited := time.Duration(0); !slices.Equal(writes, w.writes()) && waited < longestAftermath; waited += quietTime {
 		writes = w.writes()
 		w.serveCallsUntil(w.now() + quietTime)
 	}
@@ -644,11 +642,6 @@ func (w *plant) repairAfterRestores() {
 func (w *plant) isBusy() (isBusy bool) {
 	w.locked(func() { isBusy = slices.ContainsFunc(w.sites, func(s *site) bool { return s.commands > 0 }) })
 	return isBusy
-}
-
-func (w *plant) hasDamage() (has bool) {
-	w.locked(func() { has = slices.ContainsFunc(w.sites, func(s *site) bool { return s.isDamaged }) })
-	return has
 }
 
 func (w *plant) writes() (counts []int) {
@@ -774,7 +767,7 @@ func (s *site) hasReceivedHours(day int) bool {
 // witness for each step from one packet of a unit to the next: a capture that has stored both, or that could ask
 // the server. A step to another address needs two lines or sites, or the server.
 func (w *plant) isSettled(day int) bool {
-	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}}
+	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}, isStored: map[*packet]bool{}}
 	served := map[*take]int{} // the index of the last packet up to which the server could be asked
 	for _, s := range w.sites {
 		for _, r := range s.receipts {
@@ -787,17 +780,23 @@ func (w *plant) isSettled(day int) bool {
 			}
 		}
 	}
-	earlier := map[int]*packet{} // by unit
+	earlier := map[int]*packet{}        // by unit
+	lastStored := map[*take]time.Time{} // at any site
 	for _, p := range w.venue.packets {
 		before := earlier[p.take.unit]
 		earlier[p.take.unit] = p
+		last, isContinued := lastStored[p.take]
+		endsLongSilence := seen.isStored[p] && isContinued && w.script.wall(p.sent).Sub(last) >= longestSilence
+		if seen.isStored[p] {
+			lastStored[p.take] = w.script.wall(p.sent)
+		}
 		if before == nil || !concerns(day, before, p) {
 			continue
 		}
 		pause := w.script.wall(p.sent).Sub(w.script.wall(before.sent))
 		isNextDay := before.take != p.take && dayOf(before.sent) != dayOf(p.sent)
 		isEvening := len(before.messages) == 0 && before.take.repeatedEnds > 0 && before.sent%dayLength > venueEnds
-		isHarmless := isNextDay || isEvening && !failsOverInSilence(before, p, pause)
+		isHarmless := isNextDay || isEvening && !failsOverInSilence(before, p, pause) && !endsLongSilence
 		needed := map[bool]int{false: 1, true: 2}[before.sender != p.sender]
 		isServed := 0 < p.index && p.index <= served[p.take]
 		isWitnessed := seen.witnesses(before, p, pause) >= needed && pause < longestSilence
@@ -817,8 +816,9 @@ func failsOverInSilence(before, after *packet, pause time.Duration) bool {
 
 // sightings says what each capture has stored.
 type sightings struct {
-	copies map[sighting]int    // one for each line
-	since  map[*process]moment // when its first packet was sent
+	copies   map[sighting]int    // one for each line
+	since    map[*process]moment // when its first packet was sent
+	isStored map[*packet]bool    // by any capture
 }
 
 type sighting struct {
@@ -828,6 +828,7 @@ type sighting struct {
 
 func (s sightings) add(r *receipt) {
 	s.copies[sighting{r.capture, r.packet}]++
+	s.isStored[r.packet] = true
 	s.since[r.capture] = cmp.Or(s.since[r.capture], r.sent)
 }
 
