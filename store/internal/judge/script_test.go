@@ -34,6 +34,7 @@ import (
 //	S wants 1                the capture requests the beginning
 //	S fetched 5..9           these messages are stored without a measured time
 //	S doubt 4..10            a possible restart; "accepted", "damaged", "pruned" and "refused" take a range too
+//	S undecided              a kill loses packets that wait beside the take
 //
 // A packet that ends with "peer" or "venue" has the time of that clock. In a bucket, the lines of a
 // second node end with "@Y". The lines of each node are in the order in which they happened, whatever their times are.
@@ -200,6 +201,8 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 		t.Seqs = t.Seqs.Span(argument)
 	case "doubt":
 		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Skipped, Range: argument})
+	case "undecided":
+		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Undecided, Range: moldcast.Only(t.Seqs.Next), Time: at})
 	case "accepted":
 		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Skipped, Range: argument, State: moldcast.Accepted})
 	case "damaged":
