@@ -36,6 +36,8 @@ const (
 	healTimeout = 3 * time.Second // of a silent source
 	healWorkers = 4               // channels at a time
 
+	stoppedAfter = moldcast.Stamp(90 * time.Second) // without a packet; that is three heartbeat intervals of CME
+
 	lastDay      = moldcast.Stamp(24 * time.Hour)
 	longestReach = 7 * lastDay // of the lists of the peers, and of a search
 )
@@ -319,6 +321,9 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 				}
 			}
 			last[site] = max(last[site], r.To)
+			if hasStopped := c.clock.Wall()-r.To > stoppedAfter; hasStopped { // No further packet will show that a site lacks its last messages.
+				state += fmt.Sprintln(r.Extent.Next)
+			}
 		}
 	}
 	lead := max(time.Duration(last[1]-last[0]), 0)              // It grows while only our lines are silent.
