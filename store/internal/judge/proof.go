@@ -48,8 +48,11 @@ type take struct {
 	isReplaced           bool // its heartbeats have continued beside a later take
 }
 
-// isPresent reports whether the take has a part in the hours.
-func (t *take) isPresent() bool { return t.InHours || t.hours.hasPacket }
+// isPresent reports whether the take has a part in the hours. The packets on both sides may show that, although no time lies within them.
+func (t *take) isPresent() bool {
+	isEnclosed := t.hours.hasStart && t.hours.hasEnd && t.hours.seqs.Overlaps(t.Seqs)
+	return t.InHours || t.hours.hasPacket || isEnclosed
+}
 
 // isRecorded is isPresent, but what an old session may repeat is not enough: ends, or heartbeats only around the hours.
 func (t *take) isRecorded() bool {
