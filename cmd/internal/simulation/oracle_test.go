@@ -90,7 +90,8 @@ type ledger struct {
 type receipt struct {
 	*packet
 	capture  *process
-	at       moment
+	arrived  moment        // at the socket
+	at       moment        // when the capture has read it
 	ahead    time.Duration // the error of the clock
 	isStored bool          // The disk had room, and the site has lost neither its power nor that disk too early.
 	isServed bool          // The request server was up for long enough afterwards, and still had the take.
@@ -123,7 +124,7 @@ func (s *site) noteReceived(p *packet) {
 		return
 	}
 	w := s.plant
-	r := &receipt{packet: p, capture: s.capture, at: w.now(), ahead: time.Duration(s.machine.ahead.Load()), isStored: s.hasRoom()}
+	r := &receipt{packet: p, capture: s.capture, arrived: w.now(), at: w.now(), ahead: time.Duration(s.machine.ahead.Load()), isStored: s.hasRoom()}
 	if s.pauses > 0 {
 		r.at = inPause
 	}
@@ -767,7 +768,7 @@ func (s *site) hasReceivedHours(day int) bool {
 // witness for each step from one packet of a unit to the next: a capture that has stored both, or that could ask
 // the server. A step to another address needs two lines or sites, or the server.
 func (w *plant) isSettled(day int) bool {
-	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}, isStored: map[*packet]bool{}}
+	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}, arrivals: map[*packet]moment{}}
 	served := map[*take]int{} // the index of the last packet up to which the server could be asked
 	for _, s := range w.sites {
 		for _, r := range s.receipts {
@@ -786,9 +787,10 @@ func (w *plant) isSettled(day int) bool {
 		before := earlier[p.take.unit]
 		earlier[p.take.unit] = p
 		last, isContinued := lastStored[p.take]
-		endsLongSilence := seen.isStored[p] && isContinued && w.script.wall(p.sent).Sub(last) >= longestSilence
-		if seen.isStored[p] {
-			lastStored[p.take] = w.script.wall(p.sent)
+		arrival, isStored := seen.arrivals[p]
+		endsLongSilence := isStored && isContinued && w.script.wall(arrival).Sub(last) >= longestSilence
+		if isStored {
+			lastStored[p.take] = w.script.wall(arrival)
 		}
 		if before == nil || !concerns(day, before, p) {
 			continue
@@ -799,7 +801,7 @@ func (w *plant) isSettled(day int) bool {
 		isHarmless := isNextDay || isEvening && !failsOverInSilence(before, p, pause) && !endsLongSilence
 		needed := map[bool]int{false: 1, true: 2}[before.sender != p.sender]
 		isServed := 0 < p.index && p.index <= served[p.take]
-		isWitnessed := seen.witnesses(before, p, pause) >= needed && pause < longestSilence
+		isWitnessed := seen.witnesses(before, p, pause) >= needed && !endsLongSilence
 		if !isWitnessed && !isServed && !isHarmless || mayHideSession(before, p) {
 			return false
 		}
@@ -818,7 +820,7 @@ func failsOverInSilence(before, after *packet, pause time.Duration) bool {
 type sightings struct {
 	copies   map[sighting]int    // one for each line
 	since    map[*process]moment // when its first packet was sent
-	isStored map[*packet]bool    // by any capture
+	arrivals map[*packet]moment  // the first one at any site
 }
 
 type sighting struct {
@@ -828,7 +830,7 @@ type sighting struct {
 
 func (s sightings) add(r *receipt) {
 	s.copies[sighting{r.capture, r.packet}]++
-	s.isStored[r.packet] = true
+	s.arrivals[r.packet] = min(cmp.Or(s.arrivals[r.packet], r.arrived), r.arrived)
 	s.since[r.capture] = cmp.Or(s.since[r.capture], r.sent)
 }
 
