@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -138,6 +139,19 @@ type pair struct {
 // labels returns the labels of the two candidates, the lower one first.
 func (p pair) labels() [2]int { return [2]int{min(p.x.label, p.y.label), max(p.x.label, p.y.label)} }
 
+// mayBeOfTwoDays reports whether the times speak against one take, and the messages do not decide it. Only a third part can join such a pair.
+func (p pair) mayBeOfTwoDays() bool {
+	switch {
+	case p.agreement == compare.Different, p.agreement.IsBeyondBeginning():
+		return false
+	case p.agreement == compare.Incomparable:
+		a, b := store.PacketTimes(p.x.view), store.PacketTimes(p.y.view)
+		areKnown := a.From != 0 && b.From != 0
+		return areKnown && time.Duration(max(a.From, b.From)-min(a.To, b.To)) >= moldcast.NewDay
+	}
+	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime) // Two days may begin alike.
+}
+
 // group returns a candidate with its final label for each part. It fills differs.
 func (c *catalog) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
 	var pairs []pair
@@ -148,11 +162,9 @@ func (c *catalog) group(parts []*part, differs map[string][]string) (candidates 
 			if err != nil {
 				return nil, err
 			}
-			areOfTwoDays := !moldcast.SameDay(x.view.Activity().FirstTime, y.view.Activity().FirstTime)
-			if agreement.IsSameTake() && !agreement.IsBeyondBeginning() && areOfTwoDays { // They may only begin alike.
-				agreement = compare.Incomparable
+			if compared := (pair{x, y, agreement}); !compared.mayBeOfTwoDays() {
+				pairs = append(pairs, compared)
 			}
-			pairs = append(pairs, pair{x, y, agreement})
 			if agreement == compare.Different {
 				differs[p.dir] = append(differs[p.dir], y.part.dir)
 				differs[y.part.dir] = append(differs[y.part.dir], p.dir)
