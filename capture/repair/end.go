@@ -49,13 +49,13 @@ func (f *filler) findEnd(ctx context.Context) error {
 	return err
 }
 
-// beginsAboveOurs reports whether the other site has joined our session after our last message, so that none can be compared.
+// beginsAboveOurs reports whether the other site holds only later messages of our session, so that none can be compared.
 // Its messages are then stored behind a doubt, like those that our own lines deliver after an outage.
 func (p pair) beginsAboveOurs() bool {
 	if !p.hasOneNameAndGroup() || len(p.ours.Held) == 0 || len(p.theirs.Held) == 0 {
 		return false
 	}
-	return p.theirs.From > p.ours.To && p.theirs.Extent.First >= p.ours.Extent.Next
+	return p.theirs.To > p.ours.To && p.theirs.Extent.First >= p.ours.Extent.Next
 }
 
 // withdrawEarlyEnd cancels our End of Session if the source shows that the same take has continued after it.
