@@ -107,7 +107,7 @@ func (s script) lengthen(rng *rand.Rand, e event) event {
 		e.at = morning
 		e.until = min(evening+moment(rng.IntN(3))*dayLength, s.end())
 	case choice == 1:
-		e.at = morning
+		e.at = min(e.at, morning)
 	case choice > 1:
 		e.until = max(e.until, evening)
 	}
