@@ -120,6 +120,9 @@ func parseEvent(words []string) (e event, err error) {
 		return e, fmt.Errorf("%v has a wrong site or argument; want %v", words, k)
 	}
 	e.at, err = parseMoment(words[0])
+	if err == nil && e.until != 0 && e.until < e.at {
+		return e, fmt.Errorf("%v ends before it begins", words)
+	}
 	return e, err
 }
 

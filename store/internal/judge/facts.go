@@ -103,7 +103,7 @@ type Take struct {
 	// Its time may be an estimate, so the border of the date may be wrong.
 	Estimated []moldcast.Range
 
-	// IsStoredTwice says that another take of the date has one of its messages too, with the same bytes and about the same time.
+	// IsStoredTwice says that another take of the date has one of its messages too, and does not only begin alike.
 	IsStoredTwice bool
 
 	// Refused has messages that arrived while the disk was full.
