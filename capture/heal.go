@@ -36,7 +36,7 @@ const (
 	healTimeout = 3 * time.Second // of a silent source
 	healWorkers = 4               // channels at a time
 
-	stoppedAfter = moldcast.Stamp(90 * time.Second) // without a packet; that is three heartbeat intervals of CME
+	stoppedAfter = 90 * time.Second // without a packet; that is three heartbeat intervals of CME
 
 	lastDay      = moldcast.Stamp(24 * time.Hour)
 	longestReach = 7 * lastDay // of the lists of the peers, and of a search
@@ -321,7 +321,8 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 				}
 			}
 			last[site] = max(last[site], r.To)
-			if hasStopped := c.clock.Wall()-r.To > stoppedAfter; hasStopped { // No further packet will show that a site lacks its last messages.
+			mayHaveStopped := time.Duration(c.clock.Wall()-r.To).Abs() > stoppedAfter // A wrong clock leaves that open.
+			if mayHaveStopped {                                                       // No further packet would show that a site lacks the last messages.
 				state += fmt.Sprintln(r.Extent.Next)
 			}
 		}
