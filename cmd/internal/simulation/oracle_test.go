@@ -461,7 +461,8 @@ func describe(messages []*message) string {
 // checkComplete applies the first promise to the report on one unit. A known loss must also keep its date from being intact.
 func (s *site) checkComplete(l *ledger, c *content, day int, report *verify.Day) {
 	w := s.plant
-	if report.From.IsZero() && s.isDamaged { // The stored hours may be lost. The day must then have the usual ones.
+	mayLackHours := s.isDamaged || !s.hasRoom() || w.now() < s.roomSince+repairTime
+	if report.From.IsZero() && mayLackHours { // They are lost, or not stored yet. The day must then have the usual ones.
 		begin := moment(day) * dayLength
 		report.From = w.script.wall(begin + opens)
 		report.To = w.script.wall(begin + closes)
