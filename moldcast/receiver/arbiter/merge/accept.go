@@ -239,6 +239,10 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	p.Skew = hole.Skew
 	p.Arrival += hole.Skew
 	hole = hole.WithSkew(0)
+	isBeginning := hole.Before == 0 && hole.After != 0 && hole.Range.Next-1 <= moldcast.LongestAlike
+	if isBeginning && !moldcast.SameDay(p.Time, hole.After) { // The source may hold only an earlier day that begins alike.
+		p.Time = 0
+	}
 	var first, last moldcast.Stamp
 	rest := p
 	for rest.Msgs.Len() > 0 {
