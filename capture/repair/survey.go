@@ -352,7 +352,15 @@ func (p pair) partnerOf(r *listing.Recording) *listing.Recording {
 // hasOurDoubts reports whether theirs equals ours on both sides of all our doubts, and has those too. A split would only copy the same mix again.
 func (p pair) hasOurDoubts() bool {
 	doubted := p.ours.Declared(p.ours.Extent).Intersect(setOf(p.ours.Held).Bounds())
-	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty()
+	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty() && !p.doubtsOnlyAPart()
+}
+
+// doubtsOnlyAPart reports whether theirs doubts only some of the messages that ours doubts as a whole, because a source has supplied
+// them all. For example, a new disk receives only the end of a week, and fetches the rest from a site with a doubt on Friday.
+// A new copy of theirs then lets Monday pass.
+func (p pair) doubtsOnlyAPart() bool {
+	isWhollyDoubted := slices.ContainsFunc(p.ours.View.Info().Doubts, isReplaced)
+	return isWhollyDoubted && p.IsSameTake() && !p.theirs.Declared(p.Equal).Includes(p.Equal)
 }
 
 // switchesUnseen reports whether the recording of some pairs leaves one take of the other site, and ends in another.
@@ -461,13 +469,17 @@ func (s *survey) fillsTwoFromOne() bool {
 	return false
 }
 
-// takeOf returns the best match for one of our recordings, if that is of the same time and has no doubt. Otherwise it returns nil.
+// takeOf returns the best match for one of our recordings, if that is of the same time, and has no doubt or a narrower one. Otherwise it returns nil.
 func (s *survey) takeOf(r *listing.Recording) *listing.Recording {
 	pairs := s.pairsOf(r.Ref())
-	if pairs == nil || pairs[0].ours != r || overlap(r, pairs[0].theirs) < 0 || len(pairs[0].theirs.Doubts) > 0 {
+	if pairs == nil || pairs[0].ours != r || overlap(r, pairs[0].theirs) < 0 {
 		return nil
 	}
-	return pairs[0].theirs
+	best := pairs[0]
+	if len(best.theirs.Doubts) > 0 && !best.doubtsOnlyAPart() {
+		return nil
+	}
+	return best.theirs
 }
 
 // spansChange reports whether one take of another site has ended during r, and another one has then begun.
