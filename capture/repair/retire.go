@@ -204,15 +204,17 @@ func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
 	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < moldcast.LongestLag
 }
 
-// addContained adds the packets within a range of a redundant recording that another of our recordings holds too.
+// addContained adds the packets within a range of a redundant recording that another of our recordings holds too, or has pruned.
 func (c *channelSync) addContained(ctx context.Context, contained *moldcast.Set, redundant *listing.Recording, within moldcast.Range) error {
 	takes := c.found.takesBeside(redundant)
+	oldest := oldestAfterPruning(takes, redundant)
 	for block, err := range redundant.View.Scan(within.First).HeldBelow(ctx, within.Next) {
 		if err != nil {
 			return err
 		}
 		for _, p := range block {
-			if slices.ContainsFunc(takes, func(take *listing.Recording) bool { return holds(take, p) }) {
+			isHeld := slices.ContainsFunc(takes, func(take *listing.Recording) bool { return holds(take, p) })
+			if isHeld || isOfPrunedPart(redundant, p, oldest) {
 				contained.Add(p.Range())
 			}
 		}
@@ -224,6 +226,25 @@ func (c *channelSync) addContained(ctx context.Context, contained *moldcast.Set,
 func holds(take *listing.Recording, p moldcast.Piece) bool {
 	c, _ := compare.Messages(take.View, p.First, p.Msgs, true) // What cannot be read is not the same.
 	return c.Same > 0 && c.Same == p.Msgs.Len()
+}
+
+// oldestAfterPruning returns the oldest message that retention has left of a take, if a redundant recording has the same one. Otherwise it returns 0.
+func oldestAfterPruning(takes []*listing.Recording, redundant *listing.Recording) (oldest moldcast.Seq) {
+	for _, take := range takes {
+		floor := take.View.Held().Floor
+		if p := pieceAt(redundant.View, floor); p.First == floor && holds(take, p) {
+			oldest = max(oldest, floor)
+		}
+	}
+	return oldest
+}
+
+// isOfPrunedPart reports whether a packet of a redundant recording belongs to the pruned beginning of a take, which cannot store it again.
+// A packet of our lines does not if a doubt separates it from the oldest remaining message, because it may be the only sign of another take.
+func isOfPrunedPart(redundant *listing.Recording, p moldcast.Piece, oldest moldcast.Seq) bool {
+	isFetched := p.Flags&moldcast.Repaired != 0
+	isLinked := redundant.Declared(moldcast.Range{First: p.First, Next: oldest + 1}).Empty()
+	return p.Range().Next <= oldest && (isFetched || isLinked)
 }
 
 // strayParts returns the parts that have no message in common with any of our takes, after those are filled. Both sites have then lost
