@@ -116,10 +116,12 @@ func (r *Recording) HasStartedLate() bool {
 	return store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
 }
 
-// cutUnseenBeginning sets the first number of the Extent after a late start.
+// cutUnseenBeginning sets the first number of the Extent after a late start. If a full disk has refused the first
+// packets, the stored ones do not show where the start was, and a copy must know of all that may be lost.
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
-	if !r.HasStartedLate() {
+	hasRefusedFirst := r.From+moldcast.Stamp(moldcast.ClockSkew) < store.PacketTimes(r.View).From // see timesOf
+	if !r.HasStartedLate() || hasRefusedFirst {
 		return
 	}
 	held := moldcast.SetOf(r.Held)
