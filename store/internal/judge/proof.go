@@ -113,8 +113,9 @@ func (f Facts) watchedTimes() []Times {
 func summarize(facts Take, hours Times) *take {
 	t := &take{Take: facts, lowest: ledger.MaxSeq}
 	t.Packets = slices.SortedStableFunc(slices.Values(t.Packets), func(a, b Packet) int { return cmp.Compare(a.Time, b.Time) })
-	// Another site may have seen packets before our first message, and have pruned the messages between. They prove nothing for us.
-	t.Packets = only(t.Packets, func(p Packet) bool { return p.Next >= t.Seqs.First })
+	// Only packets within the numbers of the take prove anything. Another site may have seen earlier ones, and have pruned
+	// the messages between. A bucket may have received the evidence of another site before the messages.
+	t.Packets = only(t.Packets, func(p Packet) bool { return t.Seqs.First <= p.Next && p.Next <= t.Seqs.Next })
 	reached := map[bool]moldcast.Seq{} // by Packet.isOurs, because the lines of another site may lag
 	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
 		if p.hasMessages() {
