@@ -134,9 +134,31 @@ func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
 	} else if err != nil {
 		return border, err
 	}
+	border.Next = byLonePacket(v, border.Next, t)
 	border.Next = byWitnesses(v, border.Next, t)
 	border.First = withHoleBefore(v, border.Next, t)
 	return byHeartbeats(v, border, t), nil
+}
+
+// byLonePacket moves a border across a first or last packet that only looks like an outlier, because a night separates it
+// from the other messages. The heartbeat after it shows that its time is right. A verdict counts it on its own date too.
+func byLonePacket(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+	first, head := v.Bounds()
+	activity := v.Activity()
+	mayBeMoved := border <= first && activity.FirstTime < t || border >= head && activity.LastTime >= t
+	if !mayBeMoved {
+		return border
+	}
+	recorded, seekErr := RecordedSeqAt(v, 0, t)
+	lone, readErr := v.Cursor(min(recorded, border)).Next()
+	if seekErr != nil || readErr != nil { // The reading of those messages reports it.
+		return border
+	}
+	heartbeat, err := v.Controls(lone.Range().Next).Next()
+	if err != nil || time.Duration(heartbeat.Stamp-lone.Time).Abs() > time.Minute {
+		return border
+	}
+	return recorded
 }
 
 // byWitnesses moves a border across messages with estimated times, if another site has seen them on the other side of t.
