@@ -278,7 +278,7 @@ func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
 	}
 	switch {
 	case pr.known:
-	case snd.Last().Take() != nil && p.First == snd.Last().High():
+	case snd.Last().Take() != nil && p.First == snd.Last().High(), s.hasMissedOpening(snd, p):
 		pr.target = snd.Last().Take()
 	default:
 		pr.target = s.Nearest(p)
@@ -304,6 +304,14 @@ func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
 	snd.probation = pr
 	snd.rejected = nil
 	s.Probations++
+}
+
+// hasMissedOpening reports whether snd has begun a take with heartbeats, and p follows a pause that has hidden its first messages.
+// A take without messages is not current yet, but p cannot continue the one that is.
+func (s *Router) hasMissedOpening(snd *sender, p *merge.Packet) bool {
+	t := snd.Last().Take()
+	isEmptySuccessor := t != nil && !t.HasMessages() && t.Began > s.Current.Began
+	return isEmptySuccessor && p.First < s.Current.Head && !s.channel.Offline
 }
 
 func (s *Router) endProbation(snd *sender) []*waitingPacket {
