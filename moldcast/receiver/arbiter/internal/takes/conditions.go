@@ -26,13 +26,16 @@ func (pr *probation) nextDay() bool {
 		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
 	t := pr.target
-	since := func(last moldcast.Stamp) time.Duration { return time.Duration(pr.Packets[0].Stamp - last).Abs() }
+	isLongAfter := func(last moldcast.Stamp) bool {
+		return time.Duration(pr.Packets[0].Stamp-last).Abs() >= continuity.NewDay
+	}
 	if t.IsDormant() {
 		last := max(t.LastStamp, t.IdleUntil) // Heartbeats count, as they do for a capture that has kept running.
-		return last != 0 && since(last) >= continuity.NewDay
+		return last != 0 && isLongAfter(last)
 	}
-	hasOnlyWaited := since(t.LastStamp) < time.Minute // in the kernel's buffer, while the process was paused
-	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && !hasOnlyWaited
+
+	// Both clocks must show it. The wall clock may step, and a packet may have waited in the kernel's buffer while the process was paused.
+	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && isLongAfter(t.LastStamp)
 }
 
 // The conditions of judge.
@@ -106,8 +109,12 @@ func (pr *probation) mayHideNewDay() bool {
 
 // mayOnlyBeginLike reports whether t is of another day, and pr has only messages with which each day may begin.
 func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
-	isOfOtherDay := t.HasMessages() && !moldcast.SameDay(pr.Packets[0].Stamp, t.HeadStamp)
-	return isOfOtherDay && pr.Next-1 <= moldcast.LongestAlike && !pr.channel.Offline
+	first := &pr.Packets[0].Packet
+	isOfOtherDay := !moldcast.SameDay(first.Stamp, t.HeadStamp)
+	if pr.channel.Offline { // A file may have any part of a take that lasts for days.
+		isOfOtherDay = first.Timed() && t.Apart(first) >= continuity.NewDay
+	}
+	return isOfOtherDay && t.HasMessages() && pr.Next-1 <= moldcast.LongestAlike
 }
 
 // hasNextMessageOf reports whether pr begins with the message that a running take expects. After a failover
