@@ -308,6 +308,7 @@ func damageFile(s *site, arg string) func() {
 	must(err)
 	_, err = f.WriteAt([]byte{^b[0]}, at)
 	must(err)
+	must(f.Sync()) // Otherwise a power failure would undo the damage.
 	return nil
 }
 

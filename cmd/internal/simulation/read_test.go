@@ -115,8 +115,26 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 				}
 			}
 		}
+		c.readUnsequenced(w, a.Loaded(info.Ref()), info)
 	}
 	return failure
+}
+
+// readUnsequenced finds the messages that are stored without a number. CME may use the number of a heartbeat again, and a reset after message 1 looks the same.
+func (c *content) readUnsequenced(w *plant, v *store.View, info store.Info) {
+	for controls := v.Controls(0); info.Unsequenced > 0; {
+		p, err := controls.Next()
+		if err != nil { // A message that is unreadable for that reason is reported as lost.
+			return
+		}
+		w.locked(func() {
+			for _, m := range w.venue.messages[string(p.Datagram)] {
+				if !c.isReadable[m] { // Each line may deliver it, and no number shows a duplicate.
+					c.add(m, info)
+				}
+			}
+		})
+	}
 }
 
 func (c *content) add(m *message, in store.Info) {
