@@ -169,6 +169,7 @@ func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 
 func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
 	c.lasting.venues.Listen = c.Host.Listen
+	c.lasting.venues.Now = c.Host.Now
 	c.lasting.venues.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
 		return c.Host.DialStream(ctx, "tcp4", addr.String())
 	}

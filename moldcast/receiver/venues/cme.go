@@ -67,7 +67,7 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 		sender, _ := netip.ParseAddrPort(c.socket.RemoteAddr().String())
 		var answer fill.Answer
 		for _, packet := range packets {
-			if s.parse(&mcast.Datagram{Data: packet, Src: sender, Stamp: now()}, &answer) {
+			if s.parse(&mcast.Datagram{Data: packet, Src: sender, Stamp: moldcast.StampOf(s.now())}, &answer) {
 				req.exchange.add(&answer)
 			}
 		}

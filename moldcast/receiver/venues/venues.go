@@ -82,6 +82,8 @@ type Pool struct {
 	Dial   func(context.Context, mcast.Remote) (net.Conn, error)
 	Listen func(mcast.ListenConfig) (mcast.Socket, error)
 
+	Now func() time.Time // is the clock of the lines, and gives an answer on TCP its time of arrival; the default is time.Now
+
 	logins  map[*link]recovery.Login // the links of this pool, with the login that was read for it
 	earlier []*link                  // see Next
 }
@@ -89,7 +91,7 @@ type Pool struct {
 // Next returns the pool of a new configuration. Its servers share the unchanged links of p that are in use,
 // because a venue may allow only one connection for a login. A refused login gets a new link, and so one more try.
 func (p *Pool) Next() Pool {
-	next := Pool{Dir: p.Dir, Dial: p.Dial, Listen: p.Listen}
+	next := Pool{Dir: p.Dir, Dial: p.Dial, Listen: p.Listen, Now: p.Now}
 	for _, l := range append(slices.Collect(maps.Keys(p.logins)), p.earlier...) {
 		isRefused, _ := l.trouble.report()
 		if l.sources.Load() > 0 && !isRefused && !slices.Contains(next.earlier, l) {
@@ -105,6 +107,7 @@ type Server struct {
 	protocol  protocol
 	published recovery.Limits
 	listen    func(mcast.ListenConfig) (mcast.Socket, error)
+	now       func() time.Time
 	link      *link // nil for a protocol on UDP
 
 	patience atomic.Int64 // replaces protocol.quiet if it is longer
@@ -117,7 +120,7 @@ type Server struct {
 func (p *Pool) Server(cfg Config) (*Server, error) {
 	protocol := protocols[cfg.Feed]
 	p.ensureDefaults()
-	s := &Server{cfg: cfg, protocol: protocol, listen: p.Listen}
+	s := &Server{cfg: cfg, protocol: protocol, listen: p.Listen, now: p.Now}
 	s.published, _ = recovery.Published(cfg.Feed)
 	if protocol.logIn == nil {
 		return s, nil
@@ -147,6 +150,9 @@ func (p *Pool) ensureDefaults() {
 	}
 	if p.Listen == nil {
 		p.Listen = func(c mcast.ListenConfig) (mcast.Socket, error) { return mcast.Listen(c) }
+	}
+	if p.Now == nil {
+		p.Now = time.Now
 	}
 }
 
