@@ -549,7 +549,10 @@ func (s *site) owedMessages(l *ledger, c *content, day int, report *verify.Day) 
 	margin := s.timeError(l, day)
 	mayAwaitPacket := w.wall().Sub(report.To) < overdueTime+margin
 	passes := worstOf(c.days[day]).Sound()
-	mayBePruned := slices.ContainsFunc(w.venue.packets, func(p *packet) bool { return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, s.mayDelete) })
+	mayBeDeleted := func(m *message) bool { // A new disk may have copied a day that its peer has pruned.
+		return s.mayDelete(m) || s.losses > 0 && s.peer() != nil && s.peer().mayDelete(m)
+	}
+	mayBePruned := slices.ContainsFunc(w.venue.packets, func(p *packet) bool { return dayOf(p.sent) == day && slices.ContainsFunc(p.messages, mayBeDeleted) })
 	mayLackProof := mayBePruned || w.hasImported // Nothing is known beyond the edges of a file.
 	if !isComplete && (mayAwaitPacket || !passes || mayLackProof) {
 		return owed
