@@ -404,6 +404,9 @@ func (s *site) checkCopy(l *ledger, d depth) *content {
 	var crashes int
 	w.locked(func() { crashes = s.crashes })
 	c := s.read(l.name, d)
+	if s.isDamaged && len(c.foreign) == 0 { // Known damage is a hole until a verification has found an intact copy. The next reader must profit from that.
+		c = s.read(l.name, d)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if crashes != s.crashes { // The disk that was read is no longer that of the site.
