@@ -79,9 +79,7 @@ func (f *filler) withdrawEarlyEnd(ctx context.Context) error {
 // If we have received a later take, they are of that one, unless a list rules out a restart.
 // A request server does not say where it ends, and gets no request beyond the end that its sender has announced.
 func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
-	ref := f.w.Ref()
-	takes, _ := f.w.View().Archive().Takes(ref.Channel, ref.Session) // After an error, only a list counts.
-	isNewest := len(takes) > 0 && takes[len(takes)-1] == ref
+	isNewest := f.isNewestTake()
 	if f.isListed() {
 		theirs := f.pair.theirs
 		mayHaveRestarted := !theirs.Declared(moldcast.Only(end).Widen()).Empty()

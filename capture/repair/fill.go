@@ -94,6 +94,13 @@ func (f *filler) listedSource() *listing.Recording {
 	return f.pair.theirs
 }
 
+// isNewestTake reports whether the archive has no later take of the session. It is false if the takes cannot be listed.
+func (f *filler) isNewestTake() bool {
+	ref := f.w.Ref()
+	takes, _ := f.w.View().Archive().Takes(ref.Channel, ref.Session)
+	return len(takes) > 0 && takes[len(takes)-1] == ref
+}
+
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
@@ -239,6 +246,10 @@ func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
 	if f.w.View().Feed().Name != moldcast.DefaultFeed && !f.pair.hasOneNameAndGroup() {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", f.src.Name())
+	}
+	if f.listedSource() == nil && !f.isNewestTake() {
+		// A server follows its sender. After a reset, it answers with the same numbers of the new take.
+		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold the later take of this session; repair it from an archive or a peer", f.src.Name())
 	}
 	archive, isArchive := f.src.(*archiveSource)
 	if !isArchive {
