@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -78,6 +80,8 @@ type env struct {
 	mayBlock atomic.Bool
 	// hangups is nil unless SIGHUP reloads the configuration.
 	hangups chan os.Signal
+	// isCompleting is set if a shell asks for the completions of a command line.
+	isCompleting bool
 
 	// The parser of the flags sets these.
 	json       bool
@@ -112,6 +116,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 // MainOn is Main on another System, such as a machine of the simulation.
 func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	e := &env{system: system, stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}, remarks: map[string]int{}}
+	e.isCompleting = len(args) > 0 && slices.Contains([]string{cobra.ShellCompRequestCmd, cobra.ShellCompNoDescRequestCmd}, args[0])
 	root := newRoot(e)
 	root.SetArgs(args)
 	ctx, stop := e.watchSignals()

@@ -113,7 +113,10 @@ func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own [
 	if field.Type() == "bool" {
 		flag.NoOptDefVal = "true"
 	}
-	_ = c.RegisterFlagCompletionFunc(name, completeFlag(e, name, field)) // It fails only for an unknown flag.
+	// Cobra keeps each such function in a global table, and with it the whole env, even after MainOn has returned.
+	if e.isCompleting {
+		_ = c.RegisterFlagCompletionFunc(name, completeFlag(e, name, field)) // It fails only for an unknown flag.
+	}
 }
 
 // A keyFlag sets a configuration key, after the file is read.
