@@ -53,7 +53,7 @@ func (pr *probation) conflicts() bool {
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (pr *probation) mayBeStandby() bool {
 	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat && (pr.targetLive || pr.First >= pr.from/2)
-	running := !pr.target.Ended && !pr.target.IsDormant()
+	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.nextDay()
 	return newest && running
 }
 
