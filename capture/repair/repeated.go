@@ -36,7 +36,7 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 			case p.mustSplit(newer):
 				s.setAsideWithCopies(newer)
 			case p.IsSameTake() && (p.isStoredTwice() || s.differOnlyInClock(p)):
-				s.redundant = append(s.redundant, worseCopy(older, newer))
+				s.redundant = append(s.redundant, s.worseCopy(ctx, older, newer))
 			}
 		}
 	}
@@ -46,9 +46,11 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 
 // worseCopy chooses the older of two copies of a take, because a capture continues the newer one.
 // But one that only repairs have filled, and that no capture continues, must not replace our own packets.
-func worseCopy(older, newer *listing.Recording) *listing.Recording {
+// Neither must one that is set aside itself for hiding our times, because no copy would then be left.
+func (s *survey) worseCopy(ctx context.Context, older, newer *listing.Recording) *listing.Recording {
 	hasOurPackets := func(r *listing.Recording) bool { return new(listing.Received(r.View)).Len() > 0 }
-	if newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older) {
+	isOnlyFilled := newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older)
+	if isOnlyFilled || s.hidesOurTimes(ctx, newer) {
 		return newer
 	}
 	return older
