@@ -85,12 +85,18 @@ type stretch struct {
 	end    point
 	from   moldcast.Seq // its first message that the take holds, or 0
 	linked bool         // its messages need no further proof
+
+	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
 }
 
 func (s *stretch) include(p *Packet) {
 	if s.from == 0 {
 		s.from = p.First
 	}
+	if p.First != s.unbroken.Next {
+		s.unbroken.First = p.First
+	}
+	s.unbroken.Next = p.Next
 	s.linked = true
 }
 
@@ -331,8 +337,9 @@ func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 		if r.Contains(d.Range.First) && l.isStored(p) {
 			d.LowerBy = snd
 		}
-		// The lower side of a skip was delivered before the discontinuity existed.
-		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || d.Reason == moldcast.Skipped)
+		// The lower side of a skip was delivered before the discontinuity existed. So may that of a fill, if a source was faster than the line.
+		wasEarlier := d.Reason == moldcast.Skipped || d.Reason == moldcast.Source && snd.stretch.unbroken.Contains(d.Range.First)
+		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || wasEarlier)
 		leadsToProved := proved != 0 && d.continuedAt == proved && !l.table.Touches(moldcast.Range{First: d.Range.Next, Next: r.Next})
 		if leadsToProved || hasLower && l.showsUpperSide(snd, d, r) && l.isStored(p) {
 			proved = d.Range.First
