@@ -152,12 +152,33 @@ func (h *holdings) sumFiles(i *Info) {
 	all.Add(bounds.From, bounds.To)
 	all.Include(controls.UnsequencedTimes)
 	all.Include(h.LostTimes)
+	all.From = moldcast.MinNonZero(all.From, h.firstRefusal())
 	messages, packets := h.witnessedTimes()
 	all.Include(messages)
 	if all.From == 0 { // A copy of a recording with only heartbeats has no other time. Its hole would then fail all dates.
 		all = packets
 	}
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
+}
+
+// firstRefusal returns when a capture has opened the recording, if a full disk may have refused its first messages. Otherwise it returns 0.
+// Nothing else shows on which date that hole begins: a disk may be full from Monday to Friday, while a peer supplies only Wednesday onwards.
+func (h *holdings) firstRefusal() (began moldcast.Stamp) {
+	if l := &h.ledger; l.Refused == 0 || l.Origin() >= moldcast.MinNonZero(l.Bounds.First, l.Limit()) {
+		return 0
+	}
+	add := func(captures []CaptureInfo) {
+		for _, c := range captures {
+			began = moldcast.MinNonZero(began, moldcast.StampOf(c.Began))
+		}
+	}
+	for _, s := range h.segments {
+		add(s.Captures)
+	}
+	for _, r := range h.runs {
+		add(r.notes.Captures)
+	}
+	return began
 }
 
 // witnessedTimes returns when other sites have received the messages, and any packets. Our own times of those may be only estimates.
