@@ -87,7 +87,7 @@ func (s *Router) decide(snd *sender, force bool) {
 		s.continueTarget(snd)
 		return
 	}
-	switch other, pending := s.otherTake(snd, d != sameTake); {
+	switch other, pending := s.otherTake(snd, d != sameTake || pr.conflicts()); {
 	case other != nil:
 		s.move(snd, other)
 	case pending && !force:
@@ -124,7 +124,7 @@ func (s *Router) doubt(pr *probation) {
 func doubted(snd *sender) bool { return snd.probation != nil && snd.probation.doubted }
 
 // otherTake looks for an open take that holds the bytes of the probation of snd. After
-// a restart, it also accepts a take that another line has just begun.
+// a restart or a conflict, it also accepts a take that another line has just begun, or that expects its first message.
 func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
 	pr, newer := snd.probation, true
 	for _, t := range slices.Backward(s.Takes) {
