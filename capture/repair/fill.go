@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/restore"
@@ -224,7 +225,24 @@ func (f *filler) fillHoles(ctx context.Context) error {
 		}
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "source", f.src.Name())
 	}
+	if f.mayOnlyBeginAlike() {
+		return fmt.Errorf("%s may be %w: only the first messages are equal, and those of another day may be so too", f.src.Name(), errOtherTake)
+	}
 	return f.fill(ctx, holes)
+}
+
+// mayOnlyBeginAlike reports whether a source of another day has shown only messages with which each day may begin.
+// A survey has ruled that out for a listed source. The server of a feed without session names holds today's session.
+func (f *filler) mayOnlyBeginAlike() bool {
+	if f.isListed() || f.delivered.Len() == 0 {
+		return false
+	}
+	last := f.delivered.Bounds().Next - 1
+	theirTime := f.lastTime
+	if theirTime == 0 && feed.IsDated(f.w.View().Feed()) {
+		theirTime = moldcast.StampOf(f.archive.Now())
+	}
+	return last <= moldcast.LongestAlike && areOfTwoDays(theirTime, pieceAt(f.w.View(), last).Time)
 }
 
 // edges returns the messages that are compared before a fill. Takes often begin alike,

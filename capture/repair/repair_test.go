@@ -436,6 +436,28 @@ func TestMessagesBeforeALateJoinAreNotTakenFromAnotherDay(t *testing.T) {
 	}
 }
 
+func TestAnEqualBeginningOfAnotherDayFillsNoHole(t *testing.T) {
+	const day = moldcast.Stamp(24 * time.Hour)
+	for _, c := range []struct {
+		name        string
+		storedBelow moldcast.Seq
+		sourceStart moldcast.Stamp
+		filled      uint64
+	}{
+		{"the next day begins alike", 8, day, 0},
+		{"the source is of the same day", 8, 0, 292},
+		{"a later message shows the take", 200, day, 100},
+	} {
+		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.storedBelow})
+		w.Expect(300)
+		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: 300})
+		res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+		if err != nil || res.Messages != c.filled {
+			t.Errorf("%s: %d messages are filled, want %d; %v", c.name, res.Messages, c.filled, err)
+		}
+	}
+}
+
 // A crash leaves a prefix of the journal.
 func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 	a, w := recordingFrom(t, 0, moldcast.Range{First: 100, Next: 110})
