@@ -40,6 +40,11 @@ func (d Dir) CreateRoot(mode fs.FileMode) error {
 			return err
 		}
 	}
+	if len(changed) == 0 {
+		// An operator or an interrupted command may have created the root just now. A power failure would then lose the whole archive.
+		// The error is ignored, because a service may not be allowed to read the parent.
+		_ = d.Sync("..")
+	}
 	return nil
 }
 
