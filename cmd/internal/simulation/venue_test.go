@@ -306,7 +306,8 @@ func (v *venue) sendData(t *take, count int, r role) {
 // newMessage returns a message as an archive stores it. No venue has defined the type of a plain one.
 func (v *venue) newMessage(t *take, seq int, r role) []byte {
 	id := fmt.Sprintf("%03d/%04d", t.number, seq)
-	if t.beginsDay && seq <= v.plant.features.number("alike") {
+	hasTime := r == reset // NYSE puts the time of sending into that message, so no two are alike.
+	if t.beginsDay && seq <= v.plant.features.number("alike") && !hasTime {
 		id = fmt.Sprintf("u%02d/%04d", t.unit, seq)
 	}
 	switch v.feed {

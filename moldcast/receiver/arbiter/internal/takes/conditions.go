@@ -52,9 +52,13 @@ func (pr *probation) conflicts() bool {
 // mayBeStandby reports whether a standby may have sent pr, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (pr *probation) mayBeStandby() bool {
-	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat && (pr.targetLive || pr.First >= pr.from/2)
+	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat
 	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.nextDay()
-	return newest && running
+
+	// A sender that has restarted during a pause soon reaches the head of a short take. Its messages must not be discarded.
+	isShort := pr.First < pr.from/2 || !pr.newAddress && pr.First <= merge.MaxBack
+	mayHaveRestarted := !pr.targetLive && isShort
+	return newest && running && !mayHaveRestarted
 }
 
 // takesOver reports whether pr simply continues its target, as after a failover. A sender that

@@ -83,7 +83,7 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	t := pr.target
 	back := pr.channel.GoesBack(pr.First, pr.from)
 	restart := e
-	if pr.channel.Feed.Dated() && back || pr.reset {
+	if pr.channel.Feed.Dated() && (back || pr.nextDay()) || pr.reset {
 		// No new name announces such a session, and nobody would send its packets again.
 		restart.confirmed = isEchoed || e.alone().confirmed || pr.continuesReset()
 	}

@@ -54,7 +54,14 @@ type tally struct {
 // isBrokenBy reports whether p lies too far from pr to belong to it.
 func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
-	return pr.resumesTarget(p) || isFar && !pr.sender.Near(p.First, pr.Next, ConfirmPackets)
+	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
+	return pr.resumesTarget(p) || isFar && (!isNear || pr.isContradictedBy(p))
+}
+
+// isContradictedBy reports whether p has other bytes than a packet of pr with the same number, as after a second restart.
+func (pr *probation) isContradictedBy(p *merge.Packet) bool {
+	own := pr.dataAt(p.First)
+	return p.Kind == moldcast.Data && own != nil && own.First == p.First && !sameFirstMessage(own.Msgs, p.Msgs)
 }
 
 // resumesTarget reports whether a sender of the target skips from the conflicts of pr back to the head.
@@ -62,7 +69,7 @@ func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
 	skipsToHead := snd.Near(p.First, pr.from, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
-	mayRestartAgain := p.First == 1 // That is near the head of a very short take too.
+	mayRestartAgain := pr.channel.GoesBack(p.First, pr.from) // The first numbers are near the head of a very short take too.
 	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !mayRestartAgain
 }
 

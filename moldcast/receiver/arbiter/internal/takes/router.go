@@ -347,6 +347,9 @@ func (s *Router) noteRival(rival *sender, p *merge.Packet) {
 		if pr == nil || snd.Line != rival.Line || pr.target != rival.Take() {
 			continue
 		}
+		if p.QueuedAt != 0 && p.Stamp < pr.Packets[0].Stamp { // It has arrived before the probation, and has only waited in another one.
+			continue
+		}
 		if p.Kind == moldcast.Data || snd == rival || pr.data == 0 {
 			pr.noteRival()
 		}
