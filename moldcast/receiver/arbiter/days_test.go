@@ -371,6 +371,7 @@ func TestOnlyTwoLinesSettleAFailoverWhileTheServerIsDead(t *testing.T) {
 
 // The new site has another take, which hits the next number. Its server holds other first messages, or none.
 func TestLinesSettleNoFailoverThatALiveServerDoesNotConfirm(t *testing.T) {
+	envtest.RepeatFinding(t, 25282906432950, "") // The server lacks the old take, and dies two seconds after the failover.
 	eachDayWithAServer(t, func(v *venue, seed uint64) {
 		v.letter++
 		v.oldest = oneOf(v.world, 1, v.next)

@@ -170,6 +170,19 @@ func (f *repairer) scheduleProofs() {
 		for _, boundaries := range t.Discontinuities.Unshown(open.Range.Intersect(t.Stored())) {
 			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: boundaries})
 		}
+		if f.channel.Lines > 1 && t.IsAtFailover(&open) {
+			f.checkServers(open.Last())
+		}
+	}
+}
+
+// checkServers requests the first message after a failover. The server of another take may ignore the proof,
+// which begins below that message. It must not count as dead then; see merge.Take.SettleFailovers.
+func (f *repairer) checkServers(q moldcast.Seq) {
+	for source, limits := range f.channel.Gap.Sources {
+		if !limits.IsStream() && !limits.IsBatch() {
+			f.check(source, q, f.take.Sender)
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func (t *Take) noteFailover(snd *Sender) {
 	hasServer := slices.ContainsFunc(t.channel.Gap.Sources, func(l gap.Limits) bool { return !l.IsStream() })
 	if t.linesShowFailover() && !hasServer {
 		t.unsureHead = 0
-		t.Discontinuities.End(t.isAtFailover)
+		t.Discontinuities.End(t.IsAtFailover)
 	}
 }
 
@@ -47,7 +47,7 @@ func (t *Take) noteFailover(snd *Sender) {
 func (t *Take) markFailover() {
 	open := t.Discontinuities.Provable()
 	for i := range open {
-		if t.linesShowFailover() && t.isAtFailover(&open[i]) {
+		if t.linesShowFailover() && t.IsAtFailover(&open[i]) {
 			open[i].FailoverAt = t.failover.began
 		}
 	}
@@ -57,7 +57,8 @@ func (t *Take) linesShowFailover() bool {
 	return bits.OnesCount64(t.failover.lines) > 1 && !t.HasRegressedAt(t.failover.head)
 }
 
-func (t *Take) isAtFailover(d *continuity.Discontinuity) bool {
+// IsAtFailover reports whether d lies exactly at the latest change of address.
+func (t *Take) IsAtFailover(d *continuity.Discontinuity) bool {
 	return d.Reason == moldcast.Skipped && d.Range.Len() == 2 && d.Range.Contains(t.failover.head-1)
 }
 
