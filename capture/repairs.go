@@ -137,8 +137,14 @@ func (r *repairing) Compare(e remote.Piece, c *compare.Comparison) (err error) {
 	return err
 }
 
+// AddDoubt also lets the arbiter request the proof for an unlinked fill. Only the arbiter may use the login for a venue's server.
 func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
-	return r.withTake(func(t *merge.Take) { recordingOf(t).AddDoubt(d) })
+	return r.withTake(func(t *merge.Take) {
+		recordingOf(t).AddDoubt(d)
+		if d.Reason == moldcast.Source && d.State == moldcast.Open {
+			t.Discontinuities.Load(d)
+		}
+	})
 }
 
 func (r *repairing) EndDoubt(d moldcast.Doubt, _ *nothing) error {
