@@ -239,7 +239,7 @@ func (v *View) Held() (held moldcast.Held) {
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
 	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
-		held.HeadTime = cmp.Or(latest, PacketTimes(v).To)
+		held.HeadTime = cmp.Or(latest, PacketTimes(v).To, CaptureBegan(v))
 	}
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {

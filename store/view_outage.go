@@ -254,6 +254,13 @@ func PacketTimes(v *View) (t Times) {
 	return t
 }
 
+// CaptureBegan returns when a capture has first written to a recording, or 0. It dates a recording
+// that has no packet, because a full disk has refused them or retention has deleted them.
+func CaptureBegan(v *View) (began moldcast.Stamp) {
+	v.locked(func(h *holdings) { began = h.captureBegan() })
+	return began
+}
+
 // QuietOf returns the longest time between two packets of a recording's idle feed. 0 is unknown.
 func QuietOf(v *View) time.Duration {
 	var stored time.Duration

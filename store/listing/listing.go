@@ -231,14 +231,8 @@ func Describe(v *store.View) *Recording {
 // timesOf includes the packets that a full disk has refused. Otherwise no source could be matched with their take.
 func timesOf(v *store.View) store.Times {
 	times := store.PacketTimes(v)
-	var began moldcast.Stamp
-	for f := range v.Files() {
-		if began == 0 && len(f.Captures) > 0 {
-			began = moldcast.StampOf(f.Captures[0].Began)
-		}
-	}
 	if refused := RefusedTime(v); refused != 0 || times.From == 0 {
-		times.Add(began, refused)
+		times.Add(store.CaptureBegan(v), refused)
 	}
 	return times
 }
