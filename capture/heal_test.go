@@ -42,7 +42,8 @@ const (
 	venueBegins, opens, closes, venueEnds, allRun = 40, 60, 120, 140, 160
 )
 
-// A plant is a venue and two sites that repair each other, in virtual time.
+// A plant is a venue and two sites that repair each other, in virtual time. Its tests expect an exact verdict, status
+// or list of recordings. The search for a wrong verdict under random faults is in cmd/internal/simulation.
 type plant struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -465,24 +466,6 @@ func TestAKillRightAfterAResetIsNoLossIfThePeerHasSeenThatReset(t *testing.T) {
 			o.want(slices.Equal(o.messages, p.sent) || !o.Verdict.Sound())
 		} else {
 			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Intact)
-		}
-	})
-}
-
-func TestDayThatLacksAMessageNeverPasses(t *testing.T) {
-	eachPlant(t, envtest.Size(60, 4), func(p *plant) {
-		p.addChanges()
-		p.isOutOfStep = true
-		for _, s := range p.sites {
-			from := venueBegins - 10 + p.rng.IntN(90)
-			s.outages = [][2]int{{from, min(from+2+p.rng.IntN(90), allRun)}}
-			s.isAlone = p.rng.IntN(4) == 0
-		}
-		p.run()
-		for _, s := range p.sites {
-			o := s.outcome()
-			startsLate := s.outages[0][0] <= opens && o.Verdict == store.Intact // Nothing shows an earlier session.
-			o.want(!o.lacksHours() || !o.Verdict.Sound() || startsLate)
 		}
 	})
 }
