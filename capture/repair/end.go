@@ -31,7 +31,7 @@ func (f *filler) findEnd(ctx context.Context) error {
 	}
 	theirs := f.src.Describe(ctx)
 	if theirs == nil {
-		if isDefault || hasLoss {
+		if (isDefault || hasLoss) && f.isNewestTake() { // A later recording may be the continuation, and then has those messages too.
 			return f.extendForwards(ctx)
 		}
 		return nil

@@ -18,24 +18,29 @@ import (
 type lostEnd struct {
 	next        moldcast.Seq
 	store.Times // The take was running at From, and had reached the number by To.
+
+	// isUntimed says that only a source's list has shown the number, so the take may have reached it after To.
+	isUntimed bool
 }
 
 // lostEndsOf returns the hole after the last message, and each hole that the messages of a later take may have filled.
 func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 	if isKeptEnd(r) {
-		return []lostEnd{{r.Extent.Next, r.Times}}
+		return []lostEnd{{next: r.Extent.Next, Times: r.Times}}
 	}
 	since := r.From
 	for i, d := range only(r.View.Info().Doubts, isReplaced) {
 		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
 		if !isLateJoin {
-			ends = append(ends, lostEnd{d.Range.Next, store.Times{From: since, To: until}})
+			ends = append(ends, lostEnd{next: d.Range.Next, Times: store.Times{From: since, To: until}})
 		}
 		since = until
 	}
 	if next := r.View.Extent().Next; next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First) {
-		ends = append(ends, lostEnd{next, store.Times{From: r.To, To: r.To}})
+		showsNext := func(seen store.Sighting) bool { return seen.Next >= next }
+		isUntimed := r.CopyOf != "" && listing.RefusedTime(r.View) == 0 && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
+		ends = append(ends, lostEnd{next: next, Times: store.Times{From: r.To, To: r.To}, isUntimed: isUntimed})
 	}
 	return ends
 }
@@ -46,7 +51,7 @@ func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
 		return next == e.next
 	}
 	hadBegun := take.From <= e.From+tolerance
-	hadReached := pieceAt(take.View, e.next-1).Time <= e.To+tolerance
+	hadReached := e.isUntimed || pieceAt(take.View, e.next-1).Time <= e.To+tolerance
 	hadPassed := cmp.Or(pieceAt(take.View, e.next).Time, take.To) < e.From-tolerance
 	return hadBegun && hadReached && !hadPassed
 }

@@ -121,9 +121,14 @@ func (s *survey) remove(list []*listing.Recording) {
 func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs == r }
 
 // hasOneNameAndGroup reports whether both sites have received a session of that name on the same multicast group. It is false for the zero pair.
+// If the feed has no names, a site names a take after the day on which it has joined. Receiving at the same time then counts too.
 func (p pair) hasOneNameAndGroup() bool {
+	if p.theirs == nil {
+		return false
+	}
 	isOurs := func(group string) bool { return slices.Contains(p.ours.Lines, group) }
-	return p.theirs != nil && p.ours.Session == p.theirs.Session && slices.ContainsFunc(p.theirs.Lines, isOurs)
+	hasOneName := p.ours.Session == p.theirs.Session || overlap(p.ours, p.theirs) > skew
+	return hasOneName && slices.ContainsFunc(p.theirs.Lines, isOurs)
 }
 
 // clashes reports whether the two have different messages at the same time.
@@ -170,6 +175,12 @@ func announcedBy(r *listing.Recording) moldcast.Seq {
 func (p pair) wasPruned() bool {
 	info := p.ours.View.Info()
 	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
+}
+
+// continuesPruned reports whether theirs has continued after all that retention has deleted here. No message is left
+// to compare, and none to mix with. So the times and the group show the take, as they do before our first message.
+func (p pair) continuesPruned() bool {
+	return p.hasOneNameAndGroup() && p.wasPruned() && p.theirs.To > p.ours.To && p.theirs.Extent.Next > p.ours.Extent.Next
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {

@@ -304,7 +304,13 @@ func (s *Sync) Unlisted(ctx context.Context, v *store.View, cfg receiver.Config,
 }
 
 func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error {
-	if len(sources) == 0 || v.Info().IsPruned() {
+	if v.Info().IsPruned() { // What was pruned comes back only on request.
+		sources = only(sources, func(src source) bool {
+			p, _ := src.(pair)
+			return p.continuesPruned()
+		})
+	}
+	if len(sources) == 0 {
 		return nil
 	}
 	f := newFiller(s.Log, s.By, verify.Report{})

@@ -58,10 +58,11 @@ type knowledge struct {
 	allowedHours map[string]int // all that the operator has given, with the first day on which they may apply
 	held         map[int]bool   // by day
 	heldInBackup map[int]bool
-	prunedBefore time.Time // the latest limit of a prune
-	sessions     []string  // the names that the archive has shown
-	needsRepair  bool      // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
-	hasBegunAnew bool      // A lost disk was not restored or has gone back in time, so the site has had two archives.
+	isLongAgo    map[*take]bool // A restore has brought only messages that were over 12 hours old.
+	prunedBefore time.Time      // the latest limit of a prune
+	sessions     []string       // the names that the archive has shown
+	needsRepair  bool           // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
+	hasBegunAnew bool           // A lost disk was not restored or has gone back in time, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
@@ -104,7 +105,7 @@ func newKnowledge(s *site) knowledge {
 	newLedger := func(name string) *ledger { return &ledger{name: name, since: map[*message]moment{}} }
 	return knowledge{
 		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
-		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, roomSince: -time.Hour,
+		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, isLongAgo: map[*take]bool{}, roomSince: -time.Hour,
 	}
 }
 
@@ -292,6 +293,13 @@ func (s *site) noteRestored(sources []*ledger) {
 			continue
 		}
 		maps.Copy(s.inArchive.since, source.since)
+	}
+	restoredUntil := map[*take]moment{}
+	for m := range s.inArchive.since {
+		restoredUntil[m.packet.take] = max(restoredUntil[m.packet.take], m.packet.sent)
+	}
+	for t, last := range restoredUntil {
+		s.isLongAgo[t] = s.isLongAgo[t] || s.plant.wall().Sub(s.plant.script.wall(last)) >= longestSilence
 	}
 	if slices.Contains(sources, s.inBackup) {
 		maps.Copy(s.held, s.heldInBackup)
@@ -514,6 +522,9 @@ func (w *plant) mayBeOnTwoDates(t *take) bool {
 	last := t.packets[len(t.packets)-1]
 	hasOnlyBeginning := dayOf(last.sent) > firstDay
 	for _, s := range w.sites {
+		if s.isLongAgo[t] && dayOf(last.sent) > firstDay {
+			return true
+		}
 		var earlier time.Time
 		for _, r := range s.receipts {
 			if r.take != t || !r.isStored {

@@ -39,11 +39,12 @@ func (v *venue) find(seq int, data []byte) []*message {
 	return nil
 }
 
-// identify returns nil for a foreign message. If several days have begun with that message, it prefers the given day.
+// identify returns nil for a foreign message. If several days have begun with that message, it prefers the latest one up to the given day.
+// A message that a server has supplied after a late join may have the time of that join.
 func (c *content) identify(w *plant, where any, day, seq int, data []byte) (m *message) {
 	w.locked(func() {
 		for _, equal := range w.venue.find(seq, data) {
-			if m == nil || dayOf(equal.packet.sent) == day {
+			if m == nil || dayOf(equal.packet.sent) <= day {
 				m = equal
 			}
 		}
