@@ -3,6 +3,7 @@ package takes
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -27,13 +28,21 @@ func (s *Router) Elect() {
 
 // replaces reports whether t becomes current in place of old.
 func (s *Router) replaces(t, old *merge.Take) bool {
-	if !t.HasMessages() || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
+	hasOnlyControls := !t.HasMessages() && !announcesLaterDay(t, old)
+	if hasOnlyControls || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
 		return false
 	}
 	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
 	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
 	outlived := !s.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
 	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
+}
+
+// announcesLaterDay reports whether the heartbeats of t lie above old, after 12 silent hours. A capture loads only the current take.
+// After a reload it would otherwise begin yet another one, and the hole of t would stay for good.
+func announcesLaterDay(t, old *merge.Take) bool {
+	isLongAfter := time.Duration(t.FirstStamp-old.LastStamp) >= continuity.NewDay
+	return isLongAfter && t.HighWaterMark > old.HighWaterMark
 }
 
 // yieldsTo reports whether o is senior to t, and still receives messages. If both have

@@ -43,7 +43,8 @@
 //
 // The current take answers the requests for its session name. Another one replaces it when all its
 // senders have moved there for 100 ms, or after three silent heartbeat intervals. The take of a new address is
-// not current while an older address sends messages of that session. Nor is a take of heartbeats or ends alone.
+// not current while an older address sends messages of that session. Nor is a take of heartbeats or ends alone,
+// unless they announce higher numbers after 12 silent hours.
 //
 // In a feed without session names, each take is named after the day on which it begins. An announced
 // reset begins another take, even if its number is higher. Two packets confirm it when the old stream pauses
