@@ -26,16 +26,14 @@ func (pr *probation) nextDay() bool {
 		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
 	t := pr.target
-	isLongAfter := func(last moldcast.Stamp) bool {
-		return time.Duration(pr.Packets[0].Stamp-last).Abs() >= continuity.NewDay
-	}
+	first := pr.Packets[0].Stamp
 	if t.IsDormant() {
 		last := max(t.LastStamp, t.IdleUntil) // Heartbeats count, as they do for a capture that has kept running.
-		return last != 0 && isLongAfter(last)
+		return last != 0 && !moldcast.SameDay(first, last)
 	}
 
 	// Both clocks must show it. The wall clock may step, and a packet may have waited in the kernel's buffer while the process was paused.
-	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && isLongAfter(t.LastStamp)
+	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && !moldcast.SameDay(first, t.LastStamp)
 }
 
 // The conditions of judge.

@@ -7,7 +7,8 @@
 // The first packet after a start, or after three silent heartbeat intervals, begins one too.
 // The established stream is stored meanwhile. A probation is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
-// So a damaged packet begins no take. A refused probation is discarded, but helps to confirm one that exactly continues it.
+// One packet is enough if a sender of the take goes back with other bytes, and its old stream stops. So a damaged packet
+// begins a take only if a silence follows it. A refused probation is discarded, but helps to confirm one that exactly continues it.
 // If a pause precedes damaged packets, the stream after them continues the take behind a discontinuity.
 //
 //	the probation (the first row that fits)        if confirmed    else

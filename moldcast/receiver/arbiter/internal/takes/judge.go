@@ -83,8 +83,9 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	t := pr.target
 	back := pr.channel.GoesBack(pr.First, pr.from)
 	restart := e
-	if pr.channel.Feed.Dated() && (back || pr.nextDay()) || pr.reset {
-		// No new name announces such a session, and nobody would send its packets again.
+	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
+	if pr.channel.Feed.Dated() && (back || pr.nextDay()) || pr.reset || isOwnRestart {
+		// No new name announces such a take, and nobody may send its packets again.
 		restart.confirmed = isEchoed || e.alone().confirmed || pr.continuesReset()
 	}
 	switch {
