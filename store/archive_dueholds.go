@@ -13,7 +13,7 @@ import (
 
 // This file lets a hold cover recordings that did not exist when it was placed:
 //
-//   - The hold of a date covers each recording with a part of that date.
+//   - The hold of a date covers each recording with a part of that date, and the next one if its beginning may be of that date.
 //   - The hold of a redundant recording covers the recordings that replace it.
 //
 // A covered recording is due for an ordinary hold, which is all that other code and version 1.2 know.
@@ -39,6 +39,8 @@ type holdLog struct {
 	placed    map[string]int  // the position of the last hold of each recording
 	released  map[heldFor]int // the position of the last release
 	calendars Calendars
+
+	successors []map[string]Info // of each date; only DueHolds sets them
 }
 
 type heldFor struct{ recording, reason string }
@@ -70,18 +72,59 @@ func (h DateHold) endsWith(release AuditEntry) bool {
 	return mayEnd && release.Channel == h.Channel && release.FirstDate == h.Date
 }
 
+func (h DateHold) concerns(i Info) bool {
+	return slices.Contains([]string{"", i.BaseChannel(), i.Channel}, h.Channel)
+}
+
 // covers selects what Select does for the date. Without hours, the zone is that of the user who has placed the hold.
-func (h DateHold) covers(i Info, channel string, cs Calendars) bool {
-	if !slices.Contains([]string{"", channel, i.Channel}, h.Channel) {
+func (h DateHold) covers(i Info, cs Calendars) bool {
+	if !h.concerns(i) {
 		return false
 	}
-	hours := cs.Of(channel)
+	hours := cs.Of(i.BaseChannel())
 	if !hours.On(h.Date).IsSet() {
 		return i.Overlaps(h.entry.From.Time(), h.entry.Until.Time())
 	}
 	day := hours.Day(h.Date)
 	opens, closes, _ := hours.On(h.Date).Period(h.Date) // It is empty without trading.
 	return i.Overlaps(day.Begin, day.End) || i.Overlaps(opens, closes)
+}
+
+// successors returns the first recording of each channel after the date, unless a session has ended since the date began.
+// Such a recording may continue a session of the date; see hasUntimedBeginning.
+func (h DateHold) successors(infos []Info) map[string]Info {
+	const longestSession = 7 * 24 * time.Hour
+	begin, end := h.entry.From.Time(), h.entry.Until.Time()
+	next := map[string]Info{}
+	for _, i := range infos {
+		isSoonAfter := i.Messages > 0 && i.Earliest != nil && i.Earliest.After(end) && i.Earliest.Sub(end) < longestSession
+		first, isKnown := next[i.Channel]
+		if isSoonAfter && h.concerns(i) && (!isKnown || i.Earliest.Before(*first.Earliest)) {
+			next[i.Channel] = i
+		}
+	}
+	for _, i := range infos {
+		first, isKnown := next[i.Channel]
+		if isKnown && i.HasEnd && i.Latest != nil && i.Latest.After(begin) && i.Latest.Before(*first.Earliest) {
+			delete(next, i.Channel)
+		}
+	}
+	return next
+}
+
+// hasUntimedBeginning reports whether no site has received the first message of a recording on a line. For example, a capture is down from
+// Monday noon, and joins the same session on Tuesday. A request server then supplies Monday's afternoon, which gets the time of that join.
+// It does not read a segment that has moved to the bucket, because a seal must not wait for that.
+func hasUntimedBeginning(v *View) bool {
+	lowest, _ := v.Bounds()
+	for f := range v.Files() {
+		if f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
+			return false
+		}
+	}
+	first, err := v.Cursor(lowest).Next()
+	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(s Sighting) bool { return s.Seqs().Contains(lowest) })
+	return err == nil && first.Flags&moldcast.Repaired != 0 && !isWitnessed
 }
 
 // mayReplace reports whether a recording may have messages of a redundant one.
@@ -99,10 +142,11 @@ func mayReplace(i, redundant Info) bool {
 // dueHold returns the hold that covers a recording, or nil.
 func (l holdLog) dueHold(v *View, redundant []Info) *Hold {
 	i := v.Info()
-	channel := i.BaseChannel()
-	for _, h := range l.dates {
+	for n, h := range l.dates {
 		isReleased := l.released[heldFor{v.name, h.Reason}] > h.position
-		if !isReleased && h.covers(i, channel, l.calendars) {
+		next, hasNext := l.successors[n][i.Channel]
+		isNext := hasNext && next.Ref() == v.ref
+		if !isReleased && (h.covers(i, l.calendars) || isNext && hasUntimedBeginning(v)) {
 			return &Hold{Reason: h.Reason, By: h.entry.By, Time: h.entry.Time}
 		}
 	}
@@ -140,6 +184,10 @@ func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) {
 	redundant, err := heldRedundant(a)
 	if err != nil || len(l.dates)+len(redundant) == 0 {
 		return nil, err
+	}
+	infos := infosOf(a.Views())
+	for _, h := range l.dates {
+		l.successors = append(l.successors, h.successors(infos))
 	}
 	due := map[*View]*Hold{}
 	for _, v := range views {
