@@ -164,7 +164,7 @@ func (h *holdings) sumFiles(i *Info) {
 // firstRefusal returns when a capture has opened the recording, if a full disk may have refused its first messages. Otherwise it returns 0.
 // Nothing else shows on which date that hole begins: a disk may be full from Monday to Friday, while a peer supplies only Wednesday onwards.
 func (h *holdings) firstRefusal() moldcast.Stamp {
-	if l := &h.ledger; l.Refused == 0 || l.Origin() >= moldcast.MinNonZero(l.Bounds.First, l.Limit()) {
+	if h.ledger.Refused == 0 || !h.ledger.LacksBeginning() {
 		return 0
 	}
 	return h.captureBegan()

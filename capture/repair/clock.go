@@ -16,10 +16,10 @@ import (
 
 const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
 
-// clocks returns the sites of the current source that can tell the times of their own lines from those that they have copied.
-func (f *filler) clocks() map[string]listing.ReceivedFunc {
+// clocksOf returns the sites of a source that can tell the times of their own lines from those that they have copied.
+func clocksOf(of source) map[string]listing.ReceivedFunc {
 	sites := map[string]listing.ReceivedFunc{}
-	switch src := f.src.(type) {
+	switch src := of.(type) {
 	case *archiveSource:
 		parts := listing.PartsOf(src.View)
 		parts[0].Node = src.Site
@@ -48,7 +48,7 @@ func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none sto
 
 // storeOffsets measures the clock of the current source if that adds something now, or has done so without a measurement.
 func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
-	clocks := f.clocks()
+	clocks := clocksOf(f.src)
 	if len(clocks) == 0 {
 		return nil
 	}

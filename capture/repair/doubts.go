@@ -87,7 +87,7 @@ func hasSettled(v *store.View, d moldcast.Doubt) bool {
 // isIndependentOf reports whether the equal messages of the current source can settle one of our doubts. For a conflict,
 // another site must have received them on its own lines. A server without a list counts as the venue's.
 func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
-	sites := f.clocks()
+	sites := clocksOf(f.src)
 	if d.Reason != moldcast.Conflict || len(sites) == 0 {
 		return true
 	}

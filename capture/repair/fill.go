@@ -176,7 +176,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	if f.isSameTake && !f.beginning.IsUnwanted {
 		f.w.Start(p.theirs.Extent.First)
 	}
-	f.isSameTake = f.isSameTake || p.continuesPruned()
+	f.isSameTake = f.isSameTake || p.continuesPruned
 	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
 	f.ownTimes.Clear()

@@ -46,6 +46,7 @@ type pair struct {
 	compare.Match
 
 	isAtMissedChange bool // see survey.isAtMissedChange
+	continuesPruned  bool // see pair.outlastsPruned
 
 	// sourcesOf sets these.
 	originals  []*original
@@ -139,11 +140,18 @@ func (p pair) clashes() bool {
 // endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
 func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
 
+// differsAfterOurDoubt reports whether the two are equal up to one of our doubts. Ours has then continued in a take that the other site has not received.
+func (p pair) differsAfterOurDoubt() bool {
+	between := moldcast.Range{First: p.Equal.Next - 1, Next: p.Unequal.First + 1}
+	return !p.Equal.Empty() && p.Equal.Next <= p.Unequal.First && !p.ours.Declared(between).Empty()
+}
+
 // cannotBeFilled reports whether ours has no message, and its heartbeats or its end leave no place for theirs.
 // It must then not stand for theirs, which would never be fetched.
 func (p pair) cannotBeFilled() bool {
 	isEmpty := len(p.ours.Held) == 0 && len(p.theirs.Held) > 0
-	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0)
+	mayBeLaterTake := p.outlastsPruned() && !p.continuesPruned
+	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0 || mayBeLaterTake)
 }
 
 func endsBefore(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
@@ -177,10 +185,23 @@ func (p pair) wasPruned() bool {
 	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
 }
 
-// continuesPruned reports whether theirs has continued after all that retention has deleted here. No message is left
-// to compare, and none to mix with. So the times and the group show the take, as they do before our first message.
-func (p pair) continuesPruned() bool {
-	return p.hasOneNameAndGroup() && p.wasPruned() && p.theirs.To > p.ours.To && p.theirs.Extent.Next > p.ours.Extent.Next
+// outlastsPruned reports whether theirs has further messages, after all that retention has deleted here. If hasOurLastPacket
+// shows one take, ours gets only those. Otherwise theirs needs a recording of its own, although pruned messages may then return.
+func (p pair) outlastsPruned() bool {
+	return p.wasPruned() && p.theirs.To > p.ours.To && p.theirs.Extent.Next != p.ours.Extent.Next
+}
+
+// hasOurLastPacket reports whether the other site has received the number of our last pruned message at the same time, and
+// continues it without a doubt. No bytes are left to compare, and a mere overlap of the times may be due to a lag or a clock.
+func (p pair) hasOurLastPacket(ctx context.Context) bool {
+	next := p.ours.Extent.First
+	for _, lastReceived := range clocksOf(p.source) {
+		seen, _ := lastReceived(ctx, next) // After an error, nothing is shown.
+		if seen.Next == next && haveOneTime(seen.Time, p.ours.View.Activity().LastTime) {
+			return p.theirs.Declared(moldcast.Range{First: next - 1, Next: next + 1}).Empty()
+		}
+	}
+	return false
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
@@ -192,6 +213,7 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
 			p.isAtMissedChange = s.isAtMissedChange(theirs)
+			p.continuesPruned = p.outlastsPruned() && p.hasOurLastPacket(ctx)
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
@@ -269,7 +291,7 @@ func haveOneSession(a, b *listing.Recording) bool {
 }
 
 // overlap returns how long both were received. If it is negative, they were that far apart.
-func overlap(a, b *listing.Recording) moldcast.Stamp { return min(a.To, b.To) - max(a.From, b.From) }
+func overlap(a, b *listing.Recording) moldcast.Stamp { return a.Overlap(b.Times) }
 
 // skipBetween returns how many numbers the later recording skips. It is negative if they go back, and 0 for recordings of the same time.
 func skipBetween(a, b *listing.Recording) int64 {
@@ -569,9 +591,10 @@ func (s *survey) successorsOf(old *listing.Recording) (times []store.Times) {
 func (s *survey) lacks(theirs *listing.Recording) bool {
 	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
 		chosen := s.pairsOf(p.ours.Ref())
-		isOtherFeed := chosen == nil && p.clashes()
+		isOtherFeed := chosen == nil && p.clashes() && !p.differsAfterOurDoubt()
+		isPruned := p.wasPruned() && !p.outlastsPruned()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
-		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || p.wasPruned())
+		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || isPruned)
 	})
 }
 

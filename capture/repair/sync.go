@@ -307,7 +307,7 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	if v.Info().IsPruned() { // What was pruned comes back only on request.
 		sources = only(sources, func(src source) bool {
 			p, _ := src.(pair)
-			return p.continuesPruned()
+			return p.continuesPruned
 		})
 	}
 	if len(sources) == 0 {

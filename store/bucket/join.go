@@ -147,7 +147,7 @@ func (p pair) mayBeOfTwoDays() bool {
 	case p.agreement == compare.Incomparable:
 		a, b := store.PacketTimes(p.x.view), store.PacketTimes(p.y.view)
 		areKnown := a.From != 0 && b.From != 0
-		return areKnown && time.Duration(max(a.From, b.From)-min(a.To, b.To)) >= moldcast.NewDay
+		return areKnown && time.Duration(-a.Overlap(b)) >= moldcast.NewDay
 	}
 	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime) // Two days may begin alike.
 }

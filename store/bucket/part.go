@@ -81,7 +81,7 @@ func (p *part) facts() (facts ledger.Facts) {
 // runsBeside reports whether two parts have messages of the same time. The lines of one node may lag, so the
 // end of one session may seem to overlap with the beginning of the next.
 func (p *part) runsBeside(o *part) bool {
-	return min(p.times.To, o.times.To)-max(p.times.From, o.times.From) > moldcast.Stamp(moldcast.LongestLag)
+	return p.times.Overlap(o.times) > moldcast.Stamp(moldcast.LongestLag)
 }
 
 // hasSeal is false if only the audit log describes the part.

@@ -26,6 +26,9 @@ func (t *Times) Add(times ...moldcast.Stamp) {
 // Include adds other times.
 func (t *Times) Include(o Times) { t.Add(o.From, o.To) }
 
+// Overlap returns how long two periods run at the same time. If it is negative, they are that far apart.
+func (t Times) Overlap(o Times) moldcast.Stamp { return min(t.To, o.To) - max(t.From, o.From) }
+
 // An Announcement sums up heartbeats and Ends of Session. The messages that they show were
 // sent between its two times.
 type Announcement struct {
@@ -45,9 +48,14 @@ func (a *Announcement) Include(o Announcement) {
 	a.Since = since.From
 }
 
+// LacksBeginning reports whether a hole precedes the first stored message.
+func (l *Ledger) LacksBeginning() bool {
+	return l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.Limit())
+}
+
 // LossTimes returns the times of the losses before the first stored message and after the last.
 func (l *Ledger) LossTimes(announced Announcement) (t Times) {
-	if l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.Limit()) {
+	if l.LacksBeginning() {
 		t.Add(announced.Since)
 	}
 	if min(announced.Next, l.Limit()) > l.Head() {
