@@ -9,7 +9,7 @@
 //
 //	go test ./cmd/internal/simulation                                   plays the scripts and some seeds
 //	MOLDTAPE_SEED=N go test ./cmd/internal/simulation -v -search 10m    plays new seeds, and counts what occurs
-//	go test ./cmd/internal/simulation -v -run Scripts/NAME -trace       shows the logs and verdicts of a script
+//	go test ./cmd/internal/simulation -v -run Scripts/NAME -logs        shows the logs and verdicts of a script
 //
 // The scripts in testdata/open show faults that are not fixed yet. Play them with -scripts testdata/open.
 //

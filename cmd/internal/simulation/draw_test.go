@@ -164,6 +164,7 @@ func (s script) without(name string) script {
 		s.events = slices.DeleteFunc(slices.Clone(s.events), func(e event) bool { return e.at >= s.end() })
 	default:
 		delete(s.features, name)
+		s.events = slices.DeleteFunc(slices.Clone(s.events), func(e event) bool { return kindNamed(e.kind).needs == name })
 	}
 	return s
 }

@@ -282,7 +282,7 @@ func setClock(s *site, step string) func() {
 	return func() { change(-duration(step)) }
 }
 
-// damageFile flips a byte of a file whose path contains a text, or removes such a file. That is the only fault of class 2.
+// damageFile flips a byte of a file whose path contains a text, or removes such a file. Such a fault is rare, so a doubt or an error is an acceptable result.
 func damageFile(s *site, arg string) func() {
 	how, part, _ := strings.Cut(arg, " ")
 	w, disk := s.plant, s.machine.disk

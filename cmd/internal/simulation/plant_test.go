@@ -132,9 +132,6 @@ func play(s script, dir string, trace io.Writer) outcome {
 	cancel()
 	w.running.Wait()
 	time.Sleep(time.Hour) // Connections linger.
-	for _, s := range w.sites {
-		s.machine.disk = nil // Cobra keeps a reference to each command that has run.
-	}
 	return w.outcome
 }
 

@@ -157,7 +157,20 @@ func parseScript(text string) (script, error) {
 		}
 	}
 	s.sort()
-	return s, s.features.check()
+	return s, cmp.Or(s.features.check(), s.checkEvents())
+}
+
+// checkEvents refuses an event that could have no effect, because its script would pass without a test.
+func (s script) checkEvents() error {
+	for _, e := range s.events {
+		if needs := kindNamed(e.kind).needs; needs != "" && !s.features.has(needs) {
+			return fmt.Errorf("%q needs the feature %s in the first line", e, needs)
+		}
+		if e.at > s.end() {
+			return fmt.Errorf("%q begins after the end of the last day; raise days in the first line", e)
+		}
+	}
+	return nil
 }
 
 func (f features) check() error {

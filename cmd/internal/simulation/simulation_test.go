@@ -24,7 +24,7 @@ import (
 
 var (
 	search  = flag.Duration("search", 0, "Play new seeds for this time.")
-	trace   = flag.Bool("trace", false, "Print the events, the output of all commands, and the verdicts.")
+	trace   = flag.Bool("logs", false, "Print the events, the output of all commands, and the verdicts.")
 	shrinks = flag.Bool("shrink", true, "Reduce the script of each finding.")
 	scripts = flag.String("scripts", "testdata", "The folder of the scripts to play.")
 )
@@ -149,7 +149,7 @@ func report(t *testing.T, s script, f *finding) {
 			return true
 		})
 	}
-	t.Errorf("save this script in testdata, and play it with -run Scripts/NAME -trace:\n# %v\n%v", f, s)
+	t.Errorf("this script fails; as testdata/NAME.txt, it is played by -v -run Scripts/NAME -logs:\n# %v\n%v", f, s)
 }
 
 func TestScriptIsReadAsItIsPrinted(t *testing.T) {

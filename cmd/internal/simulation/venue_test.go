@@ -38,7 +38,7 @@ type venue struct {
 	feed  string
 
 	units    []*take // the current take of each unit
-	takes    []*take
+	takes    int     // counts them
 	packets  []*packet
 	messages map[string][]*message // by their bytes, which are unique unless the days begin alike
 
@@ -233,9 +233,9 @@ func (v *venue) beginTakes(hasNewName bool) {
 		s.NewDay()
 	}
 	for i := range v.units {
-		v.units[i] = &take{number: len(v.takes) + 1, unit: i + 1, session: v.sessions}
+		v.takes++
+		v.units[i] = &take{number: v.takes, unit: i + 1, session: v.sessions}
 		v.units[i].beginsDay = v.plant.now()%dayLength < venueWakes+time.Second
-		v.takes = append(v.takes, v.units[i])
 		if v.feed == nyse {
 			v.sendData(v.units[i], 1, reset)
 		}
