@@ -321,8 +321,10 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 				}
 			}
 			last[site] = max(last[site], r.To)
-			mayHaveStopped := time.Duration(c.clock.Wall()-r.To).Abs() > stoppedAfter // A wrong clock leaves that open.
-			if mayHaveStopped {                                                       // No further packet would show that a site lacks the last messages.
+
+			// After the last packet, only the extent shows that a site lacks the end. Abs allows for a wrong clock.
+			mayHaveStopped := time.Duration(c.clock.Wall()-r.To).Abs() > stoppedAfter
+			if mayHaveStopped {
 				state += fmt.Sprintln(r.Extent.Next)
 			}
 		}

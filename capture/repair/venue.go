@@ -35,10 +35,11 @@ type sample struct {
 
 func (s *sample) Sample() (moldcast.Piece, error) { return s.piece, s.err }
 
-// AddVenue adds a server in the protocol of the recording's feed. It has failed if it
+// AddVenue adds the one server of a venue that from names, in the protocol of the recording's feed. It has failed if it
 // cannot be reached for the timeout.
-func (j *Job) AddVenue(server receiver.Venue, timeout time.Duration) error {
-	cfg := receiver.Config{Venues: []receiver.Venue{server}, OwnAnswers: true, Log: j.Log}
+func (j *Job) AddVenue(from receiver.Config, timeout time.Duration) error {
+	server := from.Venues[0]
+	cfg := receiver.Config{Venues: []receiver.Venue{server}, OwnAnswers: true, Host: from.Host, Log: j.Log}
 	cfg.EnsureDefaults()
 	held, err := server.Open(cfg.Log, false)
 	if err != nil {

@@ -328,7 +328,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 		return usagef("--from %s: %v", config.ShownAddress(from), err)
 	}
 	if len(cfg.Venues) > 0 {
-		return job.AddVenue(cfg.Venues[0], c.cfg.Defaults.GapTimeout)
+		return job.AddVenue(cfg, c.cfg.Defaults.GapTimeout)
 	}
 	job.AddServer(ctx, cfg, c.cfg.Defaults.GapTimeout)
 	return nil

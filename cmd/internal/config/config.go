@@ -60,7 +60,7 @@ type Config struct {
 	Publish   `for:"publish"`
 	Listen    `for:"listen"`
 
-	// Host runs the command. It is no key.
+	// Host is the machine of the command. The file cannot set it.
 	Host Host
 
 	// Defaults apply to every channel. Commands other than capture read them directly.

@@ -54,7 +54,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 		text += fmt.Sprintf("; the clock of the other site or file is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
 	}
 	if d.IsStoredTwice {
-		text += "; two recordings have the same messages, which a repair from another node ends"
+		text += "; two recordings have the same messages; repair from another node to remove one copy"
 	}
 	if d.MayBeMisdated {
 		text += "; estimated times may put some fetched messages on another date, so replay the session by its name"

@@ -393,7 +393,7 @@ func (w *world) repair() (err error) {
 		}
 		job.Upload = func(context.Context, *store.Archive) error { return nil }
 		must(0, job.Select(w.archive, v.Ref()))
-		must(0, job.AddVenue(must(w.newPool().Server(w.config)), 10*time.Second))
+		must(0, job.AddVenue(receiver.Config{Venues: []receiver.Venue{must(w.newPool().Server(w.config))}}, 10*time.Second))
 		_, err = job.Run(context.Background(), w.archive)
 		job.Close()
 		w.openArchive()

@@ -18,7 +18,7 @@ type Host interface {
 	// NewLines returns the lines of a process, of which none is open yet. For the arguments, see Hub.
 	NewLines(backend Backend, replaces bool) Lines
 
-	// Listen is the function Listen.
+	// Listen opens a UDP socket, as the function Listen does.
 	Listen(ListenConfig) (Socket, error)
 
 	// DialStream and ListenStream are net.Dialer.DialContext and net.Listen, for TCP.

@@ -81,11 +81,8 @@ func byGivenTimes(f Facts) Result {
 	for _, t := range d.takes {
 		scope := d.scopeOf(t)
 		scope.Limit = d.limitOf(t, r.Unproved)
-		if t.mayBeMisdated() {
-			r.MayBeMisdated = true
-			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
-		}
-		if t.IsStoredTwice {
+		r.MayBeMisdated = r.MayBeMisdated || t.mayBeMisdated()
+		if t.mayBeMisdated() || t.IsStoredTwice {
 			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
 		}
 		r.add(scope.Judge(t.Contents))
