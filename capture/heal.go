@@ -251,7 +251,7 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	if len(theirs) == 0 { // Without a list, a source needs a stored message to compare. The receiver repairs its own recordings.
 		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local || len(r.Held) == 0 })
 	}
-	t.noteChanges(theirs)
+	t.noteChanges(theirs, c.clock.Wall())
 	if state := stateOf(c, ours, theirs); state != t.state {
 		t.state = state
 		t.looks = 0
@@ -292,10 +292,10 @@ func (t *healTask) report(c *Channel, err error) {
 }
 
 // noteChanges lets the next search reach back to each recording of the peer that is new or has changed.
-func (t *healTask) noteChanges(theirs []*listing.Recording) {
+func (t *healTask) noteChanges(theirs []*listing.Recording, now moldcast.Stamp) {
 	known := map[store.Ref]string{}
 	for _, r := range theirs {
-		known[r.Ref()] = stateOfOne(r)
+		known[r.Ref()] = stateOfOne(r, now)
 		if known[r.Ref()] != t.known[r.Ref()] {
 			t.synced = min(t.synced, r.To)
 		}
@@ -303,10 +303,17 @@ func (t *healTask) noteChanges(theirs []*listing.Recording) {
 	t.known = known
 }
 
-// stateOfOne stays the same while a recording grows without a loss. A doubt may be listed
+// stateOfOne stays the same while a running recording grows without a loss. A doubt may be listed
 // as a failover only later, when its recording shows the new address and that the capture was running.
-func stateOfOne(r *listing.Recording) string {
-	return fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Failovers), len(r.Restarts))
+func stateOfOne(r *listing.Recording, now moldcast.Stamp) string {
+	state := fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Failovers), len(r.Restarts))
+
+	// After the last packet, only the extent shows that a site lacks the end. Abs allows for a wrong clock.
+	mayHaveStopped := time.Duration(now-r.To).Abs() > stoppedAfter
+	if mayHaveStopped {
+		state += fmt.Sprintln(r.Extent.Next)
+	}
+	return state
 }
 
 // stateOf describes what both sites lack, and what can settle their doubts. It stays the same while both receive the feed.
@@ -314,19 +321,13 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
 		for _, r := range list {
-			state += stateOfOne(r)
+			state += stateOfOne(r, c.clock.Wall())
 			for _, w := range r.Witnesses() {
 				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started()}); len(before) > 0 {
 					state += fmt.Sprintln(before)
 				}
 			}
 			last[site] = max(last[site], r.To)
-
-			// After the last packet, only the extent shows that a site lacks the end. Abs allows for a wrong clock.
-			mayHaveStopped := time.Duration(c.clock.Wall()-r.To).Abs() > stoppedAfter
-			if mayHaveStopped {
-				state += fmt.Sprintln(r.Extent.Next)
-			}
 		}
 	}
 	lead := max(time.Duration(last[1]-last[0]), 0)              // It grows while only our lines are silent.
