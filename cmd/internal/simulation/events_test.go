@@ -385,10 +385,8 @@ func rollBack(s *site, _ string) func() {
 			return
 		}
 		must(snapshot.RemoveAll(s.backup))
-		for _, name := range filesBelow(m.disk, s.backup) {
-			must(snapshot.MkdirAll(filepath.Dir(name), 0o755))
-			must(vfs.CopyAcrossFS(m.disk, name, snapshot, name))
-		}
+		_, err := vfs.Clone(m.disk, snapshot, s.backup, s.backup) // The backup is on another disk.
+		must(err)
 		m.disk = snapshot
 		m.losePower(whole.UnsyncedDataPercent, whole.RNG)
 		s.noteRolledBack(then)
