@@ -55,7 +55,8 @@ type tally struct {
 func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
 	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
-	return pr.resumesTarget(p) || isFar && (!isNear || pr.isContradictedBy(p))
+	isRestart := pr.different > 1 // Otherwise the disk may still be read, and a forced decision would discard pr.
+	return pr.resumesTarget(p) || isFar && (!isNear || isRestart && pr.isContradictedBy(p))
 }
 
 // isContradictedBy reports whether p has other bytes than a packet of pr with the same number, as after a second restart.
