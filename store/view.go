@@ -230,16 +230,17 @@ func (v *View) Extent() moldcast.Range {
 func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
 	var head moldcast.Seq
-	var latest moldcast.Stamp
+	var latest, began moldcast.Stamp
 	v.locked(func(h *holdings) {
 		held = h.ledger.Resume()
+		began = h.captureBegan()
 		head = h.ledger.Head()
 		latest = cmp.Or(h.ledger.Bounds.To, h.ledger.RefusedTime)
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
 	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
-		held.HeadTime = cmp.Or(latest, PacketTimes(v).To, CaptureBegan(v))
+		held.HeadTime = cmp.Or(latest, PacketTimes(v).To, began)
 	}
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
