@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // This file turns the result of package judge into the types of a Report. It decides nothing.
@@ -179,7 +180,8 @@ func countLost(holes []moldcast.Hole, seqs moldcast.Range) (lost uint64) {
 // recordingOf describes the judged part of a recording.
 func (s *subject) recordingOf(v *store.View, whole store.Summary, part judge.Part) Recording {
 	if !s.hasHours() {
-		return Recording{Summary: whole}
+		whole.Verdict = verdict.Worst(whole.Verdict, part.Verdict) // The gaps of a date that is over count as holes.
+		return Recording{Summary: withHoles(whole, part.Holes)}
 	}
 	r := Recording{Summary: narrow(v, whole, part), Blind: s.day.Blind}
 	r.Period = &Period{
@@ -200,7 +202,12 @@ func narrow(v *store.View, s store.Summary, part judge.Part) store.Summary {
 	s.HeadSeq = max(s.FirstSeq, min(s.HeadSeq, part.HoursSeqs.Next))
 	s.Messages = moldcast.CountIn(v.Coverage(), moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq})
 	s.PrunedMessages = moldcast.CountIn(part.Pruned, part.DateSeqs)
-	s.HoleList = append([]moldcast.Hole{}, part.Holes...)
+	return withHoles(s, part.Holes)
+}
+
+// withHoles returns a summary that counts other holes.
+func withHoles(s store.Summary, holes []moldcast.Hole) store.Summary {
+	s.HoleList = append([]moldcast.Hole{}, holes...)
 	s.CountHoles(slices.Values(s.HoleList))
 	s.DropAwaited()
 	return s

@@ -17,7 +17,7 @@ import (
 
 const (
 	// resultLayout must change with result, and with each rule that can make a verdict worse.
-	resultLayout = 8
+	resultLayout = 9
 
 	maxResultDates = 100
 )

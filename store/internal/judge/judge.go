@@ -101,7 +101,7 @@ func withoutHours(f Facts) (r Result) {
 		all := ledger.Onward(1)
 		whole := Scope{
 			IsJudged: true, AlwaysCounts: true, HasStart: t.Seqs.First == 1, HasEnd: t.HasEnded,
-			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever},
+			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever}, Overdue: d.overdueOf(t),
 		}
 		r.add(whole.Judge(t.Contents))
 		sessions.Add(t.seen.From, t.active.To)

@@ -28,13 +28,13 @@ type Scope struct {
 	DateSeqs  moldcast.Range   // may have been sent on the date
 	HoursSeqs moldcast.Range   // may have been sent within the hours; without any, they are DateSeqs
 	Skipped   []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
+	Overdue   moldcast.Range   // a hole among them counts even while it is requested
 
 	HasStart, HasEnd bool // a packet or a confirmed change of take closes that side of the hours
 	IsOutside        bool // the unbounded side of a period lies beyond all packets
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
 	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
 	MissesBeginning  bool // see day.missesBeginning
-	HasClosed        bool // the hours of the date are over
 
 	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
 }
@@ -61,8 +61,7 @@ func (s Scope) Judge(c Contents) Part {
 		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
 	}
 	for i, h := range p.Holes {
-		isOverdue := s.HasClosed && h.Range.Overlaps(s.HoursSeqs) // A request may last for days, and the date must not pass meanwhile.
-		if h.Awaited && !isOverdue {
+		if h.Awaited && !h.Range.Overlaps(s.Overdue) {
 			e.Pending = true
 		} else {
 			p.Holes[i].Awaited = false
@@ -122,7 +121,7 @@ func (d *day) scopeOf(t *take) Scope {
 		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
 	}
 	s.MissesBeginning = d.missesBeginning(t)
-	s.HasClosed = d.Kind == DateWithHours && d.hasHours() && d.Now >= d.Hours.To
+	s.Overdue = d.overdueOf(t)
 	s.IsJudged = s.AlwaysCounts || t.OnDate
 	if s.NeedsNoProof || d.Kind == PeriodAlone {
 		s.HoursSeqs = s.DateSeqs
@@ -137,6 +136,18 @@ func (d *day) scopeOf(t *take) Scope {
 		s.HasStart = usual.hasStart // The venue has traded on a holiday, and we have joined late.
 	}
 	return s
+}
+
+// overdueOf returns the numbers of the date once that is over, and before that those of the hours once these are over.
+// A request may last for days, and the date must not pass meanwhile.
+func (d *day) overdueOf(t *take) moldcast.Range {
+	switch {
+	case d.Now >= d.Date.To:
+		return t.enclose(d.Date).seqs
+	case d.Now >= d.Hours.To:
+		return t.hours.seqs
+	}
+	return moldcast.Range{}
 }
 
 // missesBeginning reports whether a take has appeared above message 1 although a capture was already receiving. Nobody has chosen such

@@ -18,9 +18,10 @@ import (
 
 // TestScripts judges the timelines in testdata. The hours are 09:30-16:00. These arguments of "judge" change the day:
 //
-//	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw,
+//	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw, requested,
 //	lines=(live, dead, standby), vanished-unit, peer-ahead=(37s, 40s), uncompared-peer, y-ahead=37s
 //
+// With "requested", the capture still requests each hole.
 // With "copy", the timeline is that of a source X, and an empty archive has fetched all of it. With "y-is-source", we have fetched the lines of Y.
 //
 // Each line of a timeline begins with a time. A time of the day before has a minus, and one of the next day a plus.
@@ -51,7 +52,7 @@ func TestScripts(t *testing.T) {
 				}
 				s.add(s.at(words[0]), words[1:])
 			}
-			s.finish(d.HasArg("raw"))
+			s.finish(d.HasArg("raw"), d.HasArg("requested"))
 			if d.HasArg("y-is-source") || d.HasArg("copy") {
 				s.Offsets = only(s.Offsets, func(o Offset) bool { return o.Base == "" })
 				s.copyFrom("Y", "Y")
@@ -122,7 +123,7 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 		case "y-ahead":
 			ahead, _ := time.ParseDuration(arg.Vals[0])
 			s.Offsets = append(s.Offsets, Offset{Clock: Clock{Node: "Y"}, Ahead: ahead}, Offset{Base: "Y", Ahead: -ahead})
-		case "raw", "copy", "y-is-source":
+		case "raw", "requested", "copy", "y-is-source":
 		default:
 			s.t.Fatalf("unknown argument %v", arg)
 		}
@@ -225,11 +226,11 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	}
 }
 
-func (s *script) finish(isRaw bool) {
+func (s *script) finish(isRaw, isRequested bool) {
 	for i, name := range s.names {
 		t, times := &s.Takes[i], s.times[name]
 		for _, r := range s.held[name].Missing(t.Seqs) {
-			t.Holes = append(t.Holes, moldcast.Hole{Range: r})
+			t.Holes = append(t.Holes, moldcast.Hole{Range: r, Awaited: isRequested})
 		}
 		t.IsRaw = isRaw
 		t.OnDate = times.From < s.Date.To && s.Date.From <= times.To
