@@ -183,8 +183,19 @@ func (d *day) addTake(t *take) {
 
 // succeeds reports whether t has later messages than another take, or has announced message 1 after those.
 func (t *take) succeeds(old *take) bool {
-	isNewSession := t != old && t.lowest == 1 && old.Seqs.Next > 1 && t.seen.From > old.messages.To
-	return isNewSession || t.messages.To > old.messages.To
+	return t.beginsAfter(old) || t.messages.To > old.messages.To && !t.givesWayTo(old)
+}
+
+// givesWayTo reports whether t has ended before the next take, or has stopped at a confirmed change to it.
+// Otherwise a take that has only heartbeats may be that of a standby, beside which the messages of t are lost.
+func (t *take) givesWayTo(next *take) bool {
+	_, isConfirmed := changeBetween(t, next)
+	return next.beginsAfter(t) && (t.HasEnded || isConfirmed && !t.outlasts(next))
+}
+
+// beginsAfter reports whether t has announced or sent message 1 after the messages of another take.
+func (t *take) beginsAfter(old *take) bool {
+	return t != old && t.lowest == 1 && old.Seqs.Next > 1 && t.seen.From > old.messages.To
 }
 
 // outlasts reports whether t was still received well after another take had begun. It compares
