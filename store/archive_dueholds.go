@@ -39,8 +39,16 @@ type holdLog struct {
 	placed    map[string]int  // the position of the last hold of each recording
 	released  map[heldFor]int // the position of the last release
 	calendars Calendars
+}
 
-	successors []map[string]Info // of each date; only DueHolds sets them
+// A holdSearch finds the holds that are due.
+type holdSearch struct {
+	holdLog
+	successors []map[string]Info // of each date
+	redundant  []Info            // on hold
+
+	// isUrgent is set for a writer, which must not wait for the bucket. Retention searches again without it.
+	isUrgent bool
 }
 
 type heldFor struct{ recording, reason string }
@@ -91,7 +99,7 @@ func (h DateHold) covers(i Info, cs Calendars) bool {
 }
 
 // successors returns the first recording of each channel after the date, unless a session has ended since the date began.
-// Such a recording may continue a session of the date; see hasUntimedBeginning.
+// Such a recording may continue a session of the date; see mayReachBack.
 func (h DateHold) successors(infos []Info) map[string]Info {
 	const longestSession = 7 * 24 * time.Hour
 	begin, end := h.entry.From.Time(), h.entry.Until.Time()
@@ -112,19 +120,27 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 	return next
 }
 
-// hasUntimedBeginning reports whether no site has received the first message of a recording on a line. For example, a capture is down from
+// mayReachBack reports whether no site has received the first message of a recording on a line. For example, a capture is down from
 // Monday noon, and joins the same session on Tuesday. A request server then supplies Monday's afternoon, which gets the time of that join.
-// It does not read a segment that has moved to the bucket, because a seal must not wait for that.
-func hasUntimedBeginning(v *View) bool {
-	lowest, _ := v.Bounds()
+// It is true if that message cannot be read, because protection fails closed.
+func (s holdSearch) mayReachBack(v *View) bool {
+	held := moldcast.SetOf(v.Coverage())
+	lowest := held.Bounds().First
+	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(p Sighting) bool { return p.Seqs().Contains(lowest) })
+	if isWitnessed || v.firstOfLine.Load() == uint64(lowest) {
+		return false
+	}
 	for f := range v.Files() {
-		if f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
+		if s.isUrgent && f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
 			return false
 		}
 	}
 	first, err := v.Cursor(lowest).Next()
-	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(s Sighting) bool { return s.Seqs().Contains(lowest) })
-	return err == nil && first.Flags&moldcast.Repaired != 0 && !isWitnessed
+	if err != nil || first.Flags&moldcast.Repaired != 0 {
+		return true
+	}
+	v.firstOfLine.Store(uint64(lowest))
+	return false
 }
 
 // mayReplace reports whether a recording may have messages of a redundant one.
@@ -139,19 +155,19 @@ func mayReplace(i, redundant Info) bool {
 	return i.Overlaps(redundant.Earliest.Add(-margin), redundant.Latest.Add(margin))
 }
 
-// dueHold returns the hold that covers a recording, or nil.
-func (l holdLog) dueHold(v *View, redundant []Info) *Hold {
+// dueHold returns the hold that covers a recording, or nis.
+func (s holdSearch) dueHold(v *View) *Hold {
 	i := v.Info()
-	for n, h := range l.dates {
-		isReleased := l.released[heldFor{v.name, h.Reason}] > h.position
-		next, hasNext := l.successors[n][i.Channel]
+	for n, h := range s.dates {
+		isReleased := s.released[heldFor{v.name, h.Reason}] > h.position
+		next, hasNext := s.successors[n][i.Channel]
 		isNext := hasNext && next.Ref() == v.ref
-		if !isReleased && (h.covers(i, l.calendars) || isNext && hasUntimedBeginning(v)) {
+		if !isReleased && (h.covers(i, s.calendars) || isNext && s.mayReachBack(v)) {
 			return &Hold{Reason: h.Reason, By: h.entry.By, Time: h.entry.Time}
 		}
 	}
-	for _, r := range redundant {
-		isReleased := l.released[heldFor{v.name, r.Hold.Reason}] > l.placed[r.Ref().String()]
+	for _, r := range s.redundant {
+		isReleased := s.released[heldFor{v.name, r.Hold.Reason}] > s.placed[r.Ref().String()]
 		if !isReleased && mayReplace(i, r) {
 			return r.Hold
 		}
@@ -176,25 +192,27 @@ func heldRedundant(a *Archive) ([]Info, error) {
 }
 
 // DueHolds returns the hold that covers each of some loaded recordings, if it has none of its own yet.
-func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) {
-	l, err := readHoldLog(a)
+func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) { return holdSearch{}.find(a, views) }
+
+func (s holdSearch) find(a *Archive, views []*View) (_ map[*View]*Hold, err error) {
+	s.holdLog, err = readHoldLog(a)
 	if err != nil {
 		return nil, err
 	}
-	redundant, err := heldRedundant(a)
-	if err != nil || len(l.dates)+len(redundant) == 0 {
+	s.redundant, err = heldRedundant(a)
+	if err != nil || len(s.dates)+len(s.redundant) == 0 {
 		return nil, err
 	}
 	infos := infosOf(a.Views())
-	for _, h := range l.dates {
-		l.successors = append(l.successors, h.successors(infos))
+	for _, h := range s.dates {
+		s.successors = append(s.successors, h.successors(infos))
 	}
 	due := map[*View]*Hold{}
 	for _, v := range views {
 		if v.Protection().Hold != nil {
 			continue
 		}
-		if hold := l.dueHold(v, redundant); hold != nil {
+		if hold := s.dueHold(v); hold != nil {
 			due[v] = hold
 		}
 	}
@@ -202,8 +220,10 @@ func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) {
 }
 
 // PlaceDueHolds places the holds of DueHolds. A failure does not stop the others.
-func PlaceDueHolds(a *Archive, views []*View) error {
-	due, failure := DueHolds(a, views)
+func PlaceDueHolds(a *Archive, views []*View) error { return holdSearch{}.place(a, views) }
+
+func (s holdSearch) place(a *Archive, views []*View) error {
+	due, failure := s.find(a, views)
 	for v, hold := range due {
 		e := AuditEntry{Event: history.AuditHold, Session: v.name, Reason: hold.Reason, By: hold.By}
 		if err := a.changeHold(v.ref, e); !errors.Is(err, ErrOnHold) {
@@ -216,7 +236,7 @@ func PlaceDueHolds(a *Archive, views []*View) error {
 // holdWritten is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
 func holdWritten(a *Archive, channel string) {
 	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
-	if err := PlaceDueHolds(a, views); err != nil {
+	if err := (holdSearch{isUrgent: true}).place(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
 	}
 }

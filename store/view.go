@@ -25,6 +25,7 @@ type View struct {
 	lastSegment atomic.Uint64 // the highest number of a segment of rank 0
 	lastJournal atomic.Uint64 // the highest number of a journal with a run
 	isUsed      atomic.Bool   // see UnloadIdle
+	firstOfLine atomic.Uint64 // the first message, once a holdSearch has read that a line has delivered it
 
 	// Only methods of View take mu. It is on the path of a datagram, so it is never
 	// held during I/O.

@@ -3,9 +3,13 @@ package retention_test
 import (
 	"errors"
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -87,6 +91,36 @@ func TestRetentionKeepsARecordingThatHasMissedItsHold(t *testing.T) {
 	}
 	Equal(t, "removed", pruneAll(a), 0)
 	Equal(t, "held", hasOrdinaryHold(d, Day1), true)
+}
+
+// A capture that joins a session of the held date on the next one gets the beginning from a request server, with the time of that join.
+func TestAHeldDateCoversTheNextRecordingUnlessALineHasDeliveredItsBeginning(t *testing.T) {
+	for _, beginning := range []string{"received", "fetched", "partly fetched", "unreadable"} {
+		d := NewDisk()
+		a := d.Writer()
+		r := Must(a.Record(Day1))
+		first := Packet(Day1, nextDate, nextDate+5)
+		switch beginning {
+		case "partly fetched":
+			r.Start(nextDate - 5)
+			fallthrough
+		case "fetched":
+			first.Flags = moldcast.Repaired
+		}
+		Must(r.Append(first))
+		Fill(r, nextDate+5, nextDate+10)
+		Check(r.Close())
+		Check(a.Seal(Ctx, nil))
+		Check(a.Close())
+
+		a = d.Writer()
+		Check(store.HoldDates(a, Must(store.Select(a, userNow, store.WithEmptyDays, "today")), "case 1", "test"))
+		if beginning == "unreadable" {
+			d.Fail(syscall.EIO, ".sst", errorfs.OpOpen, errorfs.OpFileReadAt)
+		}
+		Equal(t, beginning+" is kept", pruneAll(a) == 0, beginning != "received")
+		Check(a.Close())
+	}
 }
 
 func TestAReleaseByNameEndsOnlyOneCase(t *testing.T) {
