@@ -125,12 +125,15 @@ func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = p
 
 // IdleUntil returns the time of the last stored heartbeat that continues a take, or else that of its highest message.
 // The controls are in the order of their arrival. A heartbeat continues nothing after a silence of NewDay, and neither do those after it.
+// If all messages are pruned, so may be the heartbeats after them. The first remaining one then continues the take.
 func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldcast.Stamp {
 	last := h.HeadTime
+	followsPruned := h.Floor >= h.Head
 	for m := range controls {
 		announcesHead := m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next == h.Head
-		if announcesHead && time.Duration(m.Stamp-last) < NewDay {
+		if announcesHead && (followsPruned || time.Duration(m.Stamp-last) < NewDay) {
 			last = max(last, m.Stamp)
+			followsPruned = false
 		}
 	}
 	return last
