@@ -134,8 +134,8 @@ func (pr *probation) agree() {
 		pr.streak = 0
 	}
 	// A restarted sender may begin with the same messages. They are kept for its
-	// take, and nothing new waits behind them.
-	if pr.same == pr.data && pr.Bytes < maxEqual {
+	// take, and nothing new waits behind them. Those of another day are new themselves.
+	if pr.same == pr.data && pr.Bytes < maxEqual && !pr.mayHideNewDay() {
 		pr.due = pr.channel.Now.Add(2 * pr.channel.Heartbeat)
 	}
 }
