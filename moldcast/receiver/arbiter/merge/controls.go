@@ -192,13 +192,14 @@ func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
 
 // isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody
 // has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
-// Nor does the end of a session without messages, because nothing of it can be lost.
+// Nor does the end of a session without messages, because nothing of it can be lost, or any packet of another day.
 func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	unopposed := ch.Now.Sub(max(snd.report.since, t.active)) >= 2*ch.Interval()
 	beginsAgain := p.Kind == moldcast.Heartbeat && (t.Ended || ch.GoesBack(p.First, t.Head))
 	endsEmptySession := p.Kind == moldcast.End && p.First == 1
-	return unopposed && !beginsAgain && !endsEmptySession && !snd.report.doubted
+	isOfOtherDay := time.Duration(p.Stamp-max(t.LastStamp, t.IdleUntil)) >= continuity.NewDay
+	return unopposed && !beginsAgain && !endsEmptySession && !isOfOtherDay && !snd.report.doubted
 }
 
 // noteSeqRegression reports a discontinuity if p continues or ends t at a head that is in doubt.

@@ -27,6 +27,7 @@
 // The take then gets a discontinuity with the reason skipped at its head, in each of these cases:
 //   - That sender continues or ends the take, and has not repeated a stored message.
 //   - It contradicts an earlier packet of its line for two heartbeat intervals, and nobody continues the take.
+//     That does not count after 12 silent hours.
 //   - It withdraws its own claim. One heartbeat is enough for that.
 //
 // The same discontinuity opens if another address continues the take after three silent intervals,
