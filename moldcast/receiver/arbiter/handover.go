@@ -9,8 +9,14 @@ import (
 
 // A Handover has the open sessions of an Arbiter. While the feed is silent, nothing else shows them to its successor.
 type Handover struct {
-	sessions []*merge.Packet // Each only names a session and its date.
+	sessions []*revival
 	isEnding bool
+}
+
+// A revival is one session of a Handover.
+type revival struct {
+	first merge.Packet // stands for the first packet, and only names the session and its date
+	lines merge.LinesAt
 }
 
 // Handover must be called before Close.
@@ -18,10 +24,10 @@ func (a *Arbiter) Handover() Handover {
 	h := Handover{isEnding: a.Ending()}
 	for _, s := range a.sessions {
 		if t := s.router.Current; len(s.router.Takes) > 0 {
-			p := &merge.Packet{Stamp: t.HeadStamp}
-			p.Session = s.id.Session
-			p.Unit = s.id.Unit
-			h.sessions = append(h.sessions, p)
+			r := &revival{first: merge.Packet{Stamp: t.HeadStamp}, lines: t.LinesAtHead()}
+			r.first.Session = s.id.Session
+			r.first.Unit = s.id.Unit
+			h.sessions = append(h.sessions, r)
 		}
 	}
 	return h
@@ -32,8 +38,8 @@ func (a *Arbiter) Handover() Handover {
 func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	a.channel.Now = now
 	a.channel.SawEnd = h.isEnding
-	for _, p := range h.sessions {
-		a.session(p).revived = p
+	for _, r := range h.sessions {
+		a.session(&r.first).revived = r
 	}
 }
 

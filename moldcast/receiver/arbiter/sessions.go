@@ -19,7 +19,7 @@ type session struct {
 	id      ID
 	active  moldcast.Instant // when its last packet arrived
 	early   takes.Queue      // Packets wait here until the stored takes are loaded.
-	revived *merge.Packet    // stands for the first packet after Arbiter.Continue, or is nil
+	revived *revival         // is set by Arbiter.Continue
 	router  *takes.Router
 	filler  *fill.Filler
 }
@@ -111,7 +111,7 @@ func (s *session) firstWaiting() *merge.Packet {
 	case s.router.Loaded:
 		return nil
 	case s.revived != nil:
-		return s.revived
+		return &s.revived.first
 	case len(s.early.Packets) > 0:
 		return &s.early.Packets[0].Packet
 	}
@@ -152,6 +152,9 @@ func (s *session) resume(name moldcast.Session, stored []Stored) {
 		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Writer)
 		t.Resume(st.Held, st.History, st.IdleUntil)
 		t.Recall(st.StaleSenders, st.SeqRegressions)
+		if s.revived != nil {
+			t.RecallLines(s.revived.lines)
+		}
 		loaded = append(loaded, t)
 		senders = st.Senders
 	}

@@ -19,6 +19,32 @@ type failover struct {
 	lines uint64           // a bit for each line that has seen the new address begin there
 }
 
+// LinesAt says which lines have delivered or announced all messages below a number.
+type LinesAt struct {
+	next  moldcast.Seq
+	lines uint64 // a bit for each
+}
+
+// LinesAtHead returns what a successor of the arbiter needs for this rule; see RecallLines.
+func (t *Take) LinesAtHead() LinesAt {
+	at := LinesAt{next: t.Head}
+	for line := range t.channel.Lines {
+		if t.hasLineAt(line, t.Head) {
+			at.lines |= 1 << line
+		}
+	}
+	return at
+}
+
+// RecallLines sets the positions of the lines at the predecessor of the arbiter. No packet may be lost between the two.
+func (t *Take) RecallLines(at LinesAt) { t.earlierLines = at }
+
+// hasLineAt reports whether an address on a line has reached exactly the number next.
+func (t *Take) hasLineAt(line int, next moldcast.Seq) bool {
+	wasThere := t.earlierLines.next == next && t.earlierLines.lines&(1<<line) != 0
+	return wasThere || slices.ContainsFunc(t.SendersOn(line), func(snd *Sender) bool { return snd.reached == next })
+}
+
 // BecomeUnsure makes the packet that continues or ends the take at its head open a discontinuity.
 // The new address has begun with the number first, at the instant began.
 func (t *Take) BecomeUnsure(first moldcast.Seq, began moldcast.Instant) {
@@ -31,7 +57,7 @@ func (t *Take) BecomeUnsure(first moldcast.Seq, began moldcast.Instant) {
 // noteFailover precedes a packet at the head of the failover. Without a server, there is no answer to wait for.
 func (t *Take) noteFailover(snd *Sender) {
 	head := t.failover.head
-	followsOld := snd.reached < head && slices.ContainsFunc(t.SendersOn(snd.Line), func(old *Sender) bool { return old.reached == head })
+	followsOld := snd.reached < head && t.hasLineAt(snd.Line, head)
 	if !followsOld || t.HasRegressedAt(head) {
 		return
 	}

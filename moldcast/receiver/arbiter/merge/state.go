@@ -56,7 +56,8 @@ type signs struct {
 	regressedHead  moldcast.Seq             // the head at which one has contradicted its own line, or 0
 	unsureHead     moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
 
-	failover failover
+	failover     failover
+	earlierLines LinesAt // see RecallLines
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.
