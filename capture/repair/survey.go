@@ -193,15 +193,18 @@ func (p pair) outlastsPruned() bool {
 
 // hasOurLastPacket reports whether the other site has received the number of our last pruned message at the same time, and
 // continues it without a doubt. No bytes are left to compare, and a mere overlap of the times may be due to a lag or a clock.
-func (p pair) hasOurLastPacket(ctx context.Context) bool {
+func (p pair) hasOurLastPacket(ctx context.Context) (bool, error) {
 	next := p.ours.Extent.First
 	for _, lastReceived := range clocksOf(p.source) {
-		seen, _ := lastReceived(ctx, next) // After an error, nothing is shown.
+		seen, err := lastReceived(ctx, next)
+		if err != nil {
+			return false, err
+		}
 		if seen.Next == next && haveOneTime(seen.Time, p.ours.View.Activity().LastTime) {
-			return p.theirs.Declared(moldcast.Range{First: next - 1, Next: next + 1}).Empty()
+			return p.theirs.Declared(moldcast.Range{First: next - 1, Next: next + 1}).Empty(), nil
 		}
 	}
-	return false
+	return false, nil
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
@@ -213,7 +216,6 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
 			p.isAtMissedChange = s.isAtMissedChange(theirs)
-			p.continuesPruned = p.outlastsPruned() && p.hasOurLastPacket(ctx)
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
@@ -304,8 +306,14 @@ func skipBetween(a, b *listing.Recording) int64 {
 	return int64(b.Extent.First - a.Extent.Next)
 }
 
-// compare sets the Match.
+// compare sets the Match and continuesPruned.
 func (p *pair) compare(ctx context.Context) (err error) {
+	if p.outlastsPruned() {
+		p.continuesPruned, err = p.hasOurLastPacket(ctx)
+		if err != nil {
+			return err
+		}
+	}
 	p.Match, err = compare.Takes(ctx, p.ours, p.theirs, p.read)
 	if errors.Is(err, errOtherTake) {
 		return nil
@@ -344,7 +352,7 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	hasSwitched := func(p pair) bool {
 		return p.mayHaveSwitched(r) && p.mayHaveSwitched(p.ours) != p.mayHaveSwitched(p.theirs)
 	}
-	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) || switchesUnseen(pairs) {
+	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) || switchesUnseen(r, pairs) {
 		return true
 	}
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
@@ -396,13 +404,14 @@ func (p pair) doubtsOnlyAPart() bool {
 	return isWhollyDoubted && p.IsSameTake() && !p.theirs.Declared(p.Equal).Includes(p.Equal)
 }
 
-// switchesUnseen reports whether the recording of some pairs leaves one take of the other site, and ends in another.
+// switchesUnseen reports whether r leaves one take of the other site, and ends in another.
 // It has no doubt there if that take has continued with exactly the next number, so only these messages show the mix.
-func switchesUnseen(pairs []pair) bool {
+func switchesUnseen(r *listing.Recording, pairs []pair) bool {
 	return slices.ContainsFunc(pairs, func(later pair) bool {
 		q := later.Unequal.First
 		isLeft := func(p pair) bool {
-			endsAtSwitch := p.Equal.Next == later.Unequal.Next
+			// If the other site has mixed the takes, its copy of our beginning may end at the switch too. Only the order shows who has.
+			endsAtSwitch := p.Equal.Next == later.Unequal.Next && p.partnerOf(r).From < later.partnerOf(r).From
 			return p.IsEqualIn(moldcast.Only(q)) && (p.Unequal.First > q || endsAtSwitch)
 		}
 		isExplained := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
