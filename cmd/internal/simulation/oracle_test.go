@@ -58,7 +58,7 @@ type knowledge struct {
 	allowedHours map[string]int // all that the operator has given, with the first day on which they may apply
 	held         map[int]bool   // by day
 	heldInBackup map[int]bool
-	isLongAgo    map[*take]bool // A restore has brought only messages that were over 12 hours old.
+	isLongAgo    map[*take]bool // A restore has copied only messages that were over 12 hours old.
 	prunedBefore time.Time      // the latest limit of a prune
 	sessions     []string       // the names that the archive has shown
 	needsRepair  bool           // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
