@@ -120,8 +120,7 @@ func (r *Recording) HasStartedLate() bool {
 // packets, the stored ones do not show where the start was, and a copy must know of all that may be lost.
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
-	hasRefusedFirst := r.From+moldcast.Stamp(moldcast.ClockSkew) < store.PacketTimes(r.View).From // see timesOf
-	if !r.HasStartedLate() || hasRefusedFirst {
+	if !r.HasStartedLate() || r.mayHaveRefusedFirst() {
 		return
 	}
 	held := moldcast.SetOf(r.Held)
@@ -130,6 +129,21 @@ func (c *collector) cutUnseenBeginning() {
 		lowest = min(lowest, e.lowest.First)
 	}
 	r.Extent.First = max(r.Extent.First, lowest)
+}
+
+// mayHaveRefusedFirst reports whether a full disk has refused packets before the stored ones.
+func (r *Recording) mayHaveRefusedFirst() bool {
+	const skew = moldcast.Stamp(moldcast.ClockSkew)
+	refused := RefusedTime(r.View)
+	if refused == 0 {
+		return false
+	}
+	beginsBeforePackets := r.From+skew < store.PacketTimes(r.View).From // see timesOf
+
+	// If a clock is set back, a later packet has the earliest time. After an error, this time is 0.
+	held := moldcast.SetOf(r.Held)
+	first, _ := store.TimeOf(r.View, held.Bounds().First)
+	return beginsBeforePackets || refused <= first+skew
 }
 
 // uptimes has the running times and the restarts that all recordings of a channel show.
