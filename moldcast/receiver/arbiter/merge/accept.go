@@ -213,7 +213,8 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 // be silent when there is room again. Only this packet can then show that a source of repairs holds the same take.
 func (t *Take) keepRefused(p *moldcast.Piece) {
 	isHighest := p.Range().Next > t.refused.Range().Next
-	if !t.HasMessages() && isHighest {
+	mayBeRestart := t.channel.GoesBack(p.First, t.refused.First) // The packet of the earlier take would contradict a later one.
+	if !t.HasMessages() && (isHighest || mayBeRestart) {
 		buffer := t.refused.Msgs.Framed()[:0]
 		t.refused = *p
 		t.refused.Msgs = moldcast.MessagesOf(append(buffer, p.Msgs.Framed()...), p.Msgs.Len())
