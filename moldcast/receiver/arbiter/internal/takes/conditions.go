@@ -151,11 +151,15 @@ func (pr *probation) onlyFillsAfterPause() bool {
 	return !pr.targetLive && pr.fills > 0 && pr.same+pr.different == 0
 }
 
-// repeatsPrunedAfterPause reports whether pr begins among the pruned messages of a silent take, so that nothing can be compared.
+// repeatsPrunedAfterPause reports whether pr repeats pruned numbers of a silent take, so that nothing can be compared.
 // A restart looks the same, and continuing the take would discard its messages.
 func (pr *probation) repeatsPrunedAfterPause() bool {
-	isPruned := pr.First < pr.target.Floor() && pr.First < pr.from
-	return isPruned && pr.sharesNoMessage() && !pr.targetLive && !pr.channel.Offline
+	return pr.repeatsPruned() && !pr.targetLive && !pr.channel.Offline
+}
+
+// repeatsPruned reports whether pr begins among the pruned messages of its target, and has no message in common with it.
+func (pr *probation) repeatsPruned() bool {
+	return pr.First < pr.target.Floor() && pr.First < pr.from && pr.sharesNoMessage()
 }
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to pr.

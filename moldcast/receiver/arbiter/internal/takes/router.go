@@ -168,7 +168,7 @@ func (s *Router) screen(snd *sender, p *merge.Packet) bool {
 	}
 	if t := s.targetOf(snd, p); t != nil {
 		pr := snd.probation
-		followsRestart := pr != nil && pr.conflicts() && p.First == pr.Next
+		followsRestart := pr != nil && p.First == pr.Next && (pr.conflicts() || pr.repeatsPruned())
 		return t.Screen(snd.Sender, p, followsRestart)
 	}
 	return !snd.IsOutvoted()
