@@ -146,8 +146,10 @@ func (p pair) mayBeOfTwoDays() bool {
 		return false
 	case p.agreement == compare.Incomparable:
 		a, b := store.PacketTimes(p.x.view), store.PacketTimes(p.y.view)
-		areKnown := a.From != 0 && b.From != 0
-		return areKnown && time.Duration(-a.Overlap(b)) >= moldcast.NewDay
+		if a.From == 0 || b.From == 0 { // A node with a new ID may upload only the last notes of a take. Its name then shows the day.
+			return p.x.part.ref.Session != p.y.part.ref.Session
+		}
+		return time.Duration(-a.Overlap(b)) >= moldcast.NewDay
 	}
 	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime) // Two days may begin alike.
 }
