@@ -232,7 +232,8 @@ func Describe(v *store.View) *Recording {
 func timesOf(v *store.View) store.Times {
 	times := store.PacketTimes(v)
 	if refused := RefusedTime(v); refused != 0 || times.From == 0 {
-		times.Add(store.CaptureBegan(v), refused)
+		times.Add(refused)
+		times.Add(moldcast.MinNonZero(store.CaptureBegan(v), times.From)) // After a prune, only a capture of a later day may be left.
 	}
 	return times
 }

@@ -106,6 +106,8 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 		return false // A restart of the sender during a chosen stop changes nothing of what was recorded.
 	case d.Reason == moldcast.Undecided && d.Time > s.Date.To:
 		return false // The first packets of a morning wait beside yesterday's take, but their loss is not of yesterday.
+	case d.Reason == moldcast.Replaced && d.Range.First == s.DateSeqs.Next:
+		return true // The message that closes the date may be of another take.
 	case d.IsDiscontinuity():
 		return d.Range.Intersect(s.DateSeqs.Widen()).Len() > 1 || d.Range.Overlaps(s.DateSeqs)
 	}

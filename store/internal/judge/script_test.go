@@ -34,7 +34,7 @@ import (
 //	S heartbeat, S end       with the next number, or with another one as in "heartbeat 7"; "until 17:00" repeats it
 //	S wants 1                the capture requests the beginning
 //	S fetched 5..9           these messages are stored without a measured time
-//	S doubt 4..10            a possible restart; "accepted", "damaged", "pruned" and "refused" take a range too
+//	S doubt 4..10            a possible restart; "replaced", "accepted", "damaged", "pruned" and "refused" take a range too
 //	S undecided              a kill loses packets that wait beside the take
 //
 // A packet that ends with "peer" or "venue" has the time of that clock. In a bucket, the lines of a
@@ -202,6 +202,8 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 		t.Seqs = t.Seqs.Span(argument)
 	case "doubt":
 		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Skipped, Range: argument})
+	case "replaced":
+		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Replaced, Range: argument})
 	case "undecided":
 		t.Doubts = append(t.Doubts, moldcast.Doubt{Reason: moldcast.Undecided, Range: moldcast.Only(t.Seqs.Next), Time: at})
 	case "accepted":
