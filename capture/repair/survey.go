@@ -491,7 +491,10 @@ func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
 // isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
 func (s *survey) isSecondCopy(r *listing.Recording) bool {
 	theirs := s.takeOf(r)
-	return theirs != nil && slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
+	if theirs == nil || len(theirs.Held) == 0 { // Without a message, it fits any take of its time.
+		return false
+	}
+	return slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
 		staysInDoubt := o.Declared(o.Extent).Next > theirs.Extent.Next+1 // Such a recording must not replace a sound one.
 		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs && !staysInDoubt
 	})
