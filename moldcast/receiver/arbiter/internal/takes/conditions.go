@@ -101,7 +101,8 @@ func (pr *probation) mayHideNewDay() bool {
 	skips := pr.First > t.HighWaterMark
 	if !t.HasMessages() {
 		goesBack := pr.First < t.HighWaterMark && !pr.onlyLaterControls()
-		return (skips || goesBack) && !pr.channel.Offline && pr.nextDay()
+		mayBeAnyDay := t.HighWaterMark == 1 // Each session begins with that number.
+		return (skips || goesBack || mayBeAnyDay) && !pr.channel.Offline && pr.nextDay()
 	}
 	addsMessages := pr.data > 0 || skips
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike

@@ -37,7 +37,7 @@
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
 //
 // Two days may begin with the same messages. So after 12 silent hours, the first 100 messages never show that a take continues.
-// If a take has only heartbeats or pruned messages, only its exact next number continues it then.
+// If a take has only heartbeats or pruned messages, only its exact next number continues it then, unless that is 1.
 //
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
 // the head count if a source holds what they announce, if that is at most 100 messages, or after a cut.
