@@ -14,14 +14,20 @@ func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(c
 // drawFeatures switches each feature on or off. It is more often on if the swarm touches it, and always if the swarm needs it.
 func drawFeatures(rng *rand.Rand, swarm []*kind) features {
 	f := features{"feed": pick(rng, mold, mold, nyse, cboe, iex, cme), "days": fmt.Sprint(pick(rng, 1, 2, 2, 3, 3, 5))}
-	maybe := func(oneIn int, name string, values ...string) {
+	if rng.IntN(5) == 0 {
+		f["alone"] = "" // There is only site a.
+	}
+
+	// Some faults need many features at once, and others are hidden by any one. So some plants have most, and some almost none.
+	weight := pick(rng, 0.2, 1, 3)
+	maybe := func(oneIn float64, name string, values ...string) {
+		isChosen := rng.Float64() < weight/(weight+oneIn-1)
 		isNeeded := slices.ContainsFunc(swarm, func(k *kind) bool { return k.needs == name })
 		isTouched := slices.ContainsFunc(swarm, func(k *kind) bool { return slices.Contains(strings.Fields(k.touches), name) })
-		if isNeeded || isTouched && rng.IntN(3) == 0 || rng.IntN(oneIn) == 0 {
+		if isNeeded || isTouched && rng.IntN(3) == 0 || isChosen {
 			f[name] = pick(rng, values...)
 		}
 	}
-	maybe(5, "alone", "")    // There is only site a.
 	maybe(2, "lines", "2")   // Each site has lines A and B.
 	maybe(2, "server", "")   // The venue answers requests.
 	maybe(4, "week", "")     // One session lasts for all days.
