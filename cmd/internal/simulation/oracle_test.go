@@ -447,8 +447,11 @@ func (s *site) checkDurable(l *ledger, c *content) {
 		isHeld := s.held[dayOf(m.packet.sent)] && l == s.inArchive
 		isOnlyInBucket := s.isDamaged && l == s.inArchive && s.inBucket.since[m] != 0 // A damaged manifest may have named that copy.
 		switch {
-		case c.isReadable[m], since+syncTime > w.now(), isOnlyInBucket:
-		case l.forgives, s.mayDelete(m) && !isHeld && l != s.inBucket:
+		case c.isReadable[m], isOnlyInBucket:
+		case s.mayDelete(m) && !isHeld && l != s.inBucket: // A later hold cannot keep it, even if it was only just stored.
+			delete(l.since, m)
+		case since+syncTime > w.now():
+		case l.forgives:
 			delete(l.since, m)
 		default:
 			lost = append(lost, m)
