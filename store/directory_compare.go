@@ -159,7 +159,12 @@ func (l logged) of(v *View, log *inventory.Log) *logged {
 
 // compareWith reads the manifest once more, because it may be older than the log, and replaces the value.
 func (d *directory) compareWith(v *View, log *logged) {
-	log.folder.HasRuns = len(v.contents().runs) > 0
+	runs := v.contents().runs
+	log.folder.HasRuns = len(runs) > 0
+	log.folder.Captures = nil
+	for _, r := range runs {
+		log.folder.Captures = append(log.folder.Captures, r.file().Captures...)
+	}
 	log.folder.IsDeleted = !log.folder.HasRuns && !d.has(v.ref)
 	v.Replace(func(old Sealed) Sealed {
 		s := old.sources.refreshed(d.disk, v.ref)

@@ -198,6 +198,8 @@ type Folder struct {
 	HasRuns    bool // a journal has a part of it
 	HasActions bool // its manifest shows a hold or a snapshot
 
+	Captures []ledger.CaptureInfo // of its parts in journals
+
 	isHeld         bool
 	mayLackJournal bool
 	lostJournals   map[uint64]moldcast.Stamp // since when each had a part of it
@@ -227,12 +229,14 @@ func lastPacketOf(segments []Segment) (last moldcast.Stamp) {
 }
 
 // reopenedAfter returns when a capture first opened the recording after a time, or 0. A recording has one writer, so the earlier one had stopped.
-func reopenedAfter(segments []Segment, at moldcast.Stamp) moldcast.Stamp {
+func (f Folder) reopenedAfter(segments []Segment, at moldcast.Stamp) moldcast.Stamp {
+	var captures []ledger.CaptureInfo
 	for _, s := range segments {
-		for _, c := range s.Info.Captures {
-			if c.Started.After(at.Time()) {
-				return moldcast.StampOf(c.Began)
-			}
+		captures = append(captures, s.Info.Captures...)
+	}
+	for _, c := range append(captures, f.Captures...) {
+		if c.Started.After(at.Time()) {
+			return moldcast.StampOf(c.Began)
 		}
 	}
 	return 0
@@ -247,7 +251,7 @@ func (c *Comparison) AddFolder(in Input, f Folder) {
 			c.LostTimes.Add(f.lostJournals[number])
 			fault := Files.faultAbout(DeletedJournal, disk.JournalName(number), name)
 			fault.Since = min(lastPacketOf(c.Segments[:earlier]), f.lostJournals[number])
-			fault.Until = reopenedAfter(c.Segments[earlier:], f.lostJournals[number])
+			fault.Until = f.reopenedAfter(c.Segments[earlier:], f.lostJournals[number])
 			c.report(in, fault)
 		}
 	}
