@@ -333,7 +333,7 @@ func TestStrangersTakeIsNotContinued(t *testing.T) {
 	for _, isStranger := range []bool{false, true} {
 		r := checked(a.RecordNew("test", checked(moldcast.ParseSession("DAY"))))
 		r.Start(1)
-		r.SetProvenance(moldcast.Provenance{Stranger: isStranger})
+		r.SetProvenance(moldcast.Provenance{UnknownSender: isStranger})
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}

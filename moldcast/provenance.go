@@ -11,9 +11,9 @@ type Provenance struct {
 	// Substitute is the first substitute that has added a message or an End of Session.
 	Substitute netip.Addr `json:"substitute,omitzero"`
 
-	// Stranger means that the recording does not count as the venue's. It is never the
-	// current or the latest one, and no server answers from it.
-	Stranger bool `json:"stranger,omitempty"`
+	// UnknownSender means that the recording came from an address that was not known to be the venue's.
+	// Such a recording is never the current or the latest one, and no server answers from it.
+	UnknownSender bool `json:"stranger,omitempty"`
 
 	// Deleted means that a user has deleted the whole recording, such as a wrong import.
 	Deleted bool `json:"deleted,omitempty"`
@@ -23,7 +23,7 @@ type Provenance struct {
 }
 
 // IsVoid reports whether the recording counts for no day and no verdict. Nothing continues or serves it.
-func (p Provenance) IsVoid() bool { return p.Stranger || p.Deleted || p.Redundant }
+func (p Provenance) IsVoid() bool { return p.UnknownSender || p.Deleted || p.Redundant }
 
 // A StaleSender is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
 type StaleSender struct {

@@ -541,7 +541,7 @@ func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 					a = there
 				}
 				w := testWriter(t, a, r.channel, testSession(t, r.session), r.take)
-				w.SetProvenance(moldcast.Provenance{Stranger: r.open == "stranger"})
+				w.SetProvenance(moldcast.Provenance{UnknownSender: r.open == "stranger"})
 				w.Start(1)
 				feed{first: 1}.write(t, w, 1, r.head)
 				if r.open == "" {

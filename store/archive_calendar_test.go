@@ -18,7 +18,7 @@ func TestTheUnitsOfTheKeyOrOfTheLastTradingDayAreExpected(t *testing.T) {
 		return store.Info{Channel: fmt.Sprint(channel, ".", n), Feed: feed.CboeName, Unit: n, Earliest: &at, Latest: &at}
 	}
 	stranger := unit("cboe", 7, 9, 12)
-	stranger.Stranger = true
+	stranger.UnknownSender = true
 	otherFeed := unit("cboe", 0, 20, 12)
 	otherFeed.Channel = "cboe"
 	otherFeed.Feed = "moldudp64"

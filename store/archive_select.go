@@ -556,7 +556,7 @@ func (day Day) Absence() Absence {
 			absent.Deleted = append(absent.Deleted, d.Ref().String())
 		case d.Redundant && d.reaches(day.Date, day.Date):
 			absent.Redundant = append(absent.Redundant, d.Ref().String())
-		case d.Stranger && d.reaches(day.Date, day.Date):
+		case d.UnknownSender && d.reaches(day.Date, day.Date):
 			absent.Strangers = append(absent.Strangers, d.Ref().String())
 		case isAside(d.Info, "") || d.first > day.Date:
 		case d.last >= day.Date && !day.isSkippedBy(d):

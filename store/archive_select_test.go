@@ -213,7 +213,7 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
-	stranger := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), Stranger: true}
+	stranger := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), UnknownSender: true}
 	record := func(session string, by moldcast.Provenance, daysAgo int) {
 		at := moldcast.StampOf(now.AddDate(0, 0, -daysAgo))
 		r := Must(a.RecordNew("c", Must(moldcast.ParseSession(session))))

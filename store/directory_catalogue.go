@@ -80,7 +80,7 @@ const Forever = ledger.Forever
 func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 	infos, err := a.loadFound(func(x *index.Index) []Ref { return x.Newest(channel, upTo) })
 	// These may not count as the newest of their channel, and the index does not know that.
-	isUnfit := func(i Info) bool { return i.Stranger || i.Fault != "" && i.Messages == 0 }
+	isUnfit := func(i Info) bool { return i.UnknownSender || i.Fault != "" && i.Messages == 0 }
 	if slices.ContainsFunc(infos, isUnfit) {
 		return a.During(channel, 0, Forever)
 	}
@@ -127,7 +127,7 @@ func (a *Archive) Follow() error {
 		return append(others, refs...), err
 	})
 	a.noteFollowed(refs)
-	if slices.ContainsFunc(refs, func(r Ref) bool { return a.view(r).Activity().Stranger }) { // as in newest
+	if slices.ContainsFunc(refs, func(r Ref) bool { return a.view(r).Activity().UnknownSender }) { // as in newest
 		return a.Refresh()
 	}
 	return err

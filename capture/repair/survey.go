@@ -76,7 +76,7 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 		s.copies[r.CopyOf]++
 	}
 	// A deleted recording stays in the list, so that it is not fetched again.
-	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
+	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().UnknownSender })
 	return s, s.addPairs(ctx, site, s.theirs)
 }
 

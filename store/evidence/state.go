@@ -144,7 +144,7 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	if info.Redundant {
 		words = append(words, "mixes or repeats takes that other recordings hold")
 	}
-	if info.Stranger {
+	if info.UnknownSender {
 		words = append(words, "sent by the stranger "+info.Sender.String())
 	} else if info.Substitute.IsValid() {
 		words = append(words, "has messages of the new sender "+info.Substitute.String())

@@ -173,7 +173,7 @@ func (r *Report) leaveOutStrangers() {
 			return true
 		}
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
-		isLeftOut := x.Stranger && x.Fault == "" && !hasDamage
+		isLeftOut := x.UnknownSender && x.Fault == "" && !hasDamage
 		if isLeftOut {
 			r.Strangers = append(r.Strangers, x.Ref().String())
 		}

@@ -91,8 +91,8 @@ func TestAChangeOfRecordingIsNotCompleteAcrossALossOrAnOutage(t *testing.T) {
 func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 	addr := netip.MustParseAddr("10.0.0.9")
 	for by, want := range map[moldcast.Provenance]store.Verdict{
-		{Sender: addr, Stranger: true}:   store.Intact,
-		{Sender: addr, Substitute: addr}: store.Incomplete,
+		{Sender: addr, UnknownSender: true}: store.Intact,
+		{Sender: addr, Substitute: addr}:    store.Incomplete,
 	} {
 		d := NewDisk()
 		a := d.Writer()
@@ -106,7 +106,7 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		reader := d.Reader()
 		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
 		Equal(t, "verdict", report.Verdict, want)
-		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.Stranger)
+		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.UnknownSender)
 		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
 }

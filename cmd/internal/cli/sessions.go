@@ -126,7 +126,7 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 		if r.Redundant {
 			state += ",redundant"
 		}
-		if r.Stranger {
+		if r.UnknownSender {
 			state += ",stranger"
 		}
 		t.Row(r.Ref(), state, r.Verdict, zone.Time(r.FirstTime), zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))

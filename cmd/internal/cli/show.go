@@ -311,7 +311,7 @@ func printSenders(t term.Table, d report.Detail) {
 		t.Row("senders", strings.Trim(fmt.Sprint(d.Senders), "[]"))
 	}
 	switch p := d.Provenance; {
-	case p.Stranger:
+	case p.UnknownSender:
 		t.Rowf("sender", "%v, an unknown one; the recording does not count as the venue's", p.Sender)
 	case p.Substitute.IsValid():
 		t.Rowf("sender", "%v, a substitute, has sent some or all of it", p.Substitute)

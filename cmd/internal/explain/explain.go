@@ -178,7 +178,7 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	if r.IsRaw() {
 		add(RawCaveat, "")
 	}
-	if r.Stranger {
+	if r.UnknownSender {
 		add(labelStranger, "from "+r.Sender.String())
 	}
 }

@@ -12,7 +12,7 @@ func TestTheLastLineStaysShortAndNamesWhatIsMissing(t *testing.T) {
 	var list []store.Summary
 	for i := range uint64(20) {
 		info := store.Info{Channel: strings.Repeat("c", 40), Extent: store.Extent{Messages: 1 << 40, Missing: 155, NeverRecorded: i}}
-		info.Stranger = i > 2
+		info.UnknownSender = i > 2
 		info.PrunedMessages = i / 5 << 40
 		info.Unsequenced = i / 10 << 40
 		list = append(list, store.Summary{Info: info, HoleList: make([]moldcast.Hole, 155)})
