@@ -1,6 +1,7 @@
-// Package cli is the command line of moldtape. Each command has one file with its
-// flags, one call into another package, and its output. Scripts rely on the
-// names, defaults, JSON fields and exit codes.
+// Package cli is the command line of moldtape. Scripts rely on its names, defaults, JSON fields and exit codes.
+//
+// The file cmd_NAME.go has the flags of the command NAME, its call into the package that does the work, and its
+// text output. Subcommands and larger parts are in cmd_NAME_part.go. All other files are shared by several commands.
 package cli
 
 import (

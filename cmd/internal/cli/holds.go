@@ -24,27 +24,6 @@ type holdCommand struct {
 	isRelease bool
 }
 
-func newHoldCommand(e *env) command {
-	return (&holdCommand{env: e}).complete(command{
-		use:     "hold RECORDING... --reason TEXT",
-		writes:  true,
-		short:   "Protect a recording or a day from prune and from the retention of a capture.",
-		long:    "A date selects every recording that has a part of that day, also those that are added later.\nAn existing hold keeps its reason.",
-		example: "moldtape hold itch/000007525B --reason 'case 2026-17'\nmoldtape hold itch/2026-12-23 --reason 'case 2026-18'",
-	})
-}
-
-func newReleaseCommand(e *env) command {
-	return (&holdCommand{env: e, isRelease: true}).complete(command{
-		use:    "release RECORDING... --reason TEXT",
-		writes: true,
-		short:  "End the hold of a recording or a day.",
-		long: `A date ends no hold of a recording that also has a part of another day, and none if the holds have different reasons.
-Release those recordings by their names.`,
-		example: "moldtape release itch/000007525B --reason 'case closed'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
-	})
-}
-
 const holdAdvice = "repeat the command with the URL of the bucket as --archive"
 
 // complete adds to spec the flag and the call that hold and release share.

@@ -15,7 +15,7 @@ type generateCommand struct {
 	Filter []netip.AddrPort `name:"filter" help:"Use only this destination."`
 }
 
-func newGenerateCommand(e *env) command {
+func newConfigGenerateCommand(e *env) command {
 	c := &generateCommand{env: e}
 	return command{
 		use:   "generate FILE...",

@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+)
+
+// checkResult is "config check --json".
+type checkResult struct {
+	OK       bool           `json:"ok"`
+	Faults   config.Faults  `json:"faults,omitempty"`
+	Config   *config.Config `json:"config,omitempty"`
+	Warnings config.Faults  `json:"warnings,omitempty"`
+}
+
+func configCheck(ctx context.Context, e *env, file string) error {
+	cfg, err := config.Check(file, e.overrides)
+	var faults config.Faults
+	if errors.As(err, &faults) {
+		printEach(e.stderr, "%v", faults)
+		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
+	}
+	warnings := slices.Concat(cfg.Warnings, node.CheckHost(ctx, cfg))
+	result := "no fault"
+	if len(warnings) > 0 {
+		result = "valid, but " + term.Count(len(warnings), "warning")
+	}
+	defer printEach(e.stderr, "%v", warnings) // Above a long table, they would scroll away.
+	return e.printResult(checkResult{OK: true, Warnings: warnings, Config: cfg}, func(w io.Writer) {
+		printChannels(w, cfg)
+		term.Fprintf(w, "%s: %s, %s\n", file, term.Count(len(cfg.Channels), "channel"), result)
+	})
+}
+
+// printChannels lists the channels of a capture or of a replay.
+func printChannels(w io.Writer, cfg *config.Config) {
+	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REQUEST SERVER", "RECOVERY", "SERVES")
+	for i, s := range cfg.ChannelServices() {
+		c := cfg.Channels[i]
+		lines := firstOf(c.Lines, firstOf(c.To, "none"))
+		if len(c.Lines) == 0 {
+			c.Feed = "as recorded"
+		}
+		t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))
+	}
+	t.Flush()
+}
+
+// servedText names the servers of a channel.
+func servedText(s config.Services) string {
+	isServed := map[string]bool{"requests": s.Requests != "", "snapshots": s.Snapshots.IsSet(), "streams": s.Streams != ""}
+	maps.DeleteFunc(isServed, func(_ string, is bool) bool { return !is })
+	names := strings.Join(slices.Sorted(maps.Keys(isServed)), ", ")
+	return cmp.Or(names, "none")
+}
+
+// firstOf returns the first item of a list, and how many follow.
+func firstOf[T any](list []T, none string) string {
+	if len(list) == 0 {
+		return none
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%v +%d", list[0], len(list)-1), " +0")
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+func newEvidenceExportCommand(e *env) command {
+	var f struct {
+		Output string `name:"output" arg:"DIR" help:"Write into this new or empty folder."`
+	}
+	return command{
+		use:   "export RECORDING... -o DIR",
+		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
+		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
+A date selects every recording that has a part of that day, and the statements judge its trading hours.
+It prints the auditor's command.
+The exit code is 1 if that would fail, or would show less than the archive knows.`,
+		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
+		groups:  []string{"Flags: output"},
+		flags:   &f,
+		run: func(ctx context.Context, names []string) error {
+			if f.Output == "-" {
+				return usagef("-o: want the name of a folder")
+			}
+			return e.withArchive(func(a *store.Archive) error { return exportEvidence(ctx, e, a, names, f.Output) })
+		},
+	}
+}
+
+func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
+	update, end := e.progress("verify")
+	judged, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, OnlyHours: true, Progress: update})
+	end()
+	if err != nil {
+		return err
+	}
+	selection, err := e.findRecordings(a, store.Everything, names...)
+	if err != nil {
+		return err
+	}
+	var wholeDays []time.Time
+	for _, day := range selection.Days {
+		noteAbsence(e, day.Absence())
+		if start, err := time.ParseInLocation(time.DateOnly, day.Date, e.zone.Location); err == nil && day.Channel == "" {
+			wholeDays = append(wholeDays, start)
+		}
+	}
+	required, err := evidence.Required(ctx, a, wholeDays) // The auditor's check of a day needs these too.
+	if err != nil {
+		return err
+	}
+	refs := slices.Concat(selection.Refs, required)
+	for _, r := range judged.Recordings { // A period may reach beyond its date.
+		refs = append(refs, r.Ref())
+	}
+	slices.SortFunc(refs, store.Ref.Compare)
+	update, end = e.messageProgress("export")
+	exported, err := evidence.Export(ctx, a, slices.Compact(refs), folder, update)
+	end()
+	if err != nil {
+		return err
+	}
+	exported.CompareHours(judged.Days, e.zone.Now())
+	_ = e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }) // Main reports a failed write.
+	return reportProblems(ctx, e, exported.Notes, exported.Problems)
+}
+
+func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDay bool) {
+	printStated(w, x.Recordings, "message")
+	printDays(w, zone, x.Report)
+	root := "none"
+	if x.IsStamped {
+		root = "TSA-ROOT.pem"
+	}
+	words := []string{"sh check.sh KEY.pub", root, x.Days}
+	for _, r := range x.Recordings {
+		words = append(words, term.ShellWord(r.Session))
+	}
+	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
+	term.Fprintln(w, "   ", strings.Join(words, " "))
+	if hasWholeDay {
+		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
+	}
+}
