@@ -154,7 +154,7 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
 		return 0
 	}
-	cursor := v.Controls(held.Head)
+	cursor := v.Controls(held.HighWaterMark)
 	return continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {
 		for {
 			m, err := cursor.Next()
@@ -217,7 +217,7 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.SetTimestamps(c.cfg.Receiver.Timestamps)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	log := s.logOf(rec)
-	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.HighWaterMark}.String(), "holes", len(held.Holes))
 	r := &recording{
 		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), released: make(chan struct{}),

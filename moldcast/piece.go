@@ -121,16 +121,17 @@ type ControlPacket struct {
 
 // Held describes the stored take that a receiver continues.
 type Held struct {
-	// First is the first message, Next the first missing one, and Head is one past
-	// the highest. All three are 0 for a new session.
-	First, Next, Head Seq
-	Holes             []Hole
-	Discontinuities   []Doubt // the possible restarts that are open
-	HeadTime          Stamp   // the time of the highest message; without one, that of the latest packet, or 0
-	Skew              Stamp   // its Piece.Skew, within 10 ms
-	Ended             bool
-	End               Seq // one past the last message, when Ended
-	Floor             Seq // retention has deleted all messages below it; may be 0
+	// First is the first message, Next the first missing one, and HighWaterMark is one past
+	// the highest that is known to exist. All three are 0 for a new session.
+	First, Next, HighWaterMark Seq
+
+	Holes           []Hole
+	Discontinuities []Doubt // the possible restarts that are open
+	HeadTime        Stamp   // the time of the highest message; without one, that of the latest packet, or 0
+	Skew            Stamp   // its Piece.Skew, within 10 ms
+	Ended           bool
+	End             Seq // one past the last message, when Ended
+	Floor           Seq // retention has deleted all messages below it; may be 0
 }
 
 // WidenedDiscontinuities returns the discontinuities that have lost a side to damage. Each then reaches to the

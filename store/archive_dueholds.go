@@ -126,7 +126,7 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 func (s holdSearch) mayReachBack(v *View) bool {
 	held := moldcast.SetOf(v.Coverage())
 	lowest := held.Bounds().First
-	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(p Sighting) bool { return p.Seqs().Contains(lowest) })
+	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(p Observation) bool { return p.Seqs().Contains(lowest) })
 	if isWitnessed || v.firstOfLine.Load() == uint64(lowest) {
 		return false
 	}

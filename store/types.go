@@ -28,8 +28,8 @@ type (
 	// A Restart is the change from one capture process of a site to its next one.
 	Restart = ledger.Restart
 
-	// A Sighting is a packet with a measured time.
-	Sighting = ledger.Sighting
+	// An Observation is a packet with a measured time.
+	Observation = ledger.Observation
 
 	// Times are the earliest and the latest of some times.
 	Times = ledger.Times

@@ -83,7 +83,7 @@ func (v *View) Activity() Activity {
 	return Activity{
 		Local: h.recording != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
 		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.provenance(),
-		Blank: h.ledger.Revision == 0 && h.ledger.Limit() == 0,
+		Blank: h.ledger.Revision == 0 && h.ledger.HighWaterMark() == 0,
 	}
 }
 
@@ -92,7 +92,7 @@ func (v *View) Activity() Activity {
 func (v *View) Bounds() (first, head moldcast.Seq) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.ledger.First(), v.holdings.ledger.Head()
+	return v.holdings.ledger.FirstRetained(), v.holdings.ledger.Head()
 }
 
 // Covers returns the leading part of r that is entirely stored or entirely not
@@ -223,7 +223,7 @@ func (v *View) Groups() []string {
 func (v *View) Extent() moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return moldcast.Range{First: v.holdings.ledger.First(), Next: v.holdings.ledger.Limit()}
+	return moldcast.Range{First: v.holdings.ledger.FirstRetained(), Next: v.holdings.ledger.HighWaterMark()}
 }
 
 // Held returns what a capture or repair continues from. It reads the disk only

@@ -123,7 +123,7 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 func (v *View) skipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
 	h := &v.holdings
-	first := max(h.ledger.First(), from)
+	first := max(h.ledger.FirstRetained(), from)
 	segments := h.segments
 	start := h.ledger.Head()
 	if h.recording != nil {

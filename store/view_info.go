@@ -33,11 +33,11 @@ func (v *View) Info() Info {
 	i := Info{
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: h.state(),
 		Extent: Extent{
-			FirstSeq: l.First(), NextSeq: l.Next(), DurableSeq: l.Reach(&l.Settled), HeadSeq: l.Head(),
+			FirstSeq: l.FirstRetained(), NextSeq: l.FirstMissing(), DurableSeq: l.FirstUnsettled(), HeadSeq: l.Head(),
 			Messages: l.Held.Count(), NeverRecorded: uint64(max(l.Origin(), 1) - 1),
 		},
 		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
-		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next()},
+		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.FirstUnsynced() < l.FirstMissing()},
 		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy,
 		LoopOf: l.Feed.LoopOf, Provenance: h.provenance(),
 	}

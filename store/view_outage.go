@@ -268,9 +268,9 @@ func QuietOf(v *View) time.Duration {
 	return cmp.Or(stored, v.Info().Properties().Quiet)
 }
 
-// ReadSightings passes on the numbered heartbeats and ends of the lines.
+// ReadObservations passes on the numbered heartbeats and ends of the lines.
 // It returns the times in which the lines have delivered those that announce the number end; see Witness.
-func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sighting)) (repeated TimeSet, _ error) {
+func ReadObservations(ctx context.Context, v *View, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
 	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
 	for c := v.Controls(0); ctx.Err() == nil; {
@@ -284,7 +284,7 @@ func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sigh
 		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // The time of a fetched end may be an estimate.
 			continue
 		}
-		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: c.files[0].Number})
+		use(Observation{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: c.files[0].Number})
 		if m.Next == end {
 			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
 		}

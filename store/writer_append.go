@@ -235,11 +235,11 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 		count := r.count()
 		entry = journal.SlotRun{
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
-			First: l.Origin(), Durable: l.Reach(&l.Settled), HighWaterMark: l.HighWaterMark, End: l.End, Doubts: l.Doubts.Unproved(),
+			First: l.Origin(), Durable: l.FirstUnsettled(), HighWaterMark: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
 		if rec := h.recording; unwritten && rec != nil {
 			entry.First = moldcast.MinNonZero(entry.First, rec.refused.First)
-			entry.Refused = max(l.Limit(), rec.refused.Next, 1)
+			entry.Refused = max(l.HighWaterMark(), rec.refused.Next, 1)
 			entry.Unsequenced += rec.unenteredControls
 		}
 	})

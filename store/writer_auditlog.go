@@ -61,7 +61,7 @@ func (j *openJournal) logRuns() error {
 func (r *run) isNeeded() (needed bool) {
 	r.view.locked(func(h *holdings) {
 		l := &h.ledger
-		mayKnowOfLoss := l.Limit() > l.Head() || l.Doubts.Unproved() > 0
+		mayKnowOfLoss := l.HighWaterMark() > l.Head() || l.Doubts.Unproved() > 0
 		needed = r.count() != journal.Count{} || len(h.segments) == 0 || mayKnowOfLoss
 	})
 	return needed

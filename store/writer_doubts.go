@@ -16,7 +16,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 	}
 	r.update(func(l *ledger.Ledger) bool {
 		if !d.IsDiscontinuity() {
-			d.Range = l.AtLimit()
+			d.Range = l.AtHighWaterMark()
 			r.mayHaveLoss = true
 		}
 		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headShownAt > d.Time)

@@ -34,7 +34,7 @@ func (a *Archive) Health() Health {
 	h := Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
 	h.Clock = *a.writer.clock.Load()
 	a.writer.progress.describe(&h)
-	if f := a.sealer.trouble.Load(); f != nil {
+	if f := a.sealer.lastFailure.Load(); f != nil {
 		h.SealErr, h.Since = f.Err, f.Since
 	}
 	if f := a.writer.gate.Refusal(); f != nil && f.Err != ErrClosed {

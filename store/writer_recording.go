@@ -214,7 +214,7 @@ func (r *Recording) store(h *holdings, p *moldcast.Piece) (stored int) {
 		l.SupersededBy = ""
 		r.reviseFacts(l)
 	}
-	if p.Flags&moldcast.Repaired == 0 && p.Range().Next >= l.Limit() {
+	if p.Flags&moldcast.Repaired == 0 && p.Range().Next >= l.HighWaterMark() {
 		r.showHead(l, p.HostTime())
 		r.noteSkew(l, p.Skew)
 	}
@@ -259,8 +259,8 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	l.RefusedTime = max(l.RefusedTime, r.refused.To)
 	r.refused = ledger.TimedRange{}
 	r.refusedAt = time.Now()
-	l.Start = moldcast.MinNonZero(l.Origin(), refused.First)
-	l.HighWaterMark = max(l.HighWaterMark, refused.Next)
+	l.WantedFrom = moldcast.MinNonZero(l.Origin(), refused.First)
+	l.AnnouncedNext = max(l.AnnouncedNext, refused.Next)
 	l.Refused = max(l.Refused, refused.Next)
 	r.reviseFacts(l)
 }
@@ -326,13 +326,13 @@ func set[T comparable](field *T, value T) bool {
 func (r *Recording) Start(first moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
 		isLower := l.Origin() == 0 || first < l.Origin()
-		return first != 0 && isLower && set(&l.Start, first)
+		return first != 0 && isLower && set(&l.WantedFrom, first)
 	})
 }
 
 // JoinAt records that the messages below first precede a late join, so they are no hole. Stored messages stay.
 func (r *Recording) JoinAt(first moldcast.Seq) {
-	r.update(func(l *ledger.Ledger) bool { return set(&l.Start, first) })
+	r.update(func(l *ledger.Ledger) bool { return set(&l.WantedFrom, first) })
 }
 
 // AddControlImport records that the file of an import has supplied control packets; see ledger.ControlImport.
@@ -365,7 +365,7 @@ func (r *Recording) AddHole(h moldcast.Hole) {
 		}
 		l.AddReason(note)
 		r.addNote(ledger.Notes{Holes: []ledger.HoleNote{note}}, 0)
-		return note.Next > max(l.Head(), l.HighWaterMark) && set(&l.HighWaterMark, note.Next)
+		return note.Next > max(l.Head(), l.AnnouncedNext) && set(&l.AnnouncedNext, note.Next)
 	})
 }
 
@@ -373,7 +373,7 @@ func (r *Recording) AddHole(h moldcast.Hole) {
 // are holes, but not lost ones: the durable watermark waits for them.
 func (r *Recording) Expect(next moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
-		return l.Origin() != 0 && next > l.Limit() && !l.Ended() && set(&l.HighWaterMark, next)
+		return l.Origin() != 0 && next > l.HighWaterMark() && !l.Ended() && set(&l.AnnouncedNext, next)
 	})
 }
 
@@ -397,7 +397,7 @@ func (r *Recording) AddControl(m moldcast.ControlPacket) {
 			r.enqueue(int64(len(r.unwritten.controls) - before))
 			r.recordRefused(l)
 		}
-		if !m.Unnumbered && m.Next >= l.Limit() {
+		if !m.Unnumbered && m.Next >= l.HighWaterMark() {
 			r.showHead(l, m.Stamp-m.Skew)
 		}
 		if m.Kind == moldcast.End && m.Next > l.End {
@@ -434,8 +434,8 @@ func (r *Recording) AddLostUnsequenced(packets uint64) {
 // Withdraw cancels the End of Session, because the sender did not send it.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger.Ledger) bool {
-		changed := l.End != 0 || l.HighWaterMark != 0
-		l.End, l.HighWaterMark = 0, 0
+		changed := l.End != 0 || l.AnnouncedNext != 0
+		l.End, l.AnnouncedNext = 0, 0
 		l.Settled.Remove(ledger.Onward(l.Head()))
 		return changed
 	})
@@ -562,8 +562,8 @@ func (r *Recording) AddFill(f Fill) {
 // past the highest stored message. All are 0 for an empty recording.
 func (r *Recording) Watermarks() (next, durable, head moldcast.Seq) {
 	r.view.locked(func(h *holdings) {
-		next = h.ledger.Next()
-		durable = h.ledger.Reach(&h.ledger.Settled)
+		next = h.ledger.FirstMissing()
+		durable = h.ledger.FirstUnsettled()
 		head = h.ledger.Head()
 	})
 	return next, durable, head
@@ -574,7 +574,7 @@ func (r *Recording) Watermarks() (next, durable, head moldcast.Seq) {
 func (r *Recording) Durable() (durable moldcast.Range) {
 	r.view.locked(func(h *holdings) {
 		l := &h.ledger
-		durable = moldcast.Range{First: l.First(), Next: min(l.Reach(&l.Synced), l.Next())}
+		durable = moldcast.Range{First: l.FirstRetained(), Next: min(l.FirstUnsynced(), l.FirstMissing())}
 	})
 	return durable
 }

@@ -261,10 +261,10 @@ const (
 // The sealer turns finished journals into segments, one journal at a time.
 type sealer struct {
 	*background.Worker
-	archive  *Archive
-	sealed   chan struct{} // makes throttle look again
-	trouble  background.Trouble
-	indexing rate.Sometimes
+	archive     *Archive
+	sealed      chan struct{} // makes throttle look again
+	lastFailure background.LastFailure
+	indexing    rate.Sometimes
 }
 
 func newSealer(a *Archive) *sealer {
@@ -290,7 +290,7 @@ func (s *sealer) pass(answer func(error) bool) (failed bool) {
 
 // throttle makes the writer of a batch job wait until the sealer has caught up.
 func (s *sealer) throttle() {
-	for s.archive.opts.Batch && s.archive.local.journals.unsealed() >= maxUnsealed && s.trouble.Load() == nil {
+	for s.archive.opts.Batch && s.archive.local.journals.unsealed() >= maxUnsealed && s.lastFailure.Load() == nil {
 		select {
 		case <-s.sealed:
 		case <-s.Context().Done():
@@ -357,7 +357,7 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		}
 		background.Signal(s.sealed)
 	}
-	s.trouble.Set(cmp.Or(failure, unreadable), s.archive.opts.Clock())
+	s.lastFailure.Set(cmp.Or(failure, unreadable), s.archive.opts.Clock())
 	return failure, unreadable
 }
 

@@ -35,7 +35,7 @@ func clocksOf(of source) map[string]listing.ReceivedFunc {
 }
 
 // lastReceived needs a list, because a stream does not mark the messages that its site has fetched.
-func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none store.Sighting, _ error) {
+func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none store.Observation, _ error) {
 	probe := listing.Probe{Recording: s.listed.Ref().String(), Below: below}
 	list, err := PeerSite(s.config, s.timeout).List(ctx, listing.Query{Channel: s.listed.Channel, Times: s.listed.Times, IsBrief: true, Probe: probe})
 	for _, r := range list {

@@ -106,7 +106,7 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 
 // isOurPacket recognizes our backup, also after a restore has changed our ID: two captures never measure the same nanosecond.
 // Two imported files may have equal times, so there the ID decides.
-func (f *filler) isOurPacket(seen store.Sighting) bool {
+func (f *filler) isOurPacket(seen store.Observation) bool {
 	v := f.w.View()
 	received, ours := listing.Received(v), pieceAt(v, seen.First)
 	hasOurTime := received.Contains(seen.First) && ours.Flags&moldcast.Repaired == 0 && ours.Time == seen.Time

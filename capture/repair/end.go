@@ -157,7 +157,7 @@ func (f *filler) noteEndMessage() {
 // where it ends, so a loss stays open.
 func (f *filler) extendForwards(ctx context.Context) error {
 	held := f.w.View().Held()
-	if held.Ended || f.held.Bounds().Next != held.Head {
+	if held.Ended || f.held.Bounds().Next != held.HighWaterMark {
 		return nil
 	}
 	hasLast, err := f.compareLast(ctx)

@@ -106,7 +106,7 @@ func (f *filler) mayHaveJoinedLate() bool {
 func (f *filler) validPart(listed store.Witness) store.Witness {
 	ours, theirs := f.w.View().Extent(), f.pair.theirs
 	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
-	w.Packets = only(listed.Packets, func(s store.Sighting) bool {
+	w.Packets = only(listed.Packets, func(s store.Observation) bool {
 		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
 		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
 		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
@@ -133,14 +133,14 @@ func (f *filler) needs(w, stored store.Witness) bool {
 		for _, s := range f.pair.ours.Packets {
 			seen.Add(s.Time)
 		}
-		return slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return s.Time < seen.From || s.Time > seen.To })
+		return slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return s.Time < seen.From || s.Time > seen.To })
 	}
 	hasTimedMessages := len(stored.Timed) > 0 || f.stored.Len() > 0
 	if !hasTimedMessages && f.pair.mayHaveBegunAgain() {
 		return false
 	}
 	isInUse := !stored.IsEmpty() || f.stored.Len() > 0
-	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return !hasSamePacket(ours.Packets, s) })
+	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return !hasSamePacket(ours.Packets, s) })
 	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
 
 	// If we have missed one side of a change, the clock of that site must link both takes alone, because ours may differ or step.
@@ -166,14 +166,14 @@ func storedOf(v *store.View, site string) (all store.Witness) {
 
 // difference returns w without the evidence that is stored.
 func difference(w, stored store.Witness) store.Witness {
-	w.Packets = only(w.Packets, func(s store.Sighting) bool { return !slices.Contains(stored.Packets, s) })
+	w.Packets = only(w.Packets, func(s store.Observation) bool { return !slices.Contains(stored.Packets, s) })
 	w.Restarts = only(w.Restarts, func(r store.Restart) bool { return !slices.Contains(stored.Restarts, r) })
 	w.Watched = only(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
 	w.Repeated = only(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
 	return w
 }
 
-func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
+func lastMessageTime(packets []store.Observation) (last moldcast.Stamp) {
 	for _, s := range packets {
 		if !s.Seqs().Empty() {
 			last = max(last, s.Time)
@@ -183,13 +183,13 @@ func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
 }
 
 // hasSamePacket reports whether a list has a packet that another site has seen at about the same time.
-func hasSamePacket(list []store.Sighting, other store.Sighting) bool {
+func hasSamePacket(list []store.Observation, other store.Observation) bool {
 	return slices.ContainsFunc(list, isNear(other, continuity.ReorderWindow))
 }
 
 // isNear returns a test for the same packet, with a time that differs by at most a tolerance.
-func isNear(a store.Sighting, tolerance time.Duration) func(store.Sighting) bool {
-	return func(b store.Sighting) bool {
+func isNear(a store.Observation, tolerance time.Duration) func(store.Observation) bool {
+	return func(b store.Observation) bool {
 		return a.Seqs() == b.Seqs() && a.IsEnd == b.IsEnd && time.Duration(a.Time-b.Time).Abs() <= tolerance
 	}
 }

@@ -145,7 +145,7 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 		}
 	}
 	f.noteEndMessage()
-	f.Remaining = f.remaining(before.Head)
+	f.Remaining = f.remaining(before.HighWaterMark)
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.fatal == nil && f.NeverRecorded > 0 && f.refused != nil {
 		return fmt.Errorf("the messages before the late join were not fetched: %w", f.refused)

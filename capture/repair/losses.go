@@ -38,7 +38,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		since = until
 	}
 	if next := r.View.Extent().Next; next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First) {
-		showsNext := func(seen store.Sighting) bool { return seen.Next >= next }
+		showsNext := func(seen store.Observation) bool { return seen.Next >= next }
 		isUntimed := r.CopyOf != "" && listing.RefusedTime(r.View) == 0 && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
 		ends = append(ends, lostEnd{next: next, Times: store.Times{From: r.To, To: r.To}, isUntimed: isUntimed})
 	}
@@ -109,7 +109,7 @@ func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 	r.Extent = moldcast.Range{First: redundant.View.Extent().First, Next: e.next}
 	r.Times = e.Times
 	r.Bytes = 0
-	heartbeats := []store.Sighting{{First: e.next, Next: e.next, Time: e.From}, {First: e.next, Next: e.next, Time: e.To}}
+	heartbeats := []store.Observation{{First: e.next, Next: e.next, Time: e.From}, {First: e.next, Next: e.next, Time: e.To}}
 	r.Relayed = []store.Witness{{Site: store.ThisSite, Packets: slices.Compact(heartbeats)}}
 	return r
 }

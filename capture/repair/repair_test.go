@@ -43,7 +43,7 @@ func holed(t *testing.T) *store.Recording {
 
 // ended adds an End of Session, because most servers of these tests would send further messages for ever.
 func ended(w *store.Recording) *store.Recording {
-	head := w.Held().Head
+	head := w.Held().HighWaterMark
 	w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: head, Stamp: moldcast.Stamp(head) * second})
 	return w
 }

@@ -85,7 +85,7 @@ func (s *survey) showsReset(p pair) bool {
 
 // A sitePacket is a packet with the site whose clock has timed it.
 type sitePacket struct {
-	store.Sighting
+	store.Observation
 	site string
 }
 

@@ -53,7 +53,7 @@ func withNarrowDoubts(ctx context.Context, r *listing.Recording, doubts ...moldc
 			narrowed.Doubts = append(narrowed.Doubts, rest)
 		}
 	}
-	isPlaced := func(p store.Sighting) bool { return !p.Seqs().Empty() || r.Declared(p.Seqs().Widen()).Empty() }
+	isPlaced := func(p store.Observation) bool { return !p.Seqs().Empty() || r.Declared(p.Seqs().Widen()).Empty() }
 	witnesses := r.Witnesses()
 	for i, w := range witnesses {
 		witnesses[i].Packets = only(w.Packets, isPlaced)
@@ -264,7 +264,7 @@ func asStray(part *listing.Recording) *listing.Recording {
 	stray.Extent.First = part.View.Extent().First
 	stray.Relayed = withoutUptimes(part.Relayed)
 	for i, w := range stray.Relayed {
-		stray.Relayed[i].Packets = only(w.Packets, func(p store.Sighting) bool { return part.Extent.Overlaps(p.Seqs()) })
+		stray.Relayed[i].Packets = only(w.Packets, func(p store.Observation) bool { return part.Extent.Overlaps(p.Seqs()) })
 	}
 	return &stray
 }

@@ -238,7 +238,7 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 // has seen its first message on a line. After a late join on Tuesday, a request server supplies Monday with times of Tuesday.
 func mayReachBack(a, b *listing.Recording) bool {
 	later := slices.MaxFunc([]*listing.Recording{a, b}, func(x, y *listing.Recording) int { return cmp.Compare(x.From, y.From) })
-	hasFirst := func(seen store.Sighting) bool { return seen.Seqs().Contains(later.Held[0].First) }
+	hasFirst := func(seen store.Observation) bool { return seen.Seqs().Contains(later.Held[0].First) }
 	return len(later.Held) > 0 && !slices.ContainsFunc(later.Witnessed().Packets, hasFirst)
 }
 
@@ -278,7 +278,7 @@ func (s *survey) matchOf(ours *listing.Recording) *listing.Recording {
 
 // isAtMissedChange reports whether the other site has seen a change to or from one of its takes, and we lack the far side of that change.
 func (s *survey) isAtMissedChange(theirs *listing.Recording) bool {
-	isMissed := func(seen store.Sighting) bool {
+	isMissed := func(seen store.Observation) bool {
 		isNear := theirs.From-verify.LongestChange <= seen.Time && seen.Time <= theirs.To+verify.LongestChange
 		return isNear && !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return hasSamePacket(r.Packets, seen) })
 	}

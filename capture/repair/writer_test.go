@@ -29,7 +29,7 @@ func TestRepairGivesWayToACaptureAndContinues(t *testing.T) {
 				return err
 			}
 			taken, err := store.TakeOver(capture, w.Ref())
-			if err != nil || ctx.Err() == nil || taken.Held().Head != 11 {
+			if err != nil || ctx.Err() == nil || taken.Held().HighWaterMark != 11 {
 				t.Fatalf("the capture has not got all that the repair has stored: %v", err)
 			}
 			return taken.Close()

@@ -26,7 +26,7 @@ func BacklogOf(a *store.Archive) *Backlog {
 
 // KeepLocal returns Options.KeepLocal while the uploads in the background work, and else 0.
 func KeepLocal(a *store.Archive) time.Duration {
-	if u := uploaderOf(a); u != nil && u.started && u.trouble.Load() == nil {
+	if u := uploaderOf(a); u != nil && u.started && u.lastFailure.Load() == nil {
 		return u.client.tuned.Load().KeepLocal
 	}
 	return 0
@@ -44,7 +44,7 @@ func (u *uploader) backlog(a *store.Archive) *Backlog {
 			b.Oldest = new(f.Sealed)
 		}
 	}
-	if failure := u.trouble.Load(); failure != nil {
+	if failure := u.lastFailure.Load(); failure != nil {
 		b.Error = failure.Err.Error()
 		b.Since = new(failure.Since.UTC())
 	}

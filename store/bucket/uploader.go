@@ -32,11 +32,11 @@ const (
 // The uploader copies the sealed segments, the audit log and the statements to Options.URL. It has no
 // queue: the manifests say what is left to do, also after a crash.
 type uploader struct {
-	client  *client
-	running sync.WaitGroup
-	started bool // it runs in the background
-	trouble background.Trouble
-	lost    sync.Map // the names of the segments that were uploaded, but that the bucket lacks, and their Refs
+	client      *client
+	running     sync.WaitGroup
+	started     bool // it runs in the background
+	lastFailure background.LastFailure
+	lost        sync.Map // the names of the segments that were uploaded, but that the bucket lacks, and their Refs
 
 	announcing  chan struct{} // a lock for announceErr, whose wait can be interrupted
 	announceErr error         // of the last attempt
@@ -119,7 +119,7 @@ func (u *uploader) pass(ctx context.Context, a *store.Archive, progress func(sto
 		defer lock.Release()
 		err = u.uploadAll(ctx, a, progress)
 	}
-	u.trouble.Set(err, a.Now())
+	u.lastFailure.Set(err, a.Now())
 	return err
 }
 

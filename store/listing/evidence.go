@@ -74,7 +74,7 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	e, ofFiles := c.of(part.Node), c.of(part.Node+unnamedSuffix)
 	files := slices.Collect(v.Files())
 	var highest moldcast.Seq
-	add := func(s store.Sighting) {
+	add := func(s store.Observation) {
 		highest = max(highest, s.Next)
 		switch {
 		case other.Invented.Contains(s.Next - 1):
@@ -98,10 +98,10 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	}
 	for _, q := range seqs {
 		if p, err := v.Cursor(q).Next(); err == nil && p.Flags&moldcast.Repaired == 0 {
-			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
+			add(store.Observation{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
-	repeated, err := store.ReadSightings(ctx, v, c.recording.End, add)
+	repeated, err := store.ReadObservations(ctx, v, c.recording.End, add)
 	e.repeated.Add(repeated.Within(c.recording.Times)...)
 	if other.HasImported() { // Some of them may be from a file.
 		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
@@ -211,7 +211,7 @@ type evidence struct {
 
 	// If a clock was wrong, these are not the earliest and the latest packet. A verdict needs
 	// message 1, and a packet after the last restart.
-	lowest, newest store.Sighting
+	lowest, newest store.Observation
 
 	highest           moldcast.Seq // that any packet has announced
 	timed             moldcast.Set
@@ -222,11 +222,11 @@ type evidence struct {
 func newEvidence(instants []moldcast.Stamp) *evidence {
 	return &evidence{
 		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
-		lowest: store.Sighting{First: ledger.MaxSeq},
+		lowest: store.Observation{First: ledger.MaxSeq},
 	}
 }
 
-func (e *evidence) add(s store.Sighting) {
+func (e *evidence) add(s store.Observation) {
 	switch {
 	case s.IsEnd:
 		e.ends.Add(s)
@@ -262,7 +262,7 @@ func (e *evidence) witness(site string) store.Witness {
 		w.Timed = slices.Concat(w.Timed[:maxRanges/2], w.Timed[len(w.Timed)-maxRanges/2:])
 	}
 	w.Packets = slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())
-	for _, s := range []store.Sighting{e.lowest, e.newest} {
+	for _, s := range []store.Observation{e.lowest, e.newest} {
 		if s.Time != 0 && !slices.Contains(w.Packets, s) {
 			w.Packets = append(w.Packets, s)
 		}

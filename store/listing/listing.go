@@ -68,7 +68,7 @@ type Recording struct {
 	// Relayed has one entry for each other site whose evidence the archive holds, and one for each offset. Version 1.2 ignores it.
 	Relayed []store.Witness `json:"relayed,omitempty"`
 
-	Probed store.Sighting `json:"probed,omitzero"` // the answer to Query.Probe
+	Probed store.Observation `json:"probed,omitzero"` // the answer to Query.Probe
 
 	View *store.View `json:"-"` // nil in the list of another node
 }
@@ -296,7 +296,7 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 	c := newCollector(r, store.ThisSite, []moldcast.Stamp{at})
 	err := c.addPackets(ctx)
 	c.finish()
-	return err == nil && !slices.ContainsFunc(r.Witnessed().Packets, func(s store.Sighting) bool { return since <= s.Time && s.Time < at })
+	return err == nil && !slices.ContainsFunc(r.Witnessed().Packets, func(s store.Observation) bool { return since <= s.Time && s.Time < at })
 }
 
 // hasReceivedWithin also finds a message after the clock was set back, when a seek by time may miss it.

@@ -65,7 +65,7 @@ type OtherTimes struct {
 
 // IsImported reports whether an import has added a packet to a recording with another clock.
 // Version 1.2 has not marked the heartbeats, so one that follows an imported message is taken to be from the same file.
-func (o *OtherTimes) IsImported(s store.Sighting) bool {
+func (o *OtherTimes) IsImported(s store.Observation) bool {
 	return o.Imported.Contains(s.Next-1) || slices.Contains(o.importedControls, s.File)
 }
 
@@ -105,8 +105,8 @@ func OtherTimesOf(v *store.View) (other OtherTimes) {
 	return other
 }
 
-// FileOf returns Sighting.File for a packet of a recording with these files. It is 0 unless a capture has stored that packet.
-func FileOf(s store.Sighting, files []store.File) uint64 {
+// FileOf returns Observation.File for a packet of a recording with these files. It is 0 unless a capture has stored that packet.
+func FileOf(s store.Observation, files []store.File) uint64 {
 	for _, f := range files {
 		hasMessages := slices.ContainsFunc(f.Spans(), func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(s.Seqs()) })
 		isReceived := f.IsOfLines() || len(f.Fills)+len(f.Imports) == 0 // A new journal has no counters of its capture yet.
@@ -130,7 +130,7 @@ func PartsOf(v *store.View) []store.Part {
 }
 
 // LastReceived returns the highest message below a number that a recording has received from its own lines, or the zero value.
-func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last store.Sighting, _ error) {
+func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last store.Observation, _ error) {
 	const step = 1 << 16 // messages that are read at a time
 	own := Received(v)
 	own.Remove(moldcast.Range{First: below, Next: max(below, own.Bounds().Next)})
@@ -143,7 +143,7 @@ func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last 
 				}
 				for _, p := range block {
 					if p.Flags&moldcast.Repaired == 0 {
-						last = store.Sighting{First: p.Range().Next - 1, Next: p.Range().Next, Time: p.Time}
+						last = store.Observation{First: p.Range().Next - 1, Next: p.Range().Next, Time: p.Time}
 					}
 				}
 			}
@@ -154,11 +154,11 @@ func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last 
 }
 
 // A ReceivedFunc is LastReceived for the copy of a recording at another site.
-type ReceivedFunc func(ctx context.Context, below moldcast.Seq) (store.Sighting, error)
+type ReceivedFunc func(ctx context.Context, below moldcast.Seq) (store.Observation, error)
 
 // ReceivedBy returns the ReceivedFunc of a recording that is open here.
 func ReceivedBy(v *store.View) ReceivedFunc {
-	return func(ctx context.Context, below moldcast.Seq) (store.Sighting, error) {
+	return func(ctx context.Context, below moldcast.Seq) (store.Observation, error) {
 		return LastReceived(ctx, v, below)
 	}
 }
@@ -199,7 +199,7 @@ func MeasureOffsets(ctx context.Context, v *store.View, other ReceivedFunc, seqs
 // measureOffset uses the highest common message below a number. The result is nil without such a message.
 func measureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
 	const maxProbes = 16 // Each one skips an outage of each site.
-	theirs := store.Sighting{Next: below}
+	theirs := store.Observation{Next: below}
 	for range maxProbes {
 		ours, err := LastReceived(ctx, v, theirs.Next)
 		if err != nil || ours.Time == 0 {

@@ -206,10 +206,10 @@ func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 }
 
 // refusalsOf returns the last message that each journal has refused.
-func refusalsOf(v *store.View) (refused []store.Sighting) {
+func refusalsOf(v *store.View) (refused []store.Observation) {
 	for f := range v.Files() {
 		if f.Facts != nil && f.Facts.Refused > 0 {
-			refused = append(refused, store.Sighting{First: f.Facts.Refused - 1, Next: f.Facts.Refused, Time: f.Facts.RefusedTime})
+			refused = append(refused, store.Observation{First: f.Facts.Refused - 1, Next: f.Facts.Refused, Time: f.Facts.RefusedTime})
 		}
 	}
 	return refused

@@ -138,14 +138,14 @@ func (s *sample) add(p judge.Packet) {
 }
 
 // addReceived adds a packet of a line.
-func (s *sample) addReceived(seen store.Sighting) {
+func (s *sample) addReceived(seen store.Observation) {
 	switch {
 	case s.Invented.Contains(seen.Next - 1):
 	case s.IsImported(seen), s.Copied.Overlaps(seen.Seqs()):
 		seen.File = 0
-		s.add(judge.Packet{Sighting: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
+		s.add(judge.Packet{Observation: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
 	default:
-		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
+		s.add(judge.Packet{Observation: seen, Clock: s.clockOf(judge.Us)})
 	}
 }
 
@@ -175,13 +175,13 @@ func (s *sample) readMessages(ctx context.Context) error {
 }
 
 // readBeginning reads until a block has a packet of a line. It returns the last packet of that block, or else the zero value.
-func (s *sample) readBeginning(ctx context.Context, r moldcast.Range) (last store.Sighting, _ error) {
+func (s *sample) readBeginning(ctx context.Context, r moldcast.Range) (last store.Observation, _ error) {
 	for block, err := range s.view.Cursor(r.First).HeldBelow(ctx, r.Next) {
 		if err != nil {
 			return last, err
 		}
 		if s.addBlock(block) {
-			return sightingOf(&block[len(block)-1]), nil
+			return observationOf(&block[len(block)-1]), nil
 		}
 	}
 	return last, nil
@@ -202,8 +202,8 @@ func (s *sample) readEnd(ctx context.Context, r moldcast.Range) error {
 	return nil
 }
 
-func sightingOf(p *moldcast.Piece) store.Sighting {
-	return store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}
+func observationOf(p *moldcast.Piece) store.Observation {
+	return store.Observation{First: p.First, Next: p.Range().Next, Time: p.Time}
 }
 
 // addBlock reports whether the block has a packet that no repair has supplied.
@@ -211,7 +211,7 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 	s.venue.detect(s.view, block)
 	for i := range block {
 		p := &block[i]
-		seen := sightingOf(p)
+		seen := observationOf(p)
 		switch {
 		case p.Flags&moldcast.Repaired != 0:
 			s.addFetched(*p)
@@ -220,7 +220,7 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 			s.venue.compare(p)
 			s.addReceived(seen)
 		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
-			s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
+			s.add(judge.Packet{Observation: seen, Clock: s.clockOf(judge.Us)})
 		}
 		// Our own packets next to a stop are needed, even if another archive has supplied some beyond them.
 		hasReceived = hasReceived || !s.Copied.Contains(p.First) || s.Imported.Contains(p.First)
@@ -231,11 +231,11 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 // addFetched uses the times within the messages. That in the packet's header may be the time of the retransmission.
 func (s *sample) addFetched(p moldcast.Piece) {
 	if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
-		s.fetched.add(judge.Packet{Sighting: sightingOf(&p), Clock: s.clockOf(judge.Peer), IsFetched: true})
+		s.fetched.add(judge.Packet{Observation: observationOf(&p), Clock: s.clockOf(judge.Peer), IsFetched: true})
 	}
 	for q := p.First; s.venue.isTimed && p.Msgs.Len() > 0; q++ {
 		if at := s.venue.timeOf(p.Msgs.Next(), &p); 0 < at && at <= p.Arrival {
-			s.add(judge.Packet{Sighting: store.Sighting{First: q, Next: q + 1, Time: at}, Clock: s.clockOf(judge.Venue), IsFetched: true})
+			s.add(judge.Packet{Observation: store.Observation{First: q, Next: q + 1, Time: at}, Clock: s.clockOf(judge.Venue), IsFetched: true})
 		}
 	}
 }
@@ -245,11 +245,11 @@ func (s *sample) readControls(ctx context.Context) error {
 	end, hasEnded := s.whole.Ended()
 	last, _ := s.whole.Cursor(s.next - 1).Next() // A missing message ends no session.
 	hasEndMessage := hasEnded && feed.EndsSession(s.view.Feed().Name, last.Msgs)
-	withEnd := func(seen store.Sighting) store.Sighting {
+	withEnd := func(seen store.Observation) store.Observation {
 		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
 		return seen
 	}
-	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
+	repeated, err := store.ReadObservations(ctx, s.view, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
 	ofLines := repeated.Within(store.Times{To: store.Forever})
 	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
 	if s.HasImported() { // Some of them may be from a file.
@@ -257,7 +257,7 @@ func (s *sample) readControls(ctx context.Context) error {
 	}
 	for _, source := range s.sources {
 		for _, seen := range source.Packets {
-			s.add(judge.Packet{Sighting: withEnd(seen), Clock: source.clock, IsCopied: true})
+			s.add(judge.Packet{Observation: withEnd(seen), Clock: source.clock, IsCopied: true})
 		}
 		s.repeated = append(s.repeated, periodsOf(source.Repeated, source.clock)...)
 		if !hasEnded { // A source lists only the repetitions of an end.
@@ -290,7 +290,7 @@ func (s *sample) list() (packets []judge.Packet) {
 	for i, p := range packets {
 		switch {
 		case !p.IsCopied:
-			packets[i].File = listing.FileOf(p.Sighting, files)
+			packets[i].File = listing.FileOf(p.Observation, files)
 		case p.File == 0:
 			packets[i].File = s.sourceWith(p.Clock).fileOf(p.First)
 		}
@@ -299,7 +299,7 @@ func (s *sample) list() (packets []judge.Packet) {
 	return slices.Compact(packets)
 }
 
-// fileOf returns Sighting.File for a copied message. A source lists few packets, so this is the file of the last one up to that message.
+// fileOf returns Observation.File for a copied message. A source lists few packets, so this is the file of the last one up to that message.
 func (s *sourceTimes) fileOf(q moldcast.Seq) (file uint64) {
 	for _, p := range s.Packets {
 		if p.First <= q {

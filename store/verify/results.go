@@ -119,7 +119,7 @@ func (s *subject) evidenceOf(v *store.View) string {
 	watched.Add(witnessed.Watched...)
 	repeated.Add(witnessed.Repeated...)
 	date, hours := s.facts.Date, s.facts.Hours
-	onDate := slices.DeleteFunc(witnessed.Packets, func(p store.Sighting) bool { return p.Time < date.From || p.Time > date.To })
+	onDate := slices.DeleteFunc(witnessed.Packets, func(p store.Observation) bool { return p.Time < date.From || p.Time > date.To })
 	_, hasEnded := v.Ended()
 	return fmt.Sprint(len(onDate), watched.Within(date), repeated.Within(date), max(packets.From, hours.From), min(packets.To, hours.To), hasEnded)
 }

@@ -156,7 +156,7 @@ func TestThePacketsOfAPeerLimitAPeriod(t *testing.T) {
 		Must(w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: Stamp(q), Arrival: Stamp(999), Flags: moldcast.Repaired}))
 	}
 	for _, q := range []moldcast.Seq{1, 20, 21, 60, 61, 100} {
-		peer.Packets = append(peer.Packets, store.Sighting{First: q, Next: q + 1, Time: Stamp(q)})
+		peer.Packets = append(peer.Packets, store.Observation{First: q, Next: q + 1, Time: Stamp(q)})
 	}
 	w.AddWitness(peer)
 	Check(w.Close())

@@ -329,13 +329,13 @@ func (w *world) Load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 }
 
 func (t *take) reopen() arbiter.Stored {
-	h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
+	h := moldcast.Held{First: t.first, HighWaterMark: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
 	timeAtEdge := map[Seq]moldcast.Stamp{} // The neighbour of a hole is the first or last message of a piece.
 	for _, p := range slices.Backward(t.pieces) {
 		timeAtEdge[p.First] = p.time
 		timeAtEdge[p.Next-1] = p.time
 	}
-	for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
+	for _, r := range t.held.Missing(Range{First: h.First, Next: h.HighWaterMark}) {
 		h.Holes = append(h.Holes, moldcast.Hole{Range: r, Before: timeAtEdge[r.First-1], After: timeAtEdge[r.Next]})
 	}
 	if !t.cfg.Offline {

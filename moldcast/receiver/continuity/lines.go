@@ -128,9 +128,9 @@ func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = p
 // If all messages are pruned, so may be the heartbeats after them. The first remaining one then continues the take.
 func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldcast.Stamp {
 	last := h.HeadTime
-	followsPruned := h.Floor >= h.Head
+	followsPruned := h.Floor >= h.HighWaterMark
 	for m := range controls {
-		announcesHead := m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next == h.Head
+		announcesHead := m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next == h.HighWaterMark
 		if announcesHead && (followsPruned || time.Duration(m.Stamp-last) < NewDay) {
 			last = max(last, m.Stamp)
 			followsPruned = false

@@ -38,11 +38,11 @@ type Failure struct {
 	Since time.Time // of the first error after the last success
 }
 
-// Trouble holds the current Failure of a job. It is safe for concurrent use.
-type Trouble struct{ current atomic.Pointer[Failure] }
+// LastFailure holds the current Failure of a job. It is safe for concurrent use.
+type LastFailure struct{ current atomic.Pointer[Failure] }
 
 // Set stores err, and keeps the time of an earlier error. Nil clears it.
-func (t *Trouble) Set(err error, now time.Time) {
+func (t *LastFailure) Set(err error, now time.Time) {
 	if err == nil {
 		t.current.Store(nil)
 		return
@@ -54,7 +54,7 @@ func (t *Trouble) Set(err error, now time.Time) {
 }
 
 // Load returns the current failure, or nil.
-func (t *Trouble) Load() *Failure { return t.current.Load() }
+func (t *LastFailure) Load() *Failure { return t.current.Load() }
 
 // Progress says how many bytes of a long job are done.
 type Progress struct{ Done, Total uint64 }

@@ -31,15 +31,15 @@ func TestScheduleBacksOffWakesAndStops(t *testing.T) {
 	})
 }
 
-func TestTroubleKeepsTheFirstTimeAndTheLatestError(t *testing.T) {
-	var trouble background.Trouble
-	trouble.Set(io.EOF, time.Unix(1, 0))
-	trouble.Set(io.ErrShortWrite, time.Unix(2, 0))
-	Equal(t, "failure", *trouble.Load(), background.Failure{Err: io.ErrShortWrite, Since: time.Unix(1, 0)})
-	trouble.Set(nil, time.Unix(3, 0))
-	Equal(t, "after a success", trouble.Load(), nil)
-	trouble.Set(io.EOF, time.Unix(4, 0))
-	Equal(t, "since", trouble.Load().Since.Unix(), 4)
+func TestLastFailureKeepsTheFirstTimeAndTheLatestError(t *testing.T) {
+	var last background.LastFailure
+	last.Set(io.EOF, time.Unix(1, 0))
+	last.Set(io.ErrShortWrite, time.Unix(2, 0))
+	Equal(t, "failure", *last.Load(), background.Failure{Err: io.ErrShortWrite, Since: time.Unix(1, 0)})
+	last.Set(nil, time.Unix(3, 0))
+	Equal(t, "after a success", last.Load(), nil)
+	last.Set(io.EOF, time.Unix(4, 0))
+	Equal(t, "since", last.Load().Since.Unix(), 4)
 }
 
 func TestMeterStopsAtItsTotal(t *testing.T) {

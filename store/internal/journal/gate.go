@@ -24,7 +24,7 @@ type Gate struct {
 	clock func() time.Time
 
 	waiting atomic.Int64
-	refusal background.Trouble
+	refusal background.LastFailure
 	failed  chan struct{}
 
 	mu   sync.Mutex

@@ -61,7 +61,7 @@ func (r *SlotRun) numbers() [9]*moldcast.Seq {
 // Restore adds to a ledger what the entry knows, because records are damaged or unwritten.
 // The flag isNewer says that the entry is newer than the last intact record of facts.
 func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
-	l.Merge(ledger.Facts{Start: r.First, HighWaterMark: max(r.HighWaterMark, r.Refused), End: r.End, Refused: r.Refused})
+	l.Merge(ledger.Facts{WantedFrom: r.First, AnnouncedNext: max(r.HighWaterMark, r.Refused), End: r.End, Refused: r.Refused})
 	if !isNewer || r.First == 0 { // The entry of a new run has no bounds yet.
 		return
 	}
@@ -71,7 +71,7 @@ func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
 		l.Revision++ // Otherwise an earlier copy would bring the end back.
 	}
 	if r.Doubts > l.Doubts.Unproved() {
-		all := moldcast.Range{First: r.First, Next: max(l.Limit(), r.Stored.Next, r.First+1)}
+		all := moldcast.Range{First: r.First, Next: max(l.HighWaterMark(), r.Stored.Next, r.First+1)}
 		l.Doubts = l.Doubts.With(moldcast.Doubt{Reason: moldcast.Several, Range: all})
 	}
 }

@@ -107,7 +107,7 @@ type Take struct {
 	IsStoredTwice bool
 
 	// Refused has messages that arrived while the disk was full.
-	Refused []ledger.Sighting
+	Refused []ledger.Observation
 
 	isConverted bool // its times are converted to another clock
 }
@@ -127,7 +127,7 @@ type Contents struct {
 
 // A Packet is an observation: these numbers were current at this time.
 type Packet struct {
-	ledger.Sighting
+	ledger.Observation
 	Clock     Clock
 	IsFetched bool // it is the answer to a request, so it does not show that any line was working
 	IsCopied  bool // a repair or an import has supplied it

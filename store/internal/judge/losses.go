@@ -221,7 +221,7 @@ func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Ti
 	} else {
 		isChosen = stop.IsOrderly && isNear(before, stop.From-before.Time) && isNear(after, after.Time-stop.To)
 	}
-	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Sighting) bool { return skipped.Overlaps(r.Seqs()) })
+	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Observation) bool { return skipped.Overlaps(r.Seqs()) })
 	return skipped, Times{From: before.Time, To: after.Time}, isChosen && after.Time != 0 && !hadFullDisk
 }
 

@@ -213,13 +213,13 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	case "pruned":
 		t.Pruned = append(t.Pruned, argument)
 	case "refused":
-		t.Refused = append(t.Refused, ledger.Sighting{First: argument.First, Next: argument.Next, Time: at})
+		t.Refused = append(t.Refused, ledger.Observation{First: argument.First, Next: argument.Next, Time: at})
 		t.Seqs = t.Seqs.Span(argument)
 	default:
 		r := rangeOf(words[0])
 		p.First, p.Next = cmp.Or(r.First, r.Next-1), r.Next
 		if r.First == 0 { // The message before it has arrived a moment earlier.
-			t.Packets = append(t.Packets, Packet{ledger.Sighting{First: p.First - 1, Next: p.First, Time: at - 1e6, File: p.File}, p.Clock, p.IsFetched, p.IsCopied})
+			t.Packets = append(t.Packets, Packet{ledger.Observation{First: p.First - 1, Next: p.First, Time: at - 1e6, File: p.File}, p.Clock, p.IsFetched, p.IsCopied})
 		}
 		held.Add(moldcast.Range{First: cmp.Or(r.First, t.Seqs.Next), Next: r.Next})
 		t.Packets = append(t.Packets, p)

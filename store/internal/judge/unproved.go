@@ -119,7 +119,7 @@ func (d *day) withCauses(periods []Times) (all []Unproved) {
 }
 
 func (d *day) causeOfSilence(since moldcast.Stamp) Cause {
-	isDuring := func(r ledger.Sighting) bool {
+	isDuring := func(r ledger.Observation) bool {
 		return r.Time >= since && len(d.proved.Within(Times{From: since, To: r.Time})) == 0
 	}
 	if slices.ContainsFunc(d.Takes, func(t Take) bool { return slices.ContainsFunc(t.Refused, isDuring) }) {

@@ -195,7 +195,7 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 	remaining := []moldcast.Doubt{}
 	for _, d := range doubts {
 		if d.IsOpenLoss() {
-			d.Range = l.AtLimit() // Packets from before the loss may have been stored since.
+			d.Range = l.AtHighWaterMark() // Packets from before the loss may have been stored since.
 		}
 		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The dropped messages are holes.
 		isPruned := d.IsDiscontinuity() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
@@ -207,8 +207,8 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 	return remaining
 }
 
-// AtLimit returns the range of the first message that is not known to exist.
-func (l *Ledger) AtLimit() moldcast.Range {
-	first := max(l.Limit(), 1)
+// AtHighWaterMark returns the range of the first message that is not known to exist.
+func (l *Ledger) AtHighWaterMark() moldcast.Range {
+	first := max(l.HighWaterMark(), 1)
 	return moldcast.Range{First: first, Next: first + 1}
 }

@@ -64,7 +64,7 @@ func (l *Ledger) AddDamaged(r moldcast.Range) {
 // the facts have changed.
 func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
 	if l.Origin() == 0 && m.Next != 0 {
-		l.Start = m.Next
+		l.WantedFrom = m.Next
 		changed = true
 	}
 	switch {
@@ -72,8 +72,8 @@ func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
 		l.End = m.Next
 		l.SupersededBy = ""
 		return true
-	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.Limit() && !l.Ended():
-		l.HighWaterMark = m.Next
+	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.HighWaterMark() && !l.Ended():
+		l.AnnouncedNext = m.Next
 		return true
 	}
 	return changed
@@ -127,29 +127,29 @@ func (l *Ledger) Floor() moldcast.Seq {
 // Origin is the first sequence of the recording, including pruned messages. It
 // is 0 if nothing is known.
 func (l *Ledger) Origin() moldcast.Seq {
-	return moldcast.MinNonZero(l.Start, l.Bounds.First)
+	return moldcast.MinNonZero(l.WantedFrom, l.Bounds.First)
 }
 
-// First is the first sequence that was not pruned.
-func (l *Ledger) First() moldcast.Seq { return max(l.Origin(), l.Floor()) }
+// FirstRetained is the first sequence that was not pruned.
+func (l *Ledger) FirstRetained() moldcast.Seq { return max(l.Origin(), l.Floor()) }
 
 // Head is one past the highest message that was stored.
-func (l *Ledger) Head() moldcast.Seq { return cmp.Or(l.Bounds.Next, l.Start) }
+func (l *Ledger) Head() moldcast.Seq { return cmp.Or(l.Bounds.Next, l.WantedFrom) }
 
 // Ended is false if messages were stored beyond the End of Session.
 func (l *Ledger) Ended() bool { return l.End != 0 && l.End >= l.Head() }
 
-// Limit is one past the highest message that is known to exist.
-func (l *Ledger) Limit() moldcast.Seq {
+// HighWaterMark is one past the highest message that is known to exist.
+func (l *Ledger) HighWaterMark() moldcast.Seq {
 	if l.Ended() {
 		return l.End
 	}
-	return max(l.Head(), l.HighWaterMark)
+	return max(l.Head(), l.AnnouncedNext)
 }
 
-// Next is the first missing message.
-func (l *Ledger) Next() moldcast.Seq {
-	next := l.Limit()
+// FirstMissing is the first missing message.
+func (l *Ledger) FirstMissing() moldcast.Seq {
+	next := l.HighWaterMark()
 	l.EachHole(func(h moldcast.Hole) bool {
 		next = h.Range.First
 		return false
@@ -157,14 +157,19 @@ func (l *Ledger) Next() moldcast.Seq {
 	return next
 }
 
-// Reach is the first message that is not in done, which is Synced or Settled.
-func (l *Ledger) Reach(done *moldcast.Set) moldcast.Seq {
-	return min(FirstAbsent(done, l.First()), l.Limit())
+// FirstUnsynced is the first retained message that is not on disk, or else the HighWaterMark.
+func (l *Ledger) FirstUnsynced() moldcast.Seq {
+	return min(FirstAbsent(&l.Synced, l.FirstRetained()), l.HighWaterMark())
+}
+
+// FirstUnsettled is like FirstUnsynced, but passes the holes whose loss is recorded on disk.
+func (l *Ledger) FirstUnsettled() moldcast.Seq {
+	return min(FirstAbsent(&l.Settled, l.FirstRetained()), l.HighWaterMark())
 }
 
 // holeAt describes the range that begins at q, which is not held.
 func (l *Ledger) holeAt(q moldcast.Seq) moldcast.Hole {
-	r, _ := l.Held.Cut(moldcast.Range{First: q, Next: l.Limit()})
+	r, _ := l.Held.Cut(moldcast.Range{First: q, Next: l.HighWaterMark()})
 	if floor := l.Floor(); q < floor {
 		return moldcast.Hole{Range: moldcast.Range{First: q, Next: floor}, Reason: moldcast.Pruned}
 	}
@@ -196,7 +201,7 @@ func (l *Ledger) IsUnexplained(h moldcast.Hole) bool {
 // EachHole yields the missing ranges in order. Pruned ranges are not missing.
 // The ledger may change during the loop.
 func (l *Ledger) EachHole(yield func(moldcast.Hole) bool) {
-	for q := FirstAbsent(&l.Held, l.First()); q < l.Limit(); q = FirstAbsent(&l.Held, q) {
+	for q := FirstAbsent(&l.Held, l.FirstRetained()); q < l.HighWaterMark(); q = FirstAbsent(&l.Held, q) {
 		h := l.holeAt(q)
 		if h.Reason != moldcast.Pruned && !yield(h) {
 			return
@@ -208,7 +213,7 @@ func (l *Ledger) EachHole(yield func(moldcast.Hole) bool) {
 // MissError explains why the message at q is not held.
 func (l *Ledger) MissError(q moldcast.Seq) error {
 	switch {
-	case q >= l.Limit():
+	case q >= l.HighWaterMark():
 		return ErrBeyond
 	case q < l.Origin():
 		return ErrBelow
@@ -231,7 +236,7 @@ func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 
 // Resume returns what a writer continues from, without times.
 func (l *Ledger) Resume() moldcast.Held {
-	h := moldcast.Held{First: l.First(), Next: l.Next(), Head: l.Limit(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
+	h := moldcast.Held{First: l.FirstRetained(), Next: l.FirstMissing(), HighWaterMark: l.HighWaterMark(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
 	h.Skew = l.Skew
 	if h.Ended {
 		h.End = l.End

@@ -63,7 +63,7 @@ func (m *model) step(t *rapid.T, l *ledger.Ledger) {
 		change = func(m *message) { m.damaged, m.settled = true, true }
 	default:
 		reason := moldcast.HoleReason(action)
-		facts := ledger.Facts{Start: r.First, HighWaterMark: r.Next}
+		facts := ledger.Facts{WantedFrom: r.First, AnnouncedNext: r.Next}
 		l.AddNotes(ledger.Notes{Facts: &facts, Holes: []ledger.HoleNote{{First: r.First, Next: r.Next, Reason: reason}}})
 		change = func(m *message) { m.reason, m.settled = reason, true }
 	}
@@ -84,10 +84,10 @@ func (m *model) reach(done func(message) bool) moldcast.Seq {
 }
 
 func (m *model) compare(t *rapid.T, l *ledger.Ledger) {
-	Equal(t, "bounds", Between(l.First(), l.Limit()), Between(m.first, m.limit))
-	Equal(t, "next", l.Next(), m.reach(func(m message) bool { return m.held }))
-	Equal(t, "synced", l.Reach(&l.Synced), m.reach(func(m message) bool { return m.synced }))
-	Equal(t, "settled", l.Reach(&l.Settled), m.reach(func(m message) bool { return m.settled }))
+	Equal(t, "bounds", Between(l.FirstRetained(), l.HighWaterMark()), Between(m.first, m.limit))
+	Equal(t, "next", l.FirstMissing(), m.reach(func(m message) bool { return m.held }))
+	Equal(t, "synced", l.FirstUnsynced(), m.reach(func(m message) bool { return m.synced }))
+	Equal(t, "settled", l.FirstUnsettled(), m.reach(func(m message) bool { return m.settled }))
 	WantError(t, l.MissError(m.first-1), ledger.ErrBelow)
 	WantError(t, l.MissError(m.limit), ledger.ErrBeyond)
 	var got, want [modelSize]moldcast.HoleReason
@@ -118,12 +118,12 @@ func TestLedgerAgreesWithAModel(t *testing.T) {
 }
 
 func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
-	l := ledger.Ledger{Facts: ledger.Facts{Start: 1}}
+	l := ledger.Ledger{Facts: ledger.Facts{WantedFrom: 1}}
 	l.Pruned.Add(Between(5, 10))
 	l.AddHeld(timed(Between(10, 20)))
 	l.Pruned.Add(Between(25, 30))
 	l.AddHeld(timed(Between(30, 40)))
-	Equal(t, "origin and first", []any{l.Origin(), l.First()}, "[1 10]")
+	Equal(t, "origin and first", []any{l.Origin(), l.FirstRetained()}, "[1 10]")
 	Equal(t, "holes", slices.Collect(l.EachHole), "[20..24 (not_captured)]")
 	Equal(t, "below the floor", l.MissError(2), "hole 2..9 (pruned)")
 	Equal(t, "above the floor", l.MissError(26), "hole 26..29 (pruned)")
@@ -133,11 +133,11 @@ func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
 }
 
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
-	l := ledger.Ledger{Facts: ledger.Facts{End: 10, HighWaterMark: 15}}
+	l := ledger.Ledger{Facts: ledger.Facts{End: 10, AnnouncedNext: 15}}
 	l.AddHeld(timed(Between(1, 10)))
-	Equal(t, "ended and limit", []any{l.Ended(), l.Limit()}, "[true 10]")
+	Equal(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[true 10]")
 	l.AddHeld(timed(Between(10, 11)))
-	Equal(t, "ended and limit", []any{l.Ended(), l.Limit()}, "[false 15]")
+	Equal(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[false 15]")
 }
 
 // A copy that a slot has restored has the same revision, other bounds, and may lack the rest.
@@ -149,8 +149,8 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 			f = ledger.Facts{SupersededBy: "b", Groups: []string{"g"}, Feed: moldcast.Feed{Name: "f"}, NotCurrent: true}
 		}
 		f.Revision = rapid.Uint64Range(1, 2).Draw(t, "revision")
-		f.Start = seq("start")
-		f.HighWaterMark = seq("known")
+		f.WantedFrom = seq("start")
+		f.AnnouncedNext = seq("known")
 		f.End = seq("end")
 		return f
 	})
@@ -165,7 +165,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 		got := apply(all)
 		Equal(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
 		for _, o := range all {
-			narrowed := o.HighWaterMark > got.HighWaterMark || o.End > got.End || o.Start != 0 && o.Start < got.Start
+			narrowed := o.AnnouncedNext > got.AnnouncedNext || o.End > got.End || o.WantedFrom != 0 && o.WantedFrom < got.WantedFrom
 			if o.Revision > got.Revision || o.Revision == got.Revision && narrowed {
 				t.Fatalf("%+v has erased %+v", got, o)
 			}

@@ -79,8 +79,8 @@ func (n *Notes) addFill(f Fill) {
 // the highest revision counts.
 type Facts struct {
 	Revision      uint64        `json:"revision"`
-	Start         moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
-	HighWaterMark moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
+	WantedFrom    moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
+	AnnouncedNext moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
 	End           moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
 	SupersededBy  string        `json:"superseded_by,omitempty"`
 	Groups        []string      `json:"groups,omitempty"`
@@ -146,8 +146,8 @@ func addBounded[T comparable](list *[]T, v T) bool {
 
 // Merge adds what another copy knows about the same take. It never narrows the bounds.
 func (f *Facts) Merge(o Facts) {
-	f.Start = moldcast.MinNonZero(f.Start, o.Start)
-	f.HighWaterMark = max(f.HighWaterMark, o.HighWaterMark)
+	f.WantedFrom = moldcast.MinNonZero(f.WantedFrom, o.WantedFrom)
+	f.AnnouncedNext = max(f.AnnouncedNext, o.AnnouncedNext)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
 	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)

@@ -50,7 +50,7 @@ func (a *Announcement) Include(o Announcement) {
 
 // LacksBeginning reports whether a hole precedes the first stored message.
 func (l *Ledger) LacksBeginning() bool {
-	return l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.Limit())
+	return l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.HighWaterMark())
 }
 
 // LossTimes returns the times of the losses before the first stored message and after the last.
@@ -58,7 +58,7 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if l.LacksBeginning() {
 		t.Add(announced.Since)
 	}
-	if min(announced.Next, l.Limit()) > l.Head() {
+	if min(announced.Next, l.HighWaterMark()) > l.Head() {
 		t.Add(announced.Time)
 	}
 	if l.Refused > l.Head() || l.Bounds.Next == 0 { // Without a message, a refused heartbeat or end may have shown the loss.

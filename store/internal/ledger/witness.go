@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Sighting is a packet with a measured time. A heartbeat or an end has no messages, so its First equals its Next.
-type Sighting struct {
+// An Observation is a packet with a measured time. A heartbeat or an end has no messages, so its First equals its Next.
+type Observation struct {
 	First moldcast.Seq   `json:"first"`
 	Next  moldcast.Seq   `json:"next"`
 	Time  moldcast.Stamp `json:"time"`
@@ -21,7 +21,7 @@ type Sighting struct {
 }
 
 // Seqs returns the messages of the packet.
-func (s Sighting) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
+func (s Observation) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
 
 // A Witness is what another site has seen of a take, besides its messages. All its times are those of one clock.
 // It keeps the name of that clock when it is copied, so each copy of a day is judged from the same facts.
@@ -32,7 +32,7 @@ type Witness struct {
 	// empty if that is unknown, as for a peer of version 1.2 or an imported file.
 	Site string `json:"site,omitempty"`
 
-	Packets []Sighting `json:"packets,omitempty"`
+	Packets []Observation `json:"packets,omitempty"`
 
 	// Timed has the stored messages whose times are those of this site.
 	Timed Ranges `json:"timed,omitempty"`
@@ -51,7 +51,7 @@ type Witness struct {
 	Base   string          `json:"base,omitempty"`
 }
 
-// Ranges have the members "first" and "next" in JSON, like a Sighting.
+// Ranges have the members "first" and "next" in JSON, like an Observation.
 type Ranges []moldcast.Range
 
 // MarshalJSON needs no counterpart, because decoding ignores the case of names.
@@ -98,17 +98,17 @@ func (r Restart) Touches(t Times) bool {
 // Nearest keeps the packets next to some instants, on both sides. It also keeps the first one and the last one.
 type Nearest struct {
 	instants    []moldcast.Stamp
-	first, last []Sighting // between each two instants; zero if there is none
+	first, last []Observation // between each two instants; zero if there is none
 }
 
 // NewNearest takes the instants in any order.
 func NewNearest(instants ...moldcast.Stamp) *Nearest {
 	parts := len(instants) + 1
-	return &Nearest{slices.Sorted(slices.Values(instants)), make([]Sighting, parts), make([]Sighting, parts)}
+	return &Nearest{slices.Sorted(slices.Values(instants)), make([]Observation, parts), make([]Observation, parts)}
 }
 
 // Add takes the packets in any order.
-func (n *Nearest) Add(s Sighting) {
+func (n *Nearest) Add(s Observation) {
 	i, _ := slices.BinarySearch(n.instants, s.Time)
 	if moldcast.MinNonZero(n.first[i].Time, s.Time) != n.first[i].Time {
 		n.first[i] = s
@@ -119,9 +119,9 @@ func (n *Nearest) Add(s Sighting) {
 }
 
 // Packets returns the result in the order of time.
-func (n *Nearest) Packets() []Sighting {
-	kept := slices.DeleteFunc(slices.Concat(n.first, n.last), func(s Sighting) bool { return s.Time == 0 })
-	slices.SortFunc(kept, func(a, b Sighting) int { return cmp.Compare(a.Time, b.Time) })
+func (n *Nearest) Packets() []Observation {
+	kept := slices.DeleteFunc(slices.Concat(n.first, n.last), func(s Observation) bool { return s.Time == 0 })
+	slices.SortFunc(kept, func(a, b Observation) int { return cmp.Compare(a.Time, b.Time) })
 	return slices.Compact(kept)
 }
 

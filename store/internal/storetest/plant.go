@@ -121,7 +121,7 @@ func (p Plant) segment(channel, day, n int) *segment.Info {
 	s.Magic = 1 << 31
 	s.Messages = 1
 	s.Size = 1000
-	s.Facts = &ledger.Facts{Revision: uint64(n + 1), Start: 1, End: Seq(p.Segments + 1), Groups: []string{"239.1.0.1:26400", "239.2.0.1:26400"}}
+	s.Facts = &ledger.Facts{Revision: uint64(n + 1), WantedFrom: 1, End: Seq(p.Segments + 1), Groups: []string{"239.1.0.1:26400", "239.2.0.1:26400"}}
 	s.Captures = []ledger.CaptureInfo{{Started: p.TimeOf(0, 0), Began: p.TimeOf(day, 0), Until: at, Node: "node", Stats: []byte("{}")}}
 	return s
 }

@@ -97,12 +97,12 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	t.Pruned = history.Pruned
 	t.First = h.First
 	t.RaiseFloor(h.Floor)
-	t.HighWaterMark = h.Head
+	t.HighWaterMark = h.HighWaterMark
 	t.End, t.Ended = h.End, h.Ended
 	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
 	t.LastStamp = t.HeadStamp
 	var stored moldcast.Set
-	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
+	stored.Add(moldcast.Range{First: h.First, Next: h.HighWaterMark})
 	for _, hole := range h.Holes {
 		stored.Remove(hole.Range)
 		t.Gaps.AddOld(t.channel.Now, hole.WithSkew(h.Skew))
@@ -110,7 +110,7 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
 	t.IdleUntil = t.HeadStamp
-	if t.Head == h.Head { // Otherwise the heartbeats follow a hole.
+	if t.Head == h.HighWaterMark { // Otherwise the heartbeats follow a hole.
 		t.IdleUntil = max(t.IdleUntil, idleUntil.Shift(-h.Skew))
 	}
 	t.Links.ContinueAt(t.Head, t.IdleUntil)
