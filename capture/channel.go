@@ -243,7 +243,7 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 	if !isLoading || c.sink.archive.Health().Writes == 0 {
 		c.inbox.KeepAlive()
 	}
-	waitsForDisk := isLoading || store.IsCongested(c.sink.archive)
+	waitsForDisk := isLoading || c.sink.archive.IsCongested()
 	if !waitsForDisk {
 		c.flowedAt = now
 		return false

@@ -86,7 +86,7 @@ func (s *site) witnesses() (offsets []time.Duration, all []store.Witness) {
 func repairFrom(ctx context.Context, source repair.Site, dir string) error {
 	a := must(store.OpenWriter(dir, store.Options{FS: PlantFS}))
 	defer a.Close()
-	calendars := must(store.ReadCalendars(a, time.Now(), store.WholeDay))
+	calendars := must(a.Calendars(time.Now(), store.WholeDay))
 	midnight := moldcast.StampOf(must(time.Parse(time.DateOnly, plantDate)))
 	sync := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
 	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + lastDay})

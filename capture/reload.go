@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/store"
 )
 
 // Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused by their venue.
@@ -153,7 +152,7 @@ func (c *Channel) waitsForPortOf(old *Channel) bool {
 func (n *Node) unlockUnused(candidates Channels) {
 	for _, name := range candidates.names() {
 		if !slices.Contains(n.Names(), name) {
-			store.UnlockChannel(n.archive, name)
+			n.archive.UnlockChannel(name)
 		}
 	}
 }

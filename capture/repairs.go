@@ -104,7 +104,7 @@ func (r *repairing) Mark(m moldcast.ControlPacket, _ *nothing) error {
 
 // Append stores pieces like the answers to the channel's own requests.
 func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
-	if err := store.AwaitRoom(r.ctx, r.archive); err != nil {
+	if err := r.archive.AwaitRoom(r.ctx); err != nil {
 		return err
 	}
 	var doubtful []moldcast.Piece // The take had some of their messages already, or has refused them.

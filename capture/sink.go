@@ -141,7 +141,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if current == nil || current.Feed().Spec != f.Spec { // A recording is read with one spec, so a changed one begins a take.
 		return loaded{err: err}
 	}
-	rec, err := store.TakeOver(s.archive, current.Ref())
+	rec, err := s.archive.TakeOver(current.Ref())
 	if err != nil {
 		return loaded{err: err}
 	}

@@ -184,7 +184,7 @@ func (a *Archive) LockChannel(channel string) error {
 }
 
 // UnlockChannel undoes Archive.LockChannel, if that has succeeded. The archive must be a directory.
-func UnlockChannel(a *Archive, channel string) {
+func (a *Archive) UnlockChannel(channel string) {
 	a.local.channels.ReleaseOne(disk.RecordingsDir + "/" + channel)
 }
 

@@ -39,14 +39,14 @@ type Calendars struct {
 	Stored map[string][]hours.Change
 }
 
-// ReadCalendars reads the stored hours, and adds those of Options.Hours. For the scope
+// Calendars reads the stored hours, and adds those of Options.Hours. For the scope
 // Indexed, its cost does not grow with the audit log.
-func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
-	entries, err := hoursEntries(a, scope)
-	return calendarsOf(a, now, entries), err
+func (a *Archive) Calendars(now time.Time, scope Scope) (Calendars, error) {
+	entries, err := a.hoursEntries(scope)
+	return a.calendarsOf(now, entries), err
 }
 
-func calendarsOf(a *Archive, now time.Time, entries []AuditEntry) Calendars {
+func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
 	cs := Calendars{Now: now, Given: a.tuned.Load().Hours, Stored: map[string][]hours.Change{}}
 	for _, e := range entries {
 		if !e.Event.ChangesHours() {
@@ -62,9 +62,9 @@ func calendarsOf(a *Archive, now time.Time, entries []AuditEntry) Calendars {
 	return cs
 }
 
-func hoursEntries(a *Archive, scope Scope) ([]AuditEntry, error) {
+func (a *Archive) hoursEntries(scope Scope) ([]AuditEntry, error) {
 	if scope == Indexed {
-		if entries, ok := indexedEntries(a, func(x *index.Index) []int64 { return x.Hours }); ok {
+		if entries, ok := a.indexedEntries(func(x *index.Index) []int64 { return x.Hours }); ok {
 			return entries, nil
 		}
 	}

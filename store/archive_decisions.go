@@ -16,7 +16,7 @@ type decisions struct {
 
 // Decisions returns the entries of the audit log that decide what must be kept: holds, releases,
 // trading hours and limits. Only the first call reads the whole log. The caller must not change them.
-func Decisions(a *Archive) ([]AuditEntry, error) {
+func (a *Archive) Decisions() ([]AuditEntry, error) {
 	if a.local == nil {
 		entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
 		var found []AuditEntry // A prune calls this for each segment, so the whole log is not copied.

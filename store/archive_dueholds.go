@@ -53,8 +53,8 @@ type holdSearch struct {
 
 type heldFor struct{ recording, reason string }
 
-func readHoldLog(a *Archive) (holdLog, error) {
-	entries, err := Decisions(a)
+func (a *Archive) readHoldLog() (holdLog, error) {
+	entries, err := a.Decisions()
 	l := holdLog{placed: map[string]int{}, released: map[heldFor]int{}}
 	for position, e := range entries {
 		switch e.Event {
@@ -69,7 +69,7 @@ func readHoldLog(a *Archive) (holdLog, error) {
 		}
 	}
 	if len(l.dates) > 0 {
-		l.calendars = calendarsOf(a, a.opts.Clock(), entries)
+		l.calendars = a.calendarsOf(a.opts.Clock(), entries)
 	}
 	return l, err
 }
@@ -126,7 +126,7 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 func (s holdSearch) mayReachBack(v *View) bool {
 	held := moldcast.SetOf(v.Coverage())
 	lowest := held.Bounds().First
-	isWitnessed := slices.ContainsFunc(Witnessed(v).Packets, func(p Observation) bool { return p.Seqs().Contains(lowest) })
+	isWitnessed := slices.ContainsFunc(v.Witnessed().Packets, func(p Observation) bool { return p.Seqs().Contains(lowest) })
 	if isWitnessed || v.firstOfLine.Load() == uint64(lowest) {
 		return false
 	}
@@ -176,7 +176,7 @@ func (s holdSearch) dueHold(v *View) *Hold {
 }
 
 // heldRedundant describes the loaded recordings that are redundant and on hold.
-func heldRedundant(a *Archive) ([]Info, error) {
+func (a *Archive) heldRedundant() ([]Info, error) {
 	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return !v.Activity().Redundant })
 	if len(views) == 0 {
 		return nil, nil
@@ -192,14 +192,16 @@ func heldRedundant(a *Archive) ([]Info, error) {
 }
 
 // DueHolds returns the hold that covers each of some loaded recordings, if it has none of its own yet.
-func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) { return holdSearch{}.find(a, views) }
+func (a *Archive) DueHolds(views []*View) (map[*View]*Hold, error) {
+	return holdSearch{}.find(a, views)
+}
 
 func (s holdSearch) find(a *Archive, views []*View) (_ map[*View]*Hold, err error) {
-	s.holdLog, err = readHoldLog(a)
+	s.holdLog, err = a.readHoldLog()
 	if err != nil {
 		return nil, err
 	}
-	s.redundant, err = heldRedundant(a)
+	s.redundant, err = a.heldRedundant()
 	if err != nil || len(s.dates)+len(s.redundant) == 0 {
 		return nil, err
 	}
@@ -220,7 +222,7 @@ func (s holdSearch) find(a *Archive, views []*View) (_ map[*View]*Hold, err erro
 }
 
 // PlaceDueHolds places the holds of DueHolds. A failure does not stop the others.
-func PlaceDueHolds(a *Archive, views []*View) error { return holdSearch{}.place(a, views) }
+func (a *Archive) PlaceDueHolds(views []*View) error { return holdSearch{}.place(a, views) }
 
 func (s holdSearch) place(a *Archive, views []*View) error {
 	due, failure := s.find(a, views)
@@ -234,7 +236,7 @@ func (s holdSearch) place(a *Archive, views []*View) error {
 }
 
 // holdWritten is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
-func holdWritten(a *Archive, channel string) {
+func (a *Archive) holdWritten(channel string) {
 	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
 	if err := (holdSearch{isUrgent: true}).place(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
@@ -242,14 +244,14 @@ func holdWritten(a *Archive, channel string) {
 }
 
 // DateHolds lists the dates on hold.
-func DateHolds(a *Archive) ([]DateHold, error) {
-	l, err := readHoldLog(a)
+func (a *Archive) DateHolds() ([]DateHold, error) {
+	l, err := a.readHoldLog()
 	return l.dates, err
 }
 
 // HoldDates makes the dates of a selection cover the recordings that they gain later.
 // It refuses an unknown channel, because a mistyped one would protect nothing.
-func HoldDates(a *Archive, s Selection, reason, by string) error {
+func (a *Archive) HoldDates(s Selection, reason, by string) error {
 	for _, d := range s.Days {
 		isKnown := d.Channel == "" || len(d.infos) > 0 || len(s.Calendars.Channels(d.Channel)) > 0
 		if !isKnown {
@@ -258,7 +260,7 @@ func HoldDates(a *Archive, s Selection, reason, by string) error {
 	}
 	for _, d := range s.Days {
 		day := Calendars{Now: s.Calendars.Now}.Of("").Day(d.Date)
-		err := logDateHold(a, AuditEntry{
+		err := a.logDateHold(AuditEntry{
 			Event: history.AuditHoldDate, Channel: d.Channel, FirstDate: d.Date, Reason: reason, By: by,
 			From: moldcast.StampOf(day.Begin), Until: moldcast.StampOf(day.End),
 		})
@@ -270,11 +272,11 @@ func HoldDates(a *Archive, s Selection, reason, by string) error {
 }
 
 // ReleaseDate ends the hold of a date. Its recordings keep their own holds.
-func ReleaseDate(a *Archive, h DateHold, reason, by string) error {
-	return logDateHold(a, AuditEntry{Event: history.AuditReleaseDate, Channel: h.Channel, FirstDate: h.Date, Reason: reason, By: by})
+func (a *Archive) ReleaseDate(h DateHold, reason, by string) error {
+	return a.logDateHold(AuditEntry{Event: history.AuditReleaseDate, Channel: h.Channel, FirstDate: h.Date, Reason: reason, By: by})
 }
 
-func logDateHold(a *Archive, e AuditEntry) error {
+func (a *Archive) logDateHold(e AuditEntry) error {
 	if err := checkReason(e.Reason); err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (a *Archive) Hold(r Ref, reason, by string) error {
 	if _, err := a.During(r.Channel, 0, Forever); err != nil { // This loads the recordings that have replaced it.
 		return err
 	}
-	return PlaceDueHolds(a, a.Views())
+	return a.PlaceDueHolds(a.Views())
 }
 
 // Release ends a hold. If a hold with another reason covers the recording, such as that of its date,
@@ -79,7 +79,7 @@ func (a *Archive) Release(r Ref, reason, by string) error {
 	if err := a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by}); err != nil {
 		return err
 	}
-	return PlaceDueHolds(a, []*View{a.view(r)})
+	return a.PlaceDueHolds([]*View{a.view(r)})
 }
 
 func checkReason(reason string) error {

@@ -94,7 +94,7 @@ func (o Options) withDefaults() Options {
 
 // Tune gives an archive that is open for writing the Hours, Sync, SegmentSize, SegmentTime,
 // MinFree and QueueBytes of o. Only one goroutine may call it.
-func Tune(a *Archive, o Options) {
+func (a *Archive) Tune(o Options) {
 	o = o.withDefaults()
 	tuned := a.opts
 	tuned.Hours = o.Hours

@@ -36,11 +36,11 @@ func (s Schema) equals(other Schema) bool { return s.SHA256 == other.SHA256 }
 
 // StoreSchemas makes these the preferred schemas of a channel, durably. It writes nothing if
 // they are that already. The channel has no unit, and feed is the name of its venue's framing.
-func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
+func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 	if len(schemas) == 0 {
 		return nil
 	}
-	entries, _ := schemaEntries(a) // What cannot be read is stored again.
+	entries, _ := a.schemaEntries() // What cannot be read is stored again.
 	entries = resolved(entries, feed)
 	isOwn := func(e AuditEntry) bool { return e.Channel == channel }
 	own := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !isOwn(e) })
@@ -69,26 +69,26 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 // Schemas returns the stored schemas for a recording, the preferred one first. These are those of
 // its channel, and then those of other channels with the same feed, each with the newest first.
 // An error says that some may be missing. The others are returned with it, and are intact.
-func Schemas(v *View) ([]Schema, error) {
-	entries, err := schemaEntries(v.archive)
+func (v *View) Schemas() ([]Schema, error) {
+	entries, err := v.archive.schemaEntries()
 	entries = resolved(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
 	return decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name), err
 }
 
-// CopySchemas stores the schemas of another copy of a recording for ours, unless it has them.
-func CopySchemas(ours, theirs *View) error {
-	known, _ := Schemas(ours)     // A damaged one is replaced.
-	offered, _ := Schemas(theirs) // A damaged one is of no use.
+// CopySchemasFrom stores the schemas of another copy of a recording for ours, unless it has them.
+func (v *View) CopySchemasFrom(theirs *View) error {
+	known, _ := v.Schemas()        // A damaged one is replaced.
+	offered, _ := theirs.Schemas() // A damaged one is of no use.
 	missing := distinct(slices.Concat(known, offered))[len(known):]
-	return StoreSchemas(ours.archive, ours.Info().BaseChannel(), ours.Feed().Venue().Name, missing)
+	return v.archive.StoreSchemas(v.Info().BaseChannel(), v.Feed().Venue().Name, missing)
 }
 
 var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may have held a schema")
 
 // schemaEntries returns the entries with a schema, the oldest first. With an intact index,
 // its cost does not grow with the audit log.
-func schemaEntries(a *Archive) ([]AuditEntry, error) {
+func (a *Archive) schemaEntries() ([]AuditEntry, error) {
 	if entries, ok := a.schemas.read(a); ok {
 		return entries, nil
 	}
@@ -112,7 +112,7 @@ type schemaLines struct {
 func (l *schemaLines) read(a *Archive) ([]AuditEntry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	added, ok := indexedEntries(a, func(x *index.Index) []int64 {
+	added, ok := a.indexedEntries(func(x *index.Index) []int64 {
 		n := len(l.entries)
 		if isReplaced := !slices.Equal(l.offsets[:n], x.Schemas[:min(n, len(x.Schemas))]); isReplaced {
 			l.entries = nil
@@ -125,7 +125,7 @@ func (l *schemaLines) read(a *Archive) ([]AuditEntry, bool) {
 }
 
 // indexedEntries reads the lines of the audit log that the index lists. It is false if that may not find all.
-func indexedEntries(a *Archive, offsets func(*index.Index) []int64) (entries []AuditEntry, ok bool) {
+func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []AuditEntry, ok bool) {
 	if a.local == nil {
 		return nil, false
 	}

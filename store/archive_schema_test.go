@@ -17,14 +17,14 @@ func storeSchemas(a *store.Archive, channel, feed string, names ...string) {
 	for _, name := range names {
 		schemas = append(schemas, store.NewSchema(name, []byte("\xe9"+name)))
 	}
-	Check(store.StoreSchemas(a, channel, feed, schemas))
+	Check(a.StoreSchemas(channel, feed, schemas))
 }
 
 // schemasOfDay1 returns the contents of its schemas, as a new process reads them.
 func schemasOfDay1(d *Disk) (contents []string, err error) {
 	a := d.Reader()
 	defer a.Close()
-	schemas, err := store.Schemas(Must(a.View(Day1)))
+	schemas, err := Must(a.View(Day1)).Schemas()
 	for _, s := range schemas {
 		contents = append(contents, strings.TrimPrefix(string(s.Content), "\xe9"))
 	}

@@ -75,21 +75,21 @@ func (s Selection) MayGrow(a *Archive) bool {
 	if len(s.Days) > 0 && !isRunning {
 		return false
 	}
-	return slices.ContainsFunc(s.Refs, isGrowing) || isRunning && hasCapture(a)
+	return slices.ContainsFunc(s.Refs, isGrowing) || isRunning && a.HasCapture()
 }
 
-// hasCapture reports whether a process has called Archive.LockChannel.
-func hasCapture(a *Archive) bool {
+// HasCapture reports whether a process has called Archive.LockChannel.
+func (a *Archive) HasCapture() bool {
 	d, err := a.Disk()
 	if err != nil {
 		return false
 	}
 	channels, _ := d.List(disk.RecordingsDir) // The selection has reported the error.
-	return slices.ContainsFunc(channels, func(channel string) bool { return IsCaptured(a, channel) })
+	return slices.ContainsFunc(channels, func(channel string) bool { return a.IsCaptured(channel) })
 }
 
 // IsCaptured reports whether a process has called Archive.LockChannel for a channel. The archive must be a directory.
-func IsCaptured(a *Archive, channel string) bool {
+func (a *Archive) IsCaptured(channel string) bool {
 	return a.local.disk.Claimed(disk.RecordingsDir + "/" + channel)
 }
 
@@ -128,7 +128,7 @@ func (day Day) MayLack(a Awaited) bool {
 // The recordings of a day are in the order of their channels and times. Errors wrap ErrNotFound or ErrAmbiguous.
 // After ErrNotFound, Selection.Days still has a day without recordings.
 func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection, error) {
-	calendars, err := ReadCalendars(a, now, scope)
+	calendars, err := a.Calendars(now, scope)
 	if err != nil && slices.ContainsFunc(names, MeansTime) {
 		return Selection{}, err
 	}
@@ -320,7 +320,7 @@ func (s *selector) loadNeeded() error {
 	}
 	near := Near(s.times, s.period)
 	maps.Copy(near, s.selected)
-	_, err := Survey(s.archive, func(x *Outline) bool { return near[x.Ref()] })
+	_, err := Survey(s.archive, func(x *CachedInfo) bool { return near[x.Ref()] })
 	return err
 }
 

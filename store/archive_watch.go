@@ -17,7 +17,7 @@ type Watch struct{ refreshed lastRefresh }
 
 // Load loads the recordings that need attention or are wanted, and updates all that are loaded. After the first call
 // in a process, its I/O does not depend on the number of the others. isWanted must not load anything.
-func (w *Watch) Load(a *Archive, depth Depth, isWanted func(*Outline) bool) error {
+func (w *Watch) Load(a *Archive, depth Depth, isWanted func(*CachedInfo) bool) error {
 	d := a.local
 	if d == nil || !d.isLarge() {
 		return a.load(nil, depth)
@@ -44,7 +44,7 @@ func (d *directory) isLarge() (isLarge bool) {
 	return isLarge
 }
 
-func (d *directory) wanted(isWanted func(*Outline) bool) (views []*View, err error) {
+func (d *directory) wanted(isWanted func(*CachedInfo) bool) (views []*View, err error) {
 	all := &d.archive.outlines
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -59,16 +59,18 @@ func (d *directory) wanted(isWanted func(*Outline) bool) (views []*View, err err
 	return views, err
 }
 
-func (x *Outline) needsView(isWanted func(*Outline) bool) bool { return !x.IsPlain || isWanted(x) }
+func (x *CachedInfo) needsView(isWanted func(*CachedInfo) bool) bool {
+	return !x.IsPlain || isWanted(x)
+}
 
 // An Overview has each recording of an archive once.
 type Overview struct {
 	Views    []*View
-	Outlines []*Outline // of the others, in any order
+	Outlines []*CachedInfo // of the others, in any order
 }
 
 // Survey is TakeInventory for the recordings that a Watch loads.
-func Survey(a *Archive, isWanted func(*Outline) bool) (Overview, error) {
+func Survey(a *Archive, isWanted func(*CachedInfo) bool) (Overview, error) {
 	err := new(Watch).Load(a, Audited, isWanted)
 	a.outlines.mu.Lock()
 	defer a.outlines.mu.Unlock()
@@ -76,12 +78,12 @@ func Survey(a *Archive, isWanted func(*Outline) bool) (Overview, error) {
 	for _, v := range views {
 		delete(others, v.ref)
 	}
-	isDeleted := func(x *Outline) bool { return x.needsView(isWanted) } // It would be loaded otherwise.
+	isDeleted := func(x *CachedInfo) bool { return x.needsView(isWanted) } // It would be loaded otherwise.
 	return Overview{views, slices.DeleteFunc(slices.Collect(maps.Values(others)), isDeleted)}, err
 }
 
 // NoOutline is the argument of Survey for a job that needs no segments.
-func NoOutline(*Outline) bool { return false }
+func NoOutline(*CachedInfo) bool { return false }
 
 // Infos describes the recordings by channel, session and take.
 func (o Overview) Infos() []Info {

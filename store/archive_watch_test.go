@@ -44,7 +44,7 @@ func minuteOfNode(a *store.Archive) {
 	Check(a.Audit(store.AuditEntry{Event: store.AuditImport}))
 	Must(retention.Apply(Ctx, a, retention.Rules{Keep: 1000 * oneDay, MaxBytes: 1 << 50}, "test"))
 	Check(new(store.Watch).Load(a, store.WithHolds, store.NoOutline))
-	Must(store.Survey(a, func(x *store.Outline) bool { return PlantEnd.Sub(moldcast.TimeOrZero(x.LastTime)) < 7*oneDay }))
+	Must(store.Survey(a, func(x *store.CachedInfo) bool { return PlantEnd.Sub(moldcast.TimeOrZero(x.LastTime)) < 7*oneDay }))
 	lastDay := store.Times{From: moldcast.StampOf(PlantEnd.Add(-oneDay)), To: moldcast.StampOf(PlantEnd)}
 	Must(listing.Offered(Ctx, a, listing.Query{Times: lastDay, IsBrief: true}))
 	Check(a.Follow())

@@ -146,7 +146,7 @@ func (d *directory) loadScanned(v *View) error {
 	err := v.readManifest()
 	v.recheck()
 	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
-	v.locked(func(h *holdings) { h.writtenElsewhere = claimed && h.recording == nil })
+	v.locked(func(h *viewState) { h.writtenElsewhere = claimed && h.recording == nil })
 	d.archive.addLoaded(v)
 	return err
 }

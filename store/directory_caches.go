@@ -28,14 +28,14 @@ func (e *evictor) observe(space *Space) {
 }
 
 // CheckCacheRoom returns an error that wraps ErrDiskFull unless the disk can spare so many bytes for a cache.
-func CheckCacheRoom(a *Archive, bytes int) error {
-	if headroom(a, bytes) < cacheAbove {
+func (a *Archive) CheckCacheRoom(bytes int) error {
+	if a.headroom(bytes) < cacheAbove {
 		return fmt.Errorf("%w: the free space of %s is kept for messages", ErrDiskFull, a.Dir())
 	}
 	return nil
 }
 
-func headroom(a *Archive, taken int) float64 {
+func (a *Archive) headroom(taken int) float64 {
 	space := a.Space()
 	if space == nil {
 		return math.Inf(1) // If the free space is unknown, the write decides.
@@ -48,8 +48,8 @@ func (d *directory) makeRoom() {
 	e := &d.evictor
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	hasRoom := func() bool { return headroom(d.archive, 0) >= cacheAbove }
-	if !e.isExhausted.Load() && headroom(d.archive, 0) < evictBelow {
+	hasRoom := func() bool { return d.archive.headroom(0) >= cacheAbove }
+	if !e.isExhausted.Load() && d.archive.headroom(0) < evictBelow {
 		e.isExhausted.Store(d.disk.RemoveCaches(hasRoom))
 	}
 }
@@ -66,7 +66,7 @@ func (d *directory) beforeCaches(write func() error) error {
 
 // RoomNeeded deletes cache files if space is short, and returns how many bytes must still be freed
 // so that a capture can go on storing and sealing.
-func RoomNeeded(a *Archive) uint64 {
+func (a *Archive) RoomNeeded() uint64 {
 	a.local.makeRoom()
 	space := a.Space()
 	if space == nil {

@@ -40,9 +40,9 @@ func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	return err
 }
 
-// FollowLog makes an archive read its whole audit log at the next comparison, and later only the new lines.
+// KeepLogInMemory makes an archive read its whole audit log at the next comparison, and later only the new lines.
 // That is faster for a job with many channels, because the index would find the same long lines for each.
-func FollowLog(a *Archive) {
+func (a *Archive) KeepLogInMemory() {
 	if a.local != nil {
 		a.local.audit.isRead.Store(true)
 	}

@@ -18,8 +18,8 @@ import (
 // outlineLayout must change with Outline, and with each rule that changes an Info.
 const outlineLayout = 1
 
-// An Outline stands for a recording that is not loaded. It is never changed.
-type Outline struct {
+// An CachedInfo stands for a recording that is not loaded. It is never changed.
+type CachedInfo struct {
 	Info
 	Sealed  int            // its segments, with the pruned ones
 	Seals   []Seal         // the first one of each day
@@ -56,9 +56,9 @@ func (l *LocalFiles) add(f File) {
 }
 
 // outlineOf needs a View that was compared with the audit log.
-func outlineOf(v *View, sources string) *Outline {
+func outlineOf(v *View, sources string) *CachedInfo {
 	s := v.Sealed()
-	x := &Outline{Info: v.Info(), Sealed: len(s.Files), Oldest: Forever, Sources: sources}
+	x := &CachedInfo{Info: v.Info(), Sealed: len(s.Files), Oldest: Forever, Sources: sources}
 	x.OnDisk = LocalFiles{First: math.MaxUint64, Oldest: Forever}
 	for _, f := range s.Files {
 		x.Seals = append(x.Seals, Seal{f.Number, f.Sealed})
@@ -79,7 +79,7 @@ func outlineOf(v *View, sources string) *Outline {
 // outlines has an Outline of each recording of a large directory.
 type outlines struct {
 	mu      sync.Mutex // held during I/O; guards the rest
-	byRef   map[Ref]*Outline
+	byRef   map[Ref]*CachedInfo
 	basis   outlineBasis
 	round   []Ref // are checked next, because the audit log does not show a change by hand
 	unsaved int
@@ -128,10 +128,10 @@ func (o outliner) sourcesOf(r Ref) string {
 }
 
 // outline reads a recording, and leaves nothing loaded.
-func (o outliner) outline(r Ref, sources string) *Outline {
+func (o outliner) outline(r Ref, sources string) *CachedInfo {
 	d := o.dir
 	if d.disk.Claimed(r.Dir()) {
-		return new(Outline)
+		return new(CachedInfo)
 	}
 	v := newView(d.archive, r)
 	d.audit.mu.Lock()
@@ -150,7 +150,7 @@ func (all *outlines) update(d *directory) error {
 	}
 	share := fewRecordings
 	if all.basis != o.outlineBasis {
-		all.byRef = map[Ref]*Outline{}
+		all.byRef = map[Ref]*CachedInfo{}
 		_ = d.disk.ReadValue(disk.OutlinesFile, &all.byRef) // Outline.Sources shows another layout.
 		all.round = nil
 		due = slices.AppendSeq(due, maps.Keys(all.byRef))
@@ -199,7 +199,7 @@ func (all *outlines) movedByHand(d *directory) (moved []Ref) {
 // check replaces the outlines of some recordings, if they are no longer valid.
 func (all *outlines) check(o outliner, refs []Ref) {
 	var mu sync.Mutex // guards renewed
-	renewed := map[Ref]*Outline{}
+	renewed := map[Ref]*CachedInfo{}
 	var workers errgroup.Group
 	workers.SetLimit(o.dir.archive.Workers())
 	for _, r := range refs {
@@ -216,6 +216,6 @@ func (all *outlines) check(o outliner, refs []Ref) {
 	}
 	_ = workers.Wait()
 	maps.Copy(all.byRef, renewed)
-	maps.DeleteFunc(renewed, func(_ Ref, x *Outline) bool { return !x.IsPlain }) // These save no time.
+	maps.DeleteFunc(renewed, func(_ Ref, x *CachedInfo) bool { return !x.IsPlain }) // These save no time.
 	all.unsaved += len(renewed)
 }

@@ -8,7 +8,7 @@ const (
 
 // SearchedRanges counts the ranges of segments among which a request searches.
 func SearchedRanges(v *View) (n int) {
-	v.locked(func(h *holdings) { n = len(h.places) })
+	v.locked(func(h *viewState) { n = len(h.places) })
 	return n
 }
 

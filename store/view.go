@@ -29,26 +29,26 @@ type View struct {
 
 	// Only methods of View take mu. It is on the path of a datagram, so it is never
 	// held during I/O.
-	mu       sync.Mutex
-	holdings holdings
+	mu    sync.Mutex
+	state viewState
 }
 
 func newView(a *Archive, r Ref) *View {
-	return &View{archive: a, ref: r, name: r.String(), holdings: holdings{Sealed: new(Sealed)}}
+	return &View{archive: a, ref: r, name: r.String(), state: viewState{Sealed: new(Sealed)}}
 }
 
 // locked runs fn with the mutex held. The parts of a recording, such as its runs and its
 // Recording, reach the holdings only in this way.
-func (v *View) locked(fn func(*holdings)) {
+func (v *View) locked(fn func(*viewState)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	fn(&v.holdings)
+	fn(&v.state)
 }
 
 func (v *View) contents() files {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return files{v.holdings.segments, v.holdings.runs}
+	return files{v.state.segments, v.state.runs}
 }
 
 // Refresh reads what other processes have added to the recording or removed.
@@ -79,7 +79,7 @@ type Activity struct {
 func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	h := &v.holdings
+	h := &v.state
 	return Activity{
 		Local: h.recording != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
 		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.provenance(),
@@ -92,7 +92,7 @@ func (v *View) Activity() Activity {
 func (v *View) Bounds() (first, head moldcast.Seq) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.ledger.FirstRetained(), v.holdings.ledger.Head()
+	return v.state.ledger.FirstRetained(), v.state.ledger.Head()
 }
 
 // Covers returns the leading part of r that is entirely stored or entirely not
@@ -100,14 +100,14 @@ func (v *View) Bounds() (first, head moldcast.Seq) {
 func (v *View) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.ledger.Covers(r)
+	return v.state.ledger.Covers(r)
 }
 
 // Coverage lists the ranges that are held, in order.
 func (v *View) Coverage() []moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Clone(v.holdings.ledger.Held.Ranges())
+	return slices.Clone(v.state.ledger.Held.Ranges())
 }
 
 // Holes lists the missing ranges in order. Damage in a segment is included once
@@ -123,8 +123,8 @@ func (v *View) Holes() []moldcast.Hole {
 func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	const holesPerLock = 256
 	n := 0
-	for h := range v.holdings.ledger.EachHole {
-		h.Awaited = v.holdings.ledger.IsUnexplained(h) && v.holdings.isWritten()
+	for h := range v.state.ledger.EachHole {
+		h.Awaited = v.state.ledger.IsUnexplained(h) && v.state.isWritten()
 		if !yield(h) {
 			return
 		}
@@ -141,7 +141,7 @@ func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 func (v *View) Settled() moldcast.Seq {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	head := v.holdings.ledger.Head()
+	head := v.state.ledger.Head()
 	for h := range v.eachHole {
 		if h.Awaited {
 			return min(head, h.Range.First)
@@ -154,31 +154,31 @@ func (v *View) Settled() moldcast.Seq {
 func (v *View) Pruned() []moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Clone(v.holdings.ledger.Pruned.Ranges())
+	return slices.Clone(v.state.ledger.Pruned.Ranges())
 }
 
 // Joinable returns the sequence after the highest pruned message, or 0.
 func (v *View) Joinable() moldcast.Seq {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.ledger.Pruned.Bounds().Next
+	return v.state.ledger.Pruned.Bounds().Next
 }
 
 // Ended returns one past the last message if there is an End of Session.
 func (v *View) Ended() (end moldcast.Seq, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.holdings.ledger.Ended() {
+	if !v.state.ledger.Ended() {
 		return 0, false
 	}
-	return v.holdings.ledger.End, true
+	return v.state.ledger.End, true
 }
 
 // Feed says from which packets the messages came.
 func (v *View) Feed() moldcast.Feed {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	f := v.holdings.ledger.Feed
+	f := v.state.ledger.Feed
 	f.Name = cmp.Or(f.Name, moldcast.DefaultFeed)
 	return f
 }
@@ -207,7 +207,7 @@ type Senders struct {
 func (v *View) Senders() Senders {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	l := &v.holdings.ledger
+	l := &v.state.ledger
 	return Senders{Addrs: slices.Clone(l.Senders), StaleSenders: slices.Clone(l.StaleSenders), SeqRegressions: slices.Clone(l.SeqRegressions)}
 }
 
@@ -215,7 +215,7 @@ func (v *View) Senders() Senders {
 func (v *View) Groups() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return append([]string{}, v.holdings.ledger.Groups...)
+	return append([]string{}, v.state.ledger.Groups...)
 }
 
 // Extent returns the range from the first message of the recording to its last
@@ -223,7 +223,7 @@ func (v *View) Groups() []string {
 func (v *View) Extent() moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return moldcast.Range{First: v.holdings.ledger.FirstRetained(), Next: v.holdings.ledger.HighWaterMark()}
+	return moldcast.Range{First: v.state.ledger.FirstRetained(), Next: v.state.ledger.HighWaterMark()}
 }
 
 // Held returns what a capture or repair continues from. It reads the disk only
@@ -232,7 +232,7 @@ func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
 	var head moldcast.Seq
 	var latest, began moldcast.Stamp
-	v.locked(func(h *holdings) {
+	v.locked(func(h *viewState) {
 		held = h.ledger.Resume()
 		began = h.captureBegan()
 		head = h.ledger.Head()
@@ -241,7 +241,7 @@ func (v *View) Held() (held moldcast.Held) {
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
 	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
-		held.HeadTime = cmp.Or(latest, PacketTimes(v).To, began)
+		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began)
 	}
 	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
@@ -254,7 +254,7 @@ func (v *View) Held() (held moldcast.Held) {
 // DiscontinuitiesIn returns the bounds of the possible restarts that have a message in r, or the zero range.
 // A discontinuity counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
 func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
-	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
+	v.locked(func(h *viewState) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
 	return bounds
 }
 
@@ -263,6 +263,6 @@ func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 //
 // A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.
 func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
-	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
+	v.locked(func(h *viewState) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
 	return part
 }

@@ -56,7 +56,7 @@ func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
 
 // Leftovers lists the pruned segments that still have a file, because their removal
 // was interrupted. Only within a Change is that certain.
-func Leftovers(v *View) (files []File, err error) {
+func (v *View) Leftovers() (files []File, err error) {
 	if v.archive.local == nil {
 		return nil, nil
 	}

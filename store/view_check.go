@@ -55,7 +55,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 		return c, err
 	}
 	s.view.archive.tables.Remove(s) // The file may have been restored.
-	s.view.locked(func(h *holdings) {
+	s.view.locked(func(h *viewState) {
 		for _, intact := range decoded.Ranges() {
 			h.markIntact(s, intact)
 		}

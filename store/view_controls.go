@@ -12,7 +12,7 @@ import (
 // openControls returns the control packets that the run has now.
 func (r *run) openControls() *record.ControlReader {
 	m := &record.ControlReader{File: r.journal.File, AtEnd: r.view.damagedControlsOf(r.journal.Name(), &r.damagedControls)}
-	r.view.locked(func(*holdings) {
+	r.view.locked(func(*viewState) {
 		m.Unsequenced = r.totals.Controls.Unsequenced
 		for i := range r.index.ControlExtents {
 			m.Extents = append(m.Extents, r.index.ControlExtents[i].Clone())
@@ -35,7 +35,7 @@ func (s *storedSegment) openControls(t *segment.Table) *record.ControlReader {
 func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64) {
 	return func(damaged uint64) {
 		var changed bool
-		v.locked(func(*holdings) { changed = set(count, damaged) })
+		v.locked(func(*viewState) { changed = set(count, damaged) })
 		if changed && damaged > 0 {
 			v.archive.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
 		}

@@ -122,7 +122,7 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 // It never returns less than from.
 func (v *View) skipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
-	h := &v.holdings
+	h := &v.state
 	first := max(h.ledger.FirstRetained(), from)
 	segments := h.segments
 	start := h.ledger.Head()
@@ -172,7 +172,7 @@ func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]m
 }
 
 // SampleAt returns the first stored packets from a sequence on that have so many messages, or all of them.
-func SampleAt(v *View, from moldcast.Seq, messages int) (sample []moldcast.Piece, _ error) {
+func (v *View) SampleAt(from moldcast.Seq, messages int) (sample []moldcast.Piece, _ error) {
 	for c := v.Cursor(from); messages > 0; {
 		p, err := c.NextHeld()
 		if err == io.EOF {

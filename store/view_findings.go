@@ -15,13 +15,13 @@ import (
 
 // SetFindings replaces the findings of this process.
 func (v *View) SetFindings(faults []Fault) {
-	v.locked(func(h *holdings) { h.setFindings(faults, moldcast.StampOf(v.Archive().Now())) })
+	v.locked(func(h *viewState) { h.setFindings(faults, moldcast.StampOf(v.Archive().Now())) })
 }
 
 // StoreFindings makes the findings of this process those of the archive, if that can be written.
 func (v *View) StoreFindings() {
 	var found []Fault
-	v.locked(func(h *holdings) { found = h.found })
+	v.locked(func(h *viewState) { found = h.found })
 	if slices.Equal(found, v.Sealed().Found) {
 		return
 	}
@@ -32,13 +32,13 @@ func (v *View) StoreFindings() {
 
 // addFindings notes what a reader has found in a segment.
 func (s *storedSegment) addFindings(faults []Fault) {
-	s.view.locked(func(h *holdings) { h.found = asStored(slices.Concat(h.found, faults)) })
+	s.view.locked(func(h *viewState) { h.found = asStored(slices.Concat(h.found, faults)) })
 }
 
 // noteRead says that the damage of a segment is that of the file which it has now.
 func (s *storedSegment) noteRead() {
 	placed := s.file().placed()
-	s.view.locked(func(*holdings) { s.knownUpTo = placed })
+	s.view.locked(func(*viewState) { s.knownUpTo = placed })
 }
 
 // asStored returns a list that is not too long, and has only what a line of findings has.
@@ -52,7 +52,7 @@ func asStored(faults []Fault) []Fault {
 }
 
 // setFindings makes the damage that was found at a time holes, and ends those of earlier findings.
-func (h *holdings) setFindings(faults []Fault, at moldcast.Stamp) {
+func (h *viewState) setFindings(faults []Fault, at moldcast.Stamp) {
 	faults = asStored(faults)
 	for _, s := range h.segments {
 		for _, r := range s.unreadableIn(h.found) {
@@ -80,7 +80,7 @@ func (s *storedSegment) unreadableIn(faults []Fault) (ranges []moldcast.Range) {
 // recheck forgets the damage of each segment whose file was replaced by an intact one.
 func (v *View) recheck() {
 	suspects := map[*storedSegment]moldcast.Stamp{}
-	v.locked(func(h *holdings) {
+	v.locked(func(h *viewState) {
 		for _, s := range h.segments {
 			if s.damaged.Len() > 0 && !s.IsLost() {
 				suspects[s] = s.knownUpTo
@@ -102,7 +102,7 @@ func (s *storedSegment) recheck(placed moldcast.Stamp) {
 	if err != nil && !disk.LostForGood(err) {
 		return // The next refresh tries again.
 	}
-	s.view.locked(func(h *holdings) {
+	s.view.locked(func(h *viewState) {
 		s.knownUpTo = placed
 		if err == nil && sum == h.file(s.id()).Hash {
 			h.markIntact(s, s.Bounds.Seqs())

@@ -57,7 +57,7 @@ func (f *Follower) NextBlock() ([]moldcast.Piece, error) {
 
 func (f *Follower) awaits(hole moldcast.Hole) bool {
 	var isUnexplained bool
-	f.cursor.view.locked(func(h *holdings) { isUnexplained = h.ledger.IsUnexplained(hole) })
+	f.cursor.view.locked(func(h *viewState) { isUnexplained = h.ledger.IsUnexplained(hole) })
 	return isUnexplained && f.mayGrow && f.wasWritten
 }
 

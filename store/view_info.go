@@ -28,7 +28,7 @@ func (v *View) Info() Info {
 	hold := v.Protection().Hold
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	h := &v.holdings
+	h := &v.state
 	l := &h.ledger
 	i := Info{
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: h.state(),
@@ -72,10 +72,10 @@ func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
 	}
 }
 
-func (h *holdings) isWritten() bool { return h.recording != nil || h.writtenElsewhere }
+func (h *viewState) isWritten() bool { return h.recording != nil || h.writtenElsewhere }
 
 // firstFault returns the text of Info.Fault.
-func (h *holdings) firstFault(i *Info) string {
+func (h *viewState) firstFault(i *Info) string {
 	for _, r := range h.runs {
 		if err := r.journal.scanErr.Load(); err != nil {
 			return (*err).Error()
@@ -97,13 +97,13 @@ func (h *holdings) firstFault(i *Info) string {
 
 // provenance lets a deletion count only when no file is left. Until then the messages need their
 // verdict. A bucket may also join the recording with the copy of another node.
-func (h *holdings) provenance() moldcast.Provenance {
+func (h *viewState) provenance() moldcast.Provenance {
 	p := h.ledger.Provenance
 	p.Deleted = p.Deleted && len(h.segments)+len(h.runs) == 0
 	return p
 }
 
-func (h *holdings) state() State {
+func (h *viewState) state() State {
 	switch {
 	case h.provenance().Deleted:
 		return Deleted
@@ -116,7 +116,7 @@ func (h *holdings) state() State {
 }
 
 // sumFiles adds the totals of the runs and segments to i.
-func (h *holdings) sumFiles(i *Info) {
+func (h *viewState) sumFiles(i *Info) {
 	var bounds ledger.TimedRange
 	var controls record.ControlTotals
 	if l := &h.ledger; h.recording != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
@@ -163,14 +163,14 @@ func (h *holdings) sumFiles(i *Info) {
 
 // firstRefusal returns when a capture has opened the recording, if a full disk may have refused its first messages. Otherwise it returns 0.
 // Nothing else shows on which date that hole begins: a disk may be full from Monday to Friday, while a peer supplies only Wednesday onwards.
-func (h *holdings) firstRefusal() moldcast.Stamp {
+func (h *viewState) firstRefusal() moldcast.Stamp {
 	if h.ledger.Refused == 0 || !h.ledger.LacksBeginning() {
 		return 0
 	}
 	return h.captureBegan()
 }
 
-func (h *holdings) captureBegan() (began moldcast.Stamp) {
+func (h *viewState) captureBegan() (began moldcast.Stamp) {
 	add := func(captures []CaptureInfo) {
 		for _, c := range captures {
 			began = moldcast.MinNonZero(began, moldcast.StampOf(c.Began))
@@ -186,7 +186,7 @@ func (h *holdings) captureBegan() (began moldcast.Stamp) {
 }
 
 // witnessedTimes returns when other sites have received the messages, and any packets. Our own times of those may be only estimates.
-func (h *holdings) witnessedTimes() (messages, packets Times) {
+func (h *viewState) witnessedTimes() (messages, packets Times) {
 	add := func(witnesses []Witness) {
 		for _, w := range witnesses {
 			for _, p := range w.Packets {

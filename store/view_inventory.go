@@ -49,7 +49,7 @@ type Sealed struct {
 func (v *View) Sealed() *Sealed {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.Sealed
+	return v.state.Sealed
 }
 
 // Replace gives the View the value that build makes of a copy of the present one. Segments that
@@ -72,10 +72,10 @@ func (v *View) Replace(build func(Sealed) Sealed) {
 func (v *View) swap(old, next *Sealed, changes segmentChanges) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.holdings.Sealed != old {
+	if v.state.Sealed != old {
 		return false
 	}
-	v.holdings.adopt(next, changes)
+	v.state.adopt(next, changes)
 	v.lastSegment.Store(next.lastNumber)
 	return true
 }

@@ -37,7 +37,7 @@ type run struct {
 // attach begins the run of a recording in a journal.
 func attach(v *View, j *openJournal) *run {
 	r := &run{view: v, journal: j, counts: traffic.NewGrowing(), index: record.NewIndex(), durable: ledger.MaxSeq}
-	v.locked(func(h *holdings) {
+	v.locked(func(h *viewState) {
 		h.runs = append(slices.Clip(h.runs), r)
 		v.lastJournal.Store(max(v.lastJournal.Load(), j.Number))
 	})
@@ -49,7 +49,7 @@ func attachScanned(v *View, j *openJournal) *run {
 	r := attach(v, j)
 	_ = v.readManifest() // The next load reports an error.
 	if s := v.segment(r.id()); s != nil && s.replaces(r) {
-		v.locked(func(h *holdings) { h.detach(r) })
+		v.locked(func(h *viewState) { h.detach(r) })
 	}
 	return r
 }
@@ -61,13 +61,13 @@ func (r *run) id() fileID { return fileID{number: r.journal.Number} }
 // replaced the run, its messages become holes.
 func (r *run) abandon() {
 	var lost []moldcast.Range
-	r.view.locked(func(*holdings) {
+	r.view.locked(func(*viewState) {
 		if !r.sealed {
 			lost = slices.Clone(r.held.Ranges())
 		}
 	})
 	r.markDamaged(lost)
-	r.view.locked(func(h *holdings) { h.detach(r) })
+	r.view.locked(func(h *viewState) { h.detach(r) })
 }
 
 // Enter makes a record at an offset of the journal readable.
@@ -78,7 +78,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 	}
 	controls := rec.ControlTotals()
 	isNew := false // It is not if a seal has counted it, or the damaged messages that it replaces.
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		if r.sealed {
 			return
 		}
@@ -103,7 +103,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 	}
 }
 
-func (r *run) addPackets(h *holdings, rec record.Record) {
+func (r *run) addPackets(h *viewState, rec record.Record) {
 	for again := range r.held.Parts(rec.Seqs(), true) {
 		r.index.Remove(again) // The writer found the first copy damaged.
 	}
@@ -115,7 +115,7 @@ func (r *run) addPackets(h *holdings, rec record.Record) {
 	}
 }
 
-func (r *run) addNotes(h *holdings, at int64, n ledger.Notes) {
+func (r *run) addNotes(h *viewState, at int64, n ledger.Notes) {
 	if n.Facts != nil {
 		r.factsAt = at
 	}
@@ -127,7 +127,7 @@ func (r *run) addNotes(h *holdings, at int64, n ledger.Notes) {
 
 // extentAt returns the extent that contains q, or else the next one.
 func (r *run) extentAt(q moldcast.Seq) (e record.Extent, ok bool) {
-	r.view.locked(func(*holdings) {
+	r.view.locked(func(*viewState) {
 		if found := r.index.Seek(q); found != nil {
 			e, ok = found.Clone(), true
 		}
@@ -155,7 +155,7 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 }
 
 func (r *run) extentCount() (n int) {
-	r.view.locked(func(*holdings) { n = r.index.Len() })
+	r.view.locked(func(*viewState) { n = r.index.Len() })
 	return n
 }
 
@@ -194,7 +194,7 @@ func (r *run) markDamaged(ranges []moldcast.Range) {
 	for _, damaged := range ranges {
 		v.logDamage(r.journal.Name(), damaged)
 		note := ledger.HoleNote{First: damaged.First, Next: damaged.Next, Reason: moldcast.Damaged, Time: v.archive.now()}
-		v.locked(func(h *holdings) {
+		v.locked(func(h *viewState) {
 			r.index.Remove(damaged)
 			r.held.Remove(damaged)
 			r.notes.Holes = append(r.notes.Holes, note)
@@ -210,7 +210,7 @@ func (r *run) count() journal.Count {
 
 // setDurable notes how far another process has made the recording durable.
 func (r *run) setDurable(synced journal.SlotRun, growing bool) {
-	r.view.locked(func(*holdings) {
+	r.view.locked(func(*viewState) {
 		r.durable = ledger.MaxSeq
 		if growing {
 			r.durable = synced.Durable
@@ -222,7 +222,7 @@ func (r *run) setDurable(synced journal.SlotRun, growing bool) {
 // not written. What they may have held is restored from there, or counts as lost.
 func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync journal.Count) {
 	var damaged []moldcast.Range
-	r.view.locked(func(now *holdings) {
+	r.view.locked(func(now *viewState) {
 		if r.sealed {
 			return
 		}
@@ -249,7 +249,7 @@ func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync jou
 
 // isNewest reports whether no later writer or file knows the recording better than
 // the slot of this run.
-func (r *run) isNewest(h *holdings) bool {
+func (r *run) isNewest(h *viewState) bool {
 	hasLaterFacts := func(o *run) bool { return o.journal.Number > r.journal.Number && o.notes.Facts != nil }
 	return h.recording == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(h.runs, hasLaterFacts)
 }
@@ -260,7 +260,7 @@ func (r *run) file() File {
 	f.Label = f.Name
 	f.Number = r.journal.Number
 	f.Journal = r.journal.Magic
-	r.view.locked(func(*holdings) {
+	r.view.locked(func(*viewState) {
 		f.Totals = r.totals
 		f.Notes = r.notes
 		f.Size = r.size

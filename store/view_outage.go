@@ -234,7 +234,7 @@ func Witnesses(views ...*View) iter.Seq2[string, Witness] {
 }
 
 // Witnessed returns all that other sites have seen of a recording. Its times may be those of several clocks.
-func Witnessed(v *View) (all Witness) {
+func (v *View) Witnessed() (all Witness) {
 	for _, w := range Witnesses(v) {
 		all.Include(w)
 	}
@@ -242,13 +242,13 @@ func Witnessed(v *View) (all Witness) {
 }
 
 // PacketTimes returns the times of the first and the last packet of a recording, at any site. It does no I/O.
-func PacketTimes(v *View) (t Times) {
+func (v *View) PacketTimes() (t Times) {
 	activity := v.Activity()
 	t.Add(activity.FirstTime, activity.LastTime)
 	for f := range v.Files() {
 		t.Add(f.Controls.Announced.Since, f.Controls.Last)
 	}
-	for _, s := range Witnessed(v).Packets {
+	for _, s := range v.Witnessed().Packets {
 		t.Add(s.Time)
 	}
 	return t
@@ -256,23 +256,23 @@ func PacketTimes(v *View) (t Times) {
 
 // CaptureBegan returns when a capture has first written to a recording, or 0. It dates a recording
 // that has no packet, because a full disk has refused them or retention has deleted them.
-func CaptureBegan(v *View) (began moldcast.Stamp) {
-	v.locked(func(h *holdings) { began = h.captureBegan() })
+func (v *View) CaptureBegan() (began moldcast.Stamp) {
+	v.locked(func(h *viewState) { began = h.captureBegan() })
 	return began
 }
 
-// QuietOf returns the longest time between two packets of a recording's idle feed. 0 is unknown.
-func QuietOf(v *View) time.Duration {
+// Quiet returns the longest time between two packets of a recording's idle feed. 0 is unknown.
+func (v *View) Quiet() time.Duration {
 	var stored time.Duration
-	v.locked(func(h *holdings) { stored = h.ledger.Quiet })
+	v.locked(func(h *viewState) { stored = h.ledger.Quiet })
 	return cmp.Or(stored, v.Info().Properties().Quiet)
 }
 
 // ReadObservations passes on the numbered heartbeats and ends of the lines.
 // It returns the times in which the lines have delivered those that announce the number end; see Witness.
-func ReadObservations(ctx context.Context, v *View, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
+func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
-	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
+	pause := moldcast.Stamp(intervals * max(v.Quiet(), time.Second))
 	for c := v.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {

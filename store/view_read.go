@@ -37,7 +37,7 @@ func (v *View) blockAt(at location, q moldcast.Seq) Block {
 // combine requests. It is the zero Block if the message is not on disk.
 func (v *View) Block(q moldcast.Seq) Block {
 	v.mu.Lock()
-	at, ok := v.holdings.locate(q)
+	at, ok := v.state.locate(q)
 	v.mu.Unlock()
 	if !ok {
 		return Block{}
@@ -93,17 +93,17 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if err := v.holdings.Err; errors.Is(err, compat.ErrNewer) {
+	if err := v.state.Err; errors.Is(err, compat.ErrNewer) {
 		return location{}, nil, err // An unread line may put the messages in doubt.
 	}
-	if !v.holdings.ledger.Held.Contains(q) {
-		return location{}, nil, v.holdings.ledger.MissError(q)
+	if !v.state.ledger.Held.Contains(q) {
+		return location{}, nil, v.state.ledger.MissError(q)
 	}
-	if rec, ok := v.holdings.tail.Find(q); ok {
+	if rec, ok := v.state.tail.Find(q); ok {
 		rec.Body = slices.Clone(rec.Body)
 		return location{}, slices.Collect(rec.Packets(q)), nil
 	}
-	if at, ok := v.holdings.locate(q); ok {
+	if at, ok := v.state.locate(q); ok {
 		return at, nil, nil
 	}
 	return location{}, nil, fmt.Errorf("recording %v: message %d was not written to the journal", v.ref, q)
@@ -142,10 +142,10 @@ func (v *View) Append(dst []byte, first moldcast.Seq, count, size int, cold bool
 func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.holdings.ledger.Held.Contains(a.Next) {
+	if !v.state.ledger.Held.Contains(a.Next) {
 		return false, false
 	}
-	rec, inTail := v.holdings.tail.Find(a.Next)
+	rec, inTail := v.state.tail.Find(a.Next)
 	if inTail {
 		for p := range rec.Packets(a.Next) {
 			if !a.Add(p) {
@@ -160,7 +160,7 @@ func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
 // The index has that time unless the hole is damage.
 func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
-	at, _ := v.holdings.locate(q) // The zero location has no edges.
+	at, _ := v.state.locate(q) // The zero location has no edges.
 	v.mu.Unlock()
 	if t, ok := at.edgeTime(q); ok {
 		return t
@@ -175,7 +175,7 @@ func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 // I/O, and interpolates between the ends of the stored range around it.
 func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
-	h := &v.holdings
+	h := &v.state
 	at, isOnDisk := h.locate(q)
 	isHeld := h.ledger.Held.Contains(q)
 	newest := h.ledger.Bounds.To
@@ -197,5 +197,5 @@ func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 func (v *View) CompareRecent(first moldcast.Seq, msgs moldcast.Messages) (same, different int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.tail.Compare(first, msgs)
+	return v.state.tail.Compare(first, msgs)
 }

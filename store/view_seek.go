@@ -166,7 +166,7 @@ func byLonePacket(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 // then prove Monday, so Monday must also select those messages.
 func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	lowest, highest := border, border
-	for _, p := range Witnessed(v).Packets {
+	for _, p := range v.Witnessed().Packets {
 		switch {
 		case p.Seqs().Empty(): // A heartbeat may be of a neighbouring take.
 		case p.Time < t:

@@ -155,7 +155,7 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 	}
 	s.forget() // The copy may be restored, and the cache would outlive this process.
 	var lost []moldcast.Range
-	s.view.locked(func(h *holdings) { lost = h.markDamaged(s, suspect) })
+	s.view.locked(func(h *viewState) { lost = h.markDamaged(s, suspect) })
 	var faults []Fault
 	for _, r := range lost {
 		s.view.logDamage(s.name, r)

@@ -9,9 +9,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// holdings are what a View knows of its recording. They do no I/O and take no lock.
+// viewState are what a View knows of its recording. They do no I/O and take no lock.
 // The mutex of the View guards them.
-type holdings struct {
+type viewState struct {
 	*Sealed
 	runs             []*run // that are not sealed; the slice is replaced and never changed
 	ledger           ledger.Ledger
@@ -29,7 +29,7 @@ type files struct {
 }
 
 // adopt replaces the Sealed value, and enters its changes in the ledger.
-func (h *holdings) adopt(next *Sealed, changes segmentChanges) {
+func (h *viewState) adopt(next *Sealed, changes segmentChanges) {
 	hasNewFindings := !slices.Equal(next.Found, h.Found)
 	h.Sealed = next
 	if next.Facts != nil {
@@ -53,13 +53,13 @@ func (h *holdings) adopt(next *Sealed, changes segmentChanges) {
 }
 
 // detach ends the use of a run.
-func (h *holdings) detach(r *run) {
+func (h *viewState) detach(r *run) {
 	r.sealed = true
 	h.runs = slices.DeleteFunc(slices.Clone(h.runs), func(o *run) bool { return o == r })
 }
 
 // enterSegment adds a segment, which may replace a run.
-func (h *holdings) enterSegment(s *storedSegment) {
+func (h *viewState) enterSegment(s *storedSegment) {
 	if i := slices.IndexFunc(h.runs, s.replaces); i >= 0 {
 		r := h.runs[i]
 		h.detach(r)
@@ -81,7 +81,7 @@ func (h *holdings) enterSegment(s *storedSegment) {
 }
 
 // pruneSegment notes that a segment was removed, together with its damage.
-func (h *holdings) pruneSegment(s *storedSegment) {
+func (h *viewState) pruneSegment(s *storedSegment) {
 	h.prunedControls.Include(s.Controls)
 	for _, t := range s.Ranges {
 		h.pruneCopy(t.Seqs())
@@ -95,7 +95,7 @@ func (h *holdings) pruneSegment(s *storedSegment) {
 
 // recount finds out which messages of r are still held after one copy was
 // damaged or removed.
-func (h *holdings) recount(r moldcast.Range) {
+func (h *viewState) recount(r moldcast.Range) {
 	held := &h.ledger.Held
 	held.Remove(r)
 	for _, p := range h.places.Near(r) {
@@ -111,7 +111,7 @@ func (h *holdings) recount(r moldcast.Range) {
 }
 
 // loseCopy notes that one copy of r is damaged.
-func (h *holdings) loseCopy(r moldcast.Range) {
+func (h *viewState) loseCopy(r moldcast.Range) {
 	l := &h.ledger
 	l.AddDamaged(r)
 	h.recount(r)
@@ -121,7 +121,7 @@ func (h *holdings) loseCopy(r moldcast.Range) {
 }
 
 // pruneCopy notes that one copy of r was removed.
-func (h *holdings) pruneCopy(r moldcast.Range) {
+func (h *viewState) pruneCopy(r moldcast.Range) {
 	l := &h.ledger
 	h.recount(r)
 	for part := range l.Held.Parts(r, false) {
@@ -132,7 +132,7 @@ func (h *holdings) pruneCopy(r moldcast.Range) {
 }
 
 // markDamaged stops the use of a segment within a range. It returns the messages that thereby become holes.
-func (h *holdings) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
+func (h *viewState) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
 	for _, p := range h.places.Near(within) {
 		if p.File != s {
 			continue
@@ -147,7 +147,7 @@ func (h *holdings) markDamaged(s *storedSegment, within moldcast.Range) (lost []
 }
 
 // markIntact resumes the use of a segment within a range.
-func (h *holdings) markIntact(s *storedSegment, within moldcast.Range) {
+func (h *viewState) markIntact(s *storedSegment, within moldcast.Range) {
 	for part := range s.damaged.Parts(within, true) {
 		s.damaged.Remove(part)
 		h.recount(part)
@@ -163,7 +163,7 @@ type location struct {
 }
 
 // locate finds an intact copy of q on disk.
-func (h *holdings) locate(q moldcast.Seq) (at location, ok bool) {
+func (h *viewState) locate(q moldcast.Seq) (at location, ok bool) {
 	for _, r := range h.runs {
 		if r.held.Contains(q) {
 			return location{run: r, within: r.index.Seek(q).TimedRange}, true

@@ -214,7 +214,7 @@ func (p *appender) noteUnwritten(open []*Recording) error {
 
 // confirm notes that messages, and notes of lost ones, are durable.
 func (r *run) confirm(stored, lost []moldcast.Range) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		for _, part := range stored {
 			h.ledger.AddSynced(part)
 		}
@@ -230,7 +230,7 @@ func (r *run) confirm(stored, lost []moldcast.Range) {
 // describe returns the entry for the slot. With unwritten, that also covers what the
 // recording has received and could not write.
 func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		l := &h.ledger
 		count := r.count()
 		entry = journal.SlotRun{

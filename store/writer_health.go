@@ -108,14 +108,14 @@ func (a *Archive) CheckRoom() error { return a.checkFree(true) }
 // checkFree returns an error that wraps ErrDiskFull if the free space is below
 // Options.MinFree. With margin it requires a quarter more. It deletes cache files before it fails.
 func (a *Archive) checkFree(margin bool) error {
-	if err := measureFree(a, margin); err == nil {
+	if err := a.measureFree(margin); err == nil {
 		return nil
 	}
 	a.local.makeRoom()
-	return measureFree(a, margin)
+	return a.measureFree(margin)
 }
 
-func measureFree(a *Archive, margin bool) error {
+func (a *Archive) measureFree(margin bool) error {
 	space := a.Space()
 	if space == nil {
 		return nil // If the free space is unknown, the write decides.

@@ -194,7 +194,7 @@ func (s *writeLoop) writeQueue() error {
 		return err
 	}
 	for _, r := range s.taken {
-		r.view.locked(func(h *holdings) { h.tail.Release(tailSize) })
+		r.view.locked(func(h *viewState) { h.tail.Release(tailSize) })
 	}
 	s.gate.Written(size)
 	for _, r := range abandoned {
@@ -207,14 +207,14 @@ func (s *writeLoop) writeQueue() error {
 // first, because they say how to read the rest.
 func (s *writeLoop) take(r *Recording) int64 {
 	var taken unwritten
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		s.records = h.tail.Take(s.records[:0])
 		taken = r.takeUnwritten()
 		s.timestamps = r.timestamps
 	})
 	s.records = record.AppendControlRecords(s.records, taken.controls)
 	if taken.factsChanged {
-		s.records = slices.Insert(s.records, 0, factsRecord(r.view))
+		s.records = slices.Insert(s.records, 0, r.view.factsRecord())
 	}
 	for _, n := range taken.notes {
 		s.records = append(s.records, record.OfNotes(n))
@@ -222,9 +222,9 @@ func (s *writeLoop) take(r *Recording) int64 {
 	return taken.size
 }
 
-func factsRecord(v *View) record.Record {
+func (v *View) factsRecord() record.Record {
 	var current ledger.Facts
-	v.locked(func(h *holdings) { current = h.ledger.Facts })
+	v.locked(func(h *viewState) { current = h.ledger.Facts })
 	return record.OfNotes(ledger.Notes{Facts: &current})
 }
 
@@ -243,7 +243,7 @@ func (s *writeLoop) add(v *View, rec record.Record) error {
 	id := j.ids[v]
 	if !j.runs[id].hasFacts {
 		j.runs[id].hasFacts = true
-		s.encode(id, factsRecord(v))
+		s.encode(id, v.factsRecord())
 	}
 	s.coverRecord(id, rec)
 	s.encode(id, rec)

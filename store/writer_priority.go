@@ -21,7 +21,7 @@ func wantedName(ref Ref) string { return ref.Dir() + " (wanted)" }
 
 // TakeOver is Archive.Record for a capture. It waits briefly for another writer to give way.
 // If the error wraps ErrLocked, call it again.
-func TakeOver(a *Archive, ref Ref) (*Recording, error) {
+func (a *Archive) TakeOver(ref Ref) (*Recording, error) {
 	wanted, err := a.local.disk.TryLock(wantedName(ref))
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (w *writer) giveWay() {
 }
 
 // AwaitRoom lets a job wait while the lines may need the write buffer. It does not wait for a failed disk.
-func AwaitRoom(ctx context.Context, a *Archive) error {
+func (a *Archive) AwaitRoom(ctx context.Context) error {
 	for a.writer != nil && !a.Room() && a.Health().Err == nil && ctx.Err() == nil {
 		time.Sleep(takeEvery)
 	}
@@ -64,7 +64,7 @@ func AwaitRoom(ctx context.Context, a *Archive) error {
 
 // IsCongested reports whether the lines should wait too, because only an eighth of the write buffer is free.
 // It is false for a full or failed disk, which makes no room.
-func IsCongested(a *Archive) bool {
+func (a *Archive) IsCongested() bool {
 	w := a.writer
 	return w.gate.Waiting() > w.archive.tuned.Load().QueueBytes/8*7 && w.gate.Refusal() == nil
 }

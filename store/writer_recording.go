@@ -112,7 +112,7 @@ func (r *Recording) open() (err error) {
 			return err
 		}
 	}
-	v.locked(func(h *holdings) {
+	v.locked(func(h *viewState) {
 		if h.recording != nil {
 			err = ErrLocked
 			return
@@ -147,14 +147,14 @@ func (r *Recording) Close() error {
 	}
 	r.release()
 	if isRepair || r.view.Activity().Redundant { // Within a capture, the next seal may be an hour away.
-		holdWritten(r.view.archive, r.Ref().Channel)
+		r.view.archive.holdWritten(r.Ref().Channel)
 	}
 	return nil
 }
 
 // markClosed makes the recording refuse further changes.
 func (r *Recording) markClosed() (wasClosed bool) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		r.recordRefused(&h.ledger)
 		wasClosed = r.closed
 		r.closed = true
@@ -164,7 +164,7 @@ func (r *Recording) markClosed() (wasClosed bool) {
 
 // release frees the memory and the lock of a recording.
 func (r *Recording) release() {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		if r.lock == nil {
 			return
 		}
@@ -191,7 +191,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		return 0, moldcast.ErrSeqOverflow
 	}
 	err = r.writer.gate.Admit()
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		switch {
 		case r.closed:
 			err = ErrClosed
@@ -206,7 +206,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 }
 
 // store copies the new messages of p to the tail, and returns their number. It empties p.
-func (r *Recording) store(h *holdings, p *moldcast.Piece) (stored int) {
+func (r *Recording) store(h *viewState, p *moldcast.Piece) (stored int) {
 	l := &h.ledger
 	r.recordRefused(l)
 	r.refusedAt = time.Time{}
@@ -307,7 +307,7 @@ func (r *Recording) addNote(n ledger.Notes, size int) {
 // update runs change under the mutex, unless the recording is closed. The
 // function change reports whether it changed the facts.
 func (r *Recording) update(change func(l *ledger.Ledger) bool) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		if !r.closed && change(&h.ledger) {
 			r.reviseFacts(&h.ledger)
 		}
@@ -561,7 +561,7 @@ func (r *Recording) AddFill(f Fill) {
 // message below durable is on disk, or is recorded on disk as lost. Head is one
 // past the highest stored message. All are 0 for an empty recording.
 func (r *Recording) Watermarks() (next, durable, head moldcast.Seq) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		next = h.ledger.FirstMissing()
 		durable = h.ledger.FirstUnsettled()
 		head = h.ledger.Head()
@@ -572,7 +572,7 @@ func (r *Recording) Watermarks() (next, durable, head moldcast.Seq) {
 // Durable returns the messages from the first one on that are on disk without a
 // hole. This is what an archive may acknowledge to a publisher.
 func (r *Recording) Durable() (durable moldcast.Range) {
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(h *viewState) {
 		l := &h.ledger
 		durable = moldcast.Range{First: l.FirstRetained(), Next: min(l.FirstUnsynced(), l.FirstMissing())}
 	})
@@ -581,19 +581,19 @@ func (r *Recording) Durable() (durable moldcast.Range) {
 
 // NotifySynced makes each sync of the recording send to c, unless that would block.
 func (r *Recording) NotifySynced(c chan struct{}) {
-	r.view.locked(func(*holdings) { r.onSync = c })
+	r.view.locked(func(*viewState) { r.onSync = c })
 }
 
 // Unsynced lists the appended messages that are not on disk yet.
 func (r *Recording) Unsynced() (ranges []moldcast.Range) {
-	r.view.locked(func(h *holdings) { ranges = h.ledger.Synced.Missing(h.ledger.Held.Ranges()...) })
+	r.view.locked(func(h *viewState) { ranges = h.ledger.Synced.Missing(h.ledger.Held.Ranges()...) })
 	return ranges
 }
 
 // Floor is the sequence below which retention has removed everything, or 0.
 // Nothing below it is served, missing or stored.
 func (r *Recording) Floor() (floor moldcast.Seq) {
-	r.view.locked(func(h *holdings) { floor = h.ledger.Floor() })
+	r.view.locked(func(h *viewState) { floor = h.ledger.Floor() })
 	return floor
 }
 

@@ -203,7 +203,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 		return s, err
 	}
 	var notes ledger.Notes
-	v.locked(func(*holdings) {
+	v.locked(func(*viewState) {
 		notes = r.notes
 		notes.LostControls += r.damagedControls
 	})
@@ -216,7 +216,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 // the seal of that segment has counted them.
 func (r *run) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
-	r.view.locked(func(h *holdings) { sealed = h.places })
+	r.view.locked(func(h *viewState) { sealed = h.places })
 	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
 		return pieces
 	}
@@ -345,7 +345,7 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		for _, r := range refsIn(ready) {
 			_ = s.archive.local.loadScanned(s.archive.view(r)) // The seal reports the error.
 		}
-		holdWritten(s.archive, "")
+		s.archive.holdWritten("")
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)

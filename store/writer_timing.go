@@ -18,7 +18,7 @@ var impliedTiming = Timing{Source: ledger.FromFile}
 // Append, and always with the same value. With a card or a switch, each stored packet that is
 // neither repaired nor Piece.IsExact counts in Timing.Inexact.
 func (r *Recording) SetTimestamps(t moldcast.Timestamps) {
-	r.view.locked(func(*holdings) { r.timestamps = t })
+	r.view.locked(func(*viewState) { r.timestamps = t })
 }
 
 // noteSkew keeps the skew of the highest message, so that the next capture knows when the host has received it.

@@ -78,7 +78,7 @@ func (t *take) passOn(ctx context.Context) {
 		return list, err
 	}
 	s := repair.NewSync(im.archive, im.By, im.Log)
-	calendars, _ := store.ReadCalendars(im.archive, im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
 	if err := s.Channel(ctx, site, calendars, t.channel.name, theirs.Times); err != nil {
 		im.report.faultf("", "%v: %v", t.Ref(), err)
 	} else if len(s.Results) == 0 {

@@ -58,7 +58,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		paths = append(paths, f.path())
 	}
 	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
-	calendars, _ := store.ReadCalendars(im.archive, im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
 	for _, t := range mixed {
 		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
 	}

@@ -38,7 +38,7 @@ func TestTheFastClockOfAFileProvesNoMoreInACopy(t *testing.T) {
 	mustImport(t, dir, config{}, timedPart(t, 80, 200, 37))
 	source, copied := openArchive(t, dir), must(store.OpenWriter(t.TempDir(), store.Options{}))
 	channel := must(source.Sessions())[0].Channel
-	calendars := must(store.ReadCalendars(copied, time.Now(), store.WholeDay))
+	calendars := must(copied.Calendars(time.Now(), store.WholeDay))
 	sync := repair.NewSync(copied, "test", slog.New(slog.DiscardHandler))
 	must(0, sync.Channel(t.Context(), repair.ArchiveSite(source, dir), calendars, channel, store.Times{From: atSecond(0), To: atSecond(300)}))
 	must(0, copied.Close())

@@ -68,7 +68,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		if err != nil {
 			return nil, err
 		}
-		lastPacket := store.PacketTimes(v).To // A session of a week sends only heartbeats at night.
+		lastPacket := v.PacketTimes().To // A session of a week sends only heartbeats at night.
 		running := lastPacket != 0 && time.Duration(s.offered-lastPacket) < continuity.NewDay
 		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)
@@ -90,7 +90,7 @@ func (s sink) storeSchemas() error {
 	if !hasOwn {
 		schemas = s.im.Schemas
 	}
-	return store.StoreSchemas(s.im.archive, s.name, s.feed.Feed(0).Venue().Name, schemas)
+	return s.im.archive.StoreSchemas(s.name, s.feed.Feed(0).Venue().Name, schemas)
 }
 
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {

@@ -37,7 +37,7 @@ func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 		return slices.ContainsFunc(conflictingMessages(d), f.isCopied)
 	}
 	_, hasEnded := v.Ended()
-	knowsMore := hasEnded || v.Extent().Next > d.Range.First || store.PacketTimes(v).To > d.Time
+	knowsMore := hasEnded || v.Extent().Next > d.Range.First || v.PacketTimes().To > d.Time
 	return !knowsMore && f.stored.Contains(f.held.Bounds().Next-1)
 }
 

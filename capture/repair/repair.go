@@ -161,7 +161,7 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 // If not, the site may be an older node, or have another name for the channel. The repair then also reports why it cannot be used.
 func (j *Job) addListed(ctx context.Context, site Site) bool {
 	a, ours := j.ours.Archive(), listing.Describe(j.ours)
-	calendars, _ := store.ReadCalendars(a, a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := a.Calendars(a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
 	q := queryFor(calendars, ours.BaseChannel(), store.Times{From: ours.From, To: ours.To + newDay})
 	q.Channel = ours.Channel
 	found, err := newSurvey(ctx, a, site, q)
@@ -301,7 +301,7 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 	var sources []*store.View
 	for _, src := range j.archives {
 		sources = append(sources, src.View)
-		if err := store.CopySchemas(v, src.View); err != nil {
+		if err := v.CopySchemasFrom(src.View); err != nil {
 			return found, err
 		}
 	}

@@ -167,7 +167,7 @@ func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Re
 
 // addUnsequenced waits for room, because a recording counts a refused packet as lost.
 func addUnsequenced(ctx context.Context, w writer, a *store.Archive, m moldcast.ControlPacket) error {
-	if err := store.AwaitRoom(ctx, a); err != nil {
+	if err := a.AwaitRoom(ctx); err != nil {
 		return err
 	}
 	if err := a.Health().Err; err != nil {

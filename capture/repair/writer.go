@@ -44,7 +44,7 @@ type local struct {
 }
 
 func (l local) Append(p moldcast.Piece) (int, error) {
-	if err := store.AwaitRoom(l.ctx, l.View().Archive()); err != nil {
+	if err := l.View().Archive().AwaitRoom(l.ctx); err != nil {
 		return 0, err
 	}
 	return l.Recording.Append(p)

@@ -28,7 +28,7 @@ func TestRepairGivesWayToACaptureAndContinues(t *testing.T) {
 			if _, err := w.Append(moldcast.Piece{First: 10, Msgs: framed(10, 1, message), Time: second}); attempts > 1 {
 				return err
 			}
-			taken, err := store.TakeOver(capture, w.Ref())
+			taken, err := capture.TakeOver(w.Ref())
 			if err != nil || ctx.Err() == nil || taken.Held().HighWaterMark != 11 {
 				t.Fatalf("the capture has not got all that the repair has stored: %v", err)
 			}

@@ -518,7 +518,7 @@ func TestHoursThatAFullDiskRefusesAreStoredWhenItHasRoom(t *testing.T) {
 	a := must(store.Open(filepath.Join(disk, "archive"), store.Options{}))
 	defer a.Close()
 	envtest.Eventually(t, "the hours of all channels", func() bool {
-		return len(must(store.ReadCalendars(a, time.Now(), store.Indexed)).Channels("")) == 1+added
+		return len(must(a.Calendars(time.Now(), store.Indexed)).Channels("")) == 1+added
 	})
 	node.Signal(syscall.SIGTERM)
 	node.Exit(0)

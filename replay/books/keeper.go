@@ -170,7 +170,7 @@ func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Rang
 	rec.Interval = k.Interval
 	rec.cfg.Workers = k.workers
 	rec.Progress = func(done, total uint64) {
-		_ = store.AwaitRoom(ctx, k.archive) // The reader checks ctx.
+		_ = k.archive.AwaitRoom(ctx) // The reader checks ctx.
 		k.Progress(done, total)
 	}
 	if err := rec.index(ctx, Start{}, seqs); err != nil {

@@ -42,7 +42,7 @@ func Open(v *store.View) (*Recording, error) { return (*Opener)(nil).Open(v) }
 // Open finds the protocol of a recording. Errors wrap ErrNoBooks, perhaps with book.ErrNoSchema,
 // or io.EOF if it has no message yet.
 func (o *Opener) Open(v *store.View) (*Recording, error) {
-	sample, err := store.SampleAt(v, 0, 1)
+	sample, err := v.SampleAt(0, 1)
 	if err != nil {
 		return nil, err
 	}

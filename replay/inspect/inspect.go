@@ -28,7 +28,7 @@ func sampleOf(v *store.View, in moldcast.Range) (s sample, err error) {
 	length := in.Len()
 	step := moldcast.Seq(length-min(length, fields.SampleSize)) / (samplePlaces - 1)
 	for i := range s {
-		s[i], err = store.SampleAt(v, in.First+moldcast.Seq(i)*step, fields.SampleSize)
+		s[i], err = v.SampleAt(in.First+moldcast.Seq(i)*step, fields.SampleSize)
 		if err != nil {
 			return s, err
 		}

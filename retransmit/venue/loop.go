@@ -64,7 +64,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 		return nil
 	}
 	v := present.view
-	sample, err := store.SampleAt(v, present.next-1, 1)
+	sample, err := v.SampleAt(present.next-1, 1)
 	if len(sample) == 0 {
 		return err
 	}

@@ -54,9 +54,9 @@ func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
 
 // placeDateHolds does the same for dates, whose holds also cover what a repair adds later.
 func (m merge) placeDateHolds(from *store.Archive) error {
-	holds, holdsErr := store.DateHolds(from)
-	theirs, theirErr := store.Decisions(from)
-	ours, ourErr := store.Decisions(m.result)
+	holds, holdsErr := from.DateHolds()
+	theirs, theirErr := from.Decisions()
+	ours, ourErr := m.result.Decisions()
 	if err := cmp.Or(holdsErr, theirErr, ourErr); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (m merge) placeDateHolds(from *store.Archive) error {
 			return err
 		}
 	}
-	return store.PlaceDueHolds(m.result, m.result.Views())
+	return m.result.PlaceDueHolds(m.result.Views())
 }
 
 func lastLineOf(h store.DateHold, entries []store.AuditEntry) (last store.AuditEntry) {

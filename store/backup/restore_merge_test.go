@@ -185,10 +185,10 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 		datesIn := func(name string) []store.DateHold {
 			a := Must(bucket.Open(name, bucket.Options{Options: d.Options}))
 			defer a.Close()
-			return Must(store.DateHolds(a))
+			return Must(a.DateHolds())
 		}
 		a := Must(bucket.Open(held, bucket.Options{Options: d.Options}))
-		Check(store.HoldDates(a, store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
+		Check(a.HoldDates(store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
 		Check(errors.Join(a.Close(), upload(d, url, 0)))
 		restore(d, "/before", url)
 		for _, o := range server.Objects(s3test.Plain, ".log") {
@@ -200,7 +200,7 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 		Equal(t, held+": before, after, in the bucket", []int{len(datesIn("/before")), len(datesIn("/after")), len(datesIn(url))}, "[1 1 1]")
 
 		a = Must(bucket.Open(url, bucket.Options{Options: d.Options}))
-		Check(errors.Join(store.ReleaseDate(a, store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
+		Check(errors.Join(a.ReleaseDate(store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
 		Equal(t, held+": after a release", len(datesIn(url)), 0)
 	}
 }

@@ -37,7 +37,7 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 	if err := errors.Join(copyErr, w.Close()); err != nil {
 		return err
 	}
-	if err := store.CopySchemas(w.View(), x.theirs); err != nil {
+	if err := w.View().CopySchemasFrom(x.theirs); err != nil {
 		return err
 	}
 	reason := fmt.Sprintf("these messages of %v in %s fit no restored take, so they are kept in this one", x.theirs.Ref(), x.theirs.Archive().Dir())
@@ -108,7 +108,7 @@ func isWholeRaw(theirs *store.View, rest []moldcast.Range) bool {
 func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest []moldcast.Range) error {
 	bounds, source := rest[0].Span(rest[len(rest)-1]), theirs.Archive().Dir()+":"+theirs.Ref().String()
 	w.SetFeed(theirs.Feed())
-	w.SetQuiet(store.QuietOf(theirs))
+	w.SetQuiet(theirs.Quiet())
 	w.SetLines(theirs.Groups())
 	w.SetCurrent(false) // No capture must continue it.
 	w.Start(bounds.First)
@@ -121,7 +121,7 @@ func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest 
 		return err
 	})
 	if len(w.View().Coverage()) == 0 { // A hole needs a time to belong to a date.
-		w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: bounds.Next, Stamp: store.PacketTimes(theirs).To, Line: moldcast.AnswerLine})
+		w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: bounds.Next, Stamp: theirs.PacketTimes().To, Line: moldcast.AnswerLine})
 	}
 	for _, d := range listing.Describe(theirs).Inherited {
 		d.State = moldcast.Open // Each archive needs its own acceptance.

@@ -382,7 +382,7 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, Day1, 1)
 		Check(record(d, func(a *store.Archive) {
 			date := store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}
-			Check(errors.Join(a.Hold(Day1, "case 7", "test"), store.HoldDates(a, date, "case 8", "test")))
+			Check(errors.Join(a.Hold(Day1, "case 7", "test"), a.HoldDates(date, "case 8", "test")))
 		}))
 		Must(run(d, "/a", "/b"))
 		Check(d.RemoveAll("/a"))
@@ -391,7 +391,7 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, content, 1)
 		r := restore(d, "/r", "/a", "/b")
 		a := Must(store.Open("/r", d.Options))
-		Equal(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(store.DateHolds(a))), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
+		Equal(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(a.DateHolds())), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
 		Check(a.Close())
 	}
 }

@@ -77,7 +77,7 @@ func (c *client) protection() s3.Protection {
 // Tune is store.Tune for an archive of OpenWriter. It also applies KeepLocal, ObjectLock,
 // CacheSize and Encryption, which must have passed CheckEncryption.
 func Tune(a *store.Archive, o Options) {
-	store.Tune(a, o.Options)
+	a.Tune(o.Options)
 	c := clientOf(a)
 	c.tuned.Store(&o)
 	c.cache.Resize(o.CacheSize)

@@ -83,7 +83,7 @@ func loadIncomplete(a *store.Archive, l listing) error {
 		k, _ := parseKey(key) // Other keys name no recording.
 		objects[k.ref]++
 	}
-	return new(store.Watch).Load(a, store.WithHolds, func(x *store.Outline) bool { return objects[x.Ref()] != 2*x.Sealed })
+	return new(store.Watch).Load(a, store.WithHolds, func(x *store.CachedInfo) bool { return objects[x.Ref()] != 2*x.Sealed })
 }
 
 // findLost makes the segments wait again that are not below the ID of this node. The

@@ -41,7 +41,7 @@ func holdDate(url string) error {
 	a := Must(Open("/a", other.options()))
 	defer a.Close()
 	date := store.Selection{Days: []store.Day{{Date: Stamp(1).Time().UTC().Format(time.DateOnly)}}}
-	return errors.Join(store.HoldDates(a, date, "case 17", "me"), UploadLog(Ctx, a))
+	return errors.Join(a.HoldDates(date, "case 17", "me"), UploadLog(Ctx, a))
 }
 
 // log adds lines to the audit log, and does not upload them.
@@ -490,9 +490,9 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 	holder, other := uploadingNode(t, plainURL), uploadingNode(t, plainURL)
 	AddSegment(holder, Day1, 1, 101)
 	day := Must(store.Select(holder, Stamp(1).Time(), store.Everything, "today"))
-	Check(errors.Join(store.HoldDates(holder, day, "case 17", "me"), Upload(Ctx, holder, nil)))
+	Check(errors.Join(holder.HoldDates(day, "case 17", "me"), Upload(Ctx, holder, nil)))
 	AddSegment(other, Day2, 1, 101)
-	Check(errors.Join(store.ReleaseDate(other, Must(store.DateHolds(holder))[0], "not ours", "me"), Upload(Ctx, other, nil)))
+	Check(errors.Join(other.ReleaseDate(Must(holder.DateHolds())[0], "not ours", "me"), Upload(Ctx, other, nil)))
 	prune := func() int {
 		return Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, false, "me")).Removed
 	}
@@ -503,5 +503,5 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 	Must(retention.ReleaseDates(all, day, "closed", "me"))
 	retention.ReleaseDay(all, day, "closed", "me")
 	Equal(t, "removed after the release", prune(), 2)
-	Equal(t, "held dates", len(Must(store.DateHolds(all))), 0)
+	Equal(t, "held dates", len(Must(all.DateHolds())), 0)
 }

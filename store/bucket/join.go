@@ -145,7 +145,7 @@ func (p pair) mayBeOfTwoDays() bool {
 	case p.agreement == compare.Different, p.agreement.IsBeyondBeginning():
 		return false
 	case p.agreement == compare.Incomparable:
-		a, b := store.PacketTimes(p.x.view), store.PacketTimes(p.y.view)
+		a, b := p.x.view.PacketTimes(), p.y.view.PacketTimes()
 		if a.From == 0 || b.From == 0 { // A node with a new ID may upload only the last notes of a take. Its name then shows the day.
 			return p.x.part.ref.Session != p.y.part.ref.Session
 		}

@@ -54,7 +54,7 @@ type uploader struct {
 }
 
 // hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
-func (u *uploader) hasWork(a *store.Archive, x *store.Outline) bool {
+func (u *uploader) hasWork(a *store.Archive, x *store.CachedInfo) bool {
 	_, hasLost := u.lost.Load(x.Ref())
 	awaits := slices.ContainsFunc(x.OnDisk.Targets, func(url string) bool { return url != u.client.opts.URL })
 	return hasLost || awaits || u.isOld(a, x.OnDisk.Oldest.Time())
@@ -153,7 +153,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
-	if err := u.watch.Load(a, store.WithHolds, func(x *store.Outline) bool { return u.hasWork(a, x) }); err != nil {
+	if err := u.watch.Load(a, store.WithHolds, func(x *store.CachedInfo) bool { return u.hasWork(a, x) }); err != nil {
 		return nil, err
 	}
 	if err := u.connect(ctx, a); err != nil {

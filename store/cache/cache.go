@@ -120,7 +120,7 @@ func Put(v *store.View, f File, content []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := store.CheckCacheRoom(v.Archive(), len(content)); err != nil {
+	if err := v.Archive().CheckCacheRoom(len(content)); err != nil {
 		return err
 	}
 	return dir.WriteCache(v.Ref().File(nameOf(v, f)), binary.BigEndian.AppendUint32(slices.Clip(content), record.Checksum(content)))

@@ -28,7 +28,7 @@ type writer struct {
 
 func newWriter(a *store.Archive) *writer {
 	w := &writer{archive: a}
-	w.Calendars, w.err = store.ReadCalendars(a, a.Now().UTC(), store.WholeDay)
+	w.Calendars, w.err = a.Calendars(a.Now().UTC(), store.WholeDay)
 	return w
 }
 

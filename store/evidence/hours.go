@@ -41,7 +41,7 @@ func (s *signer) addHours(ctx context.Context) error {
 		refs = append(refs, account.Ref)
 	}
 	now := s.archive.Now()
-	calendars, err := store.ReadCalendars(s.archive, now, store.WholeDay)
+	calendars, err := s.archive.Calendars(now, store.WholeDay)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 		if !slices.ContainsFunc(slices.Collect(v.Files()), hasNews) {
 			continue
 		}
-		packets := store.PacketTimes(v)
+		packets := v.PacketTimes()
 		for _, day := range calendars.Of(v.Info().BaseChannel()).Days(packets.From.Time(), packets.To.Time()) {
 			if _, wasStated := s.chain.Hours[hoursKey(day.Date, v.Ref().Channel)]; wasStated {
 				dates = append(dates, day.Date)

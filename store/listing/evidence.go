@@ -101,7 +101,7 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 			add(store.Observation{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
-	repeated, err := store.ReadObservations(ctx, v, c.recording.End, add)
+	repeated, err := v.ReadObservations(ctx, c.recording.End, add)
 	e.repeated.Add(repeated.Within(c.recording.Times)...)
 	if other.HasImported() { // Some of them may be from a file.
 		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
@@ -138,7 +138,7 @@ func (r *Recording) mayHaveRefusedFirst() bool {
 	if refused == 0 {
 		return false
 	}
-	beginsBeforePackets := r.From+skew < store.PacketTimes(r.View).From // see timesOf
+	beginsBeforePackets := r.From+skew < r.View.PacketTimes().From // see timesOf
 
 	// If a clock is set back, a later packet has the earliest time. After an error, this time is 0.
 	held := moldcast.SetOf(r.Held)

@@ -203,7 +203,7 @@ func Describe(v *store.View) *Recording {
 	ref := v.Ref()
 	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
 	r.Outages = len(store.OutagesOf(v))
-	r.Quiet = store.QuietOf(v)
+	r.Quiet = v.Quiet()
 	r.End, _ = v.Ended()
 	r.Times = timesOf(v)
 	var last moldcast.Stamp
@@ -230,10 +230,10 @@ func Describe(v *store.View) *Recording {
 
 // timesOf includes the packets that a full disk has refused. Otherwise no source could be matched with their take.
 func timesOf(v *store.View) store.Times {
-	times := store.PacketTimes(v)
+	times := v.PacketTimes()
 	if refused := RefusedTime(v); refused != 0 || times.From == 0 {
 		times.Add(refused)
-		times.Add(moldcast.MinNonZero(store.CaptureBegan(v), times.From)) // After a prune, only a capture of a later day may be left.
+		times.Add(moldcast.MinNonZero(v.CaptureBegan(), times.From)) // After a prune, only a capture of a later day may be left.
 	}
 	return times
 }

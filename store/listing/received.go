@@ -51,7 +51,7 @@ func Received(v *store.View) moldcast.Set {
 func IsCaptured(v *store.View) bool {
 	files := slices.Collect(v.Files())
 	isImported := slices.ContainsFunc(files, func(f store.File) bool { return len(f.Imports) > 0 })
-	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(v).Packets) > 0
+	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(v.Witnessed().Packets) > 0
 }
 
 // OtherTimes has the messages without a time of the recording's own clock, besides those that are marked as repaired. Each set includes the next one.

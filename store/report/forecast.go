@@ -49,7 +49,7 @@ type Limits struct {
 }
 
 // ForecastNeeds reports whether a forecast needs the segments of a recording.
-func ForecastNeeds(x *store.Outline, now time.Time) bool {
+func ForecastNeeds(x *store.CachedInfo, now time.Time) bool {
 	return now.Sub(moldcast.TimeOrZero(x.LastTime)) < (forecastDays+1)*day
 }
 

@@ -121,7 +121,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	d.addFiles(v)
 	d.LineQuality = LinesOf(v, Window{Steps: 1})
 	d.Info = v.Info()
-	d.Schemas, _ = store.Schemas(v) // The verification reports a damaged audit log.
+	d.Schemas, _ = v.Schemas() // The verification reports a damaged audit log.
 	d.BytesCache = cache.Size(v, cache.All)
 	d.BytesDisk += d.BytesCache
 	d.HoleList = v.Holes()

@@ -66,7 +66,7 @@ func readStatement(dir disk.Dir, number uint64) (*statement.Statement, error) {
 
 // IsOwnPast reports whether the archive of ours has itself recorded theirs, before ours and under the same name, and has lost that since.
 func IsOwnPast(ours, theirs *store.View) bool {
-	isEarlier := store.PacketTimes(theirs).To <= store.PacketTimes(ours).From
+	isEarlier := theirs.PacketTimes().To <= ours.PacketTimes().From
 	if !isEarlier || ours.Ref() != theirs.Ref() || ours.Archive().Dir() == theirs.Archive().Dir() {
 		return false
 	}

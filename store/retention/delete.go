@@ -26,7 +26,7 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 		return r, err
 	}
 	v := a.Loaded(d.Ref)
-	due, err := store.DueHolds(a, []*store.View{v})
+	due, err := a.DueHolds([]*store.View{v})
 	if err != nil {
 		return r, err
 	}

@@ -78,7 +78,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 
 // readLimits returns the limits in force, and the last entry about limits.
 func readLimits(a *store.Archive) (inForce history.Limits, last store.AuditEntry, err error) {
-	entries, err := store.Decisions(a)
+	entries, err := a.Decisions()
 	last.Event = history.AuditLimits
 	for _, e := range entries {
 		switch e.Event {
@@ -170,7 +170,7 @@ func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) 
 	if g.Waiting == nil {
 		return Report{}, nil
 	}
-	needed := store.RoomNeeded(a)
+	needed := a.RoomNeeded()
 	if needed == 0 {
 		return Report{}, nil
 	}

@@ -49,7 +49,7 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 // A date without a channel also ends those of single channels, unless the holds have different reasons.
 // It returns the holds of these dates that stay. It changes nothing if a date has neither a recording nor a hold to end.
 func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept []store.DateHold, err error) {
-	all, err := store.DateHolds(a)
+	all, err := a.DateHolds()
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept 
 		}
 	}
 	for _, h := range ending {
-		if err := store.ReleaseDate(a, h, reason, by); err != nil {
+		if err := a.ReleaseDate(h, reason, by); err != nil {
 			return nil, err
 		}
 	}

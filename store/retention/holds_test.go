@@ -23,7 +23,7 @@ const nextDate Seq = 3 * 3600 * 1000 // a message of three hours later
 
 func holdDate(a *store.Archive, name, reason string) {
 	s := Must(store.Select(a, userNow, store.Everything, name))
-	Check(store.HoldDates(a, s, reason, "test"))
+	Check(a.HoldDates(s, reason, "test"))
 	retention.HoldDay(a, s.Refs, reason, "test")
 }
 
@@ -85,7 +85,7 @@ func TestRetentionKeepsARecordingThatHasMissedItsHold(t *testing.T) {
 	a := d.Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1, 11)
-	Check(store.HoldDates(a, Must(store.Select(a, userNow, store.Everything, "today")), "case 1", "test"))
+	Check(a.HoldDates(Must(store.Select(a, userNow, store.Everything, "today")), "case 1", "test"))
 	if _, err := (retention.Deletion{Ref: Day1, Reason: "wrong"}).Check(Ctx, a); err == nil || hasOrdinaryHold(d, Day1) {
 		t.Errorf("the dry run has written, or its error is %v", err)
 	}
@@ -114,7 +114,7 @@ func TestAHeldDateCoversTheNextRecordingUnlessALineHasDeliveredItsBeginning(t *t
 		Check(a.Close())
 
 		a = d.Writer()
-		Check(store.HoldDates(a, Must(store.Select(a, userNow, store.WithEmptyDays, "today")), "case 1", "test"))
+		Check(a.HoldDates(Must(store.Select(a, userNow, store.WithEmptyDays, "today")), "case 1", "test"))
 		if beginning == "unreadable" {
 			d.Fail(syscall.EIO, ".sst", errorfs.OpOpen, errorfs.OpFileReadAt)
 		}

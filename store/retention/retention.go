@@ -89,7 +89,7 @@ type Report struct {
 // user for the audit log. After an error, the report says what was removed until then.
 // If a Guard lets the same limits wait, that wait ends.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
-	report, err := newPruner(a, r, dryRun, by).prune(ctx, func(*store.Outline) bool { return true })
+	report, err := newPruner(a, r, dryRun, by).prune(ctx, func(*store.CachedInfo) bool { return true })
 	if err != nil || dryRun {
 		return report, err
 	}
@@ -104,7 +104,7 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 	for {
 		p := newPruner(a, r, false, by)
 		p.Removed = last.Removed
-		_, err := p.prune(ctx, func(x *store.Outline) bool {
+		_, err := p.prune(ctx, func(x *store.CachedInfo) bool {
 			return isOld(x) || x.OnDisk.First <= last.horizon
 		})
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
@@ -116,12 +116,12 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 }
 
 // mayBeTooOld selects the recordings of which Keep or Before may select a segment.
-func mayBeTooOld(a *store.Archive, r Rules) func(*store.Outline) bool {
+func mayBeTooOld(a *store.Archive, r Rules) func(*store.CachedInfo) bool {
 	latest := r.Before.Sub(time.Unix(0, 0))
 	if r.Keep >= 0 {
 		latest = max(latest, a.Now().Add(-r.Keep).Sub(time.Unix(0, 0)))
 	}
-	return func(x *store.Outline) bool { return x.Oldest <= moldcast.Stamp(latest) }
+	return func(x *store.CachedInfo) bool { return x.Oldest <= moldcast.Stamp(latest) }
 }
 
 func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
@@ -134,14 +134,14 @@ func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 	}
 }
 
-func (p *pruner) prune(ctx context.Context, isWanted func(*store.Outline) bool) (Report, error) {
+func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) bool) (Report, error) {
 	all, err := store.Survey(p.archive, isWanted)
 	if err != nil {
 		return p.Report, err
 	}
 	var holdErr error // It must not keep a full disk from getting room.
 	if !p.DryRun {
-		holdErr = store.PlaceDueHolds(p.archive, all.Views)
+		holdErr = p.archive.PlaceDueHolds(all.Views)
 	}
 	if err := p.readDueHolds(); err != nil {
 		return p.Report, err
@@ -182,7 +182,7 @@ func (r *remainder) useless() int {
 
 // addOutlines counts the recordings that are not loaded. It returns pruned segments that stand for
 // their seals, which would otherwise look like a step of the clock.
-func (p *pruner) addOutlines(outlines []*store.Outline) (segments []store.File) {
+func (p *pruner) addOutlines(outlines []*store.CachedInfo) (segments []store.File) {
 	var seals []store.Seal
 	for _, x := range outlines {
 		p.BytesBefore += x.OnDisk.Bytes
@@ -307,7 +307,7 @@ func (p *pruner) survey(ctx context.Context, v *store.View) error {
 // tidy removes what an interrupted process has left. Nearly always there is nothing, so it
 // looks before it takes the lock of the archive.
 func (p *pruner) tidy(ctx context.Context, v *store.View) error {
-	segments, err := store.Leftovers(v)
+	segments, err := v.Leftovers()
 	if err != nil {
 		return err
 	}
@@ -343,11 +343,11 @@ func (p *pruner) protected(v *store.View) bool {
 
 // readDueHolds also finds the hold of a date that is placed during the prune. Its node may not have the recordings that it covers.
 func (p *pruner) readDueHolds() error {
-	decisions, err := store.Decisions(p.archive)
+	decisions, err := p.archive.Decisions()
 	if err != nil || len(decisions) == p.decided {
 		return err
 	}
-	due, err := store.DueHolds(p.archive, p.archive.Views())
+	due, err := p.archive.DueHolds(p.archive.Views())
 	if err != nil {
 		return err
 	}
@@ -427,7 +427,7 @@ func (p *pruner) removeLeftovers(ctx context.Context, c *store.Change) error {
 	if p.DryRun {
 		return nil
 	}
-	files, err := store.Leftovers(c.View())
+	files, err := c.View().Leftovers()
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
-	if err := store.PlaceDueHolds(v.Archive(), []*store.View{v}); err != nil {
+	if err := v.Archive().PlaceDueHolds([]*store.View{v}); err != nil {
 		return err
 	}
 	return v.Change(func(c *store.Change) error { return RemoveWithin(c, seq, by, "") })

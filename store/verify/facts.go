@@ -36,7 +36,7 @@ func load(a *store.Archive, subjects ...*subject) error {
 	const margin = judge.LongestPause // A change of take may lie across midnight.
 	for _, s := range subjects {
 		s.takes = slices.DeleteFunc(s.takes, func(ref store.Ref) bool {
-			packets, date := store.PacketTimes(a.Loaded(ref)), s.facts.Date
+			packets, date := a.Loaded(ref).PacketTimes(), s.facts.Date
 			isNear := packets.From-margin < date.To && date.From-margin <= packets.To
 			return !isNear && !slices.Contains(s.onDate, ref)
 		})
@@ -113,7 +113,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 		t := judge.Take{
 			Contents: contentsOf(v, summary), OnDate: slices.Contains(s.onDate, v.Ref()), InHours: slices.Contains(s.inHours, v.Ref()),
 			Seqs:     moldcast.Range{First: moldcast.Seq(summary.NeverRecorded + 1), Next: v.Extent().Next},
-			HasEnded: summary.HasEnd, Heartbeat: store.QuietOf(v), Refused: refusalsOf(v),
+			HasEnded: summary.HasEnd, Heartbeat: v.Quiet(), Refused: refusalsOf(v),
 		}
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
 		if f.Kind == judge.DateWithHours {
@@ -246,7 +246,7 @@ func pausesBetweenFiles(takes []*store.View) (stops []uptime.Outage) {
 		}
 		for _, between := range imported.Missing(imported.Bounds()) {
 			pause := longestPause(v, between)
-			isRotation := pause.To-pause.From <= judge.Silence(store.QuietOf(v))
+			isRotation := pause.To-pause.From <= judge.Silence(v.Quiet())
 			stops = append(stops, uptime.Outage{Times: pause, IsOrderly: !isRotation})
 		}
 	}

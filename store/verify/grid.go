@@ -53,11 +53,11 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	zone := hours.History{Zone: now.Location()}
 	week := zone.Days(zone.Day(hours.AddDays(last, 1-gridDays)).Begin, zone.Day(last).Begin)
 	stored := readResults(a)
-	all, err := store.Survey(a, func(x *store.Outline) bool { return stored.hasJudged(x.Ref(), week) })
+	all, err := store.Survey(a, func(x *store.CachedInfo) bool { return stored.hasJudged(x.Ref(), week) })
 	if err != nil {
 		return nil, err
 	}
-	calendars, err := store.ReadCalendars(a, now, store.WholeDay)
+	calendars, err := a.Calendars(now, store.WholeDay)
 	if err != nil {
 		return nil, err
 	}

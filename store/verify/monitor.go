@@ -20,12 +20,12 @@ type Monitor struct{ judged map[resultKey]result }
 // A day that cannot be read keeps its last result. So do the days that remain when ctx ends, and the next call
 // continues with them. The end of ctx interrupts no day, because a large one would then never be finished.
 func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Overview, since time.Time) (unproved []*Day) {
-	calendars, _ := store.ReadCalendars(a, a.Now().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
+	calendars, _ := a.Calendars(a.Now().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
 	if len(calendars.Stored) == 0 {
 		return nil
 	}
 	weekBefore := since.AddDate(0, 0, -7) // It shows which units are expected.
-	all.Outlines = slices.DeleteFunc(slices.Clone(all.Outlines), func(x *store.Outline) bool { return latest(x.Info).Before(weekBefore) })
+	all.Outlines = slices.DeleteFunc(slices.Clone(all.Outlines), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
 	p := newPlant(calendars, all.Infos())
 	reader := newFactReader(a, nil)
 	judged := map[resultKey]result{}

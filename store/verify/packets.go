@@ -249,7 +249,7 @@ func (s *sample) readControls(ctx context.Context) error {
 		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
 		return seen
 	}
-	repeated, err := store.ReadObservations(ctx, s.view, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
+	repeated, err := s.view.ReadObservations(ctx, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
 	ofLines := repeated.Within(store.Times{To: store.Forever})
 	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
 	if s.HasImported() { // Some of them may be from a file.

@@ -100,7 +100,7 @@ func (s *subject) review(a *store.Archive, last result) (recordings []Recording,
 		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
 			r.Messages = 0
 		}
-		restarts := slices.DeleteFunc(store.Witnessed(v).Restarts, func(r store.Restart) bool { return !r.Touches(f.Date) })
+		restarts := slices.DeleteFunc(v.Witnessed().Restarts, func(r store.Restart) bool { return !r.Touches(f.Date) })
 		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(storedOffsets(v)), restarts)
 		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
 			facts = fmt.Appendln(facts, r.Messages, r.Missing-r.Awaited, r.PrunedMessages)
@@ -114,7 +114,7 @@ func (s *subject) review(a *store.Archive, last result) (recordings []Recording,
 
 // evidenceOf describes what can prove the hours without adding a message to them, such as the heartbeats of a peer.
 func (s *subject) evidenceOf(v *store.View) string {
-	witnessed, packets := store.Witnessed(v), store.PacketTimes(v)
+	witnessed, packets := v.Witnessed(), v.PacketTimes()
 	var watched, repeated store.TimeSet
 	watched.Add(witnessed.Watched...)
 	repeated.Add(witnessed.Repeated...)

@@ -95,7 +95,7 @@ func TestOnlyMethodsOfViewTouchItsState(t *testing.T) {
 	}
 }
 
-var viewState = regexp.MustCompile(`\.holdings$|\b(v|view|View)\.mu$`)
+var viewState = regexp.MustCompile(`\b(v|view|View)\.state$|\b(v|view|View)\.mu$`)
 
 // destroys matches the calls that pass by the guard of disk.Dir, and those that give it a reason.
 var destroys = regexp.MustCompile(`\b(os|FS|unix|syscall)\.(Remove|RemoveAll|Rename|Create|Truncate|Unlink)$|\b(bucket|backend)\.Remove$|^disk\.(Copied|Deleted)$`)

@@ -21,7 +21,7 @@ func (d *dayArchives) read(name string) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	store.FollowLog(a)
+	a.KeepLogInMemory()
 	d.readers[name] = a
 	return a, nil
 }
@@ -34,7 +34,7 @@ func (d *dayArchives) write() (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	store.FollowLog(a)
+	a.KeepLogInMemory()
 	d.writer = a
 	return a, nil
 }

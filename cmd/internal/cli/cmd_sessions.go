@@ -86,7 +86,7 @@ func (c *sessionsCommand) noteHeldDates(a *store.Archive) {
 	if !c.listsAll() {
 		return
 	}
-	holds, err := store.DateHolds(a)
+	holds, err := a.DateHolds()
 	if err != nil {
 		c.notef("moldtape: the dates on hold cannot be listed: %v; run `moldtape verify`", err)
 	}
@@ -105,7 +105,7 @@ func (c *sessionsCommand) listsAll() bool {
 // candidates describes at least the recordings that match.
 func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) ([]store.Info, error) {
 	if c.listsAll() {
-		all, err := store.Survey(a, func(x *store.Outline) bool { return x.Holes > 0 }) // The last line describes the holes.
+		all, err := store.Survey(a, func(x *store.CachedInfo) bool { return x.Holes > 0 }) // The last line describes the holes.
 		return all.Infos(), err
 	}
 	return a.During(string(c.Channel), moldcast.Stamp(since.Sub(time.Unix(0, 0))), store.Forever)

@@ -160,7 +160,7 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 func (c *holdCommand) changeSelected(a *store.Archive, s store.Selection) ([]retention.HoldChange, error) {
 	reason := string(c.Reason)
 	if !c.isRelease {
-		if err := store.HoldDates(a, s, reason, who()); err != nil {
+		if err := a.HoldDates(s, reason, who()); err != nil {
 			return nil, err
 		}
 		return retention.HoldDay(a, s.Refs, reason, who()), nil

@@ -190,7 +190,7 @@ func (h *hostFaults) isRunning() bool {
 		return false
 	}
 	defer a.Close()
-	return slices.ContainsFunc(h.Channels, func(c Channel) bool { return store.IsCaptured(a, string(c.Name)) })
+	return slices.ContainsFunc(h.Channels, func(c Channel) bool { return a.IsCaptured(string(c.Name)) })
 }
 
 // checkLookups resolves the hosts of request servers, peers and publishers.

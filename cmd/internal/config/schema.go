@@ -22,7 +22,7 @@ func (c *Config) SchemasFor(v *store.View, note func(string)) (schemas []*fields
 	if err != nil && c.command != "capture" { // A capture reports the file as a problem, and may have stored it earlier.
 		return nil, err
 	}
-	stored, err := store.Schemas(v)
+	stored, err := v.Schemas()
 	if err != nil && v.Info().Properties().MayBeSBE {
 		note(fmt.Sprintf("%v: %v; run `moldtape verify`, and name the venue's file with --schema", v.Ref(), err))
 	}

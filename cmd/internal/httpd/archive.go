@@ -111,7 +111,7 @@ func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 
 func (c *console) recordings(query url.Values) (any, error) {
 	hidesChannels := len(c.Channels) > 0 // That needs the Views.
-	all, err := store.Survey(c.Archive, func(x *store.Outline) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) })
+	all, err := store.Survey(c.Archive, func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) })
 	if err != nil {
 		return nil, refusal{err, http.StatusServiceUnavailable}
 	}

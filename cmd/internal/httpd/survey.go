@@ -76,7 +76,7 @@ func (s *survey) published() findings {
 // run publishes twice, because a week of 200 channels takes many seconds to judge after a start. The other findings do not wait for that.
 func (s *survey) run(archive *store.Archive, channels []string) {
 	// After an error, the recordings keep their last known state.
-	all, _ := store.Survey(archive, func(x *store.Outline) bool { return isRecent(x.Info) })
+	all, _ := store.Survey(archive, func(x *store.CachedInfo) bool { return isRecent(x.Info) })
 	found := tally(all, channels)
 	found.statements = new(s.evidence.Status(archive))
 	found.brokenChain = found.statements.Problem

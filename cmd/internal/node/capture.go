@@ -208,7 +208,7 @@ func (n *Capture) schemaParts(c *config.Config) (parts []part) {
 			if err != nil {
 				return err
 			}
-			return store.StoreSchemas(n.Archive, name, venue, schemas)
+			return n.Archive.StoreSchemas(name, venue, schemas)
 		}
 		parts = append(parts, part{channel: name, name: "schema", kind: health.NoSchema, settings: fmt.Sprintf("%p", c), open: storeSchemas})
 	}
