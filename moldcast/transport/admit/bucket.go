@@ -11,7 +11,8 @@ import (
 
 const maxClients = 4096
 
-// Bucket is a token bucket that can go into debt. Copies share their tokens.
+// Bucket is a token bucket that limits the requests of one client, or of all. It can go into debt, because the size of an
+// answer is known only after its request was admitted. Copies share their tokens.
 type Bucket struct {
 	limiter *rate.Limiter
 }
@@ -34,11 +35,11 @@ func (b Bucket) Take(now moldcast.Instant) { b.limiter.ReserveN(timeOf(now), 1) 
 
 func timeOf(now moldcast.Instant) time.Time { return time.Unix(0, int64(now)) }
 
-// Buckets has a Bucket for each of up to 4,096 clients. A client is an IPv4
-// address or an IPv6 /64 network.
+// Buckets has a Bucket for each of up to 4,096 clients. A client is an IPv4 address or an IPv6 /64 network. The table is
+// bounded, because the sender of a datagram can be forged.
 //
-// Only a full bucket is reused for another client, so no debt is ever forgotten.
-// Clients that find no place share one bucket.
+// Only a bucket with all its tokens is reused for another client, so no debt is ever forgotten. Clients that find no place
+// share one bucket.
 type Buckets struct {
 	shared   Bucket
 	byClient map[netip.Addr]Bucket

@@ -8,8 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A BinaryInput reads the messages of a BinaryFILE for a publisher. The file may
-// be compressed; see Decompress.
+// A BinaryInput is the file or pipe from which a publisher takes the messages that it sends. The format is Nasdaq's
+// BinaryFILE, in which each message follows its length, and it may be compressed. Unlike a plain BinaryReader, it refuses a
+// message that fits no datagram, and its errors name the file.
 type BinaryInput struct {
 	// Live is set if Next may wait for another process, as it does on a pipe.
 	Live bool

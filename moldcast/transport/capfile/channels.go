@@ -10,20 +10,28 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// A capture file does not say which of its groups belong together. This file finds that out, so that an import can merge
+// the A and B lines of a feed into one recording. A flow is the datagrams to one address and port, a stream is a flow with
+// a known feed, and a channel is the streams that carry the same messages.
+//
+// A whole day of messages does not fit into memory. So the Survey keeps a sample of hashes for each session of each flow,
+// and Survey.Channels compares those after the file has been read.
+
 const maxSamples = 2048 // messages of one session of a flow
 
-// A sample holds the hashes of the messages whose sequence is a multiple of
-// stride. So any two samples of overlapping flows select the same messages.
+// A sample holds the hashes of those messages of one session whose sequence number is a multiple of stride. When it is
+// full, stride doubles and every other hash is deleted. Two flows thus select the same numbers, wherever each of them
+// begins: with the strides 4 and 16, both have the messages 16, 32, 48 and so on.
 type sample struct {
-	id        sequence
-	binary    bool           // the name is not plausible
-	bounds    moldcast.Range // of all messages
-	stride    moldcast.Seq   // a power of two
-	hashes    map[moldcast.Seq]timedHash
-	sightings map[message]sighting // of the same messages, and of later ones with their numbers
-	messages  uint64
-	runs      []run
-	marks
+	id            sequence
+	hasBinaryName bool                       // the session name is not Plausible
+	bounds        moldcast.Range             // of all messages
+	stride        moldcast.Seq               // a power of two
+	hashes        map[moldcast.Seq]timedHash // of the first message with each number
+	occurrences   map[messageID]occurrence   // of those messages, and of later ones that reuse their numbers
+	messages      uint64                     // counts all messages, sampled or not
+	runs          []run                      // see runs.go
+	packetKinds
 }
 
 type timedHash struct {
@@ -31,8 +39,8 @@ type timedHash struct {
 	at  moldcast.Stamp
 }
 
-// add reports whether p has a message for the sample.
-func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
+// add samples the messages of p. It reports whether p has one whose number is a multiple of stride.
+func (s *sample) add(p *moldcast.Packet, seen occurrence) bool {
 	r := p.Range()
 	s.bounds = moldcast.Range{First: moldcast.MinNonZero(s.bounds.First, r.First), Next: max(s.bounds.Next, r.Next)}
 	if (r.First-1)|(s.stride-1) >= r.Next-1 {
@@ -40,25 +48,25 @@ func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
 	}
 	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
 		if data := m.Next(); q%s.stride == 0 {
-			s.keep(message{q, crc32.ChecksumIEEE(data)}, seen)
+			s.keep(messageID{q, crc32.ChecksumIEEE(data)}, seen)
 		}
 	}
 	for len(s.hashes) > maxSamples {
 		s.stride *= 2
 		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ timedHash) bool { return q%s.stride != 0 })
-		maps.DeleteFunc(s.sightings, func(m message, _ sighting) bool { return m.seq%s.stride != 0 })
+		maps.DeleteFunc(s.occurrences, func(m messageID, _ occurrence) bool { return m.seq%s.stride != 0 })
 	}
 	return true
 }
 
-func (s *sample) keep(m message, seen sighting) {
+func (s *sample) keep(m messageID, seen occurrence) {
 	if _, isKept := s.hashes[m.seq]; !isKept {
 		s.hashes[m.seq] = timedHash{m.sum, seen.at}
 	}
-	if len(s.sightings) < maxSightings {
-		first := cmp.Or(s.sightings[m], seen)
+	if len(s.occurrences) < maxOccurrences {
+		first := cmp.Or(s.occurrences[m], seen)
 		first.isRepeated = apart(first.at, seen.at) > maxClockError
-		s.sightings[m] = first
+		s.occurrences[m] = first
 	}
 }
 
@@ -75,13 +83,15 @@ const (
 	Differing
 )
 
+// relation compares the messages that both samples have. If there are none, it compares their ranges.
 func (s *sample) relation(o *sample) Relation {
 	common, different := 0, 0
 	for q, ours := range s.hashes {
 		theirs, ok := o.hashes[q]
-		// A line that has failed before a restart has this number only from the later take.
-		_, oursIsLater := o.sightings[message{q, ours.sum}]
-		_, theirsIsLater := s.sightings[message{q, theirs.sum}]
+		// The sender may have restarted and used the number again. A line that was down before the restart has only the
+		// later message, so the other line's later messages count as well.
+		_, oursIsLater := o.occurrences[messageID{q, ours.sum}]
+		_, theirsIsLater := s.occurrences[messageID{q, theirs.sum}]
 		// A difference means nothing if the name may have been reused on another day.
 		if ok && (ours.sum == theirs.sum || oursIsLater || theirsIsLater) {
 			common++
@@ -119,13 +129,14 @@ func (c Channel) Relation(others ...*Flow) (r Relation) {
 	return r
 }
 
-// A Recording is a stored sequence that streams can be compared with.
+// A Recording gives access to the messages of a session in the archive, so that an import can find out whether a channel of
+// a file continues that session. The caller provides the functions, because this package knows no archive.
 type Recording struct {
 	Session moldcast.Session
 	Feed    moldcast.Feed
 
 	Holds   func(moldcast.Seq) bool
-	Message func(moldcast.Seq) (data []byte, at moldcast.Stamp) // The time is 0 if it cannot be read.
+	Message func(moldcast.Seq) (data []byte, at moldcast.Stamp) // The time is 0 if the message cannot be read.
 }
 
 // RelationTo is Relation for a recording of the same feed. It reads at most 32 messages of each stream. Without
@@ -204,12 +215,12 @@ func (s *Survey) channelOf(f *Flow, channels []Channel) int {
 		switch r := c.Relation(f); {
 		case r == Agreeing:
 			return i
-		case r == Differing || c[0].Resends:
-		case !c.IsAnswer(f) && (r != Complementary || s.isContested(f, c)):
+		case r == Differing || c[0].Resends: // f cannot join c.
+		case !c.IsAnswer(f) && (r != Complementary || s.isContested(f, c)): // The evidence is too weak for a line.
 		case r > best:
 			found, best = i, r
 		case r == best:
-			found = -1
+			found = -1 // Two channels fit equally well, so neither is chosen.
 		}
 	}
 	return found
@@ -228,7 +239,7 @@ func (s *Survey) isContested(f *Flow, c Channel) bool {
 	})
 }
 
-// RunsBeside reports whether the first streams of c and o have datagrams in a common period.
+// RunsBeside reports whether the first streams of c and o overlap in time.
 func (c Channel) RunsBeside(o Channel) bool {
 	return max(c[0].From, o[0].From) <= min(c[0].To, o[0].To)
 }

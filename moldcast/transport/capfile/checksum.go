@@ -13,8 +13,9 @@ const (
 	sumWrong
 )
 
-// checkUDP checks a datagram with its header. Its checksum must not be 0, which means none (RFC 768).
-// The sum of the pseudo header counts as absent, because Linux leaves it for the network card to complete.
+// checkUDP checks the checksum of b, which is a UDP header with its payload. The caller has ruled out the checksum 0, which
+// means none (RFC 768). A checksum that covers only the pseudo header counts as absent: Linux leaves that value for the
+// network card to complete, so a capture on the sending host shows it in undamaged packets.
 func checkUDP(b, addrs []byte) sumState {
 	switch field, partial := be.Uint16(b[6:]), pseudo(addrs, len(b)); {
 	case inetsum.Fold(inetsum.Add(b, partial)) == 0xffff:

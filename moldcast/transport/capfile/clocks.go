@@ -11,42 +11,45 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file finds lines whose clock is wrong. Two lines receive a message at nearly the same
-// time. So each message that they share shows the difference of their clocks at that moment,
-// whether the wrong one runs, stands still or steps.
+// This file finds the lines of a capture whose timestamps are wrong, so that an import can correct them. The lines of a
+// channel, such as A and B, receive each message at nearly the same time. So each sampled message that they share shows the
+// difference of their clocks at that moment, whether the wrong clock runs, stands still or steps. If A has message 4096 at
+// 14:00:00 and B has it at 09:00:00, the packets of B near that message are moved by five hours.
 
 const (
 	maxClockError   = moldcast.NotableSkew // A smaller difference may be the lag of a line.
-	maxOutliers     = 16                   // So many packets with a wrong time are no wrong clock.
+	maxOutliers     = 16                   // Up to this many odd times among many right ones do not make a clock wrong.
 	maxCopyDistance = 32                   // frames between the copies of a packet, in a file that is in order of arrival
-	maxSightings    = 4 * maxSamples       // of one sample; each day of a reused name adds its own
+	maxOccurrences  = 4 * maxSamples       // of one sample; each day of a reused name adds its own
 )
 
-// A message identifies a sampled message, even if its number is used again on another day.
-type message struct {
+// A messageID identifies a sampled message by its number and its hash, because the number may be used again on another day.
+type messageID struct {
 	seq moldcast.Seq
 	sum uint32
 }
 
-// A sighting is the frame in which a flow first had a message.
-type sighting struct {
+// An occurrence is the place and time of the first frame in which a flow had a message.
+type occurrence struct {
 	file  int32
 	frame int64
 	at    moldcast.Stamp
 
-	isRepeated bool // The flow has it again later, as with the reference data of each day. So it shows no time.
+	// isRepeated is set if the flow has the same message again much later, as with the reference data of each day. Such a
+	// message cannot serve as a reference for the time.
+	isRepeated bool
 }
 
-func sightingOf(p *Packet) sighting { return sighting{file: p.File, frame: p.Frame, at: p.Stamp} }
+func occurrenceOf(p *Packet) occurrence { return occurrence{file: p.File, frame: p.Frame, at: p.Stamp} }
 
-func (s sighting) compare(o sighting) int {
+func (s occurrence) compare(o occurrence) int {
 	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
 }
 
-// An anchor is a sighting on a line with a wrong clock, and that of the same message on another line.
+// An anchor is one message on two lines: its occurrence on the line with the wrong clock, and on the reference line.
 type anchor struct {
-	sighting
-	right sighting
+	occurrence
+	reference occurrence
 }
 
 // A WrongClock converts the times of one line to those of another.
@@ -68,7 +71,7 @@ func (c *WrongClock) String() string {
 // Correct changes the Stamp of a datagram of c.Line by the difference at the nearest common message.
 // That must be of the same day, because the clock may have been set meanwhile.
 func (c *WrongClock) Correct(p *Packet) {
-	here := sightingOf(p)
+	here := occurrenceOf(p)
 	i, _ := slices.BinarySearchFunc(c.anchors, here, anchor.compare)
 	neighbours := c.anchors[max(i-1, 0):min(i+1, len(c.anchors))]
 	nearest := slices.MinFunc(neighbours, func(a, b anchor) int {
@@ -78,7 +81,7 @@ func (c *WrongClock) Correct(p *Packet) {
 		return cmp.Or(byTime, byFile, byFrame)
 	})
 	if moldcast.SameDay(nearest.at, p.Stamp) {
-		p.Stamp += nearest.right.at - nearest.at
+		p.Stamp += nearest.reference.at - nearest.at
 		p.IsExact = false
 	}
 	if !p.Arrival.IsSet() {
@@ -102,7 +105,7 @@ func (s *Survey) WrongClocks(now moldcast.Stamp) (clocks []*WrongClock) {
 	})
 	slices.SortFunc(lines, func(a, b *Flow) int {
 		byEvidence := cmp.Compare(a.clockError(now), b.clockError(now))
-		byChoice := slices.Index(s.o.Only, a.Dst) - slices.Index(s.o.Only, b.Dst)
+		byChoice := slices.Index(s.options.Only, a.Dst) - slices.Index(s.options.Only, b.Dst)
 		byAddress := a.Dst.Compare(b.Dst)
 		return cmp.Or(byEvidence, byChoice, byAddress)
 	})
@@ -125,23 +128,26 @@ func (f *Flow) clockError(now moldcast.Stamp) time.Duration {
 	return f.best.skew.Truncate(maxClockError / 2)
 }
 
-// clockAgainst returns nil unless f has the messages of reference at other times.
+// clockAgainst returns the correction for f if it has the messages of reference, but at other times. Otherwise it returns
+// nil.
 func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 	if max(apart(f.From, reference.From), apart(f.To, reference.To)) <= maxClockError {
 		return nil // This saves the comparison of nearly all pairs.
 	}
 	anchors, different := f.anchorsIn(reference)
 	areLines := len(anchors) >= 3*different
-	slices.SortFunc(anchors, func(a, b anchor) int { return cmp.Or(a.compare(b.sighting), cmp.Compare(a.right.at, b.right.at)) })
-	anchors = slices.CompactFunc(anchors, func(a, b anchor) bool { return a.sighting == b.sighting })
-	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.right.at) <= maxClockError })
+	slices.SortFunc(anchors, func(a, b anchor) int {
+		return cmp.Or(a.compare(b.occurrence), cmp.Compare(a.reference.at, b.reference.at))
+	})
+	anchors = slices.CompactFunc(anchors, func(a, b anchor) bool { return a.occurrence == b.occurrence })
+	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.reference.at) <= maxClockError })
 	if !areLines || len(wrong) <= min(len(anchors)/2, maxOutliers) {
 		return nil
 	}
 	typical := wrong[len(wrong)/2]
-	liesApart := typical.file != typical.right.file || distance(typical.frame, typical.right.frame) > maxCopyDistance
+	liesApart := typical.file != typical.reference.file || distance(typical.frame, typical.reference.frame) > maxCopyDistance
 	return &WrongClock{
-		Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.right.at), anchors: anchors,
+		Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.reference.at), anchors: anchors,
 		IsMisplaced: liesApart || f.From == f.To,
 	}
 }
@@ -155,11 +161,11 @@ func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
 			continue
 		}
 		agrees := map[moldcast.Seq]bool{}
-		for m, seen := range ours.sightings {
-			right, isShared := theirs.sightings[m]
+		for m, seen := range ours.occurrences {
+			other, isShared := theirs.occurrences[m]
 			agrees[m.seq] = agrees[m.seq] || isShared
-			if isShared && !right.isRepeated {
-				anchors = append(anchors, anchor{seen, right})
+			if isShared && !other.isRepeated {
+				anchors = append(anchors, anchor{seen, other})
 			}
 		}
 		for q := range theirs.hashes {

@@ -26,7 +26,7 @@ var (
 	magicBzip2     = []byte("BZh")
 )
 
-// zstdDecoders keeps a window for the next file. That of `zstd --long=31` has 2 GiB.
+// zstdDecoders lets the next file reuse a decoder's window, which has 2 GiB for a file from `zstd --long=31`.
 var zstdDecoders = sync.Pool{New: func() any {
 	// It fails only for a wrong option.
 	z, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(1<<31))

@@ -11,8 +11,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Dialog writes both directions of IPv4 traffic as pcap, with the real addresses.
-// It is for people who examine a protocol. TCP connections have no handshake.
+// A Dialog writes both directions of IPv4 traffic as pcap, with the real addresses, so that a person can examine a test of
+// a handler in Wireshark. The caller has only the payloads, so the Dialog makes up the headers. TCP connections have no
+// handshake. After an error it writes nothing more, and Flush returns that error.
 type Dialog struct {
 	w      *Writer
 	buffer gopacket.SerializeBuffer

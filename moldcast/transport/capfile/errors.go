@@ -17,7 +17,8 @@ var (
 	errInternal   = errors.New("the record could not be decoded")
 )
 
-// errNextFile means that a framer has met the header of another file.
+// errNextFile means that the header of another file stands where a record was expected, as after `cat a.pcap b.pcap`. The
+// Reader then continues with that file.
 var errNextFile = errors.New("another file begins")
 
 // FormatError reports where a file stops being readable. Every datagram before

@@ -25,13 +25,13 @@ type fragKey struct {
 
 // partial is a datagram of which some fragments are missing.
 type partial struct {
-	p     Packet // of the first fragment that was read
-	key   fragKey
-	buf   []byte
-	spans []span // the received fragments
-	size  int    // their sum
-	total int    // -1 until the last fragment is read
-	bad   bool   // Fragments overlap, and are not equal.
+	packet      Packet // describes the first fragment that was read
+	key         fragKey
+	buf         []byte
+	spans       []span // the received fragments
+	size        int    // the bytes in spans
+	total       int    // the size of the datagram; -1 until the last fragment is read
+	hasConflict bool   // Fragments overlap, and are not equal.
 }
 
 type span struct{ from, to int }
@@ -40,9 +40,9 @@ type span struct{ from, to int }
 // It replaces ip4defrag, which has no memory bound, accepts conflicting overlaps
 // and never completes a datagram with a duplicate fragment.
 type defrag struct {
-	byKey map[fragKey]*partial
-	order []*partial // oldest first
-	out   []Packet   // incomplete datagrams to report
+	byKey      map[fragKey]*partial
+	order      []*partial // oldest first
+	incomplete []Packet   // datagrams that were given up, and that the Reader has yet to report
 
 	// The buffers of removed datagrams are used again, but not before the next frame.
 	// Until then, they may hold a payload, or a tunnel with a further fragment.
@@ -58,11 +58,11 @@ func (d *defrag) recycle() {
 // newPartial returns an empty datagram that begins with the fragment p.
 func (d *defrag) newPartial(p *Packet, k fragKey) *partial {
 	if len(d.spare) == 0 {
-		return &partial{p: *p, key: k, total: -1}
+		return &partial{packet: *p, key: k, total: -1}
 	}
 	x := d.spare[len(d.spare)-1]
 	d.spare = d.spare[:len(d.spare)-1]
-	*x = partial{p: *p, key: k, total: -1, buf: x.buf[:0], spans: x.spans[:0]}
+	*x = partial{packet: *p, key: k, total: -1, buf: x.buf[:0], spans: x.spans[:0]}
 	return x
 }
 
@@ -71,7 +71,7 @@ func (d *defrag) newPartial(p *Packet, k fragKey) *partial {
 func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id, ip.protocol}
 	x := d.byKey[k]
-	if x != nil && time.Duration(p.Stamp-x.p.Stamp).Abs() > partialAge {
+	if x != nil && time.Duration(p.Stamp-x.packet.Stamp).Abs() > partialAge {
 		d.drop(x)
 		x = nil
 	}
@@ -84,23 +84,24 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		d.order = append(d.order, x)
 	}
 	if !p.NoPort {
-		x.p.copyAddresses(p)
+		x.packet.copyAddresses(p)
 	}
-	x.p.sum = max(x.p.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
+	x.packet.sum = max(x.packet.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
 	x.put(ip.offset, ip.more, ip.data)
 	if x.total < 0 || x.size < x.total {
 		return nil, false
 	}
 	d.remove(x)
-	p.copyAddresses(&x.p)
-	p.sum = x.p.sum
-	if x.bad || len(x.buf) > x.total {
+	p.copyAddresses(&x.packet)
+	p.sum = x.packet.sum
+	if x.hasConflict || len(x.buf) > x.total {
 		p.Fault = Disagree
 	}
 	return x.buf[:x.total], true
 }
 
-// put ignores a fragment that it has already, because a mirror port may repeat frames.
+// put copies a fragment into the datagram. It ignores an exact repeat, because a mirror port may repeat frames. Any other
+// overlap is a conflict.
 func (x *partial) put(offset int, more bool, body []byte) {
 	s := span{offset, offset + len(body)}
 	size := max(len(x.buf), s.to)
@@ -111,7 +112,7 @@ func (x *partial) put(offset int, more bool, body []byte) {
 	overlaps := func(o span) bool { return o == s || o.from < s.to && s.from < o.to }
 	if i := slices.IndexFunc(x.spans, overlaps); i >= 0 {
 		isRepeated := x.spans[i] == s && bytes.Equal(x.buf[s.from:s.to], body)
-		x.bad = x.bad || !isRepeated
+		x.hasConflict = x.hasConflict || !isRepeated
 		return
 	}
 	copy(x.buf[s.from:], body)
@@ -127,10 +128,10 @@ func (d *defrag) remove(x *partial) {
 
 // drop reports x as incomplete.
 func (d *defrag) drop(x *partial) {
-	x.p.Fault = Incomplete
-	if x.key.protocol != protoUDP || isVXLANPort(x.p.Dst.Port()) {
-		x.p.forgetAddresses() // A tunnel may carry any stream.
+	x.packet.Fault = Incomplete
+	if x.key.protocol != protoUDP || isVXLANPort(x.packet.Dst.Port()) {
+		x.packet.forgetAddresses() // A tunnel may carry any stream.
 	}
-	d.out = append(d.out, x.p)
+	d.incomplete = append(d.incomplete, x.packet)
 	d.remove(x)
 }

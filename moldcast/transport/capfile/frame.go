@@ -9,6 +9,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
+// This file peels the headers off a captured frame until it reaches a UDP datagram:
+//
+//	decode (link header) ─▶ network (tags) ─▶ ipv4 or ipv6 ─▶ transport ─▶ udp
+//
+// A tunnel leads back to network. Each step fills in more of the Packet, and returns whether there is something to report.
+// A damaged frame is reported with its Fault (return p.fail), because it may have held messages of a feed. A frame of
+// another protocol is only counted (return d.skip).
+
 // Link types (www.tcpdump.org/linktypes.html).
 const (
 	linkNull     = 0
@@ -72,7 +80,7 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 
 // A Decoder finds the UDP datagrams in frames. It is not safe for concurrent use.
 type Decoder struct {
-	o           Options
+	options     Options
 	frag        defrag
 	notes       notes
 	times       switchTimes
@@ -82,7 +90,7 @@ type Decoder struct {
 
 // NewDecoder returns a Decoder.
 func NewDecoder(o Options) *Decoder {
-	return &Decoder{o: o, frag: defrag{byKey: map[fragKey]*partial{}}}
+	return &Decoder{options: o, frag: defrag{byKey: map[fragKey]*partial{}}}
 }
 
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
@@ -95,7 +103,7 @@ func (d *Decoder) decode(f *frame, p *Packet) bool {
 	p.Stamp = f.stamp
 	p.Pos = f.pos
 	p.Frame = f.num
-	p.File = d.o.File
+	p.File = d.options.File
 	p.NoPort = true
 	switch etherType, b, ok := unwrap(f.link, f.data); {
 	case f.invalid:
@@ -144,9 +152,9 @@ func (d *Decoder) skip(h header) bool {
 	return false
 }
 
-// fail keeps the first fault of p. It returns true, because p is still reported.
+// fail sets the fault of p, unless it has one already. It returns true, because p is still reported.
 func (p *Packet) fail(f Fault) bool {
-	mayHide := p.Fault == BadIPSum && f != BadUDPSum // A wrong checksum is often forgiven, so it must not hide f.
+	mayHide := p.Fault == BadIPSum && f != BadUDPSum // The Survey may excuse a wrong IP checksum, so that must not hide f.
 	if p.Fault == 0 || mayHide {
 		p.Fault = f
 	}
@@ -186,7 +194,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if head > len(b) {
 		return p.fail(Cut)
 	}
-	if d.o.Checksums && inetsum.Fold(inetsum.Add(b[:head], 0)) != 0xffff {
+	if d.options.Checksums && inetsum.Fold(inetsum.Add(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
 	d.trailer(p, b[min(size, len(b)):])
@@ -284,7 +292,7 @@ func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
 	// A datagram without a checksum keeps the result of the VXLAN packet around it.
-	if d.o.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
+	if d.options.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
 		p.sum = checkUDP(b[:n], ip.addrs)
 	}
 	switch {

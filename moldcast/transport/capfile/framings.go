@@ -14,29 +14,38 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file finds the framing of a flow.
+// This file finds out which feed a flow carries. A flow is the datagrams to one address and port, and a framing is the
+// packet format of one venue. Nothing in a capture file names it, so the Survey parses each datagram with every framing and
+// counts the successes. At the end, Flow.choose accepts the flow as a stream if exactly one framing fits.
+//
+// That would be slow for a large file. So once a single framing fits, it becomes the leader (Flow.best), and the others see
+// only the datagrams that it cannot parse.
 
 // minLead is the number of datagrams after which one framing may take the lead.
 const minLead = 64
 
-// tried is the result of reading a flow with one framing.
-type tried struct {
+// A candidate is one framing that a flow may have, with the result of parsing the flow with it.
+type candidate struct {
 	framing feed.Framing
 	loop    feed.LoopDetector
 
+	// These count packets. An implausible one is valid but has a binary session name. merged counts the datagrams that
+	// held several packets.
 	valid, malformed, implausible, merged int64
 
-	why      string           // explains the first malformed datagram
-	binary   moldcast.Session // is an implausible name
-	last     *sample          // of the last packet
-	sessions map[sequence]*sample
-	order    []moldcast.Session
-	overflow bool // The flow has more than maxSessions.
+	why        string           // explains the first malformed datagram
+	binaryName moldcast.Session // the last implausible session name
+	last       *sample          // the session of the last packet
+	sessions   map[sequence]*sample
+	order      []moldcast.Session
+	overflow   bool // The flow has more than maxSessions.
 
-	skew time.Duration // the largest of a sampled packet, from its send time or else from the time of its record
+	// skew is the largest distance between the time of a sampled packet and the venue's send time in it, or else the time
+	// of its record in the file. WrongClocks uses it.
+	skew time.Duration
 }
 
-// A sequence is what has its own numbers in a flow. In a dated feed, session is zero.
+// A sequence identifies one series of sequence numbers in a flow. In a feed without session names, session is zero.
 type sequence struct {
 	session moldcast.Session
 	unit    uint32
@@ -44,12 +53,12 @@ type sequence struct {
 
 func (s *Survey) newFlow(first *Packet) *Flow {
 	framings := s.framings
-	if own := s.o.framingOf(first.Dst); own != nil {
+	if own := s.options.framingOf(first.Dst); own != nil {
 		framings = []feed.Framing{own}
 	}
 	f := &Flow{Dst: first.Dst, Src: first.Src, appeared: math.MaxInt64, guesses: newGuesses(framings)}
 	for _, framing := range framings {
-		f.tried = append(f.tried, tried{framing: framing, loop: feed.NewLoopDetector(framing)})
+		f.candidates = append(f.candidates, candidate{framing: framing, loop: feed.NewLoopDetector(framing)})
 	}
 	return f
 }
@@ -63,8 +72,8 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 		return false
 	}
 	f.countSkipped()
-	for i := range f.tried {
-		merged = s.try(&f.tried[i], p.Payload, p) || merged
+	for i := range f.candidates {
+		merged = s.try(&f.candidates[i], p.Payload, p) || merged
 	}
 	for i := range f.guesses {
 		f.guesses[i].add(p.Payload, p.Stamp, &s.scratch)
@@ -72,7 +81,8 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 	if isRequest(p.Payload) {
 		f.Requests++
 	}
-	if n := f.Datagrams; f.best == nil && n >= minLead && n&(n-1) == 0 {
+	isPowerOfTwo := f.Datagrams&(f.Datagrams-1) == 0 // A flow without a leader is checked less and less often.
+	if f.best == nil && f.Datagrams >= minLead && isPowerOfTwo {
 		if fit := f.fitting(); len(fit) == 1 {
 			f.best = fit[0]
 		}
@@ -80,9 +90,10 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 	return merged
 }
 
+// countSkipped counts the datagrams that only the leader has parsed as malformed for all other candidates.
 func (f *Flow) countSkipped() {
-	for i := range f.tried {
-		if t := &f.tried[i]; t != f.best {
+	for i := range f.candidates {
+		if t := &f.candidates[i]; t != f.best {
 			t.malformed += f.skipped
 		}
 	}
@@ -90,7 +101,7 @@ func (f *Flow) countSkipped() {
 }
 
 // try parses b, which is the payload of p or a part of it.
-func (s *Survey) try(t *tried, b []byte, p *Packet) (merged bool) {
+func (s *Survey) try(t *candidate, b []byte, p *Packet) (merged bool) {
 	err := t.framing.Parse(b, &s.scratch)
 	if err == nil {
 		s.count(t, p.Stamp)
@@ -112,39 +123,39 @@ func (s *Survey) try(t *tried, b []byte, p *Packet) (merged bool) {
 }
 
 // count adds the valid packet in s.scratch to t.
-func (s *Survey) count(t *tried, at moldcast.Stamp) {
+func (s *Survey) count(t *candidate, at moldcast.Stamp) {
 	p := &s.scratch
 	t.valid++
 	t.loop.Add(p)
 	if id := (sequence{p.Session, p.Unit}); t.last == nil || id != t.last.id {
 		t.last = t.session(id, at)
 	}
-	if t.last.binary {
-		t.binary = p.Session
+	if t.last.hasBinaryName {
+		t.binaryName = p.Session
 		t.implausible++
 	}
 	if p.Kind == moldcast.Data || p.Kind == moldcast.Unsequenced {
 		s.dataPackets++
 	}
-	if t.last.note(p) {
+	if t.last.noteKind(p) {
 		if t.last.add(&p.Packet, s.current) {
 			sent := feed.SendTime(t.framing.Properties().Name, p.Msgs, p.Header)
 			t.skew = max(t.skew, apart(at, cmp.Or(sent, s.recorded)))
 		}
-		t.last.follow(p, at)
+		t.last.extendRuns(p, at)
 	}
 }
 
-// session finds or adds a sample. A full table does not keep it.
-func (t *tried) session(id sequence, at moldcast.Stamp) *sample {
+// session returns the sample of a sequence, and adds one if there is none. Beyond maxSessions, a new sample is not kept.
+func (t *candidate) session(id sequence, at moldcast.Stamp) *sample {
 	if x := t.sessions[id]; x != nil {
 		return x
 	}
 	if t.sessions == nil {
 		t.sessions = map[sequence]*sample{}
 	}
-	x := &sample{id: id, binary: !Plausible(t.framing, id.session), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
-	x.sightings = map[message]sighting{}
+	x := &sample{id: id, hasBinaryName: !Plausible(t.framing, id.session), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
+	x.occurrences = map[messageID]occurrence{}
 	name := t.framing.Properties().TakeName(id.session, id.unit, at)
 	t.overflow = len(t.order) == maxSessions
 	if !t.overflow {
@@ -181,9 +192,9 @@ func explain(f feed.Framing, b []byte, frame int64, err error) string {
 var littleEndianMold = feed.MustFramingSpec("mold", "order=little header=20 session=0:10 sequence=10:8 count=18:2 length=0:2+2")
 
 // fitting returns the framings of which f may be a stream.
-func (f *Flow) fitting() (fit []*tried) {
-	for i := range f.tried {
-		if t := &f.tried[i]; t.valid > 0 && t.refuse() == "" {
+func (f *Flow) fitting() (fit []*candidate) {
+	for i := range f.candidates {
+		if t := &f.candidates[i]; t.valid > 0 && t.rejection() == "" {
 			fit = append(fit, t)
 		}
 	}
@@ -191,17 +202,17 @@ func (f *Flow) fitting() (fit []*tried) {
 }
 
 // nearest returns the framing that has read the most datagrams of f. Of equal ones, it prefers MoldUDP64.
-func (f *Flow) nearest() *tried {
-	best := &f.tried[0]
-	for i := range f.tried {
-		if t := &f.tried[i]; t.valid > best.valid {
+func (f *Flow) nearest() *candidate {
+	best := &f.candidates[0]
+	for i := range f.candidates {
+		if t := &f.candidates[i]; t.valid > best.valid {
 			best = t
 		}
 	}
 	return best
 }
 
-// choose sets the feed of f, or returns why it has none. A selected flow needs only one valid datagram.
+// choose sets the feed of f, or returns why it has none. A flow that the user has selected needs only one valid datagram.
 func (f *Flow) choose(selected bool) (why string) {
 	f.countSkipped()
 	fit, near := f.fitting(), f.nearest()
@@ -221,7 +232,7 @@ func (f *Flow) choose(selected bool) (why string) {
 		near = fit[0]
 	case !selected || near.valid == 0:
 		f.Selectable = near.valid > 0
-		return "as " + near.framing.Properties().Name + ", " + near.refuse()
+		return "as " + near.framing.Properties().Name + ", " + near.rejection()
 	}
 	f.best = near
 	f.Feed = near.framing
@@ -230,8 +241,8 @@ func (f *Flow) choose(selected bool) (why string) {
 	return ""
 }
 
-// refuse returns the reason why the flow is no stream of this framing, or "".
-func (t *tried) refuse() string {
+// rejection returns the reason why the flow is no stream of this framing, or "".
+func (t *candidate) rejection() string {
 	total := t.valid + t.malformed
 	switch {
 	case t.valid == 0:
@@ -239,7 +250,7 @@ func (t *tried) refuse() string {
 	case t.malformed*tolerateShare > total:
 		return fmt.Sprintf("%d of %d datagrams are malformed (%s)", t.malformed, total, cmp.Or(t.why, "they fit another feed"))
 	case t.implausible*tolerateShare > t.valid:
-		return fmt.Sprintf("session %x is binary", t.binary[:])
+		return fmt.Sprintf("session %x is binary", t.binaryName[:])
 	case t.framing.Properties().Dated(): // A few packets may show many units.
 	case t.loop.IsLoop(): // Each round may have its own session.
 	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:

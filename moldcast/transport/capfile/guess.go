@@ -9,9 +9,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// The framings of feed.FramingSpecs also parse the datagrams of other feeds: B3 reads all of Euronext.
-// So such a framing is guessed only if the numbers that it finds count up. One packet, an idle group
-// or a loop cannot show that, and needs the right send time instead, if the framing has one.
+// This file suggests a feed for a flow that the Survey could not identify. The result is Flow.Fits, with which an import
+// reads the file again, or which it shows to the user.
+//
+// The framings (packet formats) of feed.FramingSpecs are too lax to be detected by parsing alone: that of B3 parses every
+// packet of Euronext. So such a framing is guessed only if the sequence numbers that it finds count up. A single packet, an
+// idle group or a loop of snapshots cannot show that. It needs a plausible send time instead, if the framing has one.
 
 const (
 	// A short file may have more gaps than steps of one. So a few gaps count as steps up, if there is other evidence.
@@ -21,16 +24,16 @@ const (
 	maxSendDelay = 24 * time.Hour // allows for a clock in any zone
 )
 
-// A guess reads a flow with a framing that the survey does not try.
+// A guess collects the evidence for one framing that is not among the flow's candidates.
 type guess struct {
 	framing feed.Framing
 	loop    feed.LoopDetector
-	last    map[sequence]timedRange // has at most maxSessions
+	last    map[sequence]timedRange // the last packet of each sequence; at most maxSessions
 
 	valid            int64
 	timely, untimely int64 // valid packets with a send time, by its distance from their arrival
 	numbered         int64 // valid packets that use sequence numbers
-	continued, gaps  int64 // those of them that continue the last one, or leave a gap
+	continued, gaps  int64 // numbered packets that continue the previous one, or leave a gap after it
 }
 
 // A timedRange has the numbers of a packet, and its arrival.
@@ -102,7 +105,8 @@ func (g *guess) weight() (weight int) {
 
 func (g *guess) checksLengths() bool { return !g.framing.Properties().AcceptsAny }
 
-// countsUp needs only a third of the steps, because a mirror port may deliver each packet twice.
+// countsUp reports whether the sequence numbers rise as those of a feed do. A third of the packets suffices, because a
+// mirror port may deliver each packet twice.
 func (g *guess) countsUp() bool {
 	stepsUp := g.continued
 	if g.weight() > 0 {
@@ -113,7 +117,7 @@ func (g *guess) countsUp() bool {
 
 // fits reports whether the framing may be that of a flow with so many whole datagrams.
 func (g *guess) fits(datagrams int64) bool {
-	if g.valid == 0 || mostly(datagrams-g.valid, g.valid) {
+	if g.valid == 0 || exceedsTolerance(datagrams-g.valid, g.valid) {
 		return false
 	}
 	isIdle := g.checksLengths() && g.numbered < 2
@@ -122,7 +126,7 @@ func (g *guess) fits(datagrams int64) bool {
 	return g.countsUp() || cannotCount && !hasWrongTimes
 }
 
-// weighGuesses sets Fits and CountsUp.
+// weighGuesses sets f.Fits to the fitting framings with the highest weight, and f.CountsUp.
 func (f *Flow) weighGuesses() {
 	heaviest := 0
 	for _, g := range f.guesses {

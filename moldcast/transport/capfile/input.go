@@ -9,7 +9,8 @@ import (
 // bufferSize holds the largest record, so that frames need no copy.
 const bufferSize = 640 << 10
 
-// input is a buffered file with its byte position.
+// input is the uncompressed content of a capture file, as the readers of pcap and pcapng consume it. They peek at a whole
+// record in the buffer and then pass it, so no frame is copied. It tracks the byte position for error messages.
 type input struct {
 	r          *bufio.Reader
 	pos        int64 // of the next unread byte

@@ -12,7 +12,8 @@ import (
 // DefaultGroup is the destination of written frames if the real one is unknown.
 var DefaultGroup = netip.MustParseAddrPort("239.255.0.1:26400")
 
-// A MessageWriter writes pieces in any Format. It buffers, so call Flush at the end.
+// A MessageWriter writes messages to a file in any Format, so that its caller need not know the formats. It takes them as
+// pieces: consecutive messages that arrived together, with their time. It buffers, so call Flush at the end.
 type MessageWriter struct {
 	// Session and Group go into the headers of pcap and pcapng. They may change between writes.
 	Session moldcast.Session

@@ -18,8 +18,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 )
 
-// An Output is a buffered file that appears under its name only when it is
-// complete. Call Commit when all is written, and Discard in any case.
+// An Output is a buffered file that appears under its name only when it is complete, so that a failed or interrupted export
+// never leaves a file that looks whole. It is written under a temporary name until then. Call Commit when all is written,
+// and Discard in any case.
 type Output struct {
 	io.Writer
 	compressor io.WriteCloser // writes to buffer; nil if there is none, or if it is closed
@@ -50,7 +51,8 @@ func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With one worker, zstd would write other bytes. Each costs memory, and a job cannot feed many.
+	// At least two workers keep the output the same on every host, because zstd writes other bytes with only one. More
+	// than eight only cost memory, because the caller cannot feed them.
 	workers := min(max(runtime.GOMAXPROCS(0), 2), 8)
 	const chunk = 1 << 20
 	switch filepath.Ext(strings.ToLower(name)) {

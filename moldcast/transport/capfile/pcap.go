@@ -53,7 +53,8 @@ type pcapReader struct {
 	notes *notes
 }
 
-// newPcap reads the header. The argument frames counts those of earlier files in the same input.
+// newPcap reads the file header. frames is the number of frames in earlier files of the same input, from which the
+// numbering continues.
 func newPcap(s *input, n *notes, frames int64) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {

@@ -28,9 +28,10 @@ const (
 	ngMaxInterfaces = 1 << 16 // in one section
 )
 
+// ngIface is the description of one interface of the current section.
 type ngIface struct {
 	link      uint32
-	snap      uint32
+	snap      uint32 // the snap length; 0 if there is no limit
 	perSecond uint64 // units of time; 0 if they are too fine
 	offset    int64  // in seconds
 }

@@ -50,12 +50,13 @@ type Packet struct {
 	Fault    Fault          // If it is not Whole, Payload may be incomplete or damaged.
 	NoPort   bool           // The UDP header was not captured, so the ports are unknown.
 
-	// A Reader applies moldcast.Timestamps.Times. Then Stamp is the time that orders the datagrams.
+	// A Reader derives these fields and the final Stamp from the time of the record and Exact, by the rule of
+	// moldcast.Timestamps.Times. Stamp is then the time that orders the datagrams.
 	Recorded moldcast.Stamp // the unchanged time of the record
 	Arrival  moldcast.Stamp // see moldcast.Piece
 	IsExact  bool           // Stamp is from the source that Options.Timestamps names.
 
-	sum sumState
+	sum sumState // the result of checking the UDP checksum
 }
 
 // Options configures a Reader.
@@ -75,13 +76,17 @@ type Options struct {
 }
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
+//
+// It joins three stages: Decompress, a framer that cuts pcap or pcapng into frames, and the Decoder that finds the datagram
+// in a frame. A damaged datagram is delivered with its Fault, so that the caller can account for it. Only damage to the
+// structure of the file ends the reading.
 type Reader struct {
 	*Decoder
-	s     input
-	f     framer
-	frame frame
-	err   error
-	close func()
+	in      input
+	records framer
+	frame   frame
+	err     error
+	close   func()
 }
 
 // NewReader opens r as a capture file. It returns a *FormatError or an error of r.
@@ -94,7 +99,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		}
 		return nil, err
 	}
-	x := &Reader{Decoder: NewDecoder(o), s: newInput(in, compressed), close: closer}
+	x := &Reader{Decoder: NewDecoder(o), in: newInput(in, compressed), close: closer}
 	x.notes.byHeader = map[header]*Note{}
 	if err := x.open(); err != nil {
 		closer()
@@ -104,16 +109,16 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 }
 
 func (r *Reader) open() error {
-	b, err := r.s.peek(4)
+	b, err := r.in.peek(4)
 	if err != nil && err != io.EOF {
 		return err
 	}
 	switch Sniff(b) {
 	case "pcap":
-		r.f, err = newPcap(&r.s, &r.notes, r.frame.num)
+		r.records, err = newPcap(&r.in, &r.notes, r.frame.num)
 		return err
 	case "pcapng":
-		r.f = &ngReader{num: r.frame.num}
+		r.records = &ngReader{num: r.frame.num}
 		return nil
 	}
 	if len(b) == 0 {
@@ -150,17 +155,17 @@ func (r *Reader) Next() (p Packet, err error) {
 // of the underlying reader. Then p is zero, and later calls return the same error.
 // It never panics.
 func (r *Reader) Read(p *Packet) (err error) {
-	var at, num int64
+	var at, num int64 // the position and number of the frame that is being decoded, for the report of a panic
 	defer func() {
 		if v := recover(); v != nil {
 			r.err = &FormatError{Pos: at, Frame: num, Err: errInternal, Detail: fmt.Sprint(v)}
 			*p, err = Packet{}, r.err
 		}
 	}()
-	for len(r.frag.out) == 0 {
+	for len(r.frag.incomplete) == 0 {
 		switch {
 		case r.err == nil:
-			at, num = r.s.pos, r.frame.num+1
+			at, num = r.in.pos, r.frame.num+1
 			r.err = r.nextFrame()
 			if r.err == nil && r.decode(&r.frame, p) {
 				r.setTimes(p)
@@ -173,7 +178,7 @@ func (r *Reader) Read(p *Packet) (err error) {
 			return r.err
 		}
 	}
-	*p, r.frag.out = r.frag.out[0], r.frag.out[1:]
+	*p, r.frag.incomplete = r.frag.incomplete[0], r.frag.incomplete[1:]
 	r.setTimes(p)
 	return nil
 }
@@ -182,13 +187,13 @@ func (r *Reader) Read(p *Packet) (err error) {
 // unless a switch gives the times.
 func (r *Reader) nextFrame() error {
 	previous := r.frame.stamp
-	err := r.f.next(&r.s, &r.frame)
+	err := r.records.next(&r.in, &r.frame)
 	for err == errNextFile {
 		if err = r.open(); err == nil {
-			err = r.f.next(&r.s, &r.frame)
+			err = r.records.next(&r.in, &r.frame)
 		}
 	}
-	if err != nil || r.frame.stamp != 0 || r.o.Timestamps.IsSwitch() {
+	if err != nil || r.frame.stamp != 0 || r.options.Timestamps.IsSwitch() {
 		return err
 	}
 	r.frame.stamp = previous

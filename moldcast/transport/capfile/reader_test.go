@@ -307,8 +307,8 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 		if err != nil || p.Fault != Incomplete {
 			t.Fatal(p, err)
 		}
-		if count++; len(x.frag.order) > maxPartial || len(x.frag.out) > 2 {
-			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.out))
+		if count++; len(x.frag.order) > maxPartial || len(x.frag.incomplete) > 2 {
+			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.incomplete))
 		}
 	}
 	if count != n {

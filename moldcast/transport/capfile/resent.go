@@ -5,27 +5,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file finds the retransmission groups of the venues that mark their resent packets.
-// Any other stream is a line.
+// Some venues answer requests for lost packets on a multicast group of their own, and set a flag in those packets. A
+// capture file may contain such a retransmission group. It must not pass for a line, which carries the live feed. This file
+// tells the two apart by the kinds of packets that the Survey has seen. Any other stream is a line.
 
-// marks say which kinds of packets a flow has in one sequence.
-type marks struct {
+// packetKinds records which kinds of packets a flow has in one series of sequence numbers.
+type packetKinds struct {
 	isLive  bool // it has a packet that no retransmission group has
-	resends bool // it has a packet that the venue has marked
+	resends bool // it has a packet that the venue has flagged as resent or unavailable
 }
 
-// note reports whether the numbers of p describe the sequence.
-func (s *sample) note(p *feed.Packet) bool {
+// noteKind records the kind of p. It reports whether the sequence numbers of p belong into the sample. They do not if p has
+// none, or if it is a heartbeat or a reset of a retransmission group.
+func (s *sample) noteKind(p *feed.Packet) bool {
 	switch {
 	case s.isLive:
 	case p.Resent || p.Unavailable:
-		if !s.resends { // The group's own reset is no message of the channel.
+		if !s.resends { // Forget what was sampled so far: the group's own reset is no message of the channel.
 			clear(s.hashes)
 			s.runs = nil
 			s.bounds = moldcast.Range{}
 		}
 		s.resends = true
-	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1: // A group does not mark these.
+	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1: // A retransmission group sends these without the flag.
 		return p.First != 0 && !s.resends
 	default:
 		s.isLive = true

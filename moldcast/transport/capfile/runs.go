@@ -7,8 +7,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file judges streams by the course of their numbers. It finds lines that have
-// no message in common.
+// This file recognises two streams as lines of one channel although they have no message in common. That happens if a
+// vendor of capture files has removed the second copy of each packet. Each line then continues exactly where the other one
+// stops:
+//
+//	line A  1..40           56..90
+//	line B         41..55           91..95
+//
+// So each sample (what the Survey keeps of one session of a stream) also records its runs of consecutive numbers.
 
 const (
 	maxRuns  = 256              // of one sample; it keeps the first ones and the last
@@ -23,8 +29,8 @@ type run struct {
 	ended    bool // by an End of Session
 }
 
-// follow adds a packet with a number to the runs of s.
-func (s *sample) follow(p *feed.Packet, at moldcast.Stamp) {
+// extendRuns adds a packet with a number to the runs of s.
+func (s *sample) extendRuns(p *feed.Packet, at moldcast.Stamp) {
 	r := run{Range: p.Range(), from: at, to: at}
 	if last := len(s.runs) - 1; last >= 0 && s.runs[last].Next == r.First {
 		s.runs[last].Next = r.Next
@@ -36,8 +42,9 @@ func (s *sample) follow(p *feed.Packet, at moldcast.Stamp) {
 	s.messages += r.Len()
 }
 
-// complements reports whether one sample continues exactly where the other one stops.
-// Two channels with similar numbers do that only by chance, and conflict about as often.
+// complements reports whether each sample continues exactly where the other one stops. It counts such handovers, and the
+// conflicts: runs that overlap, or that follow each other in numbers but not in time. Two unrelated channels with similar
+// numbers have handovers only by chance, and about as many conflicts.
 func (s *sample) complements(o *sample) bool {
 	handovers, conflicts := 0, 0
 	for _, ours := range s.runs {

@@ -7,9 +7,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A SnapshotFile stores the snapshot that a listener receives. It implements
-// listener.Snapshot. The file appears only when the snapshot is complete.
-// Call Discard in any case.
+// A SnapshotFile stores the snapshot that a listener receives: the state of an application as of one sequence number, from
+// which a late joiner starts. It implements listener.Snapshot. The file appears only when the snapshot is complete. Call
+// Discard in any case.
 type SnapshotFile struct {
 	Name     string
 	MaxSeq   moldcast.Seq // the highest acceptable sequence; 0 selects the newest snapshot

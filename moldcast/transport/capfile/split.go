@@ -7,8 +7,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// Split returns the datagrams that receive offload has merged into b. It returns nil
-// unless b consists exactly of two or more valid packets. It overwrites scratch.
+// Split returns the packets of the feed f that receive offload has merged into b. With that feature (GRO), the capturing
+// host joins consecutive datagrams under one UDP header before the capture sees them. Only the sizes in the feed's own
+// headers can separate them again.
+//
+// Split returns nil unless b consists exactly of two or more valid packets. It overwrites scratch.
 func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
 	if size := claimedSize(f, b); size == 0 || size >= len(b) {
 		return nil
@@ -57,6 +60,7 @@ func claimedSize(f feed.Framing, b []byte) int {
 	return 0
 }
 
+// moldSize adds up the lengths of the messages, because a MoldUDP64 header has only their count. MEMX has the same layout.
 func moldSize(b []byte) int {
 	if len(b) < moldcast.HeaderSize {
 		return 0

@@ -9,6 +9,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// A Survey is the first pass of an import over its capture files. A file holds any traffic and describes none of it, so the
+// Survey must find the feeds before a message can be stored. A flow is the datagrams to one address and port. A stream is a
+// flow that fits a framing, the packet format of one venue.
+//
+// This file keeps the table of flows and judges their checksums. A wrong checksum need not mean damage, because the
+// capturing host may have left checksums to its network card. So they count only where enough of them are right. The second
+// pass calls Judge for each datagram.
+
 const (
 	maxFlows      = 1 << 14 // in a survey
 	maxSessions   = 1 << 10 // in a flow
@@ -41,15 +49,15 @@ type Flow struct {
 	CountsUp bool           // They find numbers that count up.
 	Requests int64          // datagrams that request a retransmission
 
-	appeared moldcast.Stamp // the earliest in any file, by Survey.clock
-	tallies  []tally
-	faulty   int64 // datagrams that were not examined
-	fault    Fault // of the last of them
+	appeared moldcast.Stamp // when the flow first appears, if the files are merged by time
+	tallies  []tally        // of the checksums
+	faulty   int64          // datagrams that were not examined
+	fault    Fault          // of the last of them
 
-	guesses []guess
-	tried   []tried
-	best    *tried // leads during the survey, and is the one of Feed afterwards
-	skipped int64  // datagrams that only best has read
+	guesses    []guess     // the framings that are only considered for Fits
+	candidates []candidate // the framings that may become Feed
+	best       *candidate  // the leading candidate during the survey, and that of Feed afterwards
+	skipped    int64       // datagrams that only best has read
 }
 
 // Checksums counts the UDP checksums of a flow.
@@ -107,13 +115,13 @@ func (o SurveyOptions) framingOf(dst netip.AddrPort) feed.Framing {
 // Survey finds the streams among the datagrams of one or more files. Call Add for
 // every datagram, then Finish. The numbers of flows and sessions are bounded.
 type Survey struct {
-	o        SurveyOptions
+	options  SurveyOptions
 	flows    map[netip.AddrPort]*Flow
 	order    []*Flow
-	recent   [2]*Flow // newest first
+	recent   [2]*Flow // a cache for Flow, newest first
 	framings []feed.Framing
 	scratch  feed.Packet
-	current  sighting       // of the datagram that is examined
+	current  occurrence     // of the datagram that is examined
 	recorded moldcast.Stamp // the time of its record
 
 	file  int32          // of the last datagram
@@ -121,7 +129,7 @@ type Survey struct {
 
 	overflow, dataPackets int64
 
-	ipGood, ipBad int64
+	ipGood, ipBad int64 // count the right and the wrong IP header checksums
 }
 
 // NewSurvey starts a survey.
@@ -130,7 +138,7 @@ func NewSurvey(o SurveyOptions) *Survey {
 	if o.Feed == nil {
 		framings = feed.Detectable
 	}
-	return &Survey{o: o, framings: framings, flows: make(map[netip.AddrPort]*Flow)}
+	return &Survey{options: o, framings: framings, flows: make(map[netip.AddrPort]*Flow)}
 }
 
 // Add examines one datagram, which must have been read with Options.Checksums.
@@ -140,7 +148,7 @@ func (s *Survey) Add(p *Packet) {
 	} else if p.Dst.IsValid() {
 		s.ipGood++
 	}
-	if p.NoPort || len(s.o.Only) > 0 && !slices.Contains(s.o.Only, p.Dst) {
+	if p.NoPort || len(s.options.Only) > 0 && !slices.Contains(s.options.Only, p.Dst) {
 		return
 	}
 	f := s.Flow(p.Dst)
@@ -164,7 +172,7 @@ func (s *Survey) Add(p *Packet) {
 		f.fault = fault
 		return
 	}
-	s.current = sightingOf(p)
+	s.current = occurrenceOf(p)
 	s.recorded = p.Recorded
 	s.examine(f, p)
 }
@@ -182,7 +190,7 @@ func (s *Survey) noteAppearance(f *Flow, p *Packet) {
 // headerFault returns the fault of p apart from its UDP checksum. If many IP
 // checksums are wrong, the network card was left to compute them.
 func (s *Survey) headerFault(p *Packet) Fault {
-	if p.Fault == BadUDPSum || p.Fault == BadIPSum && mostly(s.ipBad, s.ipGood) {
+	if p.Fault == BadUDPSum || p.Fault == BadIPSum && exceedsTolerance(s.ipBad, s.ipGood) {
 		return Whole
 	}
 	return p.Fault
@@ -202,7 +210,7 @@ func (s *Survey) examine(f *Flow, p *Packet) {
 }
 
 func (s *Survey) isMerged(f *Flow, p *Packet) bool {
-	return slices.ContainsFunc(f.tried, func(t tried) bool { return Split(t.framing, p.Payload, &s.scratch) != nil })
+	return slices.ContainsFunc(f.candidates, func(t candidate) bool { return Split(t.framing, p.Payload, &s.scratch) != nil })
 }
 
 // Flow returns the flow to dst, or nil.
@@ -222,8 +230,8 @@ func (s *Survey) Flow(dst netip.AddrPort) *Flow {
 	return f
 }
 
-// mostly reports whether too many checksums are wrong for damage to be the cause.
-func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
+// exceedsTolerance reports whether more than one in tolerateShare is bad, which is too many for occasional damage.
+func exceedsTolerance(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
 // Finish classifies every flow. Call it once, after the last Add.
 func (s *Survey) Finish() {
@@ -251,17 +259,18 @@ func (s *Survey) Finish() {
 	}
 }
 
-// isLoop reports whether a stream is to be stored as a loop. If the options name its group and its feed,
-// it keeps the venue's numbers where those are unique, as it would in a capture.
+// isLoop reports whether a stream is to be stored as a loop: a group on which the venue repeats snapshots or definitions.
+// If the options name the group and its feed, and the venue's numbers never start again, it is stored under those numbers
+// instead, as in a live capture.
 func (s *Survey) isLoop(f *Flow) bool {
-	isNamed := s.o.Known[f.Dst] != nil || len(s.o.Only) > 0 && s.o.Feed != nil
+	isNamed := s.options.Known[f.Dst] != nil || len(s.options.Only) > 0 && s.options.Feed != nil
 	return f.best.loop.IsLoop() && !(isNamed && f.best.loop.CountsOn())
 }
 
 func (f *Flow) becomeLoop() {
 	f.Loops = true
 	f.Feed = feed.Loop{Venue: f.Feed}
-	f.best = &tried{framing: f.Feed}
+	f.best = &candidate{framing: f.Feed}
 	f.best.session(sequence{}, f.From).isLive = true
 	f.Sessions = f.best.order
 }
@@ -276,14 +285,15 @@ func (s *Survey) streamTo(addr netip.Addr) *Flow {
 	return nil
 }
 
+// classify decides whether f is a stream, and of which feed.
 func (f *Flow) classify(s *Survey) {
 	if 2*f.faulty > f.Datagrams {
 		f.Unreadable = f.fault
 	}
 	f.weighGuesses()
-	awaitsGuess := s.o.Feed == nil && f.CountsUp // One datagram that passes for another feed must not decide.
-	isSelected := len(s.o.Only) > 0 && !awaitsGuess
-	f.Why = f.choose(isSelected || s.o.framingOf(f.Dst) != nil)
+	awaitsGuess := s.options.Feed == nil && f.CountsUp // One datagram that passes for another feed must not decide.
+	isSelected := len(s.options.Only) > 0 && !awaitsGuess
+	f.Why = f.choose(isSelected || s.options.framingOf(f.Dst) != nil)
 }
 
 // DataPackets counts the packets with messages that any framing has read so far.

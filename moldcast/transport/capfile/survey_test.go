@@ -208,7 +208,7 @@ func TestSurveyUsesBoundedMemory(t *testing.T) {
 	if len(s.Flows()) != maxFlows || s.Overflow() != 100 {
 		t.Errorf("%d flows, %d over", len(s.Flows()), s.Overflow())
 	}
-	if n := len(s.Flows()[0].tried[0].sessions); n > maxSessions {
+	if n := len(s.Flows()[0].candidates[0].sessions); n > maxSessions {
 		t.Errorf("%d sessions", n)
 	}
 }

@@ -7,7 +7,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The timestamps of switches are big-endian. Their sizes in bytes:
+// Some switches write the time at which a frame passed them into the frame, which is more exact than the time of the
+// capturing host. This file reads those timestamps into Packet.Exact. FCS is Ethernet's frame check sequence. The fields
+// are big-endian, and have these sizes in bytes:
 //
 //	Metamako  old FCS 4, extensions, seconds 4, nanoseconds 4, flags 1, device 2, port 1
 //	HPT       old FCS 4, device 1, port 1, seconds 4, fraction of 2^40 5, reserved 1
@@ -40,7 +42,7 @@ func (d *Decoder) trailer(p *Packet, tail []byte) {
 		withFCS := trailerTime(source, tail[:len(tail)-fcsSize])
 		withoutFCS := trailerTime(source, tail)
 		switch {
-		case source == d.o.Timestamps:
+		case source == d.options.Timestamps:
 			p.Exact = cmp.Or(d.times.choose(withFCS, withoutFCS, p.Stamp), p.Exact)
 		case confirms(p.Stamp, withFCS), confirms(p.Stamp, withoutFCS):
 			d.times.unused = source
@@ -48,8 +50,9 @@ func (d *Decoder) trailer(p *Packet, tail []byte) {
 	}
 }
 
-// choose returns the true one of the two readings of a trailer. The FCS cannot tell,
-// because it is wrong in many captures.
+// choose returns the true one of two readings of a trailer, with and without a new FCS after it. The FCS itself cannot
+// decide that, because it is wrong in many captures. So the reading that is valid or near the host's time wins. If this
+// frame does not show which one that is, the last frame that did decides.
 func (s *switchTimes) choose(withFCS, withoutFCS, host moldcast.Stamp) moldcast.Stamp {
 	switch {
 	case withFCS == withoutFCS: // Padding shows nothing.
@@ -90,7 +93,7 @@ func trailerTime(source moldcast.TimeSource, b []byte) moldcast.Stamp {
 // arista sets p.Exact from the header that follows the EtherType of Arista. shim has measured it.
 func (d *Decoder) arista(p *Packet, h []byte) {
 	const longFormat = 1
-	if d.o.Timestamps != moldcast.FromArista {
+	if d.options.Timestamps != moldcast.FromArista {
 		d.times.unused = moldcast.FromArista
 		return
 	}
@@ -112,18 +115,19 @@ func stampOf(seconds int64, nanoseconds uint32) moldcast.Stamp {
 	return moldcast.Stamp(seconds*1e9 + int64(nanoseconds))
 }
 
-// setTimes applies the rule of moldcast.Timestamps to p. Its record stands for the host.
+// setTimes sets the final times of p by the rule of moldcast.Timestamps. The time of the record in the file takes the place
+// of the host's time.
 func (r *Reader) setTimes(p *Packet) {
-	rule := moldcast.Timestamps{Source: r.o.Timestamps, Offset: r.o.Offset}
+	rule := moldcast.Timestamps{Source: r.options.Timestamps, Offset: r.options.Offset}
 	p.Recorded = p.Stamp
-	if !r.o.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
-		p.Arrival = p.Recorded.Shift(moldcast.Stamp(r.o.Offset))
+	if !r.options.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
+		p.Arrival = p.Recorded.Shift(moldcast.Stamp(r.options.Offset))
 		p.Stamp = p.Arrival
 		p.IsExact = true
 		return
 	}
 	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
-	own := p.Exact + moldcast.Stamp(r.o.Offset)
+	own := p.Exact + moldcast.Stamp(r.options.Offset)
 	switch skew := time.Duration(own - p.Recorded); {
 	case p.Exact == 0:
 		r.notes.corrected(SwitchTimeMissing, p.Frame)

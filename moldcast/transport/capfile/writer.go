@@ -48,8 +48,9 @@ var (
 // IsWriter reports whether a sender is the one that a Writer puts into its frames.
 func IsWriter(sender netip.Addr) bool { return sender == senderIPv4 || sender == senderIPv6 }
 
-// Writer writes UDP datagrams as Ethernet frames that can be sent again. The package
-// doc describes the frames. The caller must call Flush at the end.
+// Writer writes UDP datagrams to a pcap or pcapng file. The archive keeps no Ethernet, IP or UDP headers, so the Writer
+// makes up valid ones, with which tcpreplay can send the file to a real receiver. The package doc describes the frames. The
+// caller must call Flush at the end.
 type Writer struct {
 	w        *bufio.Writer
 	ng       *pcapgo.NgWriter // nil for pcap
@@ -201,7 +202,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	e.pseudo = inetsum.Add(b[e.udp:], pseudo(addrs, 0))
 }
 
-// append appends a frame with one datagram to dst. The parts of payload have n bytes in total.
+// append appends to b a frame with one datagram for dst. The parts of payload have n bytes in total.
 func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) []byte {
 	if dst != e.dst || len(e.head) == 0 {
 		e.setDestination(dst)

@@ -28,7 +28,7 @@ const (
 type Config struct {
 	Loss      float64
 	DropEvery int           // every N-th packet is lost; 0: none
-	BurstLoss float64       // a burst begins; the share lost is PL/(1+P(L-1))
+	BurstLoss float64       // a burst begins; with this as P and BurstLen as L, the share lost is PL/(1+P(L-1))
 	BurstLen  int           // packets lost in a burst
 	Duplicate float64       // a second copy is sent, which is never reordered
 	Reorder   float64       // the packet waits for 1..Depth later packets
@@ -104,13 +104,14 @@ func Derive(seed, n uint64) uint64 {
 
 func (l *Line) chance(p float64) bool { return float64(l.random.Uint64()>>11)/(1<<53) < p }
 
+// below returns a random number from 0 to n-1.
 func below[T ~int | ~int64](l *Line, n T) T {
 	high, _ := bits.Mul64(l.random.Uint64(), uint64(n))
 	return T(high)
 }
 
-// draw always uses seven random numbers, so that one setting never changes the
-// effect of another.
+// draw chooses the random fate of the next packet. It always uses seven random numbers, so that one setting never changes
+// the effect of another.
 func (l *Line) draw() (f Fate) {
 	c := &l.cfg
 	lose := l.chance(c.Loss)
@@ -174,6 +175,7 @@ func (l *Line) OfferMessages(now moldcast.Instant, messages moldcast.Range, pack
 	return f
 }
 
+// release sends the reordered packets that have waited for the packet with this number, or for an earlier one.
 func (l *Line) release(now moldcast.Instant, number int64, emit func([]byte)) {
 	for l.reordered.due(number) {
 		p := l.reordered.pop()

@@ -6,16 +6,17 @@ import (
 	"github.com/google/btree"
 )
 
-// A queue holds copies of packets until a time or a packet number.
+// A queue holds copies of the packets that a Line keeps back, ordered by when they are due. A Line has two: that of delayed
+// packets counts in time, and that of reordered packets in packet numbers.
 type queue struct {
 	*btree.BTreeG[held]
-	bytes  int
+	bytes  int // of all held packets
 	pushed uint64
-	free   [][]byte
+	free   [][]byte // buffers for reuse
 }
 
 type held struct {
-	until int64
+	until int64         // the time or packet number at which it is due
 	order uint64        // among packets with the same until
 	delay time.Duration // applies when the packet leaves
 	data  []byte

@@ -15,15 +15,15 @@ const (
 	Truncate               // A copy without its last N bytes precedes the packet.
 )
 
-// A Fault hits each packet that has some of its messages.
+// A Fault applies its Action to each packet that contains any of its Messages.
 type Fault struct {
 	Action   Action
 	Messages moldcast.Range
 	N        int // 0..MaxDepth
 }
 
-// Script lists faults at fixed messages. They hit exactly those messages if the sender
-// ends its packets at NextCut.
+// A Script lists faults at fixed sequence numbers, for a test that needs a certain gap or repeat instead of a random one. A
+// fault acts on whole packets. So it hits exactly its messages only if the sender ends its packets at NextCut.
 type Script []Fault
 
 // NextCut returns the lowest number above q at which a fault begins or ends. Without

@@ -9,22 +9,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// binding is one address on one interface: a UDP socket and the lines that share
-// it. It implements origin.
+// A binding receives one address on one interface, for all lines that are configured with that address. A line is one copy
+// of a feed, such as A or B. Lines can share an address if their senders differ, so the binding has one UDP socket and
+// chooses the line of each datagram by its sender.
+//
+// A binding outlives its socket. If the socket cannot be opened, the binding keeps the error, and the Hub tries again. If
+// the pump (the goroutine that reads the interface) uses a receive ring, the socket mainly holds the group's membership,
+// and the ring delivers the datagrams.
+//
+// A binding implements origin. It is changed only under the mutex of its pump.
 type binding struct {
 	pump    *pump
 	config  ListenConfig // of its first line
 	lines   []*line
-	waiting []*line // see Hub.Open
+	waiting []*line // added to a binding in use; they receive nothing until the next Hub.Remove
 
-	addr netip.AddrPort // with the port that was chosen
+	addr netip.AddrPort // has the port that the kernel chose, if config has port 0
 	conn *Conn          // nil for a tap, and while the binding is closed
 	ring *receiveRing   // nil with UDPBackend
-	name string         // under which an FDStore holds conn
+	name string         // the name under which an FDStore holds conn
 	err  error          // why the binding could not be opened
 
-	wasTried, isOpen bool
-	adopted          bool // conn is that of the previous process
+	wasTried bool // the pump has tried to open it at least once
+	isOpen   bool
+	adopted  bool // conn was inherited from the previous process
 }
 
 // ShareSenders reports whether two lines on one socket would claim the same datagram.
@@ -34,6 +42,8 @@ func ShareSenders(a, b []netip.Addr) bool {
 	return len(a)+len(b) == 0 || slices.ContainsFunc(a, isInB)
 }
 
+// add adds a line, unless it would claim the datagrams of another one. The lines of the replaced inboxes do not count,
+// because they are about to be removed.
 func (b *binding) add(l *line, replaced []*Inbox) error {
 	isReplaced := func(other *line) bool { return slices.Contains(replaced, other.inbox) }
 	staying := slices.DeleteFunc(slices.Concat(b.lines, b.waiting), isReplaced)
@@ -42,7 +52,9 @@ func (b *binding) add(l *line, replaced []*Inbox) error {
 			return fmt.Errorf("%w: %s and %s are both %v on one interface, with the same source= or none", ErrSameLine, c.Name, l.config.Name, c.Addr)
 		}
 	}
-	if b.conn != nil { // Otherwise updateSenders would close a socket that works, when the change can no longer be undone.
+	// Refuse too many senders now. When updateSenders runs, the change can no longer be undone, and a failure
+	// would close a socket that works.
+	if b.conn != nil {
 		if err := checkSenders(b.addr.Addr(), sendersOf(append(staying, l))); err != nil {
 			return err
 		}
@@ -60,8 +72,7 @@ func (b *binding) isInUse() bool {
 	return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.closed })
 }
 
-// isDue reports whether b must still be opened.
-func (b *binding) isDue() bool { return b.isInUse() && !b.isOpen }
+func (b *binding) needsOpening() bool { return b.isInUse() && !b.isOpen }
 
 func (b *binding) senders() []netip.Addr { return sendersOf(b.lines) }
 
@@ -96,7 +107,7 @@ func (b *binding) listen(ifi *net.Interface, inherited inheritance) (err error) 
 	b.adopted = adopted && err == nil
 	if !b.adopted {
 		listen := listenWhenFree
-		if p.isRunning { // Its other lines must not wait.
+		if p.isRunning { // Waiting for the port would delay the pump's other lines.
 			listen = Listen
 		}
 		b.conn, err = listen(c)
@@ -109,7 +120,8 @@ func (b *binding) listen(ifi *net.Interface, inherited inheritance) (err error) 
 	return p.watch(b.conn.fd, b.conn.fd, unix.EPOLLIN)
 }
 
-// becomeOpen completes listen when the ring is ready. An FDStore gets only a socket that works.
+// becomeOpen is the second half of listen, and runs when the pump's rings are ready. It joins the group for a ring. Only
+// then does it give a new socket to the FDStore, so that the next process never inherits one that has not joined.
 func (b *binding) becomeOpen(ifi *net.Interface) {
 	isNewSocket := b.conn != nil && !b.adopted
 	if isNewSocket && b.ring != nil {
@@ -133,10 +145,10 @@ func (b *binding) updateSenders(ifi *net.Interface) {
 		return
 	}
 	if err := b.conn.setSenders(ifi, senders); err != nil {
-		b.disconnect(err) // A new socket is tried.
+		b.disconnect(err) // The Hub then opens a new socket.
 		return
 	}
-	if name := b.socketName(); b.conn.kept && name != b.name { // The next process will ask for this name.
+	if name := b.socketName(); b.conn.kept && name != b.name { // The name depends on the senders, and the next process looks for the new one.
 		if fd, err := unix.FcntlInt(uintptr(b.conn.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 			b.config.FDStore.Keep(name, fd)
 		}
@@ -159,8 +171,8 @@ func (b *binding) disconnect(cause error) {
 	b.err = cause
 }
 
-// counted returns the ring or the socket that may drop the datagrams of b, or nil.
-func (b *binding) counted() counted {
+// counterSource returns the ring or the socket that may drop the datagrams of b, or nil.
+func (b *binding) counterSource() counterSource {
 	switch {
 	case b.ring != nil:
 		return b.ring

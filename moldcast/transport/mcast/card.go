@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkCard returns an error unless the card of an interface stamps all received packets.
-// It never changes that setting, because ptp4l shares it.
+// checkCard returns an error unless the network card of an interface puts a hardware timestamp on every received packet,
+// which "timestamps: nic" needs. It never changes that setting, because the PTP daemon ptp4l shares it.
 func checkCard(iface string) error {
 	fd, err := packetSocket()
 	if err != nil {

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// carriers is the latest list of this host's interfaces. It is read in the background,
-// because the driver of a failing card can block that call for seconds.
+// carriers caches which interfaces of this host are up and have a carrier, for health checks that must never block. A
+// goroutine refreshes it in the background, because the driver of a failing card can block net.Interfaces for seconds.
 var carriers struct {
-	isBusy    atomic.Bool // during a reading and its pause
-	isRunning atomic.Pointer[map[string]bool]
+	isBusy    atomic.Bool                     // set during a refresh and for half a second after it
+	isRunning atomic.Pointer[map[string]bool] // by the name of the interface; nil before the first refresh
 }
 
-// InterfaceFault returns an error if the interface with that name is down or does not exist.
-// It does not wait. The result is at most a second older than the previous call.
+// InterfaceFault returns an error if the interface with that name is down or does not exist. It answers from the cache and
+// starts a refresh if one is due, so it never waits. The result is at most a second older than the previous call.
 func InterfaceFault(name string) error {
 	if name == "" {
 		return nil
@@ -40,7 +40,7 @@ func readCarriers() {
 	defer time.AfterFunc(linkRetry/2, func() { carriers.isBusy.Store(false) })
 	all, err := net.Interfaces()
 	if err != nil {
-		return // The lines still report their silence.
+		return // The old list stays. A dead interface is still noticed, because its lines are silent.
 	}
 	isRunning := map[string]bool{}
 	for _, ifi := range all {

@@ -7,7 +7,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Clock provides the time. Instants of different clocks cannot be compared.
+// Clock provides the time to receivers and senders, so that tests and the simulation can replace it. Now measures
+// durations, and Wall stamps data. Instants of different clocks cannot be compared.
 type Clock interface {
 	Now() moldcast.Instant // monotonic, in ns
 	Wall() moldcast.Stamp

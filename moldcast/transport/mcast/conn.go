@@ -14,8 +14,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Conn is a UDP socket that implements Socket. It stays out of Go's network
-// poller, which would wake a thread for every datagram.
+// Conn is a UDP socket that implements Socket. It uses system calls directly and stays out of Go's network poller, which
+// would wake a thread for every datagram. This file opens and closes a Conn; read.go and write.go move the data.
+//
+// Without the poller, nothing protects fd from being closed and reused during a call. So each call holds inUse, and Close
+// first wakes the waiting calls and then waits for them.
 type Conn struct {
 	inUse   sync.RWMutex // read-locked by calls that use fd, and locked to close it
 	closing sync.Once
@@ -24,7 +27,7 @@ type Conn struct {
 
 	local       netip.AddrPort
 	senders     []netip.Addr // of a source-specific join
-	kept        bool         // an FDStore owns fd
+	kept        bool         // an FDStore owns fd and passes it to the next process, so Close leaves it open
 	recvBuffer  int
 	maxDatagram int
 	reader      reader
@@ -123,7 +126,7 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 		return err
 	}
 	if c.ring {
-		return nil // See pump.openBindings.
+		return nil // binding.becomeOpen joins later, when the ring is ready to receive.
 	}
 	err := s.join(ifi)
 	if ifi == nil && errors.Is(err, unix.ENODEV) {
@@ -190,6 +193,7 @@ func (s *Conn) Counters() Counters {
 	return s.reported()
 }
 
+// reported returns the totals as the last call of Counters has left them.
 func (s *Conn) reported() Counters {
 	return Counters{KernelDropped: s.kernelDropped.Load(), ReadErrors: s.readErrors.Load()}
 }
@@ -204,7 +208,7 @@ func (s *Conn) Close() error {
 			_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
 			defer unix.Close(s.fd) // after the running calls
 		}
-		s.Counters() // Keep the last drops.
+		s.Counters() // Read the kernel's final count of drops while fd is valid.
 		s.inUse.Lock()
 		defer s.inUse.Unlock()
 		s.fd = -1

@@ -1,4 +1,5 @@
-// Package mcast sends and receives UDP multicast in batches, on Linux.
+// Package mcast sends and receives UDP multicast in batches, on Linux. A feed often arrives twice, on separate groups or
+// networks. Each such copy is a line, and the lines of one feed form a channel.
 //
 // A [Conn] is a UDP socket with kernel timestamps and drop counts. An [InOrder]
 // is a socket for senders that must know which datagrams were sent. Package
@@ -7,12 +8,13 @@
 //	UDP sockets or ──▶ pump ──▶ one queue for ──▶ Inbox.Pop
 //	a receive ring              each line
 //
-// A pump is a goroutine that reads sockets. While a queue is full, the datagrams wait in the kernel.
-// If its receiver has stalled, the pump drops and counts them instead, so that the other channels
-// continue; see [Inbox.KeepAlive]. Nothing is allocated for a datagram. A pump also joins
-// its groups again after an outage of their interface. Both kinds of [Backend]
-// deliver the same datagrams with the same timestamps. A ring also delivers those with
-// an impossible sender, such as 127.0.0.1 on a cable.
+// A pump is a goroutine that reads sockets. While a queue is full, the datagrams wait in the kernel. If its receiver has
+// stalled, the pump drops and counts them instead, so that the other channels continue; see [Inbox.KeepAlive]. Nothing is
+// allocated for a datagram. A pump also joins its groups again after an outage of their interface.
+//
+// A receive ring is memory into which the kernel writes packets, so that reading them needs no system call. Both kinds of
+// [Backend] deliver the same datagrams with the same timestamps. A ring also delivers those with an impossible sender, such
+// as 127.0.0.1 on a cable.
 //
 // A [Hub] owns the pumps of a process. It adds and removes inboxes while the others receive.
 //

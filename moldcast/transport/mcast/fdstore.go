@@ -15,6 +15,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file lets a restart lose no datagram. The process gives its sockets and receive rings to an FDStore, which keeps
+// them open, so the kernel goes on buffering while no process runs:
+//
+//	old process  opens a socket and calls Keep ... stops reading (Inbox.HandOver) and exits
+//	kernel       buffers the datagrams that arrive
+//	new process  calls Claim, adopts the socket, and reads the backlog
+//
+// The two processes share nothing but the descriptors and their names. So a name contains a digest of the settings that an
+// open socket cannot change, and other state travels in the socket or the ring itself.
+
 // KeptRingSize is a RingSize that bridges a restart. The kernel may drop single packets
 // once three quarters of a ring are full. So this size lasts 1.5 seconds at 1 Gbit/s.
 const KeptRingSize = 256 << 20
@@ -67,7 +77,8 @@ func (h *Hub) claim() inheritance {
 	return h.store.Claim(names)
 }
 
-// socketName covers the settings that an open socket cannot change.
+// socketName returns the name of b's socket in an FDStore. A process with another address, interface or list of senders
+// computes another name, and so opens a new socket.
 func (b *binding) socketName() string {
 	c := &b.config
 	fixed := []any{c.Interface, b.senders()}
@@ -77,7 +88,8 @@ func (b *binding) socketName() string {
 	return fmt.Sprintf("line-%v-%d-%s", c.Addr.Addr(), c.Addr.Port(), digest(fixed...))
 }
 
-// ringName does not depend on the groups, so a ring survives when a line is added.
+// ringName returns the name of a ring in an FDStore. It does not depend on the groups, so a ring survives when a line is
+// added.
 func (c *ListenConfig) ringName(number int) string {
 	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout()}
 	if c.needsRing() { // Other rings keep the names of version 1.0, so they survive an upgrade.
@@ -119,10 +131,11 @@ func (p *pump) assignRings(bindings []*binding, inherited inheritance) {
 const firstRingTTL = 2
 
 func (s *Conn) setRingNumber(n int) {
-	_ = setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, firstRingTTL+n) // It is valid for each kept ring.
+	_ = setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, firstRingTTL+n) // Each number below maxKeptRings gives a valid TTL.
 }
 
-// ringNumber exceeds that of every ring if none was set.
+// ringNumber returns what setRingNumber has stored. For a new socket, the result wraps around and exceeds every ring's
+// number.
 func (s *Conn) ringNumber() uint {
 	ttl, _ := unix.GetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL)
 	return uint(ttl - firstRingTTL)
@@ -153,7 +166,7 @@ func (c *ListenConfig) setUpAdopted(s *Conn) error {
 	return s.updateLocal()
 }
 
-// adopt is Listen for a socket that the previous process has bound.
+// adopt takes the place of Listen for a socket that the previous process has bound.
 func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	s := &Conn{fd: fd, kept: true}
 	// Beside a ring, even a moment without the filter would deliver datagrams twice.
@@ -167,7 +180,7 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	// The interface may have been down or created again. Otherwise these calls fail and change nothing.
 	if c.Addr.Addr().IsMulticast() {
 		_ = s.join(ifi)
-		_ = s.setSenders(ifi, c.Senders) // See binding.updateSenders.
+		_ = s.setSenders(ifi, c.Senders) // After binding.updateSenders, the socket may have other senders than its name implies.
 	} else if ifi != nil {
 		_ = unix.BindToDevice(fd, ifi.Name)
 	}
@@ -195,8 +208,7 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 	return binary.NativeEndian.Uint32(messages[i].Data)
 }
 
-// adopt is open for a ring of the previous process. It continues at the first
-// frame that was not read.
+// adopt takes the place of open for a ring of the previous process. It continues at the first frame that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	r.fd = fd
 	r.kept = true
@@ -228,7 +240,7 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 func (in *Inbox) HandOver() (done bool) {
 	done = true
 	for _, l := range in.lines {
-		if l.isCut.Load() {
+		if l.isRemoved.Load() {
 			done = l.len() == 0 && done
 		} else if b, ok := l.origin.(*binding); ok && l.config.FDStore != nil {
 			done = b.pump.handOver(l) && l.len() == 0 && done
@@ -241,9 +253,9 @@ func (in *Inbox) HandOver() (done bool) {
 func (p *pump) handOver(l *line) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l.leaving = true
+	l.wantsHandOver = true
 	p.stopped = p.stopped || !slices.ContainsFunc(p.bindings, func(b *binding) bool {
-		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.leaving && !l.closed })
+		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.wantsHandOver && !l.closed })
 	})
 	return p.stopped
 }

@@ -10,9 +10,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Hub owns the sockets and receive rings of one process. Inboxes can be added and removed
-// while the others receive. A line that cannot be opened is tried again every second.
-// A Hub needs no Close, because each socket closes with its last inbox.
+// A Hub owns the sockets and receive rings of one process. Many channels may use the same interface, and a goroutine or a
+// ring for each of them would be wasteful. So the Hub shares them:
+//
+//	Hub ─▶ pump (one goroutine for an interface) ─▶ binding (one address) ─▶ line ─▶ Inbox (one channel)
+//
+// A line is one copy of a channel's feed, such as A or B. Inboxes can be added and removed while the others receive, as a
+// reload does. A line that cannot be opened is tried again every second. A Hub needs no Close, because each socket closes
+// with its last inbox.
 type Hub struct {
 	Backend Backend
 
@@ -22,12 +27,12 @@ type Hub struct {
 
 	// mu is held while anything is opened or closed. It is taken before the mutex of a pump. The
 	// lists of bindings and lines change only under both, so either one suffices to read them.
-	mu        sync.Mutex
-	pumps     []*pump
-	memory    *pool
-	store     FDStore // may be nil
-	retry     *time.Timer
-	explained bool // the fallback to UDP was logged
+	mu                sync.Mutex
+	pumps             []*pump
+	memory            *pool       // shared by the queues of all lines
+	store             FDStore     // may be nil
+	retry             *time.Timer // set while another attempt to open lines is scheduled
+	hasLoggedFallback bool        // the fallback from a ring to UDP sockets is logged only once
 }
 
 // OpenInboxes is Hub.Open for a caller that needs every line. Its errors also
@@ -72,8 +77,8 @@ func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, erro
 			if c.Name == "" {
 				c.Name = moldcast.LineName(number)
 			}
-			if err := h.plan(inboxes[i].addLine(number, c), replaced); err != nil {
-				h.cut(inboxes)
+			if err := h.assign(inboxes[i].addLine(number, c), replaced); err != nil {
+				h.removeLines(inboxes)
 				return nil, fmt.Errorf("line %s: %w", c.Name, err)
 			}
 		}
@@ -82,6 +87,7 @@ func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, erro
 	return inboxes, nil
 }
 
+// setUp sizes the memory of the queues and notes the FDStore. The lines of the first Open decide both.
 func (h *Hub) setUp(lines []ListenConfig) {
 	size := MinRingSize
 	for _, c := range lines {
@@ -102,7 +108,7 @@ func (h *Hub) Remove(inboxes []*Inbox) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.cut(inboxes)
+	h.removeLines(inboxes)
 	h.connect()
 }
 
@@ -122,8 +128,8 @@ func linesOf(inboxes []*Inbox) (lines []*line) {
 	return lines
 }
 
-// plan assigns a line to a pump and to a binding. It opens nothing.
-func (h *Hub) plan(l *line, replaced []*Inbox) error {
+// assign assigns a line to a pump and to a binding. It opens nothing.
+func (h *Hub) assign(l *line, replaced []*Inbox) error {
 	c := &l.config
 	if err := c.prepare(); err != nil {
 		return err
@@ -147,15 +153,15 @@ func (h *Hub) plan(l *line, replaced []*Inbox) error {
 	return h.pumps[i].add(l, replaced)
 }
 
-// cut takes the lines of some inboxes from their pumps.
-func (h *Hub) cut(inboxes []*Inbox) {
+// removeLines takes the lines of some inboxes from their pumps.
+func (h *Hub) removeLines(inboxes []*Inbox) {
 	for _, p := range h.pumps {
-		p.cut(inboxes)
+		p.removeLines(inboxes)
 	}
 	h.pumps = slices.DeleteFunc(h.pumps, func(p *pump) bool { return len(p.bindings) == 0 })
 }
 
-// connect opens all that the lines need and lack.
+// connect opens every socket and ring that a line still lacks, and schedules another attempt if one fails.
 func (h *Hub) connect() {
 	inherited, isComplete := h.claim(), true
 	for _, p := range h.pumps {

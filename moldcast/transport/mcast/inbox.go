@@ -11,17 +11,20 @@ import (
 	"time"
 )
 
-// Inbox is the queue of datagrams of one receiver goroutine, from all its
-// sockets. Only that goroutine may call Pop, Wait, Pause, Idle and Close. Any goroutine
-// may call the other methods once the last Attach has returned.
+// An Inbox lets one receiver goroutine read all lines of its channel as one stream, in order of arrival. A line is one copy
+// of the feed, such as A or B. Each line has its own queue, which another goroutine fills: a pump for the lines of a Hub,
+// or one that Attach starts. Pop merges the queues by the kernel's timestamps, and does not allocate.
+//
+// Only the receiver may call Pop, Wait, Pause, Idle and Close. Any goroutine may call the other methods once the last
+// Attach has returned.
 type Inbox struct {
 	pool  *pool
 	lines []*line
 
-	wake   chan struct{}
-	kicked atomic.Bool
-	turns  atomic.Uint64 // calls of KeepAlive
-	err    atomic.Pointer[error]
+	wake       chan struct{} // ends a wait; it has capacity 1
+	kicked     atomic.Bool
+	keepAlives atomic.Uint64 // counts the calls of KeepAlive
+	err        atomic.Pointer[error]
 
 	timer   *time.Timer
 	current Datagram // the result of Pop
@@ -34,16 +37,16 @@ type line struct {
 	inbox *Inbox
 
 	// The mutex of its pump guards these.
-	isTouched, isUrgent, isDelayed bool   // see waker
-	leaving, closed                bool   // see Inbox.HandOver
-	turns                          uint64 // of the inbox, at aliveAt
-	aliveAt                        time.Time
+	isTouched, isUrgent, isDelayed bool      // see waker
+	wantsHandOver, closed          bool      // set by Inbox.HandOver and Inbox.Close
+	keepAlives                     uint64    // the value of Inbox.keepAlives that the pump saw last
+	aliveAt                        time.Time // when the pump saw that value change
 
-	number int
-	config ListenConfig // with the interface that was chosen
-	origin origin
-	state  atomic.Pointer[lineState]
-	isCut  atomic.Bool // see Hub.Remove
+	number    int
+	config    ListenConfig // with the interface that was chosen
+	origin    origin
+	state     atomic.Pointer[lineState]
+	isRemoved atomic.Bool // set by Hub.Remove; nothing more is pushed
 
 	isRouted    bool       // The routing table has chosen the interface.
 	routeSource netip.Addr // of that route; invalid if there was none
@@ -124,7 +127,7 @@ func (in *Inbox) Pop() *Datagram {
 	d := &in.current
 	from.pop(d)
 	d.Line = from.number
-	if oldest.foreign {
+	if oldest.isUnknownSender {
 		d.Line = -1
 	}
 	return d
@@ -166,24 +169,25 @@ func (in *Inbox) empty() bool {
 // stallLimit is the time without KeepAlive after which a receiver counts as stalled.
 const stallLimit = time.Second
 
-// KeepAlive says that the receiver works. For the next second, a full queue then makes further
-// datagrams wait in the kernel, also those of other lines in the same ring. Otherwise it drops them.
-func (in *Inbox) KeepAlive() { in.turns.Add(1) }
+// KeepAlive tells the pump that the receiver is making progress. For the next second, a full queue makes further datagrams
+// wait in the kernel, also those of other lines in the same ring. Without it, the pump drops what does not fit into the
+// queue, so that one stalled receiver cannot block the others.
+func (in *Inbox) KeepAlive() { in.keepAlives.Add(1) }
 
-// watchReceiver decides whether the pump waits for room in the queue.
+// watchReceiver notes whether KeepAlive was called within stallLimit. Only then does the pump wait for room in the queue.
 func (l *line) watchReceiver(now time.Time) {
-	if turns := l.inbox.turns.Load(); turns != l.turns {
-		l.turns = turns
+	if turns := l.inbox.keepAlives.Load(); turns != l.keepAlives {
+		l.keepAlives = turns
 		l.aliveAt = now
 	}
-	l.isAwaited = now.Sub(l.aliveAt) < stallLimit
+	l.isReceiverAlive = now.Sub(l.aliveAt) < stallLimit
 }
 
 // IsBehind reports whether a line has a backlog, in its queue or in the kernel.
 func (in *Inbox) IsBehind() bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
 		b, ok := l.origin.(*binding)
-		return l.len() >= 4*BatchSize || ok && !l.isCut.Load() && b.pump.isBehind.Load()
+		return l.len() >= 4*BatchSize || ok && !l.isRemoved.Load() && b.pump.isBehind.Load()
 	})
 }
 
@@ -205,7 +209,7 @@ func signal(c chan<- struct{}) {
 // popped. It does not see unread datagrams of an attached socket other than a *Conn.
 func (in *Inbox) Idle() bool {
 	for _, l := range in.lines {
-		receives := !in.closed && !l.isCut.Load()
+		receives := !in.closed && !l.isRemoved.Load()
 		if receives && in.empty() && !l.origin.collect() {
 			return false
 		}

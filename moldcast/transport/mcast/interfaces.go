@@ -22,7 +22,7 @@ func (in *Inbox) Diagnose(line int) string {
 	if ifi != nil && !running(ifi) {
 		hints = append(hints, fmt.Sprintf("the link is down: check the cable and ip link show %s", ifi.Name))
 	}
-	// The filter does not apply to a receive ring.
+	// The reverse-path filter does not apply to a receive ring.
 	if info.Backend == UDPBackend {
 		if keys := reversePathFilters(info.Interface); len(keys) > 0 {
 			hints = append(hints, fmt.Sprintf("rp_filter drops packets if there is no route back to their sender: add a route, or run sysctl -w %s=0", strings.Join(keys, "=0 ")))
@@ -72,6 +72,7 @@ func lookupInterface(name string) (*net.Interface, error) {
 	return ifi, nil
 }
 
+// A missingError carries the name of an interface that does not exist, for MissingInterface.
 type missingError struct {
 	error
 	name string
@@ -119,9 +120,11 @@ func interfaceWith(addr netip.Addr) net.Interface {
 	return net.Interface{}
 }
 
-// IsRerouted reports whether a line that names no interface would now be opened on another one, which is up.
-// That happens if its card appears after the start. Unless evenIfUsed is set, it ignores a line whose interface
-// has delivered, because the route of such a card may vanish only for an outage. Any goroutine may call it.
+// IsRerouted reports whether the routing table now selects another interface, which is up, for a line that names none. That
+// happens if the right card appears only after the start. Any goroutine may call it.
+//
+// Unless evenIfUsed is set, it ignores a line that has already received datagrams. Its interface was evidently right, and
+// its route may have vanished only for the time of an outage.
 func (in *Inbox) IsRerouted(evenIfUsed bool) bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
 		isUsed := l.config.Interface != "" && l.published.Load() > 0

@@ -2,29 +2,32 @@ package mcast
 
 import "net/netip"
 
-// A lineState describes the socket of a line. It is replaced as a whole, so a receiver reads it without a lock.
+// A lineState is what a receiver may know about the socket of one of its lines: the address, the backend, why it is not
+// open, and its drops. The pump replaces it as a whole when sockets change, so the receiver reads it without a lock.
 type lineState struct {
 	addr    netip.AddrPort
 	backend Backend
 	err     error
 
-	// Only one line of a shared socket or ring counts in own, so sums are correct.
+	// The kernel counts drops for a whole socket or ring, which several lines may share. They all have that count in
+	// shared, but only the first one has it in own. So a sum of own over all lines counts each drop once.
 	own, shared tally
 }
 
-// counted is a socket or a receive ring.
-type counted interface {
+// A counterSource is a socket or a receive ring.
+type counterSource interface {
 	Counters() Counters
 
-	// reported is Counters without the drops that only the kernel knows so far.
+	// reported returns the totals of the last call of Counters, without asking the kernel again.
 	reported() Counters
 }
 
-// A tally counts what has happened to a socket or ring while one line has used it. A line that
-// joins a running ring has not lost the earlier drops.
+// A tally counts drops and errors only for the time in which one line has used a socket or ring. If a line joins a ring
+// that has already dropped 100 packets, its offset is -100, so it starts at 0. If the socket is replaced, the offset
+// carries the old total over.
 type tally struct {
 	source interface{ Counters() Counters } // may be nil
-	offset Counters                         // The sums wrap around.
+	offset Counters                         // is added to the totals of source; a negative one wraps around
 }
 
 func (t tally) value() Counters {
@@ -35,8 +38,8 @@ func (t tally) value() Counters {
 	return Counters{t.offset.KernelDropped + c.KernelDropped, t.offset.Invalid + c.Invalid, t.offset.ReadErrors + c.ReadErrors}
 }
 
-// of returns a tally that continues t with a source, which may be nil.
-func (t tally) of(source counted) tally {
+// continuedWith returns a tally that continues t with a source, which may be nil.
+func (t tally) continuedWith(source counterSource) tally {
 	if source == t.source {
 		return t
 	}

@@ -18,11 +18,13 @@ const (
 // link watches the interface of a pump through rtnetlink(7). The pump leaves its
 // groups while the interface is down and joins them afterwards. The kernel then
 // sends IGMP reports to the switch, which may have forgotten the memberships.
+//
+// A pump is the goroutine that receives on the interface. It calls update when fd is readable, or when retryIsDue.
 type link struct {
 	fd      int // readable when any interface has changed
 	ifi     *net.Interface
 	joined  bool      // the groups were joined since the interface last came up
-	checked time.Time // by update
+	checked time.Time // the last call of update
 	log     *slog.Logger
 }
 

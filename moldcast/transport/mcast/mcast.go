@@ -46,7 +46,7 @@ type Datagram struct {
 	Local netip.Addr
 
 	Stamp moldcast.Stamp // the arrival time in the kernel; 0 on a socket of Dial
-	Exact moldcast.Stamp // the time of ListenConfig.Timestamps, or 0 if the datagram has none
+	Exact moldcast.Stamp // the card's or switch's time that ListenConfig.Timestamps selects; 0 if there is none
 	Line  int            // set by Inbox.Pop; -1 if no line accepts its sender
 }
 
@@ -104,8 +104,9 @@ type ListenConfig struct {
 	RecvBuffer int    // bytes; default DefaultRecvBuffer
 	RingSize   int    // bytes, MinRingSize to 1 GiB; default DefaultRingSize
 
-	// Delay is how long a datagram that is not urgent may be queued before it ends Inbox.Wait.
-	// All lines of a Hub must have the same one. Unless it is 0, each needs its own Urgency.
+	// Delay is how long a datagram may be queued before it ends Inbox.Wait, unless Urgency calls it urgent. A delay saves
+	// CPU time, because the receiver wakes less often. All lines of a Hub must have the same Delay. Unless it is 0, each
+	// line needs its own Urgency.
 	Delay   time.Duration
 	Urgency Urgency
 
@@ -116,7 +117,7 @@ type ListenConfig struct {
 	// must have the same one. See Inbox.HandOver.
 	FDStore FDStore
 
-	ring bool // the socket holds the membership for a receive ring
+	ring bool // set by a pump if a receive ring delivers the datagrams, and the socket holds the membership
 }
 
 // prepare sets the defaults and checks the address.

@@ -26,8 +26,8 @@ type udpPacket struct {
 	data    []byte
 }
 
-// parse checks lengths and checksums as the kernel's IP stack does (RFC 791, RFC
-// 768). It rejects fragments. If verified is set, it skips the UDP checksum.
+// parse checks lengths and checksums as the kernel's IP stack does (RFC 791, RFC 768). It rejects fragments. If verified is
+// set, the kernel or the card has vouched for the UDP checksum, so parse skips it.
 func (p *udpPacket) parse(ip []byte, verified bool) bool {
 	be := binary.BigEndian
 	if len(ip) < ipHeader || ip[0]>>4 != 4 || ip[9] != unix.IPPROTO_UDP || be.Uint16(ip[6:])&0x3fff != 0 {

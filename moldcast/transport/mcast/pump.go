@@ -17,8 +17,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// pump is a goroutine that moves datagrams from the sockets and rings of one interface to
-// the queues of their lines. Its work follows the datagrams, and not the number of lines.
+// A pump is a goroutine that moves datagrams from the sockets and receive rings of one interface to the queues of their
+// lines. A line is one copy of a channel's feed, and the channel's receiver empties its queue through an Inbox. One pump
+// may serve hundreds of lines, so it touches only those that have traffic.
+//
+// It works in turns. Each turn waits in epoll, reads a bounded amount from each source, and wakes the receivers. Between
+// turns it pauses, because one wake-up for many datagrams costs far less CPU time than one for each.
+//
+// If the queue of a working receiver is full, the pump leaves the datagrams in the kernel's buffer. If that receiver has
+// stalled, the pump drops them, so that the other lines of the ring continue. pump_open.go opens and closes a pump.
 type pump struct {
 	hub       *Hub
 	config    ListenConfig // of its first line
@@ -33,21 +40,21 @@ type pump struct {
 	sockets  map[int32]*binding // those with a UDP socket, by its descriptor
 	rings    []*receiveRing     // none with UDPBackend
 	link     *link              // nil for unicast, or if the interface cannot be watched
-	reader   reader             // of all sockets
+	reader   reader             // the arguments of recvmmsg, shared by all sockets
 	batch    []Datagram
-	turn     turn
+	turn     turn // the current one
 	waker    waker
-	stopped  bool
+	stopped  bool // nothing more may be read, because the pump closes or its sockets were handed over
 }
 
-// A turn is one look at the sockets and rings.
+// A turn is the result of one pass over the sockets and rings. It decides how long the pump pauses before the next.
 type turn struct {
 	now     time.Time
 	wakeIn  time.Duration // until delayed receivers are due, or 0
-	sockets int           // that are open
-	hasRead bool
-	hasMore bool // the next turn can read at once
-	isHeld  bool // datagrams wait in the kernel for room in a queue
+	sockets int           // the number of open sockets
+	hasRead bool          // a datagram was queued
+	hasMore bool          // the next turn can read at once
+	isHeld  bool          // datagrams wait in the kernel for room in a queue
 }
 
 // Tags of epoll events. Other values are keys of pump.sockets.
@@ -56,8 +63,8 @@ const (
 	ringEvent = -2 // of the first ring; the others count down
 )
 
-// A pump reads its rings at these intervals: the longer one while nothing arrives.
-// Each wake-up costs as much CPU time as some dozen packets.
+// A pump polls its rings on a timer, and uses the longer interval while nothing arrives. It does not poll more often,
+// because each wake-up costs as much CPU time as some dozen packets.
 const (
 	busyRingWait = 2 * time.Millisecond
 	idleRingWait = 4 * time.Millisecond
@@ -189,7 +196,7 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 func (p *pump) holdsBack(b *binding) bool {
 	for _, l := range b.lines {
 		l.watchReceiver(p.turn.now)
-		if l.isAwaited && l.pool.isUsedUp(l.queue) {
+		if l.isReceiverAlive && l.pool.isUsedUp(l.queue) {
 			p.turn.isHeld = true
 			return true
 		}
@@ -197,7 +204,8 @@ func (p *pump) holdsBack(b *binding) bool {
 	return false
 }
 
-// readRing reads at most one block. The lines are examined only once for each block.
+// readRing reads at most one block. It checks for full queues only before a finished block, because that check visits every
+// line of the ring.
 func (p *pump) readRing(r *receiveRing) {
 	if r.blocks() == 0 || r.isFinished() && slices.ContainsFunc(r.bindings, p.holdsBack) {
 		return
@@ -241,8 +249,9 @@ func (b *binding) deliver(a arrival, data []byte) {
 	}
 }
 
-// collect implements origin.collect. It reads on the caller's goroutine, since
-// the pump may not have been scheduled for a long time.
+// collect implements origin.collect. It reads on the caller's goroutine, since the pump may not have been scheduled for a
+// long time. Where an unfinished block of a ring cannot be read, it waits until the kernel has finished the block that was
+// open at the time of the call.
 func (p *pump) collect(b *binding) (isComplete bool) {
 	for withheld := 0; ; {
 		last, block := p.readNow(b)
@@ -255,7 +264,8 @@ func (p *pump) collect(b *binding) (isComplete bool) {
 	}
 }
 
-// readNow reads the socket of b, and at most once around its ring. For withheld, see receiveRing.withheldBlock.
+// readNow reads the socket of b, and at most once around its ring. withheld identifies a block whose frames cannot be read
+// yet, and is 0 if there is none.
 func (p *pump) readNow(b *binding) (_ turn, withheld int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

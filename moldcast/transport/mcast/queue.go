@@ -9,11 +9,20 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the queue between the goroutine that reads a socket and the receiver that processes its datagrams. Each
+// line (one copy of a feed) has one. A queue must absorb a large burst, yet hundreds of idle ones must cost little, and a
+// datagram must need no allocation or lock. So a queue is a linked list of chunks from a shared pool:
+//
+//	read cursor (consumer) ─▶ chunk ─▶ chunk ─▶ chunk ◀─ write cursor (producer)
+//
+// The producer calls push for each datagram, and publish for a whole batch. The consumer calls peek and pop, and returns
+// each chunk that it has read to the pool.
+
 const (
 	chunkBytes   = 88 << 10 // the size of a chunk, rounded up
 	chunkEntries = 680
 	minChunks    = 3   // every queue gets these, even if its pool is exhausted
-	maxSpares    = 256 // the further memory of a backlog is freed
+	maxSpares    = 256 // chunks that the pool keeps for reuse; the garbage collector frees the rest
 )
 
 // chunk holds consecutive datagrams of one queue.
@@ -25,12 +34,12 @@ type chunk struct {
 
 // entry describes one datagram of a chunk.
 type entry struct {
-	stamp      moldcast.Stamp
-	exact      moldcast.Stamp
-	src        packedAddr
-	port, size uint16
-	foreign    bool // no line accepts its sender
-	end        bool // this is no datagram: the queue continues in the next chunk
+	stamp           moldcast.Stamp
+	exact           moldcast.Stamp
+	src             packedAddr
+	port, size      uint16
+	isUnknownSender bool // no line accepts its sender
+	end             bool // this is no datagram: the queue continues in the next chunk
 }
 
 // arrival says when and from where a datagram arrived. With at most four
@@ -67,11 +76,11 @@ type pool struct {
 
 func newPool(bytes int) *pool { return &pool{available: bytes / chunkBytes} }
 
-// get returns a chunk for q, or nil if q has used up its share and is not awaited.
+// get returns a chunk for q. It returns nil if q has used up its share and its receiver has stalled.
 func (p *pool) get(q *queue) *chunk {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if q.chunks >= p.share() && !q.isAwaited {
+	if q.chunks >= p.share() && !q.isReceiverAlive {
 		return nil
 	}
 	q.chunks++
@@ -85,6 +94,7 @@ func (p *pool) get(q *queue) *chunk {
 	return c
 }
 
+// share returns the number of chunks that one queue may hold now.
 func (p *pool) share() int { return max(minChunks, 2*p.available) }
 
 // isUsedUp reports whether q holds its share, or more.
@@ -113,7 +123,7 @@ func (p *pool) put(q *queue, c *chunk) {
 func (p *pool) release(q *queue) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.available += q.chunks - 1 // The first one was not counted.
+	p.available += q.chunks - 1 // newQueue has not taken the first chunk from the pool.
 	q.chunks = 0
 }
 
@@ -129,8 +139,9 @@ type queue struct {
 	write  cursor
 	pushed uint64
 
-	// isAwaited lets the queue exceed its share, because the producer then stops after one block or batch.
-	isAwaited bool
+	// isReceiverAlive lets the queue exceed its share instead of dropping. The excess is small, because the producer then
+	// stops reading after the current block or batch.
+	isReceiverAlive bool
 
 	_      [64]byte // The consumer's fields have their own cache line.
 	read   cursor
@@ -146,7 +157,7 @@ func newQueue(p *pool) *queue {
 
 // push copies a datagram into the queue, or counts it as dropped. The consumer
 // sees it after publish.
-func (q *queue) push(a arrival, data []byte, foreign bool) {
+func (q *queue) push(a arrival, data []byte, isUnknownSender bool) {
 	w := &q.write
 	if w.entry == chunkEntries || w.offset+len(data) > len(w.chunk.data) {
 		next := q.pool.get(q)
@@ -158,7 +169,7 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 		*w = cursor{chunk: next}
 	}
 	w.chunk.entries[w.entry] = entry{
-		stamp: a.stamp, exact: a.exact, src: a.src.ip, port: a.src.port, size: uint16(len(data)), foreign: foreign,
+		stamp: a.stamp, exact: a.exact, src: a.src.ip, port: a.src.port, size: uint16(len(data)), isUnknownSender: isUnknownSender,
 	}
 	w.entry++
 	w.offset += copy(w.chunk.data[w.offset:], data)
@@ -166,8 +177,8 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 }
 
 // pushDatagram is push for a datagram from Socket.ReadBatch.
-func (q *queue) pushDatagram(d *Datagram, foreign bool) {
-	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src)}, d.Data, foreign)
+func (q *queue) pushDatagram(d *Datagram, isUnknownSender bool) {
+	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src)}, d.Data, isUnknownSender)
 }
 
 // publish shows the pushed datagrams to the consumer. It reports whether there

@@ -23,7 +23,8 @@ type readArguments struct {
 	controls [BatchSize][controlSize]byte
 }
 
-// A reader gets its memory with the first read.
+// A reader holds the memory for recvmmsg. It allocates that with the first read, because many sockets never use their own
+// reader: they only send, or share that of their pump.
 type reader struct {
 	*readArguments
 

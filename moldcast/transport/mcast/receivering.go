@@ -23,11 +23,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
+// This file receives multicast from memory that is shared with the kernel, so that a datagram costs no system call. The
+// ring consists of blocks. The kernel appends frames to one block, and marks it as finished when it is full or too old.
+// readBlock delivers the frames, and returns a finished block to the kernel:
+//
+//	... │ returned │ finished │ finished │ being filled │ returned │ ...
+//	                 ▲ receiveRing.next
+//
+// A BPF filter, built at the end of this file, admits only the wanted groups. The packets have bypassed the kernel's IP
+// stack, so readFrame checks them, and then finds their binding: the group's address with the lines that receive it.
+
 const blockSize = 128 << 10 // bytes; the longest IP packet fits
 
-// readsOpenBlocks says that a ring also reads the block that the kernel is still filling. The kernel
-// has no memory barrier between a packet and the field that frameInfo.written tests. So that is
-// safe only where all processors see stores in their order. Only tests change it.
+// readsOpenBlocks lets a ring also read the block that the kernel is still filling, so that a packet need not wait for the
+// end of its block. The kernel has no memory barrier between a packet and the field that frameInfo.written tests. So this
+// is safe only where all processors see stores in their order. Only tests change it.
 var readsOpenBlocks = runtime.GOARCH == "amd64"
 
 // blockTimeout returns the ms after which the kernel finishes a partly filled block. Such a
@@ -51,10 +61,10 @@ type receiveRing struct {
 	hasNewGroups bool // the filter is out of date
 
 	tap       *tap // nil unless the ring is passive
-	cardTimes bool // the card's times are requested
+	cardTimes bool // the network card's timestamps are requested
 
 	mem  []byte // nil while the ring is closed
-	next int    // the first block that was not returned, counted around the ring
+	next int    // the oldest block that was not returned; it only grows, and is used modulo the number of blocks
 
 	invalid, readErrors atomic.Uint64
 
@@ -197,7 +207,7 @@ func (r *receiveRing) mapBlocks() (err error) {
 }
 
 func (r *receiveRing) close() {
-	r.Counters() // Keep the last drops.
+	r.Counters() // Read the kernel's final count of drops while fd is valid.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_ = unix.Munmap(r.mem) // fails only if nothing is mapped
@@ -281,7 +291,8 @@ func (r *receiveRing) readBlock() (finished bool) {
 	return finished
 }
 
-// withheldBlock returns the number of a block whose frames cannot be read until the kernel finishes it, or 0.
+// withheldBlock returns r.next+1 if that block has frames that cannot be read until the kernel finishes it. Otherwise it
+// returns 0, as it always does with readsOpenBlocks.
 func (r *receiveRing) withheldBlock() int {
 	if readsOpenBlocks || r.mem == nil {
 		return 0
@@ -296,7 +307,7 @@ func (r *receiveRing) withheldBlock() int {
 func (h *blockHeader) release() {
 	atomic.StoreUint32(&h.Blk_len, 0)
 	h.read = 0
-	h.Seq_num = 0 // The method adopt relies on this.
+	h.Seq_num = 0 // After a restart, adopt takes the lowest number other than 0 for the oldest unread block.
 	atomic.StoreUint32(&h.Block_status, unix.TP_STATUS_KERNEL)
 }
 
@@ -309,6 +320,7 @@ func endOfWritten(block []byte, at, reserved uint32) uint32 {
 	return min(at, reserved)
 }
 
+// readFrame delivers the datagrams of one frame, if it is valid and belongs to one of the groups.
 func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 	// UDP_SEGMENT and receive offload merge datagrams into one packet. The struct
 	// virtio_net_hdr in the 10 bytes before the Ethernet header gives their size.
@@ -344,7 +356,8 @@ func arrivalOf(h *unix.Tpacket3Hdr) arrival {
 	return arrival{stamp: stamp}
 }
 
-// find returns the payload of an IP packet and its group, or nil. It completes a.
+// find returns the group of an IP packet and its UDP payload, and sets the sender in a. The group is nil if the packet is
+// invalid or not wanted.
 func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group *binding, data []byte) {
 	var p udpPacket
 	if !p.parse(ip, verified) {

@@ -70,6 +70,7 @@ func (n *remoteName) lookUpIfDue() {
 	}
 }
 
+// lookUp stores the result of one lookup. An error never replaces a known address.
 func (n *remoteName) lookUp() {
 	addr, err := ResolveRemote(n.hostPort)
 	if err == nil || n.last.Load().err != nil {

@@ -13,14 +13,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// tap is the state of a passive receiveRing. Such a ring gets the frames of a
-// promiscuous interface as they arrive, before the kernel has examined them.
+// A tap receives a feed from a switch's mirror port or an optical tap, without joining a group or sending anything. It is a
+// receiveRing on a promiscuous interface, and gets the frames before the kernel has examined them. They may have VLAN tags,
+// tunnels, fragments and a switch's timestamps, so the decoder for capture files reads them.
+//
+// This file has the three steps in which such a ring differs from an ordinary one: binding, decoding and filtering.
 type tap struct {
 	decoder *capfile.Decoder
 	packet  capfile.Packet
 }
 
-// bindTap is bind for a passive ring. The kernel ends the promiscuous mode when the socket closes.
+// bindTap binds a passive ring to all frames of an interface. The kernel ends the promiscuous mode when the socket closes.
 func (r *receiveRing) bindTap(ifi *net.Interface) error {
 	promiscuous := unix.PacketMreq{Ifindex: int32(ifi.Index), Type: unix.PACKET_MR_PROMISC}
 	return errors.Join(
@@ -30,7 +33,8 @@ func (r *receiveRing) bindTap(ifi *net.Interface) error {
 	)
 }
 
-// findTapped is find for a passive ring. Damage counts only if the packet is for one of the groups.
+// findTapped returns the group of a frame and its UDP payload, and sets the sender and the switch's time in a. The group is
+// nil for other traffic. A damaged packet is counted only if it is for one of the groups.
 func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group *binding, data []byte) {
 	p := &r.tap.packet
 	if !r.tap.decoder.DecodeEthernet(frame, a.stamp, verified, p) {

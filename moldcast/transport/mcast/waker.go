@@ -2,16 +2,19 @@ package mcast
 
 import "time"
 
-// A waker decides when the receivers of a pump run. To wake one costs as much CPU time as ten datagrams,
-// because its state has left the processor's cache. So datagrams that are not urgent wait for each other.
+// A waker decides when a pump (the goroutine that reads the sockets) wakes the receivers whose queues it has filled. To
+// wake one costs as much CPU time as ten datagrams, because its state has left the processor's cache. So a receiver is
+// woken at once only for an urgent datagram or a whole batch. All others are woken together, once in each delay.
+//
+// The pump calls note for each datagram, and publish and wakeDelayed at the end of each pass over its sockets.
 type waker struct {
 	delay   time.Duration // see ListenConfig.Delay
-	touched []*line       // have datagrams that are not published
-	delayed []*line       // have published ones, and their receivers were not woken
-	due     time.Time     // of those
+	touched []*line       // lines with datagrams that their receivers cannot see yet
+	delayed []*line       // lines with published datagrams whose receivers were not woken
+	due     time.Time     // when the delayed receivers are woken next
 }
 
-// note follows each datagram that was pushed to l.
+// note must be called for each datagram that was pushed to l.
 func (w *waker) note(l *line, data []byte) {
 	if !l.isTouched {
 		l.isTouched = true
@@ -61,7 +64,8 @@ func (w *waker) wakeDelayed(now time.Time) time.Duration {
 	return 0
 }
 
-// An Urgency sees the datagrams of one line in order. It must not block or keep them.
+// An Urgency selects the datagrams that must wake the receiver at once, such as one that shows a gap. It sees the datagrams
+// of one line in order, on the goroutine that reads them. It must not block or keep them.
 type Urgency interface {
 	IsUrgent(datagram []byte) bool
 }

@@ -90,8 +90,8 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 	return sent, first
 }
 
-// sendUntilError sends messages in order until the kernel refuses one. If patient
-// is false, it waits for room only once, and only for room in the socket buffer.
+// sendUntilError sends messages in order until the kernel refuses one. If patient is set, it waits about a second for room
+// in the socket buffer or the device queue. Otherwise it waits only once, and only for the socket buffer.
 func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent int, err error) {
 	for tries := 1; sent < len(messages); tries++ {
 		if s.closed.Load() {

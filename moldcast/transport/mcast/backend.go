@@ -50,7 +50,8 @@ const (
 	maxKeptRings  = 128 // of one interface
 )
 
-// A path is the way of a line through the kernel. Lines with the same path share a pump.
+// A path holds the settings that decide how the kernel delivers a line. Lines with the same path share a pump, the
+// goroutine that reads their sockets or rings.
 type path struct {
 	iface          string
 	suitsRing, tap bool
@@ -59,8 +60,10 @@ type path struct {
 
 func (c *ListenConfig) path() path { return path{c.Interface, c.suitsRing(), c.Tap, c.Timestamps} }
 
+// suitsRing reports whether a ring can receive the line. An ordinary unicast line always uses a UDP socket.
 func (c *ListenConfig) suitsRing() bool { return c.Tap || c.Addr.Addr().IsMulticast() }
 
+// needsRing reports whether the line has a setting that only a ring supports.
 func (c *ListenConfig) needsRing() bool { return c.Tap || c.Timestamps == moldcast.FromNIC }
 
 // Check returns an error if Tap or Timestamps do not suit the other settings of a line.

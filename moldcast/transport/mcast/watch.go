@@ -21,16 +21,19 @@ const (
 	watchStep      = 20 // ms between two checks of the context
 )
 
-// A Watch finds out whether any of some groups has traffic. It binds no port, so it does not conflict with
-// the receivers of this host. Without CAP_NET_RAW, that holds while the host has no other traffic of this kind.
-// It belongs to one goroutine.
+// A Watch finds out whether any of some groups has traffic. A replay uses it before it sends, so that it does not mix
+// recorded packets into a live feed. It belongs to one goroutine.
+//
+// It avoids binding the groups' ports, which could conflict with the receivers of this host. With CAP_NET_RAW it reads raw
+// sockets. Without that, it joins the groups and watches the host's packet counters. Only if those move does it bind the
+// ports, to learn whether the packets belong to its groups.
 type Watch struct {
 	// Skipped lists the groups of a loopback that cannot be watched without CAP_NET_RAW, because another
 	// program has their port for itself. On any other interface, that is an error. First sets it.
 	Skipped []netip.AddrPort
 
 	ifi     *net.Interface
-	isRaw   bool
+	isRaw   bool // the raw sockets are open
 	groups  []netip.AddrPort
 	sockets []*Conn // one without a local address receives IP packets
 	polled  []unix.PollFd
@@ -132,7 +135,8 @@ func (w *Watch) listen(ifi *net.Interface, group netip.AddrPort) error {
 	return nil
 }
 
-// These match counters of the host. On a loopback, the first would include the IGMP reports of the Watch itself.
+// These match the host's counters of received multicast packets in /proc/net/netstat, and of sent UDP datagrams in
+// /proc/net/snmp. A loopback needs the second, because there the first would include the IGMP reports of the Watch itself.
 var (
 	inMcastPkts  = regexp.MustCompile(`IpExt: \d+ \d+ \d+`)
 	outDatagrams = regexp.MustCompile(`Udp: \d+ \d+ \d+ \d+`)

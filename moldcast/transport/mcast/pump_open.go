@@ -12,12 +12,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file opens and closes the sockets of a pump, which may be running. The callers hold the mutex of the Hub.
+// This file opens and closes what a pump reads. A pump is the goroutine that receives on one interface (pump.go), and it
+// has a binding for each address. A reload may add or remove lines while the pump runs, and the other lines must lose
+// nothing. So the sockets are changed in short steps under the mutex of the pump, which reads between them.
+//
+// The Hub calls add, removeLines and connect, and an Inbox that closes calls detach. All of them hold the Hub's mutex.
+// "inherited" holds the descriptors that the previous process has left in an FDStore.
 
 func newPump(h *Hub, c ListenConfig) *pump {
 	return &pump{hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{}, batch: newBatch(BatchSize), waker: waker{delay: c.Delay}}
 }
 
+// locked runs change between two turns of the pump.
 func (p *pump) locked(change func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -43,15 +49,16 @@ func (p *pump) add(l *line, replaced []*Inbox) error {
 	return b.add(l, replaced)
 }
 
-// cut removes the lines of some inboxes. The waiting lines take their places between two datagrams.
-func (p *pump) cut(inboxes []*Inbox) {
-	isCut := func(l *line) bool {
-		l.isCut.Store(slices.Contains(inboxes, l.inbox))
-		return l.isCut.Load()
+// removeLines removes the lines of some inboxes, and closes the sockets that no line needs any more. The lines that wait in
+// binding.waiting start to receive under the same lock, so each datagram reaches either an old or a new line.
+func (p *pump) removeLines(inboxes []*Inbox) {
+	markIfRemoved := func(l *line) bool {
+		l.isRemoved.Store(slices.Contains(inboxes, l.inbox))
+		return l.isRemoved.Load()
 	}
 	p.locked(func() {
 		for _, b := range p.bindings {
-			b.lines = slices.DeleteFunc(append(b.lines, b.waiting...), isCut)
+			b.lines = slices.DeleteFunc(append(b.lines, b.waiting...), markIfRemoved)
 			b.waiting = nil
 			if len(b.lines) == 0 {
 				b.disconnect(nil)
@@ -77,10 +84,10 @@ func (p *pump) connect(inherited inheritance) (isComplete bool) {
 	isComplete = true
 	for _, b := range p.bindings {
 		b.wasTried = true
-		if b.isDue() && err != nil {
+		if b.needsOpening() && err != nil {
 			b.disconnect(err)
 		}
-		isComplete = isComplete && !b.isDue()
+		isComplete = isComplete && !b.needsOpening()
 	}
 	p.describeLines()
 	return isComplete
@@ -99,8 +106,8 @@ func (p *pump) start(inherited inheritance) error {
 			return nil
 		case h.Backend == RingBackend, c.needsRing():
 			return fmt.Errorf("%w: %w", ErrNoRing, err)
-		case !h.explained:
-			h.explained = true
+		case !h.hasLoggedFallback:
+			h.hasLoggedFallback = true
 			c.Log.Info("lines are received by UDP sockets, which need more CPU time than a receive ring", "why", err)
 		}
 	}
@@ -150,15 +157,15 @@ func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
 	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
 }
 
-// openBindings returns a fault of the interface or of a ring. That of a socket stays in its binding.
-// The pump can read between two sockets.
+// openBindings opens the bindings that need it. It returns an error of the interface or of a ring. The error of a single
+// socket stays in its binding, so that the other lines still open. It locks the pump for one socket at a time.
 func (p *pump) openBindings(inherited inheritance) error {
 	ifi, err := lookupInterface(p.config.Interface)
 	var opened []*binding
 	for _, b := range p.bindings {
 		p.locked(func() {
 			b.updateSenders(ifi)
-			if !b.isDue() || err != nil {
+			if !b.needsOpening() || err != nil {
 				return
 			}
 			if err := b.listen(ifi, inherited); err != nil {
@@ -188,7 +195,7 @@ func (p *pump) openBindings(inherited inheritance) error {
 func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inheritance) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isRunning && p.stopped { // The next process needs the filters as they are.
+	if p.isRunning && p.stopped { // The rings were handed over, and the next process needs their filters as they are.
 		return net.ErrClosed
 	}
 	p.assignRings(added, inherited)
@@ -205,18 +212,19 @@ func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inherit
 	return err
 }
 
-// describeLines updates what the receivers know of their sockets. The caller holds the mutex of the pump.
+// describeLines publishes a new lineState for each line. Of the lines that share a socket or ring, only the first one
+// counts its drops as its own. The caller holds the mutex of the pump.
 func (p *pump) describeLines() {
-	isCounted := map[counted]bool{}
+	isCounted := map[counterSource]bool{}
 	for _, b := range p.bindings {
-		source := b.counted()
+		source := b.counterSource()
 		for _, l := range slices.Concat(b.lines, b.waiting) {
 			old := l.state.Load()
-			state := lineState{addr: b.addr, backend: p.backend, err: b.err, shared: old.shared.of(source)}
+			state := lineState{addr: b.addr, backend: p.backend, err: b.err, shared: old.shared.continuedWith(source)}
 			if l.closed || isCounted[source] {
-				state.own = old.own.of(nil)
+				state.own = old.own.continuedWith(nil)
 			} else {
-				state.own = old.own.of(source)
+				state.own = old.own.continuedWith(source)
 				isCounted[source] = true
 			}
 			l.state.Store(&state)
@@ -236,6 +244,7 @@ func (p *pump) detach(b *binding, l *line) {
 	p.closeIfUnused()
 }
 
+// closeIfUnused stops the goroutine and closes the pump if all its lines are closed.
 func (p *pump) closeIfUnused() {
 	if !p.isRunning || p.isInUse() {
 		return
@@ -250,7 +259,7 @@ func (p *pump) closeIfUnused() {
 	p.close()
 }
 
-// close leaves a pump that can start again.
+// close closes all descriptors of a pump whose goroutine does not run. The bindings stay, so the pump can start again.
 func (p *pump) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
