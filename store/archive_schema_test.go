@@ -39,16 +39,16 @@ func TestSchemasOfTheChannelComeFirstAndTheLastGivenOneLeads(t *testing.T) {
 	storeSchemas(a, "itch", moldcast.DefaultFeed, "right", "old", "right")
 	storeSchemas(a, "other", moldcast.DefaultFeed, "neighbour", "old")
 	storeSchemas(a, "itch", "memx", "foreign")
-	Equal(t, "after a crash", Must(schemasOfDay1(d.Crash(0))), "[right old neighbour]")
+	Equal(t, "after a crash", Must(schemasOfDay1(d.Crash(0))), []string{"right", "old", "neighbour"})
 
 	log := d.Read(disk.AuditFile)
 	storeSchemas(a, "itch", moldcast.DefaultFeed, "right", "old")
 	Equal(t, "a restart writes nothing", bytes.Equal(log, d.Read(disk.AuditFile)), true)
 
 	storeSchemas(a, "itch", moldcast.DefaultFeed, "wrong")
-	Equal(t, "after a mistake", Must(schemasOfDay1(d)), "[wrong right old neighbour]")
+	Equal(t, "after a mistake", Must(schemasOfDay1(d)), []string{"wrong", "right", "old", "neighbour"})
 	storeSchemas(a, "itch", moldcast.DefaultFeed, "right")
-	Equal(t, "after its correction", Must(schemasOfDay1(d)), "[right wrong old neighbour]")
+	Equal(t, "after its correction", Must(schemasOfDay1(d)), []string{"right", "wrong", "old", "neighbour"})
 	Equal(t, "faults", len(d.Verify().Faults), 0)
 }
 
@@ -63,13 +63,14 @@ func TestDamagedSchemaIsReportedAndStoredAgain(t *testing.T) {
 	d.Flip(disk.AuditFile, 8*(at+30))
 	Check(a.Close())
 	contents, err := schemasOfDay1(d)
-	Equal(t, "schemas and error", []any{contents, err != nil}, "[[intact] true]")
+	Equal(t, "schemas", contents, []string{"intact"})
+	Equal(t, "has an error", err != nil, true)
 
 	a = d.Writer()
 	defer a.Close()
 	storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
 	contents, _ = schemasOfDay1(d)
-	Equal(t, "stored again", contents, "[spoilt intact]")
+	Equal(t, "stored again", contents, []string{"spoilt", "intact"})
 }
 
 func TestChannelsShareOneCopyOfASchemaAndKeepTheirPreference(t *testing.T) {
@@ -83,5 +84,5 @@ func TestChannelsShareOneCopyOfASchemaAndKeepTheirPreference(t *testing.T) {
 	Equal(t, "lines", bytes.Count(d.Read(disk.AuditFile), []byte(`"event":"schema"`)), 3)
 	Equal(t, "copies", bytes.Count(d.Read(disk.AuditFile), []byte(`"schema":"`)), 1)
 	storeSchemas(a, "first", moldcast.DefaultFeed, "newer")
-	Equal(t, "schemas", Must(schemasOfDay1(d)), "[shared newer]")
+	Equal(t, "schemas", Must(schemasOfDay1(d)), []string{"shared", "newer"})
 }

@@ -17,9 +17,9 @@ import (
 )
 
 // wantSelected checks the recordings that a name selects, in their order.
-func wantSelected(t *testing.T, name string, s store.Selection, want string) {
+func wantSelected(t *testing.T, name string, s store.Selection, want ...string) {
 	t.Helper()
-	Equal(t, name, fmt.Sprint(s.Refs), want)
+	Equal(t, name, Strings(s.Refs), want)
 }
 
 func sorted(s store.Selection) store.Selection {
@@ -59,26 +59,26 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 	record("udp.A/RAW", moldcast.Feed{Name: "raw", Unit: 1}, noon-2*day)
 	record("udp.B/RAW", moldcast.Feed{Name: "raw", Unit: 2}, noon-2*day)
 
-	for name, want := range map[string]string{
-		"latest":          "[cboe.2/NEW cboe.10/NEW]",
-		"cboe/latest":     "[cboe.2/NEW cboe.10/NEW]",
-		"cboe/yesterday":  "[cboe.2/OLD cboe.10/OLD]",
-		"2026-03-09":      "[cboe.2/OLD cboe.10/OLD]",
-		"cboe.2/latest":   "[cboe.2/NEW]",
-		"cboe.A/latest":   "[cboe.A/NEW]",
-		"marks/latest":    "[marks/IDLE]",
-		"udp/latest":      "[udp.A/RAW udp.B/RAW]",
-		"udp.B/yesterday": "[udp.B/RAW]",
+	for name, want := range map[string][]string{
+		"latest":          {"cboe.2/NEW", "cboe.10/NEW"},
+		"cboe/latest":     {"cboe.2/NEW", "cboe.10/NEW"},
+		"cboe/yesterday":  {"cboe.2/OLD", "cboe.10/OLD"},
+		"2026-03-09":      {"cboe.2/OLD", "cboe.10/OLD"},
+		"cboe.2/latest":   {"cboe.2/NEW"},
+		"cboe.A/latest":   {"cboe.A/NEW"},
+		"marks/latest":    {"marks/IDLE"},
+		"udp/latest":      {"udp.A/RAW", "udp.B/RAW"},
+		"udp.B/yesterday": {"udp.B/RAW"},
 	} {
-		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.Indexed, name)), want)
+		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.Indexed, name)), want...)
 	}
-	wantSelected(t, "with copies", Must(store.Select(a, noon.Time(), store.WithCopies, "yesterday")), "[cboe.2/OLD cboe.10/OLD cboe.A/OLD]")
-	for name, want := range map[string]string{
-		"yesterday":       "[cboe.10/OLD cboe.2/OLD cboe.A/OLD]",
-		"cboe/2026-03-10": "[cboe.10/NEW cboe.2/IDLE cboe.2/NEW cboe.A/NEW]",
-		"latest":          "[cboe.2/NEW cboe.10/NEW cboe.A/NEW]",
+	wantSelected(t, "with copies", Must(store.Select(a, noon.Time(), store.WithCopies, "yesterday")), "cboe.2/OLD", "cboe.10/OLD", "cboe.A/OLD")
+	for name, want := range map[string][]string{
+		"yesterday":       {"cboe.10/OLD", "cboe.2/OLD", "cboe.A/OLD"},
+		"cboe/2026-03-10": {"cboe.10/NEW", "cboe.2/IDLE", "cboe.2/NEW", "cboe.A/NEW"},
+		"latest":          {"cboe.2/NEW", "cboe.10/NEW", "cboe.A/NEW"},
 	} {
-		wantSelected(t, "days of "+name, Must(store.Select(a, noon.Time(), store.Everything, name)), want)
+		wantSelected(t, "days of "+name, Must(store.Select(a, noon.Time(), store.Everything, name)), want...)
 	}
 	for name, want := range map[string]string{
 		"RAW":     "name one of udp.A/RAW, udp.B/RAW",
@@ -148,7 +148,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 		for _, scope := range []store.Scope{store.Indexed, store.WholeDay, store.WithCopies, store.Everything} {
 			for _, name := range []string{"2026-03-10", "c/yesterday"} {
 				selection := sorted(Must(store.Select(a, now, scope, name)))
-				wantSelected(t, name, selection, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/UNSEQ]")
+				wantSelected(t, name, selection, "c/ACCEPTED", "c/ALLLOST", "c/DROP", "c/HEADLOST", "c/LOSS", "c/MESSAGE", "c/UNSEQ")
 			}
 		}
 	}
@@ -166,7 +166,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	Check(stray.Close())
 	Check(a.Flush(t.Context()))
 	selection := sorted(Must(store.Select(a, now.AddDate(0, 0, 2), store.WholeDay, "yesterday")))
-	wantSelected(t, "two days later", selection, "[c/HEADLOST c/STRAY]")
+	wantSelected(t, "two days later", selection, "c/HEADLOST", "c/STRAY")
 }
 
 // A backup beside a capture lacks the journal.
@@ -186,9 +186,9 @@ func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *test
 	Check(os.RemoveAll(filepath.Join(dir, "journal")))
 	a = Must(store.Open(dir, store.Options{}))
 	defer a.Close()
-	wantSelected(t, "yesterday", Must(store.Select(a, now, store.WholeDay, "yesterday")), "[c/OLD]")
-	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "2026-03-11")), "[c/NEW]")
-	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "c/today")), "[c/NEW]")
+	wantSelected(t, "yesterday", Must(store.Select(a, now, store.WholeDay, "yesterday")), "c/OLD")
+	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "2026-03-11")), "c/NEW")
+	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "c/today")), "c/NEW")
 }
 
 func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
@@ -204,8 +204,8 @@ func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
 		Check(r.Close())
 	}
 	Check(a.Flush(t.Context()))
-	for name, want := range map[string]string{"2026-03-10": "[]", "2026-03-11": "[c/LOSS]", "2026-03-12": "[]"} {
-		Equal(t, name, fmt.Sprint(absenceOf(a, now, name).Losses), want)
+	for name, want := range map[string][]string{"2026-03-10": nil, "2026-03-11": {"c/LOSS"}, "2026-03-12": nil} {
+		Equal(t, name, Strings(absenceOf(a, now, name).Losses), want)
 	}
 }
 
@@ -226,17 +226,15 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	record("latest", stranger, 1)
 	Check(a.Seal(t.Context(), nil))
 	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
-		wantSelected(t, name, Must(store.Select(a, now, store.Indexed, name)), "[c/DAY@2]")
-		wantSelected(t, name, Must(store.Select(a, now, store.WholeDay, name)), "[c/DAY@2]")
+		wantSelected(t, name, Must(store.Select(a, now, store.Indexed, name)), "c/DAY@2")
+		wantSelected(t, name, Must(store.Select(a, now, store.WholeDay, name)), "c/DAY@2")
 	}
-	wantSelected(t, "a hold", Must(store.Select(a, now, store.Everything, "yesterday")), "[c/DAY c/DAY@2]")
-	wantSelected(t, "its printed name", Must(store.Select(a, now, store.Indexed, "c/latest@1")), "[c/latest@1]")
+	wantSelected(t, "a hold", Must(store.Select(a, now, store.Everything, "yesterday")), "c/DAY", "c/DAY@2")
+	wantSelected(t, "its printed name", Must(store.Select(a, now, store.Indexed, "c/latest@1")), "c/latest@1")
 	if _, err := store.Select(a, now, store.Indexed, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
-	if got := fmt.Sprint(absenceOf(a, now, "yesterday").Strangers); got != "[c/DAY]" {
-		t.Errorf("the verdict leaves out %s", got)
-	}
+	Equal(t, "takes of unknown senders", absenceOf(a, now, "yesterday").Strangers, []string{"c/DAY"})
 }
 
 // A replay gives the first group to the first name.

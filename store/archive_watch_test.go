@@ -2,7 +2,6 @@ package store_test
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -166,11 +165,8 @@ func TestOutlinesChangeNoDescription(t *testing.T) {
 		ask(dir, afterPlant, func(a *store.Archive) { got = Must(store.Survey(a, store.NoOutline)).Infos() })
 		ask(dir, afterPlant, func(a *store.Archive) { want = Must(a.Sessions()) })
 		Equal(t, "recordings", len(got), len(want))
-		describe := func(i store.Info) string {
-			return fmt.Sprint(string(Must(json.Marshal(i))), i.Earliest, i.Latest, i.HasEnd)
-		}
 		for n := range want {
-			Equal(t, fmt.Sprint("after change ", i), describe(got[n]), describe(want[n]))
+			Equal(t, fmt.Sprint("after change ", i), got[n], want[n])
 		}
 	}
 }
@@ -219,7 +215,9 @@ func TestANodeRemovesWhatAPruneWould(t *testing.T) {
 		var want retention.Report
 		ask(dir, afterPlant, func(a *store.Archive) { want = Must(retention.Prune(Ctx, a, rules, true, "test")) })
 		got := Must(retention.Apply(Ctx, node, rules, "test"))
-		Equal(t, "report", []any{got.Removed, got.BytesBefore, got.BytesAfter}, []any{max(1, len(want.Items)), want.BytesBefore, want.BytesAfter})
+		Equal(t, "report: removed", got.Removed, max(1, len(want.Items)))
+		Equal(t, "report: bytes before", got.BytesBefore, want.BytesBefore)
+		Equal(t, "report: bytes after", got.BytesAfter, want.BytesAfter)
 		for _, item := range want.Items {
 			_, err := os.Stat(filepath.Join(dir, Must(node.Find(item.Session)).File(item.Segment)))
 			Equal(t, item.Session+" is removed", errors.Is(err, fs.ErrNotExist), true)

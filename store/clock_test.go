@@ -65,8 +65,8 @@ func TestEachSegmentKeepsTheWorstClockOfItsMessages(t *testing.T) {
 		record(goodClock)
 		const want = "synchronized, maximum error 16001 us; unsynchronized, maximum error unknown; unknown; synchronized, maximum error 900 us"
 		Equal(t, "segments", sealedClocks(d.Crash(0), Day1), want)
-		Equal(t, "recording", Must(report.Show(a, Day1)).Clock, "unsynchronized, maximum error unknown")
-		Equal(t, "faults", d.Verify().Faults, "[]")
+		Equal(t, "recording", Must(report.Show(a, Day1)).Clock.String(), "unsynchronized, maximum error unknown")
+		Equal(t, "faults", d.Verify().Faults, nil)
 	})
 }
 
@@ -75,17 +75,17 @@ func TestTheReadingsAroundAMessageCount(t *testing.T) {
 	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
 		Fill(r, 1, 6)
 		Check(a.Flush(Ctx))
-		Equal(t, "after a crash at once", sealedClocks(d.Crash(0), Day1), goodClock)
+		Equal(t, "after a crash at once", sealedClocks(d.Crash(0), Day1), goodClock.String())
 
 		clock.Store(coarseClock)
 		Pass(61 * time.Second)
-		Equal(t, "after the next reading", sealedClocks(d.Crash(0), Day1), coarseClock)
+		Equal(t, "after the next reading", sealedClocks(d.Crash(0), Day1), coarseClock.String())
 
 		Fill(Must(a.Record(Day2)), 1, 6)
 		clock.Store(freeClock)
 		Check(a.Seal(Ctx, nil))
-		Equal(t, "idle since that reading", sealedClocks(d.Crash(0), Day1), coarseClock)
-		Equal(t, "sealed before the next minute", sealedClocks(d.Crash(0), Day2), freeClock)
+		Equal(t, "idle since that reading", sealedClocks(d.Crash(0), Day1), coarseClock.String())
+		Equal(t, "sealed before the next minute", sealedClocks(d.Crash(0), Day2), freeClock.String())
 
 		clock.Store(goodClock)
 		Pass(time.Second)
@@ -106,7 +106,8 @@ func TestReadingsAloneWriteNothing(t *testing.T) {
 		Equal(t, "the journal is unchanged", bytes.Equal(before, d.Read(disk.JournalName(1))), true)
 		Check(a.Seal(Ctx, nil))
 		Pass(3 * time.Minute)
-		Equal(t, "journals, latest reading", []any{d.Journals(), a.Health().Clock}, "[[] unsynchronized, maximum error unknown]")
+		Equal(t, "journals", d.Journals(), nil)
+		Equal(t, "latest reading", a.Health().Clock.String(), "unsynchronized, maximum error unknown")
 
 		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 6})
 		Check(a.Seal(Ctx, nil))
@@ -123,7 +124,7 @@ func TestTheClockIsUnknownWhereReadingsAreMissing(t *testing.T) {
 		repairer := repaired.Writer()
 		defer repairer.Close()
 		AddSegment(repairer, Day1, 6, 11)
-		Equal(t, "with a repair", Must(report.Show(repairer, Day1)).Clock, "unknown")
+		Equal(t, "with a repair", Must(report.Show(repairer, Day1)).Clock.String(), "unknown")
 
 		clock.Store(coarseClock)
 		Pass(61 * time.Second)
@@ -175,9 +176,9 @@ func TestEachSegmentKeepsTheSourceOfItsTimes(t *testing.T) {
 		"also from the capture file; also from the capture file with the offset 1h0m0s"
 	a := d.Writer()
 	defer a.Close()
-	Equal(t, "after the crashes", Must(report.Show(a, Day1)).Timestamps, want)
+	Equal(t, "after the crashes", Must(report.Show(a, Day1)).Timestamps.String(), want)
 	Check(a.Seal(Ctx, nil))
 	sealed := Must(report.Show(d.Reader(), Day1))
-	Equal(t, "sealed", sealed.Timestamps, want)
-	Equal(t, "first segment", sealed.SegmentList[0].Timestamps, "a switch (arista) with the offset -37s, except for 2 packets")
+	Equal(t, "sealed", sealed.Timestamps.String(), want)
+	Equal(t, "first segment", sealed.SegmentList[0].Timestamps.String(), "a switch (arista) with the offset -37s, except for 2 packets")
 }

@@ -113,7 +113,7 @@ func (c crash) check(t *testing.T) {
 	Check(a.Seal(Ctx, nil))
 	c.checkPromise(t, a)
 	if c.damaged.First == 0 {
-		Equal(t, c.where+": faults", c.after.Verify().Faults, "[]")
+		Equal(t, c.where+": faults", c.after.Verify().Faults, nil)
 	}
 	for _, ref := range []store.Ref{Day1, Day2} {
 		AddSegment(a, ref, 2010, 2020)
@@ -121,7 +121,9 @@ func (c crash) check(t *testing.T) {
 	}
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, false, "test"))
 	report := c.after.Verify()
-	Equal(t, c.where+": at the end", []any{report.Faults, report.Missing, c.after.Journals()}, "[[] 0 []]")
+	Equal(t, c.where+": at the end: faults", report.Faults, nil)
+	Equal(t, c.where+": at the end: missing", report.Missing, 0)
+	Equal(t, c.where+": at the end: journals", c.after.Journals(), nil)
 	Equal(t, c.where+": files of segments", strings.Count(c.after.String(), disk.SegmentSuffix), report.Segments)
 }
 
@@ -140,6 +142,6 @@ func (c crash) checkPromise(t *testing.T, a *store.Archive) {
 				got.Add(pruned.Intersect(Between(1, c.prunable)))
 			}
 		}
-		Equal(t, c.where+": lost", got.Missing(Between(1, durable)), "[]")
+		Equal(t, c.where+": lost", got.Missing(Between(1, durable)), nil)
 	}
 }

@@ -54,7 +54,7 @@ func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 	}
 	Equal(t, "holes", HolesOf(v), want)
 	verified := d.Verify()
-	Equal(t, "holes in the report", verified.Recordings[0].HoleList, v.Holes())
+	Equal(t, "holes in the report", Strings(verified.Recordings[0].HoleList), Strings(v.Holes()))
 	Equal(t, "the file is named", slices.ContainsFunc(append(verified.Faults, verified.Notes...), func(f store.Fault) bool { return f.File == file }), true)
 
 	Must(restore.AuditLog(a, backup.Reader(), "test"))
@@ -68,7 +68,10 @@ func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 	Must(snapshot.Put(Must(w.View(Day1)), 5, strings.NewReader("state"), "test"))
 	verified = d.Verify()
 	i := verified.Recordings[0]
-	Equal(t, "after the repair", []any{verified.Faults, i.Messages, i.Hold != nil, i.Fault}, "[[] 4000 true ]")
+	Equal(t, "after the repair: faults", verified.Faults, nil)
+	Equal(t, "after the repair: messages", i.Messages, 4000)
+	Equal(t, "after the repair: has hold", i.Hold != nil, true)
+	Equal(t, "after the repair: fault", i.Fault, "")
 	Equal(t, "messages are counted twice", Must(report.Show(w, Day1)).Lines[0].Messages > 4000, false)
 }
 
@@ -140,10 +143,11 @@ func TestDamageInRunningJournal(t *testing.T) {
 	}
 	Check(r.Close())
 	d.Flip(disk.JournalName(1), 8*(journal.FirstRecord+5000))
-	Equal(t, "readable", ReadAll(t, r.View()).Ranges(), "[1..200 401..600]")
+	Equal(t, "readable", ReadAll(t, r.View()).Ranges(), []moldcast.Range{Between(1, 201), Between(401, 601)})
 	Repair(a, Day1)
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Verdict, report.Messages}, "[intact 600]")
+	Equal(t, "verify: verdict", report.Verdict, store.Intact)
+	Equal(t, "verify: messages", report.Messages, 600)
 }
 
 func TestUnreadableJournalIsKept(t *testing.T) {
@@ -155,7 +159,11 @@ func TestUnreadableJournalIsKept(t *testing.T) {
 		breakIt(d)
 		a := d.Writer()
 		Fill(Must(a.Record(Day2)), 1, 10)
-		Equal(t, name, []any{a.Seal(Ctx, nil) == nil && a.Health().SealErr != nil, a.Close(), d.Journals(), d.Verify().Faults[0].File}, "[true <nil> [3] journal/000003]")
+		Equal(t, name+": error of Seal", a.Seal(Ctx, nil), nil)
+		Equal(t, name+": Health has a seal error", a.Health().SealErr != nil, true)
+		Equal(t, name+": close", a.Close(), nil)
+		Equal(t, name+": journals", d.Journals(), []uint64{3})
+		Equal(t, name+": file", d.Verify().Faults[0].File, "journal/000003")
 	}
 }
 
@@ -243,7 +251,8 @@ func TestJournalWithTheLastGoodCopyIsKept(t *testing.T) {
 	d.Fail(nil, "")
 	a = d.Writer()
 	defer a.Close()
-	Equal(t, "error, journals", []any{a.Seal(Ctx, nil) != nil, d.Journals()}, "[true [3]]")
+	Equal(t, "the seal fails", a.Seal(Ctx, nil) != nil, true)
+	Equal(t, "journals", d.Journals(), []uint64{3})
 	Check(a.Close())
 	_, r := restoreAndSeal(t, d)
 	Equal(t, "messages after a restore", r.Messages, SampleEnd-1)
@@ -259,7 +268,7 @@ func restoreAndSeal(t *testing.T, d *Disk) (backup.Restored, verify.Report) {
 	a := Must(store.OpenWriter("/r", d.Options))
 	defer a.Close()
 	Check(a.Seal(Ctx, nil))
-	Equal(t, "journals after a restore", Must(d.Options.FS.List("/r/"+disk.JournalDir)), "[]")
+	Equal(t, "journals after a restore", Must(d.Options.FS.List("/r/"+disk.JournalDir)), nil)
 	return restored, Must(verify.Run(Ctx, a, nil, nil))
 }
 
@@ -283,7 +292,8 @@ func TestARestoreFreesAJournalFromAnUnusableSegment(t *testing.T) {
 		Equal(t, "advice", strings.Contains(fmt.Sprint(a.Seal(Ctx, nil)), "moldtape restore"), true)
 		Check(a.Close())
 		_, r := restoreAndSeal(t, d)
-		Equal(t, "messages, faults", []any{r.Messages, len(r.Faults)}, []any{SampleEnd - 1, 0})
+		Equal(t, "messages", r.Messages, SampleEnd-1)
+		Equal(t, "faults", len(r.Faults), 0)
 	}
 }
 
@@ -295,7 +305,8 @@ func TestARestoreReportsAJournalWithoutHeadersAsLost(t *testing.T) {
 		clear(content[:journal.FirstRecord])
 		d.Write(name, content)
 		restored, verified := restoreAndSeal(t, d)
-		Equal(t, string(state)+": restore and verify have a fault", []bool{len(restored.Faults) > 0, len(verified.Faults) > 0}, "[true true]")
+		Equal(t, string(state)+": restore has a fault", len(restored.Faults) > 0, true)
+		Equal(t, string(state)+": verify has a fault", len(verified.Faults) > 0, true)
 	}
 }
 
@@ -404,8 +415,11 @@ func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want verify.Reco
 			Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 			report := d.Verify()
 			after := report.Recordings[0]
-			got := []any{report.Complete, after.Missing, after.UnsequencedLost, after.State}
-			Equal(t, fmt.Sprint("sealed after a flip at ", at), got, []any{false, before.Missing, before.UnsequencedLost, before.State})
+			what := fmt.Sprint("sealed after a flip at ", at)
+			Equal(t, what+": complete", report.Complete, false)
+			Equal(t, what+": missing", after.Missing, before.Missing)
+			Equal(t, what+": lost unsequenced packets", after.UnsequencedLost, before.UnsequencedLost)
+			Equal(t, what+": state", after.State, before.State)
 		}
 	}
 }
@@ -428,13 +442,15 @@ func TestARestoredFileIsReadWithoutAnotherVerification(t *testing.T) {
 		if finder == "verification" {
 			Must(verify.Run(Ctx, running, nil, nil))
 		}
-		Equal(t, finder+": damaged", []any{ReadAll(t, v).Count(), v.Info().Verdict}, "[0 incomplete]")
+		Equal(t, finder+": damaged: messages", ReadAll(t, v).Count(), 0)
+		Equal(t, finder+": damaged: verdict", v.Info().Verdict, store.Incomplete)
 		envtest.Eventually(t, "the running reader uses the restored file", func() bool {
 			Check(errors.Join(os.WriteFile(file+".copy", intact, 0o644), os.Rename(file+".copy", file), v.Refresh()))
 			return ReadAll(t, v).Count() == 100
 		})
 		later := Must(store.Open(dir, o))
-		Equal(t, finder+": verdicts", []any{v.Info().Verdict, Must(later.View(Day1)).Info().Verdict}, "[intact intact]")
+		Equal(t, finder+": verdict", v.Info().Verdict, store.Intact)
+		Equal(t, finder+": verdict in a later reader", Must(later.View(Day1)).Info().Verdict, store.Intact)
 		Check(errors.Join(running.Close(), later.Close()))
 	}
 }

@@ -68,13 +68,21 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 }
 
+// selected is what a command learns about a recording that it has selected.
+type selected struct {
+	Ref     store.Ref
+	Verdict store.Verdict
+	Missing uint64
+	Faults  []store.Fault
+}
+
 // describeSelected returns the recordings that a name selects, with their verdicts.
-func describeSelected(a *store.Archive, now time.Time, scope store.Scope, name string) (described []string) {
+func describeSelected(a *store.Archive, now time.Time, scope store.Scope, name string) (described []selected) {
 	selection, _ := store.Select(a, now, scope, name)
 	for _, ref := range selection.Refs {
 		Check(a.Prepare(ref))
 		info := a.Loaded(ref).Info()
-		described = append(described, fmt.Sprint(ref, info.Verdict, info.Missing, info.Faults))
+		described = append(described, selected{Ref: ref, Verdict: info.Verdict, Missing: info.Missing, Faults: info.Faults})
 	}
 	return described
 }
@@ -142,10 +150,10 @@ func TestARecordingThatWasCopiedByHandIsFoundByItsTime(t *testing.T) {
 	}
 	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay))
 	awaitSettled(t)
-	Equal(t, "before", latest(), "[itch/DAY1]")
+	Equal(t, "before", Strings(latest()), []string{"itch/DAY1"})
 	Check(os.Rename(filepath.Join(other, "recordings/itch/NEWER@1"), filepath.Join(dir, "recordings/itch/NEWER@1")))
 	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay)) // as cp -a does
-	Equal(t, "after", latest(), "[itch/NEWER]")
+	Equal(t, "after", Strings(latest()), []string{"itch/NEWER"})
 }
 
 // dayOf names the recording of a day of an archive from writeYears.
@@ -305,5 +313,5 @@ func TestHeartbeatsOfTheEveningBeforeDoNotHideYesterday(t *testing.T) {
 
 	a = d.Reader()
 	defer a.Close()
-	Equal(t, "yesterday", Must(store.Select(a, at(24+13).Time(), store.Indexed, "yesterday")).Refs, "[nyse/FIRST]")
+	Equal(t, "yesterday", Strings(Must(store.Select(a, at(24+13).Time(), store.Indexed, "yesterday")).Refs), []string{"nyse/FIRST"})
 }

@@ -36,7 +36,8 @@ func TestHealthShowsEachWaitOfTheWriter(t *testing.T) {
 			during := a.Health().StalledSince
 			close(answer)
 			Pass(time.Second)
-			Equal(t, "healthy", []bool{during.IsZero(), a.Health().StalledSince.IsZero()}, "[false true]")
+			Equal(t, "healthy while the disk hangs", during.IsZero(), false)
+			Equal(t, "healthy afterwards", a.Health().StalledSince.IsZero(), true)
 		})
 	}
 }

@@ -79,11 +79,13 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 			written := Must(a.Sessions())
 			Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 			verified := d.Verify()
-			Equal(t, "faults and journals", []any{verified.Faults, d.Journals()}, "[[] []]")
+			Equal(t, "faults", verified.Faults, nil)
+			Equal(t, "journals", d.Journals(), nil)
 			logs := d.Read(disk.AuditFile)
 			for i, want := range written {
 				got := verified.Recordings[i]
-				Equal(t, "messages and unsequenced packets", []uint64{got.Messages, got.Unsequenced}, []uint64{want.Messages, want.Unsequenced})
+				Equal(t, "messages", got.Messages, want.Messages)
+				Equal(t, "unsequenced packets", got.Unsequenced, want.Unsequenced)
 				logs = append(logs, d.Read(want.Ref().File(disk.ManifestFile))...)
 			}
 			for line := range bytes.Lines(logs) {

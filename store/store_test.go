@@ -54,7 +54,7 @@ func TestRandomOperationsMatchAModel(t *testing.T) {
 				before := want.Count()
 				want.Add(x)
 				settled.Add(x)
-				Equal(t, "stored", Must(r.Append(p)), want.Count()-before)
+				Equal(t, "stored", Must(r.Append(p)), int(want.Count()-before))
 			},
 			"hole": func(t *rapid.T) {
 				x := draw(t)
@@ -85,10 +85,12 @@ func TestRandomOperationsMatchAModel(t *testing.T) {
 					}
 					for _, h := range v.Holes() {
 						part, lost := settled.Cut(h.Range)
-						Equal(t, "hole", []any{h.Range, h.Reason == moldcast.Unrecoverable}, []any{part, lost})
+						Equal(t, "hole: range", h.Range, part)
+						Equal(t, "hole: is unrecoverable", h.Reason == moldcast.Unrecoverable, lost)
 					}
 					i := v.Info()
-					Equal(t, "next, durable", []Seq{i.NextSeq, i.DurableSeq}, []Seq{ledger.FirstAbsent(&want, 1), ledger.FirstAbsent(&settled, 1)})
+					Equal(t, "next", i.NextSeq, ledger.FirstAbsent(&want, 1))
+					Equal(t, "durable", i.DurableSeq, ledger.FirstAbsent(&settled, 1))
 					Equal(t, "missing", i.Missing, uint64(ledger.LastOf(settled.Bounds()))-want.Count())
 				}
 			},
@@ -102,7 +104,8 @@ func TestManyHolesAreKept(t *testing.T) {
 			Fill(r, q, q+2)
 		}
 	}, func(t *testing.T, _ *store.Archive, v *store.View) {
-		Equal(t, "messages, holes", []any{ReadAll(t, v).Count(), v.Info().Holes}, "[1000 499]")
+		Equal(t, "messages", ReadAll(t, v).Count(), 1000)
+		Equal(t, "holes", v.Info().Holes, 499)
 	})
 }
 
@@ -121,10 +124,13 @@ func TestExtremePacketsAreStoredUnchanged(t *testing.T) {
 		Must(r.Append(moldcast.Piece{First: ledger.MaxSeq - 70000, Msgs: moldcast.MessagesOf(make([]byte, 140000), 70000)}))
 	}, func(t *testing.T, a *store.Archive, v *store.View) {
 		got, n, err := v.Append(nil, 40, 5, 1400, true)
-		Equal(t, "largest message", []any{bytes.Equal(got, huge), n, err}, "[true 1 <nil>]")
+		Equal(t, "largest message: same bytes", bytes.Equal(got, huge), true)
+		Equal(t, "largest message: count", n, 1)
+		Equal(t, "largest message: error", err, nil)
 		_, n, err = v.Append(nil, ledger.MaxSeq-70000, 1<<20, 1<<20, true)
-		Equal(t, "highest numbers", []any{n, err}, "[70000 <nil>]")
-		Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
+		Equal(t, "highest numbers: count", n, 70000)
+		Equal(t, "highest numbers: error", err, nil)
+		Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, nil)
 	})
 }
 
@@ -155,7 +161,9 @@ func TestHeldHasTheTimesAroundHoles(t *testing.T) {
 	r := Must(a.Record(Day1))
 	Fill(r, 201, 301)
 	h := r.Held()
-	Equal(t, "times", []any{h.Holes[0].Before, h.Holes[0].After, h.HeadTime}, []any{Stamp(96), Stamp(201), Stamp(296)})
+	Equal(t, "time before the hole", h.Holes[0].Before, Stamp(96))
+	Equal(t, "time after the hole", h.Holes[0].After, Stamp(201))
+	Equal(t, "time of the head", h.HeadTime, Stamp(296))
 }
 
 // The test uses a real disk, so the locks are real.
@@ -183,9 +191,11 @@ func TestReadersFollowAWriter(t *testing.T) {
 		for _, reader := range []*store.Archive{a, follower, fresh} {
 			Check(reader.Refresh())
 			v := reader.Named(Day1.Session)[0]
-			Equal(t, "not visible", ReadAll(t, v).Missing(Between(1, Seq(durable)+1)), "[]")
+			Equal(t, "not visible", ReadAll(t, v).Missing(Between(1, Seq(durable)+1)), nil)
 			report := Must(verify.Run(Ctx, reader, nil, nil))
-			Equal(t, "verify", []any{report.Faults, report.Recordings[0].HoleList, v.Info().State}, "[[] [] live]")
+			Equal(t, "verify: faults", report.Faults, nil)
+			Equal(t, "verify: hole list", report.Recordings[0].HoleList, nil)
+			Equal(t, "verify: state", v.Info().State, store.Live)
 		}
 		Check(fresh.Close())
 	}
@@ -208,8 +218,8 @@ func TestTwoWritersShareAnArchive(t *testing.T) {
 	Check(a.Close())
 	Check(b.LockChannel("itch"))
 	AddSegment(b, Day1, 50, 200)
-	Equal(t, "messages", ReadAll(t, Must(b.View(Day1))).Ranges(), "[1..199]")
-	Equal(t, "journals", Must(os.ReadDir(dir+"/journal")), "[]")
+	Equal(t, "messages", ReadAll(t, Must(b.View(Day1))).Ranges(), []moldcast.Range{Between(1, 200)})
+	Equal(t, "journals", Must(os.ReadDir(dir+"/journal")), nil)
 }
 
 func TestOpenRefusesOtherDirectories(t *testing.T) {
@@ -236,7 +246,8 @@ func TestCopiedRecordingContinues(t *testing.T) {
 	Must(vfs.Clone(source.MemFS, d.MemFS, "/a/recordings/itch", "/a/recordings/itch"))
 	AddSegment(b, Day1, 100, 200)
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Messages, report.Faults}, "[208 [recordings/itch/DAY1@1/000001.sst: the audit log does not have this segment, so nothing shows that it was recorded here]]")
+	Equal(t, "verify: messages", report.Messages, 208)
+	Equal(t, "verify: faults", Strings(report.Faults), []string{"recordings/itch/DAY1@1/000001.sst: the audit log does not have this segment, so nothing shows that it was recorded here"})
 }
 
 // A recording that was deleted by hand must not count as stored.
@@ -252,7 +263,8 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 		AddSegment(a, Day1, 1, 200)
 		Check(a.Close())
 		report := d.Verify()
-		Equal(t, "verify", []any{report.Verdict, report.Messages}, "[intact 199]")
+		Equal(t, "verify: verdict", report.Verdict, store.Intact)
+		Equal(t, "verify: messages", report.Messages, 199)
 	}
 }
 
@@ -284,7 +296,7 @@ func TestWorkDoesNotGrowWithHistory(t *testing.T) {
 	})
 	for _, q := range []Seq{1, 150, 350} {
 		_, n, _ := v.Append(nil, q, 1, 1400, true)
-		Equal(t, "messages", n, q/301)
+		Equal(t, "messages", n, int(q/301))
 	}
 	Check(a.Audit(store.AuditEntry{Event: store.AuditRepair}))
 }

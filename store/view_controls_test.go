@@ -53,13 +53,18 @@ func TestRecordingOfOnlyControls(t *testing.T) {
 		}
 	}, func(t *testing.T, a *store.Archive, v *store.View) {
 		Equal(t, "all marks are equal", slices.EqualFunc(controlsOf(v, 0), want, record.SameControl), true)
-		Equal(t, "marks from 1", controlsOf(v, 1), "[]")
+		Equal(t, "marks from 1", controlsOf(v, 1), nil)
 		d := Must(report.Show(a, Day1))
-		Equal(t, "counts", []any{d.FirstSeq, d.Unsequenced, d.Lines[0].Unsequenced, d.Lines[1].Unsequenced}, "[0 41 21 20]")
-		Equal(t, "times", []any{d.FirstTime, d.LastTime}, []any{Stamp(0).Time(), Stamp(50).Time()})
+		Equal(t, "first seq", d.FirstSeq, 0)
+		Equal(t, "unsequenced", d.Unsequenced, 41)
+		Equal(t, "unsequenced on line 0", d.Lines[0].Unsequenced, 21)
+		Equal(t, "unsequenced on line 1", d.Lines[1].Unsequenced, 20)
+		Equal(t, "first time", d.FirstTime, new(Stamp(0).Time()))
+		Equal(t, "last time", d.LastTime, new(Stamp(50).Time()))
 
 		report := Must(verify.Run(Ctx, a, nil, nil))
-		Equal(t, "verify", []any{report.Verdict, report.Faults}, "[intact []]")
+		Equal(t, "verify: verdict", report.Verdict, store.Intact)
+		Equal(t, "verify: faults", report.Faults, nil)
 	})
 }
 
@@ -79,11 +84,16 @@ func TestRecordingOfOnlyControlsIsContinuedAndPruned(t *testing.T) {
 	r.AddControl(later)
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 	i := d.Verify().Recordings[0]
-	Equal(t, "continued", []any{i.FirstSeq, i.Missing, i.Unsequenced, i.FirstTime}, []any{7, 0, 2, Stamp(7).Time()})
+	Equal(t, "continued: first seq", i.FirstSeq, 7)
+	Equal(t, "continued: missing", i.Missing, 0)
+	Equal(t, "continued: unsequenced", i.Unsequenced, 2)
+	Equal(t, "continued: first time", i.FirstTime, new(Stamp(7).Time()))
 	Equal(t, "marks", controlsOf(r.View(), 0), []moldcast.ControlPacket{unsequenced(1, 10), later})
 
 	Equal(t, "pruned segments", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 2)
-	Equal(t, "after pruning", []any{controlsOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Verdict}, "[[] 0 intact]")
+	Equal(t, "after pruning: control packets", controlsOf(r.View(), 0), nil)
+	Equal(t, "after pruning: unsequenced", r.View().Info().Unsequenced, 0)
+	Equal(t, "after pruning: verdict", d.Verify().Verdict, store.Intact)
 }
 
 func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
@@ -103,12 +113,15 @@ func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
 
 		a = d.Writer()
 		v := Must(a.View(Day1))
-		Equal(t, "read, lost", []any{len(controlsOf(v, 0)), v.Info().UnsequencedLost}, "[2 1]")
+		Equal(t, "read", len(controlsOf(v, 0)), 2)
+		Equal(t, "lost", v.Info().UnsequencedLost, 1)
 		Repair(a, Day1)
 		Check(a.Close())
 		report := d.Verify()
 		i := report.Recordings[0]
-		Equal(t, "after a repair", []any{report.Complete, i.Unsequenced, i.UnsequencedLost}, "[false 2 1]")
+		Equal(t, "after a repair: complete", report.Complete, false)
+		Equal(t, "after a repair: unsequenced", i.Unsequenced, 2)
+		Equal(t, "after a repair: unsequenced lost", i.UnsequencedLost, 1)
 	}
 }
 
@@ -126,7 +139,9 @@ func TestRefusedUnsequencedPacketsAreCounted(t *testing.T) {
 		Pass(time.Second)
 		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 		i := d.Verify().Recordings[0]
-		Equal(t, "stored, lost, dropped", []any{i.Unsequenced, i.UnsequencedLost, a.Health().Dropped}, "[1 3 3]")
+		Equal(t, "stored", i.Unsequenced, 1)
+		Equal(t, "lost", i.UnsequencedLost, 3)
+		Equal(t, "dropped", a.Health().Dropped, 3)
 	})
 }
 

@@ -26,7 +26,8 @@ func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
 	holes := v.Holes()
 	Equal(t, "outages of the first hole", len(v.Explain(holes[:1], nil)), 0)
 	Equal(t, "outages of the second", v.Explain(holes[1:], nil), store.Outages{{From: Stamp(3995).Time(), To: Stamp(4500).Time()}})
-	Equal(t, "times", []moldcast.Stamp{holes[1].Before, holes[1].After}, []moldcast.Stamp{Stamp(3995), Stamp(5000)})
+	Equal(t, "time before the hole", holes[1].Before, Stamp(3995))
+	Equal(t, "time after the hole", holes[1].After, Stamp(5000))
 	discontinuity := moldcast.Doubt{Reason: moldcast.Skipped, Range: Between(3999, 5001)}
 	Equal(t, "outages of a join", len(v.Explain(nil, []moldcast.Doubt{discontinuity})), 1)
 	holes[1].Reason = moldcast.Damaged

@@ -49,7 +49,8 @@ func TestChannelsShareOneSync(t *testing.T) {
 				t.Fatalf("after %d ms only %d is durable", q, durable(r))
 			}
 		}
-		Equal(t, "syncs in 500 ms, journals", []any{syncs.Load(), d.Journals()}, "[10 [1]]")
+		Equal(t, "syncs in 500 ms", syncs.Load(), 10)
+		Equal(t, "journals", d.Journals(), []uint64{1})
 	})
 }
 
@@ -64,26 +65,27 @@ func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
 	}
 	Check(a.Close())
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Verdict, report.Messages}, []any{store.Intact, 2 * (journal.MaxRuns + 5)})
+	Equal(t, "verify: verdict", report.Verdict, store.Intact)
+	Equal(t, "verify: messages", report.Messages, 2*(journal.MaxRuns+5))
 }
 
 func TestWhenJournalsAreSealed(t *testing.T) {
 	d := NewDisk()
 	d.Options.SegmentTime = 5 * time.Minute
 	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
-		after := func(wait time.Duration, journals string) {
+		after := func(wait time.Duration, journals []uint64) {
 			t.Helper()
 			Pass(wait)
 			Equal(t, "journals", d.Journals(), journals)
 		}
 		Fill(r, 1, 10)
-		after(299*time.Second, "[1]")
-		after(2*time.Second, "[]")
+		after(299*time.Second, []uint64{1})
+		after(2*time.Second, nil)
 		r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 10})
-		after(6*time.Second, "[]")
+		after(6*time.Second, nil)
 		Must(a.Record(Day2)).AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 1})
-		after(50*time.Second, "[3]")
-		after(10*time.Second, "[]")
+		after(50*time.Second, []uint64{3})
+		after(10*time.Second, nil)
 	})
 }
 
@@ -103,13 +105,18 @@ func TestFailedSealLosesNothing(t *testing.T) {
 			}
 			WantError(t, a.Health().SealErr, unix.EIO)
 			WantError(t, a.Seal(Ctx, nil), unix.EIO)
-			Equal(t, "storing", []any{durable(r), a.Health().Err, other.View().Info().Segments > 0}, "[3001 <nil> true]")
+			Equal(t, "storing: durable", durable(r), 3001)
+			Equal(t, "storing: error", a.Health().Err, nil)
+			Equal(t, "storing: has segments", other.View().Info().Segments > 0, true)
 			Equal(t, "after a crash", d.Crash(0).Verify().Messages, 6000)
 
 			d.Fail(nil, "")
 			Pass(store.MaxSealDelay)
 			report := d.Verify()
-			Equal(t, "after the retry", []any{a.Health().SealErr, d.Journals(), report.Faults, report.Messages}, "[<nil> [] [] 6000]")
+			Equal(t, "after the retry: seal error", a.Health().SealErr, nil)
+			Equal(t, "after the retry: journals", d.Journals(), nil)
+			Equal(t, "after the retry: faults", report.Faults, nil)
+			Equal(t, "after the retry: messages", report.Messages, 6000)
 		})
 	}
 }
@@ -125,7 +132,8 @@ func TestSegmentIsComparedBeforeTheJournalIsRemoved(t *testing.T) {
 		})
 		Fill(r, 1, 1000)
 		Equal(t, "error", strings.Contains(fmt.Sprint(a.Seal(Ctx, nil)), "differ from the journal"), true)
-		Equal(t, "kept", []any{d.Journals(), d.Verify().Messages}, "[[1] 999]")
+		Equal(t, "kept: journals", d.Journals(), []uint64{1})
+		Equal(t, "kept: messages", d.Verify().Messages, 999)
 	})
 }
 
@@ -147,7 +155,8 @@ func TestJournalFailureIsFinal(t *testing.T) {
 			d.Fail(nil, "")
 			Pass(time.Second)
 			_, err := r.Append(Packet(Day1, 20, 30))
-			Equal(t, name, []any{err != nil, durable(r)}, "[true 10]")
+			Equal(t, name+": has error", err != nil, true)
+			Equal(t, name+": durable", durable(r), 10)
 			<-a.Failed()
 			WantError(t, r.Close(), err)
 			WantError(t, a.Close(), err)
@@ -170,7 +179,8 @@ func TestFullDisk(t *testing.T) {
 			_, err := r.Append(Packet(Day1, 10, 20))
 			WantError(t, err, store.ErrDiskFull)
 			WantError(t, a.Health().Err, store.ErrDiskFull)
-			Equal(t, "room, error", []any{a.Room(), a.Err()}, "[false <nil>]")
+			Equal(t, "room", a.Room(), false)
+			Equal(t, "error", a.Err(), nil)
 			r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 30})
 
 			d.Fail(nil, "")
@@ -179,7 +189,9 @@ func TestFullDisk(t *testing.T) {
 			Fill(r, 10, 20)
 			Pass(time.Second)
 			report := d.Crash(0).Verify()
-			Equal(t, "afterwards", []any{a.Room(), report.Messages, report.Missing}, "[true 19 10]")
+			Equal(t, "afterwards: room", a.Room(), true)
+			Equal(t, "afterwards: messages", report.Messages, 19)
+			Equal(t, "afterwards: missing", report.Missing, 10)
 		})
 	}
 }
@@ -203,11 +215,16 @@ func TestAppendDoesNotWaitForTheDisk(t *testing.T) {
 		}
 		Pass(time.Minute)
 		_, n, readErr := r.View().Append(nil, 1, 3000, 1<<20, false)
-		got := []any{err, durable(r), a.Room(), n, readErr}
+		durableThen, hadRoom := durable(r), a.Room()
 		close(resume)
-		Equal(t, "while the disk hangs", got, []any{store.ErrBusy, 10, false, 3000, nil})
+		Equal(t, "while the disk hangs: the error is ErrBusy itself", err == store.ErrBusy, true)
+		Equal(t, "while the disk hangs: durable", durableThen, 10)
+		Equal(t, "while the disk hangs: room", hadRoom, false)
+		Equal(t, "while the disk hangs: messages read", n, 3000)
+		Equal(t, "while the disk hangs: read error", readErr, nil)
 		Pass(time.Second)
-		Equal(t, "afterwards", []any{a.Room(), r.Unsynced()}, "[true []]")
+		Equal(t, "afterwards: room", a.Room(), true)
+		Equal(t, "afterwards: unsynced", r.Unsynced(), nil)
 	})
 }
 
@@ -276,7 +293,8 @@ func TestRefusedMessagesAreMissing(t *testing.T) {
 		Equal(t, "it reaches into the loss", moldcast.StampOf(*d.Verify().Recordings[0].Latest) >= Stamp(10), true)
 		Fill(r, 50, 60)
 		Check(a.Seal(Ctx, nil))
-		Equal(t, "missing, acknowledged", []any{d.Verify().Missing, r.Durable()}, "[40 1..9]")
+		Equal(t, "missing", d.Verify().Missing, 40)
+		Equal(t, "acknowledged", r.Durable(), Between(1, 10))
 	})
 }
 
@@ -324,13 +342,14 @@ func TestCompareRecentUsesOnlyMemory(t *testing.T) {
 	defer a.Close()
 	r, msgs := Must(a.Record(Day1)), Packet(Day1, 5, 15).Msgs
 	Must(r.Append(Packet(Day1, 1, 10)))
-	compare := func(first Seq) (counts [2]int) {
-		counts[0], counts[1] = r.View().CompareRecent(first, msgs)
-		return counts
+	type counts struct{ same, different int }
+	compare := func(first Seq) (c counts) {
+		c.same, c.different = r.View().CompareRecent(first, msgs)
+		return c
 	}
-	Equal(t, "same bytes", compare(5), [2]int{5, 0})
-	Equal(t, "other bytes", compare(6), [2]int{0, 4})
+	Equal(t, "same bytes", compare(5), counts{same: 5})
+	Equal(t, "other bytes", compare(6), counts{different: 4})
 	Equal(t, "allocations", testing.AllocsPerRun(1000, func() { compare(5) }), 0)
 	Check(r.Close())
-	Equal(t, "closed", compare(5), [2]int{})
+	Equal(t, "closed", compare(5), counts{})
 }

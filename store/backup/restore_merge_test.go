@@ -41,11 +41,11 @@ func TestARepairOfTheBucketReplacesALostSegmentButNoPrunedOne(t *testing.T) {
 	Check(upload(d, bucketURL, 0))
 	server.Remove(s3test.Plain, server.Objects(s3test.Plain, "-201.sst")[0].Key)
 	repairBucket()
-	Equal(t, "faults", restore(d, "/r", bucketURL).Faults, "[]")
+	EqualText(t, "faults", restore(d, "/r", bucketURL).Faults, "[]")
 	Equal(t, "messages", messagesIn(t, d, "/r", Day1), "[1..300]")
 	pruneAll(d, "/a")
 	r := restore(d, "/pruned", "/a", bucketURL)
-	Equal(t, "messages, faults", []any{r.Messages, r.Faults}, "[0 []]")
+	EqualText(t, "messages, faults", []any{r.Messages, r.Faults}, "[0 []]")
 }
 
 // goBack replaces /a by /old, and gives it the newest audit log.
@@ -102,7 +102,7 @@ func TestWhatNoRepairPlacesIsKeptWithADoubt(t *testing.T) {
 	_, err := restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: store.ErrUnavailable}}, "/a", "/new", "/b")
 	Equal(t, "an outage fails the restore", errors.Is(err, store.ErrUnavailable), true)
 	r := Must(restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: errors.New("refused")}}, "/a", "/new", "/b"))
-	Equal(t, "messages, holds, faults, verdict", []any{r.Messages, r.Holds, len(r.Faults), d.Verify().Verdict}, "[300 2 1 unverified]")
+	EqualText(t, "messages, holds, faults, verdict", []any{r.Messages, r.Holds, len(r.Faults), d.Verify().Verdict}, "[300 2 1 unverified]")
 }
 
 func TestAnUnreadableRestIsAHoleOfItsDate(t *testing.T) {
@@ -140,7 +140,7 @@ func TestAnUnfinishedUploadOfAnotherHistoryIsRestoredOrMissed(t *testing.T) {
 		Check(d.Rename("/a", "/new"))
 		r := restore(d, "/a", "/new", url)
 		isMissed := d.Verify().Verdict == store.Incomplete
-		Equal(t, fmt.Sprint(writes, " writes: restored, missed, reported"), []bool{r.Messages == 300, isMissed, len(r.Faults) > 0}, []bool{isUploaded, isLogged && !isUploaded, isMissed})
+		EqualText(t, fmt.Sprint(writes, " writes: restored, missed, reported"), []bool{r.Messages == 300, isMissed, len(r.Faults) > 0}, []bool{isUploaded, isLogged && !isUploaded, isMissed})
 	}
 }
 
@@ -158,9 +158,9 @@ func TestEachPrunedMessageReturnsOnce(t *testing.T) {
 			}
 			r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/a", "/b"))
 			what := fmt.Sprint(firsts, isLastPruned)
-			Equal(t, what+": messages, still pruned", []uint64{r.Messages, r.StillPruned}, []Seq{slices.Max(firsts) + 99, 0})
+			EqualText(t, what+": messages, still pruned", []uint64{r.Messages, r.StillPruned}, []Seq{slices.Max(firsts) + 99, 0})
 			if len(firsts) == 2 {
-				Equal(t, what+": faults", r.Faults, "[]")
+				EqualText(t, what+": faults", r.Faults, "[]")
 				stateOf(t, d, "/r")
 			}
 		}
@@ -197,7 +197,7 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 			}
 		}
 		restore(d, "/after", url)
-		Equal(t, held+": before, after, in the bucket", []int{len(datesIn("/before")), len(datesIn("/after")), len(datesIn(url))}, "[1 1 1]")
+		EqualText(t, held+": before, after, in the bucket", []int{len(datesIn("/before")), len(datesIn("/after")), len(datesIn(url))}, "[1 1 1]")
 
 		a = Must(bucket.Open(url, bucket.Options{Options: d.Options}))
 		Check(errors.Join(a.ReleaseDate(store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
@@ -222,7 +222,7 @@ func TestARunningCloneTakesNothingFromARestore(t *testing.T) {
 		Check(upload(clone, url, 0))
 
 		r := restore(d, "/a", "/b", url)
-		Equal(t, "all messages, ours", []any{r.Messages, messagesIn(t, d, "/a", Day1)}, []any{want, "[1..200]"})
+		EqualText(t, "all messages, ours", []any{r.Messages, messagesIn(t, d, "/a", Day1)}, []any{want, "[1..200]"})
 		Equal(t, "on hold", Must(d.Reader().View(Day1)).Info().Hold != nil, true)
 		for _, node := range []*Disk{clone, d} {
 			id := Must(node.Reader().ID())

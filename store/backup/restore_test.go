@@ -86,8 +86,8 @@ func messagesIn(t *testing.T, d *Disk, dir string, ref store.Ref) string {
 func TestARestoreTakesTheNewestStateInAnyOrder(t *testing.T) {
 	for _, from := range [][]string{{"/a"}, {"/a", "/b"}, {"/b", "/a"}} {
 		d := changedSinceBackup(t)
-		Equal(t, "faults", restore(d, "/r", from...).Faults, "[]")
-		Equal(t, "state", stateOf(t, d, "/r"), stateOf(t, d, "/a"))
+		EqualText(t, "faults", restore(d, "/r", from...).Faults, "[]")
+		EqualText(t, "state", stateOf(t, d, "/r"), stateOf(t, d, "/a"))
 		mirror(t, d, "/r", "/b")
 	}
 }
@@ -101,10 +101,10 @@ func TestARestoreTakesEachFileFromASourceThatHasItIntact(t *testing.T) {
 			d := Sample()
 			mirror(t, d, "/a", "/b")
 			do(d)
-			Equal(t, name+" "+harm, restore(d, "/r", "/a", "/b").Faults, "[]")
-			Equal(t, name+" "+harm, stateOf(t, d, "/r"), stateOf(t, d, "/b"))
+			EqualText(t, name+" "+harm, restore(d, "/r", "/a", "/b").Faults, "[]")
+			EqualText(t, name+" "+harm, stateOf(t, d, "/r"), stateOf(t, d, "/b"))
 			if len(restore(d, "/alone", "/a").Faults) == 0 {
-				Equal(t, name+" "+harm+", without a fault", stateOf(t, d, "/alone"), stateOf(t, d, "/b"))
+				EqualText(t, name+" "+harm+", without a fault", stateOf(t, d, "/alone"), stateOf(t, d, "/b"))
 			}
 		}
 	}
@@ -116,7 +116,7 @@ func TestARestoreNamesALostJournalWhateverTheLogSaysOfIt(t *testing.T) {
 		d := SampleWith(state)
 		mirror(t, d, "/a", "/b")
 		Check(d.Remove("/a/" + name))
-		Equal(t, string(state)+", with a backup", restore(d, "/r", "/a", "/b").Faults, "[]")
+		EqualText(t, string(state)+", with a backup", restore(d, "/r", "/a", "/b").Faults, "[]")
 		if faults := restore(d, "/alone", "/a").Faults; len(faults) != 1 || faults[0].File != name {
 			t.Errorf("%s: the faults are %v", state, faults)
 		}
@@ -130,9 +130,9 @@ func TestAnIdleJournalThatTheBucketLacksIsReportedOnce(t *testing.T) {
 	a := Must(bucket.Open("/a", bucket.Options{Options: d.Options, URL: bucketURL}))
 	Check(errors.Join(bucket.Upload(Ctx, a, nil), a.Close()))
 	isJournal := func(f store.Fault) bool { return f.File == disk.JournalName(3) }
-	Equal(t, "reported", slices.ContainsFunc(restore(d, "/r", bucketURL).Faults, isJournal), true)
+	EqualText(t, "reported", slices.ContainsFunc(restore(d, "/r", bucketURL).Faults, isJournal), true)
 	mirror(t, d, "/r", "/b")
-	Equal(t, "reported again", slices.ContainsFunc(restore(d, "/again", "/b").Faults, isJournal), false)
+	EqualText(t, "reported again", slices.ContainsFunc(restore(d, "/again", "/b").Faults, isJournal), false)
 }
 
 func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
@@ -149,7 +149,7 @@ func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
 		if _, err := restoreWith(crashed, RestoreOptions{}, "/r", "/a"); err != nil && !strings.Contains(err.Error(), "has an archive already") {
 			t.Fatal(err)
 		}
-		Equal(t, "state", stateOf(t, crashed, "/r"), stateOf(t, crashed, "/a"))
+		EqualText(t, "state", stateOf(t, crashed, "/r"), stateOf(t, crashed, "/a"))
 	}
 }
 
@@ -157,9 +157,9 @@ func TestARestoreNeitherOverwritesNorMixesArchives(t *testing.T) {
 	d := Sample()
 	Must(vfs.Clone(Sample().MemFS, d.MemFS, "/a", "/other"))
 	_, err := restoreWith(d, RestoreOptions{}, "/other", "/a")
-	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "has an archive already"), true)
+	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "has an archive already"), true)
 	_, err = restoreWith(d, RestoreOptions{}, "/r", "/a", "/other")
-	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "different archives"), true)
+	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "different archives"), true)
 }
 
 func TestPrunedSegmentsReturnOnlyOnRequest(t *testing.T) {
@@ -170,15 +170,15 @@ func TestPrunedSegmentsReturnOnlyOnRequest(t *testing.T) {
 	before := stateOf(t, d, "/a")
 	Check(record(d, func(a *store.Archive) { Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")) }))
 	mirror(t, d, "/a", "/b")
-	Equal(t, "faults", restore(d, "/without", "/b").Faults, "[]")
-	Equal(t, "without the option", stateOf(t, d, "/without"), stateOf(t, d, "/a"))
+	EqualText(t, "faults", restore(d, "/without", "/b").Faults, "[]")
+	EqualText(t, "without the option", stateOf(t, d, "/without"), stateOf(t, d, "/a"))
 
 	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/with", "/b"))
-	Equal(t, "unpruned, faults", []int{r.Unpruned, len(r.Faults)}, "[2 0]")
-	Equal(t, "with the option", stateOf(t, d, "/with"), before)
+	EqualText(t, "unpruned, faults", []int{r.Unpruned, len(r.Faults)}, "[2 0]")
+	EqualText(t, "with the option", stateOf(t, d, "/with"), before)
 	mirror(t, d, "/with", "/b")
 	restore(d, "/again", "/b", "/a")
-	Equal(t, "after the next loss", stateOf(t, d, "/again"), before)
+	EqualText(t, "after the next loss", stateOf(t, d, "/again"), before)
 }
 
 func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
@@ -188,22 +188,22 @@ func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
 	want := stateOf(t, d, "/a")
 	Check(upload(d, bucketURL, time.Nanosecond))
 	Must(run(d, "/a", "/b"))
-	Equal(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
-	Equal(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, "[]")
+	EqualText(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
+	EqualText(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, "[]")
 	r := Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/small", "/b", bucketURL))
-	Equal(t, "left in the bucket", []any{r.InBucket, r.Faults, messagesIn(t, d, "/small", Day1)}, "[1 [] [1..100]]")
+	EqualText(t, "left in the bucket", []any{r.InBucket, r.Faults, messagesIn(t, d, "/small", Day1)}, "[1 [] [1..100]]")
 
 	for _, o := range server.Objects(s3test.Plain, "") {
 		server.Remove(s3test.Plain, o.Key)
 	}
-	Equal(t, "faults with the backup", restore(d, "/restored", "/b").Faults, "[]")
+	EqualText(t, "faults with the backup", restore(d, "/restored", "/b").Faults, "[]")
 	Check(d.RemoveAll("/a"))
 	Must(run(d, "/b", "/a"))
 	for _, dir := range []string{"/fetched", "/restored", "/a"} {
-		Equal(t, dir, stateOf(t, d, dir), want)
+		EqualText(t, dir, stateOf(t, d, dir), want)
 	}
 	Check(upload(d, bucketURL, 0))
-	Equal(t, "in the new bucket", messagesIn(t, d, bucketURL, Day1), "[1..100]")
+	EqualText(t, "in the new bucket", messagesIn(t, d, bucketURL, Day1), "[1..100]")
 }
 
 func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
@@ -219,10 +219,10 @@ func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
 		Check(a.Close())
 		addSegment(d, 101, 201)
 		Check(upload(d, url, 0))
-		Equal(t, "faults", restore(d, "/r", url, "/b").Faults, "[]")
-		Equal(t, "messages", messagesIn(t, d, "/r", Day1), "[101..200]")
+		EqualText(t, "faults", restore(d, "/r", url, "/b").Faults, "[]")
+		EqualText(t, "messages", messagesIn(t, d, "/r", Day1), "[101..200]")
 		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/all", url, "/b"))
-		Equal(t, "with the pruned ones", messagesIn(t, d, "/all", Day1), "[1..200]")
+		EqualText(t, "with the pruned ones", messagesIn(t, d, "/all", Day1), "[1..200]")
 	}
 }
 
@@ -260,10 +260,10 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 
 		r := restore(d, "/a", "/b", url)
 		what := fmt.Sprint("after ", writes, " writes, with ", r.Faults)
-		Equal(t, what, messagesIn(t, d, "/a", Day1), map[bool]string{false: "[1..150]", true: "[1..200]"}[has("-201.sst")])
-		Equal(t, what, messagesIn(t, d, "/a", Day2), map[bool]string{false: "[1..50]", true: "[1..90]"}[has("-91.sst")])
+		EqualText(t, what, messagesIn(t, d, "/a", Day1), map[bool]string{false: "[1..150]", true: "[1..200]"}[has("-201.sst")])
+		EqualText(t, what, messagesIn(t, d, "/a", Day2), map[bool]string{false: "[1..50]", true: "[1..90]"}[has("-91.sst")])
 		knowsOfLoss := has(".copy") && !has("-91.sst")
-		Equal(t, what+": hold, faults, sound", []bool{r.Holds == 1, len(r.Faults) > 0, d.Verify().Verdict.Sound()}, []bool{has(".copy"), knowsOfLoss, !knowsOfLoss})
+		EqualText(t, what+": hold, faults, sound", []bool{r.Holds == 1, len(r.Faults) > 0, d.Verify().Verdict.Sound()}, []bool{has(".copy"), knowsOfLoss, !knowsOfLoss})
 
 		before := server.Objects(s3test.Plain, ".sst")
 		server.Requests()
@@ -278,14 +278,14 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 				t.Errorf("%s: %s is uploaded twice", what, request.Path)
 			}
 		}
-		Equal(t, what+": ID", Must(d.Reader().ID()), id)
-		Equal(t, what+": in the bucket", messagesIn(t, d, url, Day1), "[1..300]")
+		EqualText(t, what+": ID", Must(d.Reader().ID()), id)
+		EqualText(t, what+": in the bucket", messagesIn(t, d, url, Day1), "[1..300]")
 		stateOf(t, d, "/a")
 		reader := Must(bucket.Open(url, bucket.Options{}))
-		Equal(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
+		EqualText(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
 		Check(reader.Close())
-		Equal(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, "[]")
-		Equal(t, what+": faults of the next restore", restore(d, "/again", url).Faults, "[]")
+		EqualText(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, "[]")
+		EqualText(t, what+": faults of the next restore", restore(d, "/again", url).Faults, "[]")
 	}
 }
 
@@ -299,13 +299,13 @@ func TestARestoreAddsAnotherHistory(t *testing.T) {
 	Must(run(d, "/old", "/a"))
 	addSegment(d, 201, 301)
 	Check(upload(d, bucketURL, time.Nanosecond))
-	Equal(t, "in the bucket", messagesIn(t, d, bucketURL, Day1), "[1..300]")
+	EqualText(t, "in the bucket", messagesIn(t, d, bucketURL, Day1), "[1..300]")
 
 	_, err := restoreWith(d, RestoreOptions{}, "/r", bucketURL)
 	newest := bucketURL + "/" + Must(d.Reader().ID())
-	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
+	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
 	r := restore(d, "/r", "/old", newest)
-	Equal(t, "restored, faults", []any{messagesIn(t, d, "/r", Day1), r.Faults}, "[[1..300] []]")
+	EqualText(t, "restored, faults", []any{messagesIn(t, d, "/r", Day1), r.Faults}, "[[1..300] []]")
 }
 
 func pruneAll(d *Disk, name string) {
@@ -325,10 +325,10 @@ func TestKeepLocalLeavesWhatARestoreHasBroughtBack(t *testing.T) {
 		Check(d.RemoveAll("/a"))
 		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/a", from...))
 		Check(upload(d, bucketURL, time.Nanosecond))
-		Equal(t, "after an upload", messagesIn(t, d, "/a", Day1), "[1..100]")
+		EqualText(t, "after an upload", messagesIn(t, d, "/a", Day1), "[1..100]")
 	}
 	Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/again", "/a", bucketURL))
-	Equal(t, "after the next loss", messagesIn(t, d, "/again", Day1), "[1..100]")
+	EqualText(t, "after the next loss", messagesIn(t, d, "/again", Day1), "[1..100]")
 }
 
 func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
@@ -343,9 +343,9 @@ func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
 	}))
 	pruneAll(d, "/a")
 	mirror(t, d, "/a", "/b")
-	Equal(t, "without the option", restore(d, "/without", "/b").Messages, 0)
+	EqualText(t, "without the option", restore(d, "/without", "/b").Messages, 0)
 	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
-	Equal(t, "faults, still pruned, messages", []any{r.Faults, r.StillPruned, messagesIn(t, d, "/r", Day1)}, "[[] 50 [1..150]]")
+	EqualText(t, "faults, still pruned, messages", []any{r.Faults, r.StillPruned, messagesIn(t, d, "/r", Day1)}, "[[] 50 [1..150]]")
 }
 
 // addAs stores the messages of one recording under the name of another.
@@ -369,7 +369,7 @@ func TestAPrunedTakeThatIsHeldAgainStaysPruned(t *testing.T) {
 		addAs(d, second, content, 1)
 		Must(run(d, "/a", "/b"))
 		r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
-		Equal(t, "messages, still pruned, faults", []any{r.Messages, r.StillPruned, len(r.Faults)}, []int{want, 0, 0})
+		EqualText(t, "messages, still pruned, faults", []any{r.Messages, r.StillPruned, len(r.Faults)}, []int{want, 0, 0})
 	}
 }
 
@@ -391,7 +391,7 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, content, 1)
 		r := restore(d, "/r", "/a", "/b")
 		a := Must(store.Open("/r", d.Options))
-		Equal(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(a.DateHolds())), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
+		EqualText(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(a.DateHolds())), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
 		Check(a.Close())
 	}
 }
@@ -407,10 +407,10 @@ func TestARestoreHasTheRepairsAndHoldsOfTheBucket(t *testing.T) {
 	repairBucket()
 	for i, url := range []string{bucketURL, bucketURL + "/" + Must(d.Reader().ID())} {
 		r := restore(d, fmt.Sprint("/r", i), url)
-		Equal(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 0]")
-		Equal(t, "restored", messagesIn(t, d, fmt.Sprint("/r", i), Day1), "[1..300]")
+		EqualText(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 0]")
+		EqualText(t, "restored", messagesIn(t, d, fmt.Sprint("/r", i), Day1), "[1..300]")
 		stateOf(t, d, fmt.Sprint("/r", i))
 	}
 	addSegment(d, 101, 201)
-	Equal(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, "[]")
+	EqualText(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, "[]")
 }

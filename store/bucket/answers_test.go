@@ -57,8 +57,8 @@ func TestNewVersionIDsAreNoDamage(t *testing.T) {
 		copied.Put(s3test.Locked, o.Key, old.Read(s3test.Locked, o.Key))
 	}
 	a := openURL(t, "/a", n.options())
-	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), "[1..100]")
-	Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
+	EqualText(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), "[1..100]")
+	EqualText(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
 	Check(a.Hold(Day1, "case", "test"))
 	Check(Upload(Ctx, a, nil))
 	object := s3.Object{Key: copied.Objects(s3test.Locked, ".sst")[0].Key}
@@ -80,7 +80,7 @@ func wantNoDamage(t *testing.T, name string, o Options) {
 	if err != nil && !errors.Is(err, store.ErrNotArchive) { // A page in the place of a listing shows no object.
 		WantError(t, err, store.ErrUnavailable)
 	}
-	Equal(t, "faults", report.Faults, "[]")
+	EqualText(t, "faults", report.Faults, "[]")
 }
 
 func TestAnOddAnswerIsNeverDamage(t *testing.T) {
@@ -187,7 +187,7 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 	for _, name := range []string{"DAY1", "itch/DAY1@1"} {
 		s.Requests()
 		v := Must(openURL(t, plainURL, Options{Names: []string{name}}).View(Day1))
-		Equal(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
+		EqualText(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
 		requests := len(s.Requests())
 		Equal(t, fmt.Sprint(requests, " requests are few"), requests < 10, true)
 	}
@@ -213,8 +213,8 @@ func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
 	requests := func() int {
 		s.Requests()
 		v := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
-		Equal(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
-		Equal(t, "verdict", v.Info().Verdict, "intact")
+		EqualText(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
+		EqualText(t, "verdict", v.Info().Verdict, "intact")
 		return len(s.Requests())
 	}
 	with := requests()

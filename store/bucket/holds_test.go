@@ -119,7 +119,7 @@ func TestAHoldReachesTheBucketOrFails(t *testing.T) {
 			Check(n.upload(0, 0))
 			c.before(n)
 			err := n.hold(Day1)
-			Equal(t, fmt.Sprintf("no error (%v), held", err), []bool{err == nil, isHeld(t, url)}, []bool{c.arrives, c.arrives})
+			EqualText(t, fmt.Sprintf("no error (%v), held", err), []bool{err == nil, isHeld(t, url)}, []bool{c.arrives, c.arrives})
 
 			// The advice of the command always works, and the log in the bucket is unbroken.
 			if err != nil {
@@ -167,7 +167,7 @@ func TestAReplacedViewIsNotPruned(t *testing.T) {
 		s.Remove(s3test.Plain, o.Key)
 	}
 	Check(errors.Join(second.hold(Day1), a.Backend().(*catalog).refreshNow()))
-	Equal(t, "replaced, kept", []bool{a.Loaded(Day1) != old, old.Protection().Damaged != nil}, "[true true]")
+	EqualText(t, "replaced, kept", []bool{a.Loaded(Day1) != old, old.Protection().Damaged != nil}, "[true true]")
 	Equal(t, "the new one is held", a.Loaded(Day1).Protection().Hold != nil, true)
 }
 
@@ -214,7 +214,7 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 		reasons = append(reasons, cmp.Or(v.Protection().Hold, new(store.Hold)).Reason)
 	}
 	slices.Sort(reasons)
-	Equal(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
+	EqualText(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
 }
 
 // The parts of two nodes are joined by one segment. Without it, they look like two takes.
@@ -234,7 +234,7 @@ func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
 		Check(prune(url, Options{}))
 		second := store.Ref{Channel: Day1.Channel, Session: Day1.Session, Take: 2}
 		a := openURL(t, url, Options{})
-		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
+		EqualText(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
 
 		Equal(t, name+": its release fails", a.Release(second, "closed", "me") != nil, true)
 		Check(a.Release(Day1, "closed", "me"))
@@ -251,7 +251,7 @@ func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
 	Must(r.Append(Packet(Day2, 1, 11)))
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
 	report := Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me"))
-	Equal(t, "held, deleted", []int{len(report.Held), len(report.Items)}, "[1 1]")
+	EqualText(t, "held, deleted", []int{len(report.Held), len(report.Items)}, "[1 1]")
 }
 
 func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
@@ -272,7 +272,7 @@ func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
 	})
 	n := newNode(plainURL)
 	Check(n.upload(1, 101))
-	Equal(t, "the hold and the upload fail", []bool{n.hold(Day1) != nil, n.upload(101, 201) != nil}, "[true true]")
+	EqualText(t, "the hold and the upload fail", []bool{n.hold(Day1) != nil, n.upload(101, 201) != nil}, "[true true]")
 	wantInBucket(t, plainURL, Between(1, 201))
 }
 
@@ -418,7 +418,7 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	a := openURL(t, plainURL, Options{})
 	Equal(t, "the reason", a.Loaded(Day1).Protection().Hold.Reason, "case 17")
 	report := Must(verify.Run(Ctx, a, nil, nil))
-	Equal(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
+	EqualText(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
 	Check(a.Release(Day1, "closed", "me"))
 	Equal(t, "held", isHeld(t, plainURL), false)
 }
@@ -447,7 +447,7 @@ func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
 		entries, breaks, err := openURL(t, plainURL, Options{}).AuditLog()
 		Check(err)
 		lines := bytes.Count(n.Read(disk.AuditFile), []byte{'\n'})
-		Equal(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, []int{lines, 0})
+		EqualText(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, []int{lines, 0})
 	}
 }
 
@@ -471,7 +471,7 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 			Equal(t, prefix+": the prune fails", prune(n.url, Options{}) != nil, true)
 			left := objectsBelow(s, prefix)
 			maps.DeleteFunc(left, func(key string, _ []byte) bool { return path.Ext(key) != disk.SegmentSuffix })
-			Equal(t, prefix+": segments", []int{len(left.with("DAY1@")), len(left.with("DAY2@"))}, []int{day1, day2})
+			EqualText(t, prefix+": segments", []int{len(left.with("DAY1@")), len(left.with("DAY2@"))}, []int{day1, day2})
 		}
 		wantAfterPrune(3, 3)
 
@@ -480,7 +480,7 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Sort(a.Loaded(Day1), verify.Proof{})
 		Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "me", "case 17"))
 		after := openURL(t, n.url, Options{}).Loaded(Day2).Info()
-		Equal(t, prefix+": the other recording", []any{after.Verdict, after.Faults}, []any{store.Incomplete, before.Faults})
+		EqualText(t, prefix+": the other recording", []any{after.Verdict, after.Faults}, []any{store.Incomplete, before.Faults})
 		wantAfterPrune(0, 3)
 	}
 }

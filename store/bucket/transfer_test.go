@@ -179,7 +179,7 @@ func TestAPrunedSegmentOfAnotherArchiveCostsNoMessage(t *testing.T) {
 	clone.keepLocal = time.Nanosecond
 	Check(clone.upload(1, 101))
 	wantInBucket(t, plainURL, Between(1, 101))
-	Equal(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), "[1..100]")
+	EqualText(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), "[1..100]")
 }
 
 // Without the audit logs, only the objects show that the disk has gone back in time.
@@ -196,7 +196,7 @@ func TestAnotherSegmentUnderOurKeyIsKept(t *testing.T) {
 	before := s.Read(s3test.Plain, key)
 	clone.keepLocal = time.Nanosecond
 	Check(clone.upload(1, 101))
-	Equal(t, "unchanged, objects", []any{slices.Equal(s.Read(s3test.Plain, key), before), len(s.Objects(s3test.Plain, ".sst"))}, "[true 2]")
+	EqualText(t, "unchanged, objects", []any{slices.Equal(s.Read(s3test.Plain, key), before), len(s.Objects(s3test.Plain, ".sst"))}, "[true 2]")
 }
 
 func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
@@ -226,7 +226,7 @@ func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 		Check(a.Close())
 		a = openURL(t, "/a", n.options())
 		err := Upload(Ctx, a, nil)
-		Equal(t, fmt.Sprint(c, ": error, local copy"), []bool{err != nil, n.hasLocalCopy()}, "[true true]")
+		EqualText(t, fmt.Sprint(c, ": error, local copy"), []bool{err != nil, n.hasLocalCopy()}, "[true true]")
 		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), a.Loaded(Day2).Segments()[0].State, store.Moved)
 	}
 }
@@ -253,7 +253,7 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	for name, a := range readers {
 		for range 2 { // The stored findings must not return.
 			Check(a.Backend().(*catalog).refreshNow())
-			Equal(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), "[1..300]")
+			EqualText(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), "[1..300]")
 			Equal(t, name+": verdict", a.Loaded(Day1).Info().Verdict, store.Complete)
 		}
 	}

@@ -124,12 +124,12 @@ func TestDiffFollowsTheModel(t *testing.T) {
 			}
 		}
 		r := diffOf(here, there)
-		Equal(t, "only here", seqsOf(r.OnlyHere), onlyHere)
-		Equal(t, "only there", seqsOf(r.OnlyThere), onlyThere)
-		Equal(t, "neither", seqsOf(r.Neither), neither)
-		Equal(t, "different", seqsOf(r.Different), different)
+		EqualText(t, "only here", seqsOf(r.OnlyHere), onlyHere)
+		EqualText(t, "only there", seqsOf(r.OnlyThere), onlyThere)
+		EqualText(t, "neither", seqsOf(r.Neither), neither)
+		EqualText(t, "different", seqsOf(r.Different), different)
 		Equal(t, "equal", int(r.Equal), len(x)-len(onlyHere)-len(different))
-		Equal(t, "lead", r.Lead, leadOf(leads))
+		EqualText(t, "lead", r.Lead, leadOf(leads))
 		Equal(t, "same", r.Outcome == compare.Same, len(x) > 0 && len(onlyHere)+len(onlyThere)+len(different) == 0)
 		if len(different) > 0 {
 			Equal(t, "first", r.First.Seq, different[0])
@@ -161,7 +161,7 @@ func TestDiffCountsTheRangesThatItDoesNotList(t *testing.T) {
 		odd = append(odd, Packet(Day1, q, q+1))
 	}
 	spans := diffOf(viewOf(t, Packet(Day1, 1, 300)), viewOf(t, odd...)).OnlyHere
-	Equal(t, "listed, ranges, messages", fmt.Sprint(len(spans.List), spans.Ranges, spans.Messages), "100 149 149")
+	EqualText(t, "listed, ranges, messages", fmt.Sprint(len(spans.List), spans.Ranges, spans.Messages), "100 149 149")
 }
 
 // sealed returns a disk with one segment for each pair of first and next.
@@ -186,9 +186,9 @@ func TestDiffExplainsWhatASideLacks(t *testing.T) {
 	PruneOldest(there.Archive())
 	Check(there.Refresh())
 	r := diffOf(open(t, sealed(1, 61)), there)
-	Equal(t, "only here", fmt.Sprint(r.OnlyHere.List), "[{1 10  before_late_join} {11 20  pruned} {31 40  not_captured} {51 60  after_end}]")
+	EqualText(t, "only here", fmt.Sprint(r.OnlyHere.List), "[{1 10  before_late_join} {11 20  pruned} {31 40  not_captured} {51 60  after_end}]")
 	r = diffOf(viewOf(t, Packet(Day1, 1, 5)), viewOf(t, Packet(Day1, 1, 9)))
-	Equal(t, "only there", fmt.Sprint(r.OnlyThere.List), "[{5 8 still_live }]")
+	EqualText(t, "only there", fmt.Sprint(r.OnlyThere.List), "[{5 8 still_live }]")
 }
 
 func TestOnlyTheNewestMessagesOfALiveSideAreNoDifference(t *testing.T) {
@@ -286,7 +286,7 @@ func TestPairs(t *testing.T) {
 		for _, p := range Must(compare.Pairs(Ctx, siteOf(t, c.here), siteOf(t, c.there))) {
 			got = append(got, nameOf(p.Here)+":"+nameOf(p.There))
 		}
-		Equal(t, c.here+" with "+c.there, fmt.Sprint(got), c.want)
+		EqualText(t, c.here+" with "+c.there, fmt.Sprint(got), c.want)
 	}
 	site := siteOf(t, "a/S=1")
 	if _, err := compare.Pairs(Ctx, site, site); !errors.Is(err, compare.ErrItself) {

@@ -81,7 +81,7 @@ func TestEachListedRecordingCanBeOpened(t *testing.T) {
 		Equal(t, "it lists several", len(list) > 1, true)
 		for _, info := range list {
 			r := Must(reader.Open(archive, info.Name))
-			Equal(t, info.Name, r.Info(), info)
+			EqualText(t, info.Name, r.Info(), info)
 			Check(r.Close())
 		}
 	}
@@ -99,7 +99,7 @@ func twoDays(t *testing.T) string {
 }
 
 func TestListDescribesARecording(t *testing.T) {
-	Equal(t, "info", Must(reader.List(twoDays(t)))[0], reader.Info{
+	EqualText(t, "info", Must(reader.List(twoDays(t)))[0], reader.Info{
 		Name: "itch/DAY1", Channel: "itch", Session: "DAY1", Take: 1, Feed: "moldudp64", State: "stopped", Verdict: "incomplete",
 		FirstTime: Stamp(1).Time(), LastTime: Stamp(26).Time(), FirstSeq: 1, HeadSeq: 31, Messages: 20, Missing: 10,
 	})
@@ -110,7 +110,7 @@ func TestOpenAcceptsTheNamesOfTheCommands(t *testing.T) {
 	date := Stamp(1).Time().Local().Format(time.DateOnly)
 	for name, want := range map[string]store.Ref{"latest": Day2, "itch/latest": Day1, date: Day1, "itch/" + date: Day1, "other": Day2} {
 		r := Must(reader.Open(dir, name))
-		Equal(t, name, r.Info().Name, want)
+		EqualText(t, name, r.Info().Name, want)
 		Check(r.Close())
 	}
 	_, err := reader.Open(dir, "other/"+date)
@@ -151,6 +151,6 @@ func TestADateYieldsOnlyThatDay(t *testing.T) {
 		for m, err := range messages {
 			seqs = append(seqs, Must(m, err).Seq)
 		}
-		Equal(t, "first and last", []uint64{seqs[0], seqs[len(seqs)-1]}, []uint64{25, 48})
+		EqualText(t, "first and last", []uint64{seqs[0], seqs[len(seqs)-1]}, []uint64{25, 48})
 	}
 }

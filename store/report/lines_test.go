@@ -66,12 +66,12 @@ func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
 		v := Must(a.View(Day1))
 		Equal(t, what, linesText(LinesOf(v, Window{})),
 			"A 4000 4000 0 &{0 0} &{-37 -36} in 1000 1000 1000 1000; B 3995 0 5 &{1e-06 0.01} <nil> in 999 998 999 999; B late 2s 4s {0.004 0.01}; ")
-		Equal(t, what+" in one step", LinesOf(v, Window{Steps: 1}).Late, LinesOf(v, Window{}).Late)
+		EqualText(t, what+" in one step", LinesOf(v, Window{Steps: 1}).Late, LinesOf(v, Window{}).Late)
 		Equal(t, what+" in one second", linesText(LinesOf(v, Window{From: Stamp(3100).Time(), To: Stamp(3300).Time()})),
 			"A 1000 1000 0 &{0 0} &{-37 -36} in 1000; B 999 0 1 &{0.004 0.008} <nil> in 999; B late 3s 4s {0.004 0.008}; ")
 		for _, w := range []Window{{}, {Steps: 3}, {From: Stamp(0).Time(), To: Stamp(9_000_000).Time()}} {
 			l, timeline := LinesOf(v, w), TimelineOf(v, w)
-			Equal(t, what+": steps", fmt.Sprint(l.From, l.StepSeconds, len(l.Lines[0].Steps)), fmt.Sprint(timeline.From, timeline.StepSeconds, len(timeline.Messages)))
+			EqualText(t, what+": steps", fmt.Sprint(l.From, l.StepSeconds, len(l.Lines[0].Steps)), fmt.Sprint(timeline.From, timeline.StepSeconds, len(timeline.Messages)))
 		}
 	}
 	want("live", a)
@@ -107,7 +107,7 @@ func TestLinesKeepTheLongestLateSpans(t *testing.T) {
 	Check(a.Flush(Ctx))
 	l := LinesOf(r.View(), Window{To: Stamp(1000 * (seconds + 1)).Time()})
 	last := l.Late[len(l.Late)-1]
-	Equal(t, "spans", fmt.Sprint(len(l.Late), l.OmittedLate, last.To.Sub(last.From)), "200 5 2s")
+	EqualText(t, "spans", fmt.Sprint(len(l.Late), l.OmittedLate, last.To.Sub(last.From)), "200 5 2s")
 }
 
 // BenchmarkLines measures a day with two lines in 23 segments and a journal.
@@ -144,7 +144,7 @@ func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
 	r.AddLineStats(alone)
 	Check(r.Close())
 	l := LinesOf(r.View(), Window{})
-	Equal(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
+	EqualText(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
 	Equal(t, "first", l.Lines[0].Total.First, 1000)
 	Equal(t, "fault", l.Fault, measuredApart)
 }
@@ -164,6 +164,6 @@ func TestAFullDiskLosesOnlyItsOwnSecondsOfTheLines(t *testing.T) {
 		for _, step := range LinesOf(r.View(), Window{}).Lines[0].Steps {
 			packets = append(packets, step.Packets)
 		}
-		Equal(t, "packets of each second", packets, []uint64{10, 0, 10})
+		EqualText(t, "packets of each second", packets, []uint64{10, 0, 10})
 	})
 }

@@ -33,11 +33,11 @@ func TestTheAuditLogIsRestoredFromItsPiecesInABucket(t *testing.T) {
 	log := d.Read(disk.AuditFile)
 	clear(log[boundary-256 : boundary+256])
 	d.Write(disk.AuditFile, log)
-	Equal(t, "verdict", d.Verify().Verdict, "incomplete")
+	EqualText(t, "verdict", d.Verify().Verdict, "incomplete")
 	source := Must(bucket.Open(url, bucket.Options{}))
 	defer source.Close()
 	Equal(t, "restored", len(Must(restore.AuditLog(d.Reader(), source, "test"))), 1)
-	Equal(t, "verdict after the repair", d.Verify().Verdict, "intact")
+	EqualText(t, "verdict after the repair", d.Verify().Verdict, "intact")
 }
 
 // Two histories of one archive have a segment 1. The audit log is that of the source.

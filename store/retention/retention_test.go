@@ -59,7 +59,7 @@ func TestRetentionAndTheClock(t *testing.T) {
 		byAge := Must(retention.Prune(Ctx, a, retention.Rules{Keep: 90 * day, MaxBytes: -1}, false, "test"))
 		byDate := Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1, Before: time.Unix(1<<32, 0)}, false, "test"))
 		Check(a.Close())
-		Equal(t, name, []int{byAge.Removed, byDate.Removed}, []int{c.removed, len(c.seals) - c.removed})
+		EqualText(t, name, []int{byAge.Removed, byDate.Removed}, []int{c.removed, len(c.seals) - c.removed})
 	}
 }
 
@@ -93,19 +93,19 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 
 		Check(admin.Hold(Day1, "case 7", "test"))
 		WantError(t, a.Hold(Day1, "case 8", "test"), store.ErrOnHold)
-		Equal(t, "on hold", PruneOldest(a).Held, "[itch/DAY1]")
+		EqualText(t, "on hold", PruneOldest(a).Held, "[itch/DAY1]")
 		Check(admin.Release(Day1, "closed", "test"))
 		WantError(t, a.Release(Day1, "closed", "test"), store.ErrNotOnHold)
 		Equal(t, "removed", PruneOldest(admin).Removed+PruneOldest(admin).Removed, 2)
 
-		Equal(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), "[100..1099 2100..3099]")
+		EqualText(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), "[100..1099 2100..3099]")
 		Pass(time.Second)
-		Equal(t, "floor, holes, stored", []any{r.Floor(), HolesOf(r.View()), Must(r.Append(Packet(Day1, 1, 200)))}, "[2100 [] 0]")
+		EqualText(t, "floor, holes, stored", []any{r.Floor(), HolesOf(r.View()), Must(r.Append(Packet(Day1, 1, 200)))}, "[2100 [] 0]")
 		_, _, err := r.View().Append(nil, 500, 1, 1400, true)
-		Equal(t, "request", err, "hole 500..2099 (pruned)")
+		EqualText(t, "request", err, "hole 500..2099 (pruned)")
 		entries, breaks, err := a.AuditLog()
 		entries = slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event.IsRoutine() })
-		Equal(t, "audit log", []any{len(entries), entries[3].Event, entries[3].LastSeq, breaks, err}, "[4 prune 2099 [] <nil>]")
+		EqualText(t, "audit log", []any{len(entries), entries[3].Event, entries[3].LastSeq, breaks, err}, "[4 prune 2099 [] <nil>]")
 	})
 }
 
@@ -118,7 +118,7 @@ func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
 	AddSegment(a, Day1, 1, 1000)
 	PruneOldest(a)
 	v := Must(a.View(Day1))
-	Equal(t, "messages, holes", []any{ReadAll(t, v).Ranges(), HolesOf(v)}, "[[1..999] []]")
+	EqualText(t, "messages, holes", []any{ReadAll(t, v).Ranges(), HolesOf(v)}, "[[1..999] []]")
 	Check(d.Remove("/a/" + Day1.File("000002.sst")))
 	Equal(t, "missing after damage", d.Verify().Missing, 999)
 }
@@ -170,7 +170,7 @@ func TestPruneFreesAFullDisk(t *testing.T) {
 			}
 			return nil
 		})
-		Equal(t, "removed, faults", []any{PruneOldest(a).Removed, d.Verify().Faults}, "[1 []]")
+		EqualText(t, "removed, faults", []any{PruneOldest(a).Removed, d.Verify().Faults}, "[1 []]")
 		Check(a.Close())
 	}
 }
@@ -190,14 +190,14 @@ func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 		return list
 	}
 	Check(a.Hold(Day1, "case 1", "test"))
-	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
+	EqualText(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
 	Equal(t, "first reason", a.Loaded(Day1).Protection().Hold.Reason, "case 1")
-	Equal(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
+	EqualText(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
 
 	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
 	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
-	Equal(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
-	Equal(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
+	EqualText(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
+	EqualText(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
 }
 
 func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
@@ -258,15 +258,15 @@ func TestAGapInTheAuditLogKeepsWhatItMayConcern(t *testing.T) {
 				wantPruned = append(wantPruned, ref.String())
 			}
 		}
-		Equal(t, "verdicts", verdicts(d), wantVerdicts)
+		EqualText(t, "verdicts", verdicts(d), wantVerdicts)
 		Equal(t, "the whole archive", d.Verify().Verdict, store.Incomplete)
-		Equal(t, "pruned", pruned(d), wantPruned)
+		EqualText(t, "pruned", pruned(d), wantPruned)
 
 		a := d.Reader()
 		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Sort(a.Loaded(refs[0]), verify.Proof{})
 		Check(errors.Join(verify.Settle(Ctx, a.Loaded(refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
 		wantVerdicts[0] = store.Intact
-		Equal(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
+		EqualText(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
 		Equal(t, "it is pruned then", slices.Contains(pruned(d), refs[0].String()), true)
 	}
 }
@@ -285,14 +285,14 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 
 	a = d.Reader()
 	before := HolesOf(Must(a.View(Day1)))
-	Equal(t, "before", []any{len(before), before[0]}, "[3000 2..2 unrecoverable]")
+	EqualText(t, "before", []any{len(before), before[0]}, "[3000 2..2 unrecoverable]")
 	PruneOldest(a)
 	Check(a.Close())
 
 	a = d.Reader()
 	defer a.Close()
 	v := Must(a.View(Day1))
-	Equal(t, "afterwards", []any{HolesOf(v), v.Info().PrunedMessages}, "[[6000..6000 unrecoverable] 3000]")
+	EqualText(t, "afterwards", []any{HolesOf(v), v.Info().PrunedMessages}, "[[6000..6000 unrecoverable] 3000]")
 	Equal(t, "most notes are not decoded", len(v.Segments()[0].Holes) < holes/2, true)
 }
 
@@ -311,5 +311,5 @@ func TestAnOlderAuditLogKeepsAllRecordings(t *testing.T) {
 	a = d.Reader()
 	defer a.Close()
 	report, err := retention.Prune(Ctx, a, retention.Rules{MaxBytes: -1}, false, "test")
-	Equal(t, "removed, has failed", []any{report.Removed, err != nil}, "[0 true]")
+	EqualText(t, "removed, has failed", []any{report.Removed, err != nil}, "[0 true]")
 }

@@ -47,12 +47,12 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	WantError(t, put(v, 0, state), snapshot.ErrSeq)
 	_, err := snapshot.Put(v, 60, iotest.ErrReader(io.ErrUnexpectedEOF), "test")
 	WantError(t, err, io.ErrUnexpectedEOF)
-	Equal(t, "content", []bool{Must(get(v, 99)) == state, Must(get(v, 0)) == ""}, "[true true]")
+	EqualText(t, "content", []bool{Must(get(v, 99)) == state, Must(get(v, 0)) == ""}, "[true true]")
 
 	d.Flip(Day1.File("snapshots/50"), 8*40_000)
 	content, err := get(v, 50)
 	_, damaged := errors.AsType[*snapshot.DamageError](err)
-	Equal(t, "damage", []any{damaged, len(content), len(d.Verify().Faults)}, []any{true, snapshot.MaxPiece, 1})
+	EqualText(t, "damage", []any{damaged, len(content), len(d.Verify().Faults)}, []any{true, snapshot.MaxPiece, 1})
 	intact := Must(snapshot.Open(Must(peer.View(Day1)), 50))
 	defer intact.Close()
 	Equal(t, "restored", Must(snapshot.Restore(v, intact, "test", "peer")) && Must(get(v, 50)) == state, true)
@@ -62,7 +62,7 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	Check(snapshot.Remove(v, 100, "test"))
 	_, err = get(v, 0)
 	WantError(t, err, snapshot.ErrNone)
-	Equal(t, "files", Must(d.List("/a/"+Day1.File(disk.SnapshotsDir))), "[]")
+	EqualText(t, "files", Must(d.List("/a/"+Day1.File(disk.SnapshotsDir))), "[]")
 }
 
 func TestSnapshotBeyondTheEndIsSkippedAndReported(t *testing.T) {

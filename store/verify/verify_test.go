@@ -28,9 +28,9 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 			Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "test", "no backup"))
 		}
 		Check(a.Close())
-		Equal(t, "verdict", d.Verify().Verdict, "intact")
+		EqualText(t, "verdict", d.Verify().Verdict, "intact")
 		d.Flip(file, 8*101)
-		Equal(t, "verdict after another change of "+file, d.Verify().Verdict, "incomplete")
+		EqualText(t, "verdict after another change of "+file, d.Verify().Verdict, "incomplete")
 	}
 }
 
@@ -107,7 +107,7 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
 		Equal(t, "verdict", report.Verdict, want)
 		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.UnknownSender)
-		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
+		EqualText(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestThePacketsOfAPeerLimitAPeriod(t *testing.T) {
 		return verify.Period{From: (Stamp(20) + 1).Time(), To: (Stamp(60) + 1).Time()}, nil
 	}
 	r := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
-	Equal(t, "result", []any{r.Verdict, r.Messages}, "[complete 40]")
+	EqualText(t, "result", []any{r.Verdict, r.Messages}, "[complete 40]")
 }
 
 func TestTheGridOfARunningProcessShowsADeletedSegment(t *testing.T) {

@@ -39,9 +39,9 @@ func TestRefSurvivesItsNameAndItsDirectory(t *testing.T) {
 		d := NewDir()
 		Check(d.Mkdir(ref.Dir()))
 		Check(d.Mkdir(ref.Dir() + ".old"))
-		Equal(t, "recordings", Must(d.Recordings(disk.Selection{})), []disk.Ref{ref})
-		Equal(t, "of another channel", Must(d.Recordings(disk.Selection{Channel: "0"})), "[]")
-		Equal(t, "of its session", Must(d.Recordings(disk.Selection{Session: &ref.Session})), []disk.Ref{ref})
+		EqualText(t, "recordings", Must(d.Recordings(disk.Selection{})), []disk.Ref{ref})
+		EqualText(t, "of another channel", Must(d.Recordings(disk.Selection{Channel: "0"})), "[]")
+		EqualText(t, "of its session", Must(d.Recordings(disk.Selection{Session: &ref.Session})), []disk.Ref{ref})
 	})
 }
 
@@ -67,8 +67,8 @@ func TestNumbersAreSortedAndIgnoreOtherFiles(t *testing.T) {
 	for _, name := range []string{"1000000.sst", "999999.sst", "000002.sst", "3.sst", "000004", "000005.sst.tmp"} {
 		WriteFile(d, name, nil)
 	}
-	Equal(t, "numbers", Must(d.Numbers(".", disk.SegmentSuffix)), "[2 999999 1000000]")
-	Equal(t, "of no directory", Must(d.Numbers("absent", "")), "[]")
+	EqualText(t, "numbers", Must(d.Numbers(".", disk.SegmentSuffix)), "[2 999999 1000000]")
+	EqualText(t, "of no directory", Must(d.Numbers("absent", "")), "[]")
 }
 
 func TestPublishAndRemoveSurviveACrash(t *testing.T) {
@@ -80,7 +80,7 @@ func TestPublishAndRemoveSurviveACrash(t *testing.T) {
 	Check(d.Publish(name+".tmp", name))
 	sum, size, err := disk.HashFile(t.Context(), Crash(d, 0).Opener(name))
 	Check(err)
-	Equal(t, "hash and size", []any{sum, size}, "[ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad 3]")
+	EqualText(t, "hash and size", []any{sum, size}, "[ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad 3]")
 	Check(d.RemoveDurably(name, disk.Deleted(nil)))
 	Equal(t, "missing", Crash(d, 0).Missing(name), true)
 }
@@ -95,11 +95,11 @@ func TestLockedHoldsBothLocksOnlyDuringTheCall(t *testing.T) {
 	d := RealDir(t)
 	var mu sync.Mutex
 	err := d.Locked(disk.JournalDir, &mu, func() error {
-		Equal(t, "held", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[true true]")
+		EqualText(t, "held", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[true true]")
 		return io.ErrNoProgress
 	})
 	WantError(t, err, io.ErrNoProgress)
-	Equal(t, "held afterwards", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[false false]")
+	EqualText(t, "held afterwards", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[false false]")
 }
 
 func TestShrinkSparesAFileThatCanStillBeRead(t *testing.T) {

@@ -20,10 +20,10 @@ func TestClaimExcludesOthersFromOneName(t *testing.T) {
 		l := Must(d.Claim("upload"))
 		_, err := d.Claim("upload")
 		WantError(t, err, disk.ErrLocked)
-		Equal(t, "claimed", []bool{d.Claimed("upload"), d.Claimed("other")}, "[true false]")
+		EqualText(t, "claimed", []bool{d.Claimed("upload"), d.Claimed("other")}, "[true false]")
 		l.Release()
 	}
-	Equal(t, "files", Must(d.List(disk.LocksDir)), "[all]")
+	EqualText(t, "files", Must(d.List(disk.LocksDir)), "[all]")
 }
 
 func TestALockHasOneHolder(t *testing.T) {
@@ -67,5 +67,5 @@ func TestTheByteOfANameIsFixed(t *testing.T) {
 	defer f.Close()
 	var found unix.Flock_t
 	Check(unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &found))
-	Equal(t, "offset and length", []int64{found.Start, found.Len}, "[2339438440279388973 1]")
+	EqualText(t, "offset and length", []int64{found.Start, found.Len}, "[2339438440279388973 1]")
 }

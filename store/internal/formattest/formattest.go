@@ -39,8 +39,8 @@ type Failer interface {
 	Fatalf(string, ...any)
 }
 
-// Equal compares the printed forms.
-func Equal(t Failer, what string, got, want any) {
+// EqualText compares the printed forms. Use Equal in new tests.
+func EqualText(t Failer, what string, got, want any) {
 	t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Fatalf("%s: got %v, want %v", what, got, want)

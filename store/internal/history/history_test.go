@@ -91,7 +91,7 @@ func TestEveryFlippedBitBreaksTheChainOrCostsNothing(t *testing.T) {
 		}
 		isLastNewline := bit/8 == len(log)-1
 		if isLastNewline {
-			Equal(t, "entries", read, written)
+			EqualText(t, "entries", read, written)
 		} else if len(c.Breaks) == 0 {
 			t.Fatalf("bit %d is not detected", bit)
 		}
@@ -103,10 +103,10 @@ func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
 	WriteFile(d, name, slices.Concat(l[0], Flipped(l[1], 99), l[2]))
 	var c history.Chain
 	read(d, &c)
-	Equal(t, "offsets", []int64{c.Breaks[0].At, c.Start}, []int{len(l[0]), len(l[0]) + len(l[1])})
+	EqualText(t, "offsets", []int64{c.Breaks[0].At, c.Start}, []int{len(l[0]), len(l[0]) + len(l[1])})
 	copied := c
 	copied.Acknowledge(c.Breaks[0].ID)
-	Equal(t, "acknowledged", []bool{c.Breaks[0].Acknowledged, copied.Breaks[0].Acknowledged}, "[false true]")
+	EqualText(t, "acknowledged", []bool{c.Breaks[0].Acknowledged, copied.Breaks[0].Acknowledged}, "[false true]")
 
 	Check(history.Append(d, name, entry("d")))
 	follow := func() (seen []string) {
@@ -114,14 +114,14 @@ func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
 		Check(history.NewFollower(c.Position()).Read(d, restart, func(e history.AuditEntry, _ int64) { seen = append(seen, e.Reason) }))
 		return seen
 	}
-	Equal(t, "resumed", follow(), "[d]")
-	Equal(t, "the copy", read(d, &copied), "[d]")
+	EqualText(t, "resumed", follow(), "[d]")
+	EqualText(t, "the copy", read(d, &copied), "[d]")
 	Check(history.Append(d, name, history.AuditEntry{Event: history.AuditDamage, File: disk.AuditFile, Reason: "e"}))
-	Equal(t, "after a repair of the log", follow(), "[d e restart a c d e]")
+	EqualText(t, "after a repair of the log", follow(), "[d e restart a c d e]")
 	WriteFile(d, name, l[0])
-	Equal(t, "in a shorter file", follow(), "[restart a]")
+	EqualText(t, "in a shorter file", follow(), "[restart a]")
 	WriteFile(d, name, slices.Concat(l[0], l[1], l[1]))
-	Equal(t, "in another file", follow(), "[restart a b b]")
+	EqualText(t, "in another file", follow(), "[restart a b b]")
 }
 
 func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
@@ -186,7 +186,7 @@ func TestAcknowledgementCoversOnlyItsBreak(t *testing.T) {
 		{Event: history.AuditPrune, SHA256: c.Breaks[0].ID},
 		{Event: history.AuditAcknowledged, SHA256: c.Breaks[1].ID},
 	})
-	Equal(t, "acknowledged", []bool{breaks[0].Acknowledged, breaks[1].Acknowledged}, "[false true]")
+	EqualText(t, "acknowledged", []bool{breaks[0].Acknowledged, breaks[1].Acknowledged}, "[false true]")
 }
 
 // A reader that follows a growing log finds what a reader of the whole log finds.
@@ -200,6 +200,6 @@ func FuzzParse(f *testing.F) {
 		got := history.Parse[history.Entry](log[:lines], &following)
 		got = append(got, history.Parse[history.Entry](log[following.Offset:], &following)...)
 		Equal(t, "entries", len(got), len(want))
-		Equal(t, "chain", following, whole)
+		EqualText(t, "chain", following, whole)
 	})
 }

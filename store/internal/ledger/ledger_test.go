@@ -84,7 +84,7 @@ func (m *model) reach(done func(message) bool) moldcast.Seq {
 }
 
 func (m *model) compare(t *rapid.T, l *ledger.Ledger) {
-	Equal(t, "bounds", Between(l.FirstRetained(), l.HighWaterMark()), Between(m.first, m.limit))
+	EqualText(t, "bounds", Between(l.FirstRetained(), l.HighWaterMark()), Between(m.first, m.limit))
 	Equal(t, "next", l.FirstMissing(), m.reach(func(m message) bool { return m.held }))
 	Equal(t, "synced", l.FirstUnsynced(), m.reach(func(m message) bool { return m.synced }))
 	Equal(t, "settled", l.FirstUnsettled(), m.reach(func(m message) bool { return m.settled }))
@@ -123,21 +123,21 @@ func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
 	l.AddHeld(timed(Between(10, 20)))
 	l.Pruned.Add(Between(25, 30))
 	l.AddHeld(timed(Between(30, 40)))
-	Equal(t, "origin and first", []any{l.Origin(), l.FirstRetained()}, "[1 10]")
-	Equal(t, "holes", slices.Collect(l.EachHole), "[20..24 (not_captured)]")
-	Equal(t, "below the floor", l.MissError(2), "hole 2..9 (pruned)")
-	Equal(t, "above the floor", l.MissError(26), "hole 26..29 (pruned)")
+	EqualText(t, "origin and first", []any{l.Origin(), l.FirstRetained()}, "[1 10]")
+	EqualText(t, "holes", slices.Collect(l.EachHole), "[20..24 (not_captured)]")
+	EqualText(t, "below the floor", l.MissError(2), "hole 2..9 (pruned)")
+	EqualText(t, "above the floor", l.MissError(26), "hole 26..29 (pruned)")
 	for first, want := range map[moldcast.Seq]string{1: "1..9 true", 10: "10..19 true", 20: "20..24 false", 25: "25..29 true"} {
-		Equal(t, "covers", fmt.Sprint(l.Covers(ledger.Onward(first))), want)
+		EqualText(t, "covers", fmt.Sprint(l.Covers(ledger.Onward(first))), want)
 	}
 }
 
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
 	l := ledger.Ledger{Facts: ledger.Facts{End: 10, AnnouncedNext: 15}}
 	l.AddHeld(timed(Between(1, 10)))
-	Equal(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[true 10]")
+	EqualText(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[true 10]")
 	l.AddHeld(timed(Between(10, 11)))
-	Equal(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[false 15]")
+	EqualText(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[false 15]")
 }
 
 // A copy that a slot has restored has the same revision, other bounds, and may lack the rest.
@@ -163,7 +163,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		all := rapid.SliceOfN(copies, 2, 6).Draw(t, "copies")
 		got := apply(all)
-		Equal(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
+		EqualText(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
 		for _, o := range all {
 			narrowed := o.AnnouncedNext > got.AnnouncedNext || o.End > got.End || o.WantedFrom != 0 && o.WantedFrom < got.WantedFrom
 			if o.Revision > got.Revision || o.Revision == got.Revision && narrowed {
@@ -171,7 +171,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 			}
 		}
 		newer := ledger.Facts{Revision: 3}
-		Equal(t, "after a higher revision", apply(append(all, newer)), newer)
+		EqualText(t, "after a higher revision", apply(append(all, newer)), newer)
 	})
 }
 

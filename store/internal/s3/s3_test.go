@@ -158,7 +158,7 @@ func TestFailedFetchIsRepeated(t *testing.T) {
 	c := NewCache(t.TempDir(), 1<<20, quiet)
 	_, err := c.get("a", func() ([]byte, error) { return []byte("half"), io.ErrUnexpectedEOF })
 	WantError(t, err, io.ErrUnexpectedEOF)
-	Equal(t, "fetched", []bool{fetches(t, c, "a"), fetches(t, c, "a")}, "[true false]")
+	EqualText(t, "fetched", []bool{fetches(t, c, "a"), fetches(t, c, "a")}, "[true false]")
 	c.remove("a")
 	Equal(t, "fetched after remove", fetches(t, c, "a"), true)
 }
@@ -172,7 +172,7 @@ func TestDamagedChunkFileIsFetchedAgain(t *testing.T) {
 	for at := range file {
 		for _, damaged := range [][]byte{Flipped(file, 8*at), file[:at]} {
 			Check(os.WriteFile(name, damaged, 0o600))
-			Equal(t, "fetched", []bool{inNewProcess(), inNewProcess()}, "[true false]")
+			EqualText(t, "fetched", []bool{inNewProcess(), inNewProcess()}, "[true false]")
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestCacheKeepsItsSizeAndTheChunksThatWereUsedLast(t *testing.T) {
 		}
 	}
 	c = NewCache(dir, size, quiet)
-	Equal(t, "fetched", []bool{fetches(t, c, "40"), fetches(t, c, "1")}, "[false true]")
+	EqualText(t, "fetched", []bool{fetches(t, c, "40"), fetches(t, c, "1")}, "[false true]")
 }
 
 func TestUnwritableCacheWarnsOnce(t *testing.T) {

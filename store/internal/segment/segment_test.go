@@ -76,12 +76,12 @@ func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 	d, written := write()
 	pieces, gotControls, fault := read(d)
 	Check(fault)
-	Equal(t, "packets", pieces, packets())
-	Equal(t, "marks", gotControls, controls)
+	EqualText(t, "packets", pieces, packets())
+	EqualText(t, "marks", gotControls, controls)
 	s := Must(segment.ReadSeal(d.Opener(name)))
 	Equal(t, "seal", string(Must(json.Marshal(s))), string(Must(json.Marshal(written))))
-	Equal(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
-	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7} 8} 2]")
+	EqualText(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
+	EqualText(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7} 8} 2]")
 }
 
 func TestDamagedStructureCostsNoMessage(t *testing.T) {
@@ -93,7 +93,7 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 	for at := end; at < len(file); at += 37 {
 		WriteFile(d, name, Flipped(file, 8*at))
 		pieces, gotControls, fault := read(d)
-		Equal(t, fmt.Sprint("content after byte ", at), []any{pieces, gotControls}, []any{packets(), controls})
+		EqualText(t, fmt.Sprint("content after byte ", at), []any{pieces, gotControls}, []any{packets(), controls})
 		if fault != nil {
 			faults++
 		}
@@ -102,7 +102,7 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 
 	WriteFile(d, name, file[:end])
 	pieces, gotControls, fault := read(d)
-	Equal(t, "without an index", []any{pieces, gotControls, fault != nil}, []any{packets(), controls, true})
+	EqualText(t, "without an index", []any{pieces, gotControls, fault != nil}, []any{packets(), controls, true})
 	_, err := segment.ReadSeal(d.Opener(name))
 	Equal(t, "the seal fails", err != nil, true)
 	Equal(t, "the comparison fails", compare(d, nil, nil) != nil, true)
@@ -113,7 +113,7 @@ func TestDamagedBlockCostsOnlyItsMessages(t *testing.T) {
 	file := ReadFile(d, name)
 	WriteFile(d, name, Flipped(file, 8*int(recordSpans(file)[1].End-1)))
 	pieces, _, _ := read(d)
-	Equal(t, "packets", pieces, slices.Delete(packets(), 5, 10))
+	EqualText(t, "packets", pieces, slices.Delete(packets(), 5, 10))
 	Equal(t, "the comparison fails", compare(d, packets(), controls) != nil, true)
 }
 
@@ -194,7 +194,7 @@ func TestRangeListOfAnyLengthSurvivesJSON(t *testing.T) {
 func TestPackedRangeFormat(t *testing.T) {
 	var s segment.Summary
 	Check(json.Unmarshal([]byte(`{"ranges":"AgQGCAICAQA="}`), &s)) // the steps 1 2 3 4, 1 1 -1 0
-	Equal(t, "ranges", s.Ranges, "[{1 3 3 7} {4 5 6 6}]")
+	EqualText(t, "ranges", s.Ranges, "[{1 3 3 7} {4 5 6 6}]")
 	Equal(t, "half a range fails", json.Unmarshal([]byte(`{"ranges":"AgQ="}`), &s) != nil, true)
 }
 
@@ -209,7 +209,7 @@ func FuzzStructure(f *testing.F) {
 	f.Fuzz(func(t *testing.T, structure []byte) {
 		WriteFile(d, name, slices.Concat(file[:end], structure))
 		pieces, _, _ := read(d)
-		Equal(t, "packets", pieces, packets())
+		EqualText(t, "packets", pieces, packets())
 		_, _ = segment.ReadSeal(d.Opener(name)) // It may fail, but not panic.
 	})
 }

@@ -74,7 +74,7 @@ func TestReaderIsAheadOnlyAsFarAsItHelps(t *testing.T) {
 				synctest.Wait()
 				most = max(most, ahead.Add(-1))
 			}
-			Equal(t, fmt.Sprint(test), most, test.want)
+			EqualText(t, fmt.Sprint(test), most, test.want)
 		})
 	}
 }

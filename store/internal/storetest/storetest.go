@@ -20,6 +20,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -43,12 +44,21 @@ var (
 // The tests of the formats and those of the archive make their assertions in one way.
 var (
 	Check     = formattest.Check
-	Equal     = formattest.Equal
+	EqualText = formattest.EqualText
 	WantError = formattest.WantError
 )
 
 // Must is formattest.Must. A variable cannot be generic.
 func Must[T any](v T, err error) T { return formattest.Must(v, err) }
+
+// Equal is formattest.Equal.
+func Equal[T any](t formattest.Failer, what string, got, want T, opts ...cmp.Option) {
+	t.Helper()
+	formattest.Equal(t, what, got, want, opts...)
+}
+
+// Strings is formattest.Strings.
+func Strings[T fmt.Stringer](values []T) []string { return formattest.Strings(values) }
 
 func Named(channel, session string) store.Ref {
 	return store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}
