@@ -37,7 +37,7 @@ func (v *View) Info() Info {
 			Messages: l.Held.Count(), NeverRecorded: uint64(max(l.Origin(), 1) - 1),
 		},
 		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
-		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.FirstUnsynced() < l.FirstMissing()},
+		Assessment: Assessment{Doubts: l.RemainingDoubts(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.FirstUnsynced() < l.FirstMissing()},
 		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy,
 		LoopOf: l.Feed.LoopOf, Provenance: h.provenance(),
 	}

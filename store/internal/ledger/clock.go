@@ -15,8 +15,9 @@ const (
 	Unsynchronized ClockState = "unsynchronized" // No time daemon reports to the kernel.
 )
 
-// Clock is one reading of what the kernel claims about the host's clock, or the worst of
-// several. The zero value stands for no reading at all, so its state is unknown.
+// Clock records how far the times of a capture can be trusted. It is one reading of what the kernel claims about the host's
+// clock, or the worst of all readings while some messages were captured. The zero value stands for no reading at all, so its
+// state is unknown.
 type Clock struct {
 	State    ClockState `json:"state"`
 	MaxError float64    `json:"max_error_seconds,omitempty"` // the largest that was read
@@ -44,7 +45,7 @@ func (c Clock) OrUnknown() Clock {
 func (c *Clock) Include(o Clock) {
 	c.MaxError = max(c.MaxError, o.MaxError)
 	switch {
-	case o.State == "" || c.State == Unsynchronized:
+	case o.State == "" || c.State == Unsynchronized: // o adds nothing, or c is the worst already.
 	case c.State == "" || o.State != Synchronized:
 		c.State = o.State
 	}

@@ -10,14 +10,22 @@ import (
 // maxDoubts bounds the doubts of a recording, because each change stores all of them.
 const maxDoubts = 100
 
-// Doubts are the doubts of one recording, in the order of their ranges. Copies of the
-// facts share the list, so the methods return a new one.
+// Doubts lists what the sequence numbers of one recording cannot show. There are two kinds:
+//
+//   - A discontinuity is a possible restart of the sender. If 3 is followed by 7 after an outage, the two messages may belong
+//     to different runs of numbers, and the doubt has the range 3..7.
+//   - A loss of unknown size follows the last known message, such as when the host has dropped packets.
+//
+// A doubt is open until a source proves it harmless or a person accepts it. A provisional one counts only if its writer stops
+// without removing it. A doubt must never get lost, so a list that grows too long is merged into wider doubts.
+//
+// The list is sorted by range. Copies of the Facts share it, so the methods return a new list and never change the old one.
 type Doubts []moldcast.Doubt
 
-// With adds an open or provisional doubt. It returns ds if that has the doubt already.
+// With adds an open or provisional doubt. It returns ds itself if that covers the discontinuity already.
 //
-// Two senders that conflict at two places may have been mixed in between, where only one
-// of them was received. So all conflicts form one doubt. So do the losses of one reason.
+// Two senders that conflict at two places may also have been mixed in between, where only one of them was received. So all
+// conflicts form one doubt, which spans them. A loss replaces the earlier one with the same reason and state.
 func (ds Doubts) With(d moldcast.Doubt) Doubts {
 	standsAlone := d.IsDiscontinuity() && d.Reason != moldcast.Conflict
 	i := slices.IndexFunc(ds, func(o moldcast.Doubt) bool {
@@ -37,7 +45,7 @@ func (ds Doubts) With(d moldcast.Doubt) Doubts {
 	return changed.bounded()
 }
 
-// Without removes some doubts. It does not allocate if there is none.
+// Without removes the doubts for which ends returns true. It does not allocate if there is none, because Append calls it.
 func (ds Doubts) Without(ends func(moldcast.Doubt) bool) Doubts {
 	if !slices.ContainsFunc(ds, ends) {
 		return ds
@@ -65,7 +73,8 @@ func (ds Doubts) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 	return bounds
 }
 
-// UpToDiscontinuity returns the longest leading part of r that has at most one message of each unproved discontinuity.
+// UpToDiscontinuity returns the longest leading part of r that has at most one message of each unproved discontinuity. A
+// server ends its answer there, so that one packet never mixes messages from both sides of a possible restart.
 func (ds Doubts) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 	for _, d := range ds {
 		if shared := sidesOf(d).Intersect(r); shared.Len() > 1 {
@@ -75,28 +84,30 @@ func (ds Doubts) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 	return r
 }
 
-// sidesOf returns the range from one side of an unproved discontinuity to the other, or else the zero range.
+// sidesOf returns the range from the last trusted message before an unproved discontinuity to the first one after it. For any
+// other doubt, it returns the zero range.
 func sidesOf(d moldcast.Doubt) moldcast.Range {
 	switch {
 	case !d.IsDiscontinuity() || d.State == moldcast.Proved:
 		return moldcast.Range{}
 	case d.Reason == moldcast.Skipped:
 		return d.Range
-	case d.HasTwoSides(): // It begins with the first message that is in doubt.
+	case d.HasTwoSides(): // Its range begins with the first message that is in doubt.
 		return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: d.Range.Next}
 	}
-	// Its first and its last message may be wrong too, so nothing links them to their neighbours.
+	// Its first and its last message may be wrong too, so nothing links them to their neighbors. The calls of max keep the
+	// range above 0, and keep its end from wrapping around.
 	return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: max(d.Range.Next, d.Range.Next+1)}
 }
 
-// SetDoubts reports whether the doubts have changed.
+// SetDoubts replaces the doubts, and reports whether they have changed.
 func (l *Ledger) SetDoubts(doubts Doubts) bool {
 	changed := !slices.Equal(l.Doubts, doubts)
 	l.Doubts = doubts
 	return changed
 }
 
-// Abandoned returns the doubts after their writer has stopped, so none is provisional.
+// Abandoned returns the doubts as they count after their writer has stopped: each provisional one is open.
 func (ds Doubts) Abandoned() Doubts {
 	abandoned := slices.Clone(ds)
 	for i, d := range abandoned {
@@ -107,11 +118,12 @@ func (ds Doubts) Abandoned() Doubts {
 	return abandoned
 }
 
-// Settle gives a doubt the state of d, and adds d if it is new. A proved doubt stays
-// in the list, so that it also ends in the copies of other nodes; see Merge.
+// Settle gives a doubt the state of d, and adds d if it is new. A proved doubt stays in the list. Otherwise a Merge with the
+// copy of another node, in which the doubt is still open, would open it again.
 func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Merge(Doubts{d}) }
 
-// Merge adds the doubts of another copy. If both have one, the further state counts.
+// Merge adds the doubts of another copy. If both have the same doubt, the later of these states counts: provisional, open,
+// accepted, proved.
 func (ds Doubts) Merge(others Doubts) Doubts {
 	joined := slices.Clone(ds)
 	for _, d := range others {
@@ -131,20 +143,21 @@ func (ds Doubts) Merge(others Doubts) Doubts {
 // isSame reports whether two values describe one doubt.
 func isSame(a, b moldcast.Doubt) bool { return a.Time == b.Time && IsAlike(a, b) }
 
-// IsAlike reports whether two doubts have the same reason and place. A loss moves with the head.
+// IsAlike reports whether two doubts have the same reason and place. The place of a loss is ignored, because it moves with the
+// high-water mark.
 func IsAlike(a, b moldcast.Doubt) bool {
 	return a.Reason == b.Reason && (a.Range == b.Range || !a.IsDiscontinuity())
 }
 
-// bounded sorts and shortens a list that nobody shares. The result doubts at least the
-// same messages.
+// bounded sorts the list, and shortens it to maxDoubts. It drops proved doubts first, and then merges neighbors, so the result
+// doubts at least the same messages. It changes ds, which must therefore not be shared.
 func (ds Doubts) bounded() Doubts {
 	slices.SortStableFunc(ds, func(a, b moldcast.Doubt) int { return cmp.Compare(a.Range.First, b.Range.First) })
 	for len(ds) > maxDoubts {
 		removed := slices.IndexFunc(ds, func(d moldcast.Doubt) bool { return d.State == moldcast.Proved })
 		if removed < 0 {
 			var kept int
-			kept, removed = ds.nearest()
+			kept, removed = ds.closestPair()
 			if kept == removed {
 				break
 			}
@@ -155,8 +168,9 @@ func (ds Doubts) bounded() Doubts {
 	return ds
 }
 
-// nearest returns the two closest doubts that can be merged, or equal numbers.
-func (ds Doubts) nearest() (lower, upper int) {
+// closestPair returns the indexes of the two doubts of one kind and state that span the fewest messages. The indexes are equal
+// if there is no such pair.
+func (ds Doubts) closestPair() (lower, upper int) {
 	type class struct {
 		isDiscontinuity bool
 		state           moldcast.DoubtState
@@ -176,6 +190,7 @@ func (ds Doubts) nearest() (lower, upper int) {
 	return lower, upper
 }
 
+// merge returns one doubt that covers both.
 func merge(a, b moldcast.Doubt) moldcast.Doubt {
 	a.Range = a.Range.Span(b.Range)
 	a.Time = max(a.Time, b.Time)
@@ -185,9 +200,9 @@ func merge(a, b moldcast.Doubt) moldcast.Doubt {
 	return a
 }
 
-// Remaining lists the open and the accepted doubts that still matter. The flag writing
-// says that the recording has a writer. The result is never nil.
-func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
+// RemainingDoubts lists the open and the accepted doubts that still matter for a verdict. The flag writing says that the
+// recording has a writer; without one, provisional doubts count as open. The result is never nil.
+func (l *Ledger) RemainingDoubts(writing bool) []moldcast.Doubt {
 	doubts := l.Doubts
 	if !writing {
 		doubts = doubts.Abandoned()
@@ -197,7 +212,7 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 		if d.IsOpenLoss() {
 			d.Range = l.AtHighWaterMark() // Packets from before the loss may have been stored since.
 		}
-		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The dropped messages are holes.
+		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The End shows how many were dropped, so they are holes.
 		isPruned := d.IsDiscontinuity() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
 		counts := d.State != moldcast.Proved && d.State != moldcast.Provisional
 		if counts && !headIsKnown && !isPruned {
@@ -207,7 +222,7 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 	return remaining
 }
 
-// AtHighWaterMark returns the range of the first message that is not known to exist.
+// AtHighWaterMark returns the range of the first message that is not known to exist. A loss of unknown size is placed there.
 func (l *Ledger) AtHighWaterMark() moldcast.Range {
 	first := max(l.HighWaterMark(), 1)
 	return moldcast.Range{First: first, Next: first + 1}

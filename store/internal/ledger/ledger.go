@@ -1,32 +1,52 @@
-// Package ledger knows which messages of a recording are held, durable, missing or
-// pruned. It is pure: it does no I/O, and has no lock and no clock.
+// Package ledger does the bookkeeping of one recording: which messages can be read, which are on disk, which are missing and
+// why, and what is in doubt. A store.View has one [Ledger], and feeds it from the segments, the journals and the writer.
+//
+// The package also defines the [Notes] that are stored with the packets, because a Ledger is rebuilt from them. It is pure: it
+// does no I/O, and has no lock and no clock.
 package ledger
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"sort"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Errors of Ledger.MissError.
-var (
-	ErrBeyond = errors.New("the message is newer than the last stored one")
-	ErrBelow  = errors.New("the message is older than the first stored one")
-)
-
-// A Ledger describes one recording. The zero value is an empty one.
+// A Ledger tracks the sequence numbers of one recording. The zero value is an empty recording.
+//
+// Messages are stored in any order, reach the disk some time later, and may be damaged or pruned long afterwards. So one
+// cursor cannot describe a recording. The Ledger keeps a set of sequences for each of these states, and computes every
+// position from the sets and the Facts. In this example, 20..29 were given up as lost, and 40..49 are still requested:
+//
+//		1        10       20       30       40       50       60       70
+//		| pruned | synced |  lost  | synced |  gap   | memory |  gap   |
+//		^        ^        ^                 ^                 ^        ^
+//		Origin   |        FirstMissing      FirstUnsettled    Head     HighWaterMark
+//		         |        FirstUnsynced
+//		         FirstRetained, Floor
+//
+//	  - Origin is where the recording began, and FirstRetained is where it begins now. Floor is 0 until something is pruned.
+//	  - FirstMissing stops at the first message that cannot be read. FirstUnsynced also stops at one that is only in memory.
+//	  - FirstUnsettled passes the losses that are recorded on disk. Users see it as the durable watermark.
+//	  - Head is one past the highest stored message. HighWaterMark is higher if, for example, a heartbeat has announced more.
+//
+// Three stored Facts supply what the messages cannot show: WantedFrom lowers the Origin, AnnouncedNext raises the
+// HighWaterMark, and End fixes the HighWaterMark.
+//
+// Invariant: each message from FirstRetained up to the HighWaterMark is held, pruned or in a hole. Holes are computed as that
+// remainder, so a missing message is reported even if nobody has noted its loss.
 type Ledger struct {
 	Facts
-	Bounds  TimedRange   // of everything that was ever stored
-	Held    moldcast.Set // can be read
-	Synced  moldcast.Set // is on disk, or pruned
-	Settled moldcast.Set // is synced, or recorded on disk as lost
-	Pruned  moldcast.Set // was removed by retention
-	Damaged moldcast.Set // had a copy that cannot be read
-	reasons []HoleNote   // sorted, without overlaps
+	Bounds TimedRange // encloses every message that was ever stored, also a pruned or damaged one
+
+	Held    moldcast.Set // messages that can be read, from memory or from disk
+	Synced  moldcast.Set // messages that are on disk, or were until they were pruned
+	Settled moldcast.Set // the synced messages, and those whose loss is recorded on disk
+	Pruned  moldcast.Set // messages that retention has deleted
+	Damaged moldcast.Set // messages with an unreadable copy; they are also held if another copy is intact
+
+	reasons []HoleNote // why ranges were given up; sorted, without overlaps
 }
 
 // AddHeld notes that messages can be read.
@@ -53,24 +73,25 @@ func (l *Ledger) AddSealed(ranges []TimedRange) {
 	l.Settled.AddAll(&sealed)
 }
 
-// AddDamaged notes that a copy of some messages cannot be read.
+// AddDamaged notes that a stored copy of some messages cannot be read. They were stored once, so they widen the Bounds. Their
+// times are unknown.
 func (l *Ledger) AddDamaged(r moldcast.Range) {
 	l.Damaged.Add(r)
 	l.Settled.Add(r)
-	l.Bounds.Include(TimedRange{r.First, r.Next, l.Bounds.From, l.Bounds.To})
+	l.Bounds.Include(TimedRange{First: r.First, Next: r.Next, From: l.Bounds.From, To: l.Bounds.To})
 }
 
-// AddControl notes what a packet without messages says about the bounds. It reports whether
-// the facts have changed.
+// AddControl notes what a packet without messages, such as a heartbeat or an End of Session, shows about the bounds of the
+// recording. It reports whether the Facts have changed, which the writer must then store.
 func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
-	if l.Origin() == 0 && m.Next != 0 {
+	if l.Origin() == 0 && m.Next != 0 { // The recording begins with this packet.
 		l.WantedFrom = m.Next
 		changed = true
 	}
 	switch {
 	case m.Kind == moldcast.End && m.Next > l.End:
 		l.End = m.Next
-		l.SupersededBy = ""
+		l.SupersededBy = "" // The sender has ended this session after all.
 		return true
 	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.HighWaterMark() && !l.Ended():
 		l.AnnouncedNext = m.Next
@@ -79,7 +100,7 @@ func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
 	return changed
 }
 
-// AddNotes applies notes that were read from disk.
+// AddNotes applies notes that were read from disk. Their holes are settled, because they survive a crash.
 func (l *Ledger) AddNotes(n Notes) {
 	if n.Facts != nil {
 		l.Facts.Update(*n.Facts)
@@ -93,28 +114,10 @@ func (l *Ledger) AddNotes(n Notes) {
 	}
 }
 
-// AddReason records why a range is missing. It replaces older reasons.
-func (l *Ledger) AddReason(h HoleNote) {
-	from, to := l.reasonAt(h.First), l.reasonAt(h.Next)
-	replacement := []HoleNote{h}
-	if from < len(l.reasons) && l.reasons[from].First < h.First {
-		below := l.reasons[from]
-		below.Next = h.First
-		replacement = []HoleNote{below, h}
-	}
-	if to < len(l.reasons) {
-		l.reasons[to].First = max(l.reasons[to].First, h.Next)
-	}
-	l.reasons = slices.Replace(l.reasons, from, to, replacement...)
-}
-
-// reasonAt returns the index of the first reason that ends after q.
-func (l *Ledger) reasonAt(q moldcast.Seq) int {
-	return sort.Search(len(l.reasons), func(i int) bool { return l.reasons[i].Next > q })
-}
-
-// Floor is one past the pruned messages below the lowest one that is held or
-// damaged. A pruned range above it does not raise the floor, and hides nothing.
+// Floor is the sequence below which retention has deleted everything, or 0. Holes below it are forgotten.
+//
+// It is the end of the last pruned range that precedes all held and damaged messages. A pruned range further up does not raise
+// the floor, because that would hide the messages and holes below that range.
 func (l *Ledger) Floor() moldcast.Seq {
 	pruned := l.Pruned.Ranges()
 	lowest := cmp.Or(moldcast.MinNonZero(l.Held.Bounds().First, l.Damaged.Bounds().First), MaxSeq)
@@ -124,22 +127,23 @@ func (l *Ledger) Floor() moldcast.Seq {
 	return 0
 }
 
-// Origin is the first sequence of the recording, including pruned messages. It
-// is 0 if nothing is known.
+// Origin is the first sequence of the recording, even if that message is missing or pruned. It is above 1 after a late join,
+// and 0 if nothing is known.
 func (l *Ledger) Origin() moldcast.Seq {
 	return moldcast.MinNonZero(l.WantedFrom, l.Bounds.First)
 }
 
-// FirstRetained is the first sequence that was not pruned.
+// FirstRetained is the first sequence that retention has left. It equals the Origin until something is pruned.
 func (l *Ledger) FirstRetained() moldcast.Seq { return max(l.Origin(), l.Floor()) }
 
-// Head is one past the highest message that was stored.
+// Head is one past the highest message that was ever stored. Before the first message, it is WantedFrom.
 func (l *Ledger) Head() moldcast.Seq { return cmp.Or(l.Bounds.Next, l.WantedFrom) }
 
-// Ended is false if messages were stored beyond the End of Session.
+// Ended reports whether an End of Session counts. A stored message beyond the End disproves it.
 func (l *Ledger) Ended() bool { return l.End != 0 && l.End >= l.Head() }
 
-// HighWaterMark is one past the highest message that is known to exist.
+// HighWaterMark is one past the highest message that is known to exist, whether it is stored or not. An End of Session
+// overrides whatever was announced.
 func (l *Ledger) HighWaterMark() moldcast.Seq {
 	if l.Ended() {
 		return l.End
@@ -147,7 +151,7 @@ func (l *Ledger) HighWaterMark() moldcast.Seq {
 	return max(l.Head(), l.AnnouncedNext)
 }
 
-// FirstMissing is the first missing message.
+// FirstMissing is the beginning of the first hole. Without a hole, it is the HighWaterMark.
 func (l *Ledger) FirstMissing() moldcast.Seq {
 	next := l.HighWaterMark()
 	l.EachHole(func(h moldcast.Hole) bool {
@@ -167,62 +171,8 @@ func (l *Ledger) FirstUnsettled() moldcast.Seq {
 	return min(FirstAbsent(&l.Settled, l.FirstRetained()), l.HighWaterMark())
 }
 
-// holeAt describes the range that begins at q, which is not held.
-func (l *Ledger) holeAt(q moldcast.Seq) moldcast.Hole {
-	r, _ := l.Held.Cut(moldcast.Range{First: q, Next: l.HighWaterMark()})
-	if floor := l.Floor(); q < floor {
-		return moldcast.Hole{Range: moldcast.Range{First: q, Next: floor}, Reason: moldcast.Pruned}
-	}
-	r, pruned := l.Pruned.Cut(r)
-	if pruned {
-		return moldcast.Hole{Range: r, Reason: moldcast.Pruned}
-	}
-	r, damaged := l.Damaged.Cut(r)
-	h := moldcast.Hole{Range: r, Reason: moldcast.NotCaptured}
-	switch i := l.reasonAt(q); {
-	case damaged:
-		h.Reason = moldcast.Damaged
-	case i == len(l.reasons):
-	case l.reasons[i].First > q:
-		h.Range.Next = min(r.Next, l.reasons[i].First)
-	default:
-		h.Range.Next = min(r.Next, l.reasons[i].Next)
-		h.Reason = l.reasons[i].Reason
-		h.Time = l.reasons[i].Time
-	}
-	return h
-}
-
-// IsUnexplained reports whether no writer has given up a hole or refused its messages.
-func (l *Ledger) IsUnexplained(h moldcast.Hole) bool {
-	return h.Reason == moldcast.NotCaptured && h.Time == 0 && h.Range.First >= l.Refused
-}
-
-// EachHole yields the missing ranges in order. Pruned ranges are not missing.
-// The ledger may change during the loop.
-func (l *Ledger) EachHole(yield func(moldcast.Hole) bool) {
-	for q := FirstAbsent(&l.Held, l.FirstRetained()); q < l.HighWaterMark(); q = FirstAbsent(&l.Held, q) {
-		h := l.holeAt(q)
-		if h.Reason != moldcast.Pruned && !yield(h) {
-			return
-		}
-		q = h.Range.Next
-	}
-}
-
-// MissError explains why the message at q is not held.
-func (l *Ledger) MissError(q moldcast.Seq) error {
-	switch {
-	case q >= l.HighWaterMark():
-		return ErrBeyond
-	case q < l.Origin():
-		return ErrBelow
-	}
-	return &moldcast.HoleError{Hole: l.holeAt(q)}
-}
-
-// Covers returns the leading part of r that is entirely stored or entirely not
-// stored. Pruned messages count as stored, so that they are not stored again.
+// Covers returns the leading part of r that is entirely stored or entirely not stored. The writer uses it to drop duplicates.
+// Pruned messages count as stored, so that they are not stored again.
 func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	part, stored = l.Held.Cut(r)
 	if stored || l.Pruned.Len() == 0 {
@@ -234,19 +184,28 @@ func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	return l.Pruned.Cut(part)
 }
 
-// Resume returns what a writer continues from, without times.
+// Resume returns the state from which a receiver or a repair continues the recording. The Ledger does not know the times of
+// single messages, so the caller adds them with SetNeighborTimes.
 func (l *Ledger) Resume() moldcast.Held {
-	h := moldcast.Held{First: l.FirstRetained(), Next: l.FirstMissing(), HighWaterMark: l.HighWaterMark(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
-	h.Skew = l.Skew
+	h := moldcast.Held{
+		First:         l.FirstRetained(),
+		Next:          l.FirstMissing(),
+		HighWaterMark: l.HighWaterMark(),
+		Floor:         l.Floor(),
+		Ended:         l.Ended(),
+		Holes:         slices.Collect(l.EachHole),
+		Skew:          l.Skew,
+	}
 	if h.Ended {
 		h.End = l.End
 	}
-	h.Discontinuities = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenDiscontinuity() })
+	h.Discontinuities = slices.DeleteFunc(l.RemainingDoubts(true), func(d moldcast.Doubt) bool { return !d.IsOpenDiscontinuity() })
 	return h
 }
 
-// AddTimes sets the times of the highest message and of those next to the holes.
-func AddTimes(h *moldcast.Held, held []moldcast.Range, timeOf func(moldcast.Seq) moldcast.Stamp) {
+// SetNeighborTimes gives each hole of h the times of the held messages before and after it, and sets h.HeadTime. The held
+// ranges must be sorted.
+func SetNeighborTimes(h *moldcast.Held, held []moldcast.Range, timeOf func(moldcast.Seq) moldcast.Stamp) {
 	for i := range h.Holes {
 		hole := &h.Holes[i]
 		above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Range.Next })

@@ -8,15 +8,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Places map sequences to the files that hold them. They are sorted by first sequence.
-// Ranges overlap only where a repair or another node has stored a second copy.
+// Places is an index that finds the files which hold a range of sequences, by binary search.
+//
+// The places are sorted by their first sequence. They overlap where a repair or another node has stored a second copy, so
+// their ends are not sorted. Each place therefore also has the highest end so far, which can be searched.
 type Places[File any] []Place[File]
 
 // A Place is a range of consecutive messages in one file.
 type Place[File any] struct {
 	TimedRange
-	File  File
-	reach moldcast.Seq // the highest Next up to this place
+	File        File
+	highestNext moldcast.Seq // of this place and all before it
 }
 
 // NewPlaces returns the places of some files.
@@ -27,10 +29,10 @@ func NewPlaces[File any](files []File, rangesOf func(File) []TimedRange) (ps Pla
 		}
 	}
 	slices.SortFunc(ps, func(a, b Place[File]) int { return cmp.Compare(a.First, b.First) })
-	var reach moldcast.Seq
+	var highestNext moldcast.Seq
 	for i := range ps {
-		reach = max(reach, ps[i].Next)
-		ps[i].reach = reach
+		highestNext = max(highestNext, ps[i].Next)
+		ps[i].highestNext = highestNext
 	}
 	return ps
 }
@@ -38,5 +40,5 @@ func NewPlaces[File any](files []File, rangesOf func(File) []TimedRange) (ps Pla
 // Near returns all places that overlap r, and possibly some that end before it.
 func (ps Places[File]) Near(r moldcast.Range) Places[File] {
 	ps = ps[:sort.Search(len(ps), func(i int) bool { return ps[i].First >= r.Next })]
-	return ps[sort.Search(len(ps), func(i int) bool { return ps[i].reach > r.First }):]
+	return ps[sort.Search(len(ps), func(i int) bool { return ps[i].highestNext > r.First }):]
 }

@@ -4,6 +4,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has small helpers for ranges of sequences. A range includes First and excludes Next, and sequences begin at 1.
+
 // MaxSeq is above every message.
 const MaxSeq = ^moldcast.Seq(0)
 

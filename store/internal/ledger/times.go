@@ -6,10 +6,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has periods and sets of them, and finds out when a recording has lost messages. A lost message has no time of its
+// own, but its loss must count against the right date.
+
 // Forever is the end of a period that has none.
 const Forever = moldcast.Stamp(math.MaxInt64)
 
-// Times are the earliest and the latest of some times. Both are 0 if there is none.
+// Times is a period, often the earliest and the latest time of some packets. Both are 0 if there is none.
 type Times struct {
 	From moldcast.Stamp `json:"from"`
 	To   moldcast.Stamp `json:"to"`
@@ -29,12 +32,57 @@ func (t *Times) Include(o Times) { t.Add(o.From, o.To) }
 // Overlap returns how long two periods run at the same time. If it is negative, they are that far apart.
 func (t Times) Overlap(o Times) moldcast.Stamp { return min(t.To, o.To) - max(t.From, o.From) }
 
-// An Announcement sums up heartbeats and Ends of Session. The messages that they show were
-// sent between its two times.
+// A TimeSet is a set of instants from 1970 on. Each Times excludes its To. The zero value is empty.
+type TimeSet struct{ set moldcast.Set }
+
+// TimeSetOf returns the union of some periods.
+func TimeSetOf(periods []Times) *TimeSet {
+	s := new(TimeSet)
+	s.Add(periods...)
+	return s
+}
+
+// asRange lets a TimeSet reuse moldcast.Set, by treating nanoseconds as sequences.
+func (t Times) asRange() moldcast.Range {
+	return moldcast.Range{First: moldcast.Seq(max(t.From, 0)), Next: moldcast.Seq(max(t.To, 0))}
+}
+
+// Add adds periods.
+func (s *TimeSet) Add(periods ...Times) {
+	for _, t := range periods {
+		s.set.Add(t.asRange())
+	}
+}
+
+// Remove removes periods.
+func (s *TimeSet) Remove(periods ...Times) {
+	for _, t := range periods {
+		s.set.Remove(t.asRange())
+	}
+}
+
+// Lacks reports whether a part of a period is not in s.
+func (s *TimeSet) Lacks(t Times) bool { return len(s.Missing(t)) > 0 }
+
+// Within returns the parts of a period that are in s, in order.
+func (s *TimeSet) Within(t Times) []Times { return s.parts(t, true) }
+
+// Missing returns the parts of a period that are not in s, in order.
+func (s *TimeSet) Missing(t Times) []Times { return s.parts(t, false) }
+
+func (s *TimeSet) parts(t Times, held bool) (parts []Times) {
+	for r := range s.set.Parts(t.asRange(), held) {
+		parts = append(parts, Times{moldcast.Stamp(r.First), moldcast.Stamp(r.Next)})
+	}
+	return parts
+}
+
+// An Announcement sums up the numbered heartbeats and Ends of Session of a recording. Each of them announces the next
+// sequence, so their times date a loss at the edge of the recording, where no stored message does.
 type Announcement struct {
 	Since moldcast.Stamp `json:"since"` // the time of the first packet
-	Next  moldcast.Seq   `json:"next"`  // the highest head
-	Time  moldcast.Stamp `json:"time"`  // of the first packet with that head
+	Next  moldcast.Seq   `json:"next"`  // the highest announced sequence
+	Time  moldcast.Stamp `json:"time"`  // the time of the first packet that has announced Next
 }
 
 // Include adds another announcement.
@@ -53,7 +101,8 @@ func (l *Ledger) LacksBeginning() bool {
 	return l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.HighWaterMark())
 }
 
-// LossTimes returns the times of the losses before the first stored message and after the last.
+// LossTimes returns the times of the losses before the first stored message and after the last. The recording concerns the
+// dates of these times too, although it may have no message on them.
 func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if l.LacksBeginning() {
 		t.Add(announced.Since)
@@ -64,7 +113,7 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if l.Refused > l.Head() || l.Bounds.Next == 0 { // Without a message, a refused heartbeat or end may have shown the loss.
 		t.Add(l.RefusedTime)
 	}
-	for _, d := range l.Remaining(true) {
+	for _, d := range l.RemainingDoubts(true) {
 		if d.IsOpenLoss() {
 			t.Add(d.Time)
 		}

@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file records which device has stamped the packets of a recording: the host, the network card or a switch. Reports and
+// signed statements show that, so that a reader knows how exact the times are.
+
 // These sources of times usually have no note. They follow from the command that has written a segment.
 const (
 	FromFile   moldcast.TimeSource = "file"   // the records of an imported file
@@ -28,8 +31,8 @@ var deviceOf = map[moldcast.TimeSource]string{
 	FromRepair:            "the source of a repair",
 }
 
-// A Timing says where the times of some packets were taken. It does not cover repaired packets
-// among them.
+// A Timing names the source of the times of some packets. Repaired packets among them have other times, which it does not
+// cover.
 type Timing struct {
 	Source moldcast.TimeSource `json:"source"`
 	Offset time.Duration       `json:"offset_ns,omitempty"` // was added to the times of the source

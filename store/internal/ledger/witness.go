@@ -8,7 +8,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// An Observation is a packet with a measured time. A heartbeat or an end has no messages, so its First equals its Next.
+// This file has the evidence that a repair copies from another site together with the messages. Messages alone do not show
+// that a day is complete: package judge also needs to know when packets arrived, and when a capture was running.
+
+// An Observation says that a packet with these numbers was received at this time, which was measured and not estimated. A
+// heartbeat or an End of Session has no messages, so its First equals its Next.
 type Observation struct {
 	First moldcast.Seq   `json:"first"`
 	Next  moldcast.Seq   `json:"next"`
@@ -23,10 +27,10 @@ type Observation struct {
 // Seqs returns the messages of the packet.
 func (s Observation) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
 
-// A Witness is what another site has seen of a take, besides its messages. All its times are those of one clock.
-// It keeps the name of that clock when it is copied, so each copy of a day is judged from the same facts.
+// A Witness is what another site has observed of a take, besides its messages. All its times come from one clock. The Witness
+// keeps the name of that clock (Site) when it is copied again, so each copy of a day is judged from the same facts.
 type Witness struct {
-	Source string `json:"source,omitempty"` // from which it was copied
+	Source string `json:"source,omitempty"` // the source of the repair that has copied it
 
 	// Site is the ID of the archive whose capture has measured the times, or ThisSite. It is
 	// empty if that is unknown, as for a peer of version 1.2 or an imported file.
@@ -37,21 +41,24 @@ type Witness struct {
 	// Timed has the stored messages whose times are those of this site.
 	Timed Ranges `json:"timed,omitempty"`
 
-	Restarts []Restart `json:"restarts,omitempty"` // of its capture
+	Restarts []Restart `json:"restarts,omitempty"` // of the site's capture
 
-	// Watched has the times in which a capture was running there. They end when its next recording of the channel begins.
+	// Watched has the periods in which a capture was running at the site, up to the beginning of its next recording of the
+	// channel.
 	Watched []Times `json:"watched,omitempty"`
 
-	// Repeated has the times in which its lines have delivered the repetitions of the end.
+	// Repeated has the periods in which the site's lines kept delivering repetitions of the End of Session.
 	Repeated []Times `json:"repeated,omitempty"`
 
-	// Offset is its time of a message minus that of the site Base, in nanoseconds. Both must have received that
-	// message from a line. An empty Base is the archive that stores the Witness. A Witness with an Offset has no other evidence.
+	// Offset is the site's time of a message minus the time of that message at the site Base, in nanoseconds. Both must have
+	// received the message from a line. An empty Base is the archive that stores the Witness. A Witness with an Offset has no
+	// other evidence.
 	Offset *moldcast.Stamp `json:"offset_ns,omitempty"`
-	Base   string          `json:"base,omitempty"`
+
+	Base string `json:"base,omitempty"`
 }
 
-// Ranges have the members "first" and "next" in JSON, like an Observation.
+// Ranges are ranges whose JSON has the lower-case members "first" and "next", like that of an Observation.
 type Ranges []moldcast.Range
 
 // MarshalJSON needs no counterpart, because decoding ignores the case of names.
@@ -63,7 +70,8 @@ func (all Ranges) MarshalJSON() ([]byte, error) {
 	return json.Marshal(objects)
 }
 
-// ThisSite is the Witness.Site of our own times. A peer returns them after we have lost them, such as by a restore.
+// ThisSite is the Witness.Site of our own times. A peer that has copied them returns them if we have lost them, such as by a
+// restore.
 const ThisSite = "self"
 
 // Include adds the evidence of another Witness, except its offset.
@@ -95,10 +103,11 @@ func (r Restart) Touches(t Times) bool {
 	return min(r.Stopped, r.Started) <= t.To && t.From <= max(r.Stopped, r.Started)
 }
 
-// Nearest keeps the packets next to some instants, on both sides. It also keeps the first one and the last one.
+// Nearest thins out the packets of a recording to the few that a verdict needs. It keeps the last packet before each of some
+// instants, such as the open and the close, and the first packet after it. It also keeps the first and the last of all.
 type Nearest struct {
 	instants    []moldcast.Stamp
-	first, last []Observation // between each two instants; zero if there is none
+	first, last []Observation // of each interval into which the instants divide the time; zero if it has no packet
 }
 
 // NewNearest takes the instants in any order.
@@ -123,48 +132,4 @@ func (n *Nearest) Packets() []Observation {
 	kept := slices.DeleteFunc(slices.Concat(n.first, n.last), func(s Observation) bool { return s.Time == 0 })
 	slices.SortFunc(kept, func(a, b Observation) int { return cmp.Compare(a.Time, b.Time) })
 	return slices.Compact(kept)
-}
-
-// A TimeSet is a set of instants from 1970 on. Each Times excludes its To. The zero value is empty.
-type TimeSet struct{ set moldcast.Set }
-
-// TimeSetOf returns the union of some periods.
-func TimeSetOf(periods []Times) *TimeSet {
-	s := new(TimeSet)
-	s.Add(periods...)
-	return s
-}
-
-func (t Times) asRange() moldcast.Range {
-	return moldcast.Range{First: moldcast.Seq(max(t.From, 0)), Next: moldcast.Seq(max(t.To, 0))}
-}
-
-// Add adds periods.
-func (s *TimeSet) Add(periods ...Times) {
-	for _, t := range periods {
-		s.set.Add(t.asRange())
-	}
-}
-
-// Remove removes periods.
-func (s *TimeSet) Remove(periods ...Times) {
-	for _, t := range periods {
-		s.set.Remove(t.asRange())
-	}
-}
-
-// Lacks reports whether a part of a period is not in s.
-func (s *TimeSet) Lacks(t Times) bool { return len(s.Missing(t)) > 0 }
-
-// Within returns the parts of a period that are in s, in order.
-func (s *TimeSet) Within(t Times) []Times { return s.parts(t, true) }
-
-// Missing returns the other parts.
-func (s *TimeSet) Missing(t Times) []Times { return s.parts(t, false) }
-
-func (s *TimeSet) parts(t Times, held bool) (parts []Times) {
-	for r := range s.set.Parts(t.asRange(), held) {
-		parts = append(parts, Times{moldcast.Stamp(r.First), moldcast.Stamp(r.Next)})
-	}
-	return parts
 }
