@@ -37,9 +37,9 @@ type AckStatus struct {
 }
 
 const (
-	ackBusy   = 5 * time.Millisecond    // between two acknowledgements of new messages
-	ackIdle   = 50 * time.Millisecond   // between checked messages, and until the first look without a sync
-	ackClosed = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
+	ackMinPause   = 5 * time.Millisecond    // between two acknowledgements of new messages
+	ackIdle       = 50 * time.Millisecond   // between checked messages, and until the first look without a sync
+	ackAfterClose = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
 )
 
 // An acker acknowledges the current takes on its own goroutine, after each sync.
@@ -61,11 +61,11 @@ type ackFailure struct {
 	err error
 }
 
-// acked is the last acknowledgement of a take.
-type acked struct {
-	rec                       *store.Recording
-	last                      quorum.Ack
-	sentAt, checkedAt, openAt time.Time
+// ackedTake is the last acknowledgement of a take.
+type ackedTake struct {
+	rec                           *store.Recording
+	last                          quorum.Ack
+	sentAt, checkedAt, lastOpenAt time.Time
 }
 
 func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
@@ -86,41 +86,41 @@ func (c *Channel) Acknowledge(n *AckNode) {
 // follow makes rec the take that is acknowledged under its name.
 func (a *acker) follow(rec *store.Recording) {
 	if a != nil {
-		a.takes.Store(rec.Ref().Session, &acked{rec: rec, openAt: time.Now()})
+		a.takes.Store(rec.Ref().Session, &ackedTake{rec: rec, lastOpenAt: time.Now()})
 		rec.NotifySynced(a.wake)
 	}
 }
 
 func (a *acker) run(stop <-chan struct{}) {
 	for pause := ackIdle; ; pause = min(2*pause, quorum.AckKeepAlive/4) {
-		if a.poll(false) {
+		if a.sendDue(false) {
 			pause = ackIdle
-			time.Sleep(ackBusy)
+			time.Sleep(ackMinPause)
 		}
 		select {
 		case <-a.wake:
 		case <-time.After(pause):
 		case <-stop:
 			// The last state is sent twice, because a datagram may be lost.
-			a.poll(true)
-			a.poll(true)
+			a.sendDue(true)
+			a.sendDue(true)
 			return
 		}
 	}
 }
 
-// poll sends the acknowledgements that are due, and reports whether one was new.
-func (a *acker) poll(all bool) (changed bool) {
+// sendDue sends the acknowledgements that are due, and reports whether one was new.
+func (a *acker) sendDue(all bool) (changed bool) {
 	node := a.node.Load()
 	now := time.Now()
 	for name, value := range a.takes.Range {
-		t := value.(*acked)
+		t := value.(*ackedTake)
 		if t.rec.View().Activity().Local {
-			t.openAt = now
-		} else if now.Sub(t.openAt) > ackClosed {
+			t.lastOpenAt = now
+		} else if now.Sub(t.lastOpenAt) > ackAfterClose {
 			a.takes.CompareAndDelete(name, t)
 		}
-		ack := t.next(now, all)
+		ack := t.current(now, all)
 		due := all || ack != t.last || now.Sub(t.sentAt) >= quorum.AckKeepAlive
 		if node == nil || ack.Held.First == 0 || !due {
 			continue
@@ -136,8 +136,8 @@ func (a *acker) poll(all bool) (changed bool) {
 	return changed
 }
 
-// next returns the durable range, with the hash of one of its newest messages.
-func (t *acked) next(now time.Time, check bool) quorum.Ack {
+// current returns the durable range, with the hash of one of its newest messages.
+func (t *ackedTake) current(now time.Time, check bool) quorum.Ack {
 	ack := t.last
 	ack.Session = t.rec.Ref().Session
 	ack.Held = t.rec.Durable()

@@ -84,7 +84,7 @@ func TestAFetchThatKeepsFailingIsAProblemAndIsRepeatedInTime(t *testing.T) {
 		const limitEnds = 3000
 		ours, peer := p.sites[0], p.sites[1]
 		ours.kills, peer.kills = false, false
-		limit := rate.NewLimiter(rate.Every(firstLook/2), 1)
+		limit := rate.NewLimiter(rate.Every(firstRoundPause/2), 1)
 		ours.change = func(c *Config) {
 			c.Receiver.Peers.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 				if time.Since(p.began) < limitEnds*time.Second && !limit.Allow() {
@@ -104,7 +104,7 @@ func TestAFetchThatKeepsFailingIsAProblemAndIsRepeatedInTime(t *testing.T) {
 		l.wantProblems("")
 		p.until(limitEnds)
 		l.wantProblems("not_fetched")
-		time.Sleep(longestSkip*lookEvery + 10*time.Second)
+		time.Sleep(longestSkip*longestRoundPause + 10*time.Second)
 		l.wantProblems("")
 		o := ours.outcome()
 		o.want(len(o.messages) == len(p.sent))

@@ -46,20 +46,20 @@ type Channel struct {
 
 	calendar atomic.Pointer[hours.Calendar] // replaces cfg.Calendar, because a reload may change it
 
-	watchStart            atomic.Int64 // see started
-	hasOpened             bool         // any line has been open
-	began, nextReview     moldcast.Instant
-	congestedAt, flowedAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
-	batchAt, resumed      moldcast.Instant // the last batch, and the first after the last pause
-	health                watcher
-	units                 unitWatcher
-	samples               []sample
-	lineSamples           lineSamples
-	drops                 drops
-	silences              atomic.Uint64 // of all lines, that have ended
-	splitAt               atomic.Int64  // see arbiter.Arbiter.SplitAt
-	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
-	creating              atomic.Bool   // Run waits until the disk has created a recording
+	watchStart             atomic.Int64 // see started
+	hasOpened              bool         // any line has been open
+	began, nextReview      moldcast.Instant
+	congestedAt, hadRoomAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
+	batchAt, resumedAt     moldcast.Instant // the last batch, and the first after the last pause
+	health                 healthState
+	units                  unitState
+	samples                []sample
+	lineSamples            lineSamples
+	drops                  drops
+	silences               atomic.Uint64 // of all lines, that have ended
+	splitAt                atomic.Int64  // see arbiter.Arbiter.SplitAt
+	isRecovering           atomic.Bool   // a recovery stream was delivering at the last review
+	creating               atomic.Bool   // Run waits until the disk has created a recording
 
 	watchEnd moldcast.Stamp     // at the end of Run
 	handover arbiter.Handover   // at the end of Run
@@ -83,12 +83,12 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Peers.AreWatched = true
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
-	c.health = watcher{conditions: newConditions(cfg), log: problems}
+	c.health = healthState{conditions: newConditions(cfg), log: problems}
 	c.units.received = map[string]receivedUnit{}
 	c.units.expected.Store(new(expectedUnits))
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
-			channel, f := c.sink.place(req.Unit)
+			channel, f := c.sink.channelAndFeed(req.Unit)
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
 	}
@@ -126,8 +126,8 @@ func (c *Channel) Lines() (addrs []string) {
 	return addrs
 }
 
-// silence is the time after which a line counts as silent.
-func (c *Channel) silence() time.Duration {
+// silenceLimit is the time after which a line counts as silent.
+func (c *Channel) silenceLimit() time.Duration {
 	return 3 * cmp.Or(c.cfg.Receiver.Arbiter.Heartbeat, c.feed.Quiet, time.Second)
 }
 
@@ -167,7 +167,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		c.noteUnknownLoss()
 	}
 	for i := range c.cfg.Lines {
-		c.adviseOn(i)
+		c.adviseOnSenders(i)
 	}
 	c.handover = c.receiver.Arbiter.Handover()
 	c.noteOpening()
@@ -193,7 +193,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 // step runs between two batches of packets.
 func (c *Channel) step(now moldcast.Instant) error {
 	arb := c.receiver.Arbiter
-	c.watchGaps(now)
+	c.noteGaps(now)
 	c.splitAt.Store(int64(arb.SplitAt()))
 	if now >= c.drops.due {
 		c.noteDrops(now)
@@ -235,7 +235,7 @@ func (c *Channel) timedOut(now moldcast.Instant) bool {
 // buffer is full. The inbox and the kernel hold far more of them than the arbiter and that buffer.
 func (c *Channel) congested(now moldcast.Instant) bool {
 	if now.Sub(c.batchAt) >= minPause {
-		c.resumed = now
+		c.resumedAt = now
 	}
 	c.batchAt = now
 	// After a start, all channels wait for the same journal. A channel that loads while others write must not hold their ring.
@@ -245,10 +245,10 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 	}
 	waitsForDisk := isLoading || c.sink.archive.IsCongested()
 	if !waitsForDisk {
-		c.flowedAt = now
+		c.hadRoomAt = now
 		return false
 	}
-	if now.Sub(max(c.flowedAt, c.resumed)) > catchUpLimit {
+	if now.Sub(max(c.hadRoomAt, c.resumedAt)) > catchUpLimit {
 		return false
 	}
 	c.congestedAt = now
@@ -256,7 +256,7 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 }
 
 // readingSince is when the channel began to read its lines without interruption.
-func (c *Channel) readingSince() moldcast.Instant { return max(c.began, c.resumed, c.congestedAt) }
+func (c *Channel) readingSince() moldcast.Instant { return max(c.began, c.resumedAt, c.congestedAt) }
 
 // lastPacket is when any line last delivered a packet, or else readingSince.
 func (c *Channel) lastPacket() moldcast.Instant {
@@ -269,7 +269,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 
 func (c *Channel) review(now moldcast.Instant) {
 	c.noteOpening()
-	c.watch(now)
+	c.applyRules(now)
 	c.sample(now)
 	c.isRecovering.Store(len(c.receiver.Recovering()) > 0)
 	since, _ := c.expectsPackets(now)

@@ -27,19 +27,19 @@ import (
 )
 
 const (
-	// The pause between two looks at the sources doubles from firstLook to lookEvery.
-	firstLook = 3 * time.Second
-	lookEvery = 30 * time.Second
+	// The pause between two rounds at the sources doubles from firstLook to lookEvery.
+	firstRoundPause   = 3 * time.Second
+	longestRoundPause = 30 * time.Second
 
-	longestSkip = 4 // looks from one attempt of a failing task to the next
+	longestSkip = 4 // rounds from one attempt of a failing task to the next
 
 	healTimeout = 3 * time.Second // of a silent source
 	healWorkers = 4               // channels at a time
 
 	stoppedAfter = 90 * time.Second // without a packet; that is three heartbeat intervals of CME
 
-	lastDay      = moldcast.Stamp(24 * time.Hour)
-	longestReach = 7 * lastDay // of the lists of the peers, and of a search
+	oneDay       = moldcast.Stamp(24 * time.Hour)
+	longestReach = 7 * oneDay // of the lists of the peers, and of a search
 )
 
 // A healer fetches the messages that the receiver does not request, such as those of an earlier session.
@@ -66,17 +66,17 @@ type healTask struct {
 
 	feed repair.FeedCheck
 
-	state string // of both sites; the task is repeated if that changes
-	looks uint   // since the state has changed, or 0 after a success
+	state  string // of both sites; the task is repeated if that changes
+	rounds uint   // since the state has changed, or 0 after a success
 }
 
 // A peerList is the latest brief list of a peer, for all its channels.
 type peerList struct {
 	site       repair.Site
 	recordings []*listing.Recording
-	rejections uint  // looks since it has rejected the request
+	rejections uint  // rounds since it has rejected the request
 	fault      error // of the last look
-	failures   int   // looks in a row with a fault
+	failures   int   // rounds in a row with a fault
 }
 
 // A sourceFault is a problem that the healer has with a peer or a request server.
@@ -102,7 +102,7 @@ func (c *Channel) faultOf(f sourceFault) string {
 }
 
 // isDue doubles the pause after each failure, up to longestSkip.
-func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 || looks%longestSkip == 0 }
+func isDue(rounds uint) bool { return bits.OnesCount(rounds) <= 1 || rounds%longestSkip == 0 }
 
 // Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. Its first search covers
 // a week, and each later one reaches a day before the last success or change. So it also covers an outage, a new disk,
@@ -112,8 +112,8 @@ func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote
 	for _, c := range cs {
 		h.addTasks(c)
 	}
-	for looks := 0; len(h.tasks) > 0 && h.pause(ctx, gap.Backoff(firstLook, lookEvery, looks-1)) == nil; looks++ {
-		h.look(ctx, cs[0].clock.Wall())
+	for rounds := 0; len(h.tasks) > 0 && h.pause(ctx, gap.Backoff(firstRoundPause, longestRoundPause, rounds-1)) == nil; rounds++ {
+		h.round(ctx, cs[0].clock.Wall())
 	}
 }
 
@@ -150,12 +150,12 @@ func (h *healer) addTasks(c *Channel) {
 	}
 }
 
-// look compares brief lists, so that a plant without a change costs one request to each peer.
-func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
-	h.query = listing.Query{Times: store.Times{From: now - longestReach, To: now + lastDay}, IsBrief: true}
+// round compares brief lists, so that a plant without a change costs one request to each peer.
+func (h *healer) round(ctx context.Context, now moldcast.Stamp) {
+	h.query = listing.Query{Times: store.Times{From: now - longestReach, To: now + oneDay}, IsBrief: true}
 	h.updatePeers(ctx, func(*peerList) bool { return true })
 	recent := h.query
-	recent.From = now - lastDay
+	recent.From = now - oneDay
 	ours, _ := listing.Offered(ctx, h.archive, recent) // A task reports the error.
 	var workers errgroup.Group
 	workers.SetLimit(healWorkers)
@@ -233,7 +233,7 @@ func (t *healTask) reportPeer(c *Channel) {
 		c.setFault(sourceFault{health.Peer, t.addr}, p.fault)
 	}
 	if p.fault != nil {
-		t.looks = min(t.looks, 1) // A task that has failed runs as soon as the peer is back.
+		t.rounds = min(t.rounds, 1) // A task that has failed runs as soon as the peer is back.
 		c.setFault(sourceFault{health.NotFetched, t.addr}, nil)
 	}
 }
@@ -254,12 +254,12 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	t.noteChanges(theirs, c.clock.Wall())
 	if state := stateOf(c, ours, theirs); state != t.state {
 		t.state = state
-		t.looks = 0
-	} else if t.looks == 0 {
+		t.rounds = 0
+	} else if t.rounds == 0 {
 		return
 	}
-	t.looks++
-	if !isDue(t.looks) {
+	t.rounds++
+	if !isDue(t.rounds) {
 		return
 	}
 	s := h.newSync(c)
@@ -278,7 +278,7 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 // report passes the result of a run to the channel.
 func (t *healTask) report(c *Channel, err error) {
 	if err == nil {
-		t.looks = 0
+		t.rounds = 0
 	}
 	var otherFeed error
 	if refused, ok := errors.AsType[*repair.OtherFeedError](err); ok {
@@ -286,7 +286,7 @@ func (t *healTask) report(c *Channel, err error) {
 		err = nil
 	}
 	c.setFault(sourceFault{health.OtherFeed, t.addr}, otherFeed)
-	if err == nil || t.looks >= longestSkip { // Most failures end by themselves.
+	if err == nil || t.rounds >= longestSkip { // Most failures end by themselves.
 		c.setFault(sourceFault{health.NotFetched, t.addr}, err)
 	}
 }
@@ -373,14 +373,14 @@ func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*
 	now := c.clock.Wall()
 	calendars, _ := s.Archive.Calendars(now.Time(), store.Indexed) // Without hours, the evidence is only less exact.
 	search := func(from moldcast.Stamp) error {
-		return s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), store.Times{From: from, To: now + lastDay})
+		return s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), store.Times{From: from, To: now + oneDay})
 	}
-	err = search(max(min(t.synced, now)-lastDay, now-longestReach))
+	err = search(max(min(t.synced, now)-oneDay, now-longestReach))
 	if err == nil {
 		t.synced = now
 	} else if ctx.Err() == nil && !errors.As(err, new(*repair.OtherFeedError)) {
 		// An earlier day may be damaged, or lie in a bucket that is down. That must not keep today incomplete. The first error is reported.
-		_ = search(now - lastDay)
+		_ = search(now - oneDay)
 	}
 	return err
 }

@@ -262,7 +262,7 @@ func (s *site) start() {
 	var tasks sync.WaitGroup
 	dial := func(string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
-		go remote.ServeConn(ctx, theirs, &repairing{ctx: ctx, channel: c, archive: a, awaitTurn: func() {}})
+		go remote.ServeConn(ctx, theirs, &repairConn{ctx: ctx, channel: c, archive: a, awaitTurn: func() {}})
 		return ours, nil
 	}
 	s.serve(ctx, a)

@@ -129,11 +129,11 @@ func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 	}
 }
 
-// A watcher is what a channel remembers of its problems.
-type watcher struct {
+// A healthState is what a channel remembers of its problems.
+type healthState struct {
 	conditions []condition
 	log        *health.Log
-	senders    [MaxLines]senderHealth
+	senders    [MaxLines]senderAdvice
 	clocks     [MaxLines]sync.Once // of the advice about their offset
 	interfaces [MaxLines]lineInterface
 	sources    sync.Map // from sourceFault to its text; the healer writes it
@@ -155,8 +155,8 @@ func (c *Channel) interfaceOf(line int) lineInterface {
 	return lineInterface{cmp.Or(opened, c.cfg.Lines[line].On(c.cfg.Interface).Interface), mcast.InterfaceFault(opened)}
 }
 
-// watchGaps runs after every batch, so that it also counts short gaps.
-func (c *Channel) watchGaps(now moldcast.Instant) {
+// noteGaps runs after every batch, so that it also counts short gaps.
+func (c *Channel) noteGaps(now moldcast.Instant) {
 	open := false
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
@@ -170,11 +170,11 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 	c.health.conditions[0].set(now, open)
 }
 
-// watch applies the rules, and logs the problems that have lasted or ended.
-func (c *Channel) watch(now moldcast.Instant) {
+// applyRules applies the rules, and logs the problems that have lasted or ended.
+func (c *Channel) applyRules(now moldcast.Instant) {
 	h := &c.health
 	at := check{Channel: c, now: now, stored: c.sink.storage(), venues: c.receiver.Venues()}
-	at.opened, at.expected = c.expectsPackets(now)
+	at.expectedSince, at.packetsExpected = c.expectsPackets(now)
 	for line := range c.cfg.Lines {
 		h.interfaces[line] = c.interfaceOf(line)
 	}
@@ -207,15 +207,15 @@ func (c *Channel) watch(now moldcast.Instant) {
 		}
 	}
 	h.log.Note(now, begun, ended)
-	if h.wasSilent && at.isRecent(c.lastPacket(), c.silence()) {
+	if h.wasSilent && at.isRecent(c.lastPacket(), c.silenceLimit()) {
 		c.silences.Add(1)
 	}
 	h.wasSilent = at.lacksPackets()
 	for i := range c.cfg.Lines {
-		c.watchSenders(now, i)
+		c.adviseIfAllHaveSent(now, i)
 		c.adviseOnClock(i)
 	}
-	c.watchCounters(now, at.stored)
+	c.warnOfCounters(now, at.stored)
 }
 
 func (c *Channel) problemOf(cond *condition) health.Problem {
@@ -252,8 +252,8 @@ func (c *Channel) wrongFeed() bool {
 	return n.Malformed > 0 && n.Packets+n.WrongSession == 0
 }
 
-// watchCounters logs what the path of a datagram only counts.
-func (c *Channel) watchCounters(now moldcast.Instant, stored Storage) {
+// warnOfCounters logs what the path of a datagram only counts.
+func (c *Channel) warnOfCounters(now moldcast.Instant, stored Storage) {
 	h, n := &c.health, c.receiver.Arbiter.Counters
 	if h.warnedAt != 0 && now.Sub(h.warnedAt) < warnEvery {
 		return

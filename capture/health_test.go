@@ -317,7 +317,7 @@ func TestHostDropsAreAProblemForAWhile(t *testing.T) {
 		l.c.receiver.Do(l.t.Context(), l.c.noteUnknownLoss)
 		time.Sleep(time.Second)
 		l.send(1)
-		time.Sleep(remembered - time.Minute)
+		time.Sleep(rememberProblem - time.Minute)
 		l.wantProblems(string(health.HostDrops))
 		time.Sleep(2 * time.Minute)
 		l.wantProblems("")

@@ -37,7 +37,7 @@ type Node struct {
 	problems health.Log
 	channels atomic.Pointer[Channels]
 	names    atomic.Pointer[[]string]
-	lastSeal atomic.Int64            // see repairing
+	lastSeal atomic.Int64            // see repairConn.Seal
 	ackNode  atomic.Pointer[AckNode] // nil until the archive has recorded this start
 
 	// All channels stop together, because they share their receive rings. So the stop waits for a change.

@@ -89,7 +89,7 @@ func repairFrom(ctx context.Context, source repair.Site, dir string) error {
 	calendars := must(a.Calendars(time.Now(), store.WholeDay))
 	midnight := moldcast.StampOf(must(time.Parse(time.DateOnly, plantDate)))
 	sync := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
-	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + lastDay})
+	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + oneDay})
 }
 
 // repairFromArchiveOf must succeed, unless the day fails at the other site.

@@ -196,7 +196,7 @@ func (cs Channels) awaitSlowLines() {
 func (c *Channel) continueWatch(old *Channel) {
 	switch {
 	case old == nil || !old.hasOpened || old.final.State == StateFailed:
-	case old.watched() == c.watched():
+	case old.watchKey() == c.watchKey():
 		c.hasOpened = true
 		c.watchStart.Store(int64(old.started()))
 		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
@@ -205,8 +205,8 @@ func (c *Channel) continueWatch(old *Channel) {
 	}
 }
 
-// watched describes all that decides which packets a channel receives.
-func (c *Channel) watched() string {
+// watchKey describes all that decides which packets a channel receives.
+func (c *Channel) watchKey() string {
 	r := &c.cfg.Receiver
 	return fmt.Sprintln(c.Name(), c.feed.Name, c.cfg.Lines, c.cfg.Interface, r.Timestamps.Source, r.Arbiter.Sessions)
 }

@@ -18,11 +18,12 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
-// ServeRepairs lets other processes of the archive's owner repair what a channel records, until
-// ctx is done; see package remote. A socket that fails, as on a full disk, is opened again.
+// ServeRepairs lets other processes of the archive's owner repair what a channel records, until ctx is done. A recording has
+// only one writer, so `moldtape repair` passes its changes to the capture through a Unix socket; see package remote. A socket
+// that fails, as on a full disk, is opened again.
 func (n *Node) ServeRepairs(ctx context.Context, c *Channel) {
 	newHandler := func(awaitTurn func()) any {
-		return &repairing{ctx: ctx, channel: c, archive: n.archive, lastSeal: &n.lastSeal, awaitTurn: awaitTurn}
+		return &repairConn{ctx: ctx, channel: c, archive: n.archive, lastSeal: &n.lastSeal, awaitTurn: awaitTurn}
 	}
 	for failures := 0; ctx.Err() == nil; failures++ {
 		err := remote.Serve(ctx, n.archive, c.Name(), newHandler)
@@ -33,22 +34,25 @@ func (n *Node) ServeRepairs(ctx context.Context, c *Channel) {
 	}
 }
 
-// A repairing is one connection of package remote. Its methods have the form that net/rpc demands.
-// Their names must stay, because the repair may be of another version than the running capture.
-type repairing struct {
+// A repairConn serves one connection of a repair. It is the server side of remote.Recording, which describes the methods. Each
+// change goes to the recording, and where necessary also to the arbiter's take, so that the two stay in agreement.
+//
+// The methods have the form that net/rpc demands. Their names must stay, because the repair may be of another version than the
+// running capture.
+type repairConn struct {
 	ctx      context.Context
 	channel  *Channel
 	archive  *store.Archive
 	lastSeal *atomic.Int64 // is shared by all channels
 	ref      store.Ref     // is set by Open
 
-	awaitTurn func() // see remote.NewHandler
+	awaitTurn func() // waits until no other repair of the channel runs
 }
 
 type nothing = struct{}
 
 // withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
-func (r *repairing) withTake(use func(t *merge.Take)) error {
+func (r *repairConn) withTake(use func(t *merge.Take)) error {
 	isOpen := false
 	hasRun := r.channel.receiver.Do(r.ctx, func() {
 		for t := range r.channel.receiver.Arbiter.Takes {
@@ -65,12 +69,12 @@ func (r *repairing) withTake(use func(t *merge.Take)) error {
 	return nil
 }
 
-// Open selects the recording.
-func (r *repairing) Open(ref store.Ref, isSilent *bool) error {
+// Open selects the recording. It reports whether its lines are silent, because only then may the repair raise the head.
+func (r *repairConn) Open(ref store.Ref, isSilent *bool) error {
 	r.awaitTurn()
 	r.ref = ref
 	err := r.withTake(func(t *merge.Take) {
-		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silence()
+		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silenceLimit()
 	})
 	if err != nil {
 		return err
@@ -78,32 +82,34 @@ func (r *repairing) Open(ref store.Ref, isSilent *bool) error {
 	return r.archive.Loaded(ref).Refresh() // The repair may have found damage.
 }
 
-func (r *repairing) Start(first moldcast.Seq, _ *nothing) error {
+func (r *repairConn) Start(first moldcast.Seq, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).Start(first) })
 }
 
-func (r *repairing) Expect(next moldcast.Seq, _ *nothing) error {
+func (r *repairConn) Expect(next moldcast.Seq, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		t.SkipTo(next, 0)
 		recordingOf(t).Expect(next)
 	})
 }
 
-func (r *repairing) Withdraw(bool, *nothing) error {
+func (r *repairConn) Withdraw(bool, *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).Withdraw() })
 }
 
-func (r *repairing) AddLostUnsequenced(packets uint64, _ *nothing) error {
+func (r *repairConn) AddLostUnsequenced(packets uint64, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddLostUnsequenced(packets) })
 }
 
 // Mark stores a control packet. The arbiter does not learn of it, because after an end it would close the take during the repair.
-func (r *repairing) Mark(m moldcast.ControlPacket, _ *nothing) error {
+func (r *repairConn) Mark(m moldcast.ControlPacket, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddControl(m) })
 }
 
 // Append stores pieces like the answers to the channel's own requests.
-func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
+// Append stores pieces like the answers to the channel's own requests. The lines may have delivered some of their messages
+// meanwhile. It fails unless the recording then holds exactly the bytes of the pieces.
+func (r *repairConn) Append(encoded []remote.Piece, _ *nothing) error {
 	if err := r.archive.AwaitRoom(r.ctx); err != nil {
 		return err
 	}
@@ -132,13 +138,14 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 	return nil
 }
 
-func (r *repairing) Compare(e remote.Piece, c *compare.Comparison) (err error) {
+func (r *repairConn) Compare(e remote.Piece, c *compare.Comparison) (err error) {
 	*c, err = compare.Messages(r.archive.Loaded(r.ref), e.First, e.Decode().Msgs, true)
 	return err
 }
 
-// AddDoubt also lets the arbiter request the proof for an unlinked fill. Only the arbiter may use the login for a venue's server.
-func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
+// AddDoubt stores d. If the repair could not link its messages to the stored ones, the arbiter then requests the proof. The
+// repair may not be able to, because only the capture may use its login at a venue's server.
+func (r *repairConn) AddDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).AddDoubt(d)
 		if d.Reason == moldcast.Source && d.State == moldcast.Open {
@@ -147,14 +154,14 @@ func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
 	})
 }
 
-func (r *repairing) EndDoubt(d moldcast.Doubt, _ *nothing) error {
+func (r *repairConn) EndDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).EndDoubt(d)
 		endDiscontinuity(t, d)
 	})
 }
 
-func (r *repairing) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
+func (r *repairConn) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).SettleDoubt(d)
 		endDiscontinuity(t, d)
@@ -166,27 +173,28 @@ func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
 	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.Reason == d.Reason && open.Range == d.Range })
 }
 
-func (r *repairing) Filled(f store.Fill, _ *nothing) error {
+func (r *repairConn) Filled(f store.Fill, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddFill(f) })
 }
 
-func (r *repairing) AddWitness(w store.Witness, _ *nothing) error {
+func (r *repairConn) AddWitness(w store.Witness, _ *nothing) error {
 	if w.IsEmpty() {
 		w.Offset = new(moldcast.Stamp) // Package gob sends a pointer to 0 as nil.
 	}
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddWitness(w) })
 }
 
-func (r *repairing) JoinAt(first moldcast.Seq, _ *nothing) error {
+func (r *repairConn) JoinAt(first moldcast.Seq, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		t.JoinAt(first)
 		recordingOf(t).JoinAt(first)
 	})
 }
 
-// Reload returns when the recordings of the session are closed. It waits for a moment at which no packet
-// is undecided. If it finds none, the lines may begin a needless take, which a later repair joins.
-func (r *repairing) Reload(s remote.Session, _ *nothing) error {
+// Reload closes the recordings of a session, so that the next packet loads the take that a repair has made the current one. It
+// waits for a moment at which no packet is undecided. If it finds none, the lines may begin a needless take, which a later
+// repair joins.
+func (r *repairConn) Reload(s remote.Session, _ *nothing) error {
 	const attempts, pause = 50, 100 * time.Millisecond
 	r.awaitTurn()
 	for range attempts {
@@ -200,7 +208,7 @@ func (r *repairing) Reload(s remote.Session, _ *nothing) error {
 	return remote.ErrNotOpen
 }
 
-func (r *repairing) tryReload(id arbiter.ID) bool {
+func (r *repairConn) tryReload(id arbiter.ID) bool {
 	c := r.channel
 	var closing []*recording
 	var isClosed bool
@@ -217,10 +225,10 @@ func (r *repairing) tryReload(id arbiter.ID) bool {
 	return isClosed
 }
 
-func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }
+func (r *repairConn) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }
 
 // Seal seals the journal, unless another channel has done so for the same request.
-func (r *repairing) Seal(request int64, _ *nothing) error {
+func (r *repairConn) Seal(request int64, _ *nothing) error {
 	if r.lastSeal.Swap(request) == request {
 		return nil
 	}

@@ -20,10 +20,10 @@ const (
 	lossyShare = 0.01
 	lossySkips = 5 // One outage, or one packet of a sparse channel, does not make a line lossy.
 
-	maxLag      = 30 * time.Second // An open gap causes a lag of up to gap_timeout.
-	maxLineLag  = 10 * time.Second // of one line behind another
-	closedQuiet = 90 * time.Second // Outside the trading hours, heartbeats may be a minute apart.
-	remembered  = 15 * time.Minute // for a problem whose end cannot be seen
+	maxLag          = 30 * time.Second // An open gap causes a lag of up to gap_timeout.
+	maxLineLag      = 10 * time.Second // of one line behind another
+	closedQuiet     = 90 * time.Second // Outside the trading hours, heartbeats may be a minute apart.
+	rememberProblem = 15 * time.Minute // for a problem whose end cannot be seen
 )
 
 // A rule finds one problem of a channel, or of each of its lines or peers.
@@ -38,7 +38,7 @@ type rule struct {
 	diagnose func(check) string // is too slow for anything but the log
 }
 
-// rules with the same reason are neighbours. The one for gaps comes first; see watchGaps.
+// rules with the same reason are neighbours. The one for gaps comes first; see noteGaps.
 var rules = []rule{
 	{kind: health.Gap, reason: ReasonGap, find: check.gap, quiet: warnEvery},
 	{kind: health.NotStoring, reason: ReasonStorage, find: check.storage},
@@ -74,10 +74,10 @@ type check struct {
 	now  moldcast.Instant
 
 	// All rules share these.
-	stored   Storage
-	venues   []receiver.VenueStatus
-	expected bool             // see expectsPackets
-	opened   moldcast.Instant // likewise
+	stored          Storage
+	venues          []receiver.VenueStatus
+	packetsExpected bool             // see expectsPackets
+	expectedSince   moldcast.Instant // likewise
 
 	silentUnits []string
 }
@@ -147,7 +147,7 @@ func (c check) diagnoseLine() string { return c.diagnosisOf(c.cond.line) }
 func (c check) diagnoseLines() string {
 	var all []string
 	for line := range c.cfg.Lines {
-		if !c.isRecent(c.receiver.LastPacket(line), c.silence()) {
+		if !c.isRecent(c.receiver.LastPacket(line), c.silenceLimit()) {
 			all = append(all, c.diagnosisOf(line))
 		}
 	}
@@ -176,7 +176,7 @@ func (c check) storage() string {
 
 // lacksPackets is false for a feed without heartbeats, which is silent whenever it is idle.
 func (c check) lacksPackets() bool {
-	return c.expected && c.now.Sub(max(c.lastPacket(), c.opened)) > c.silence() && c.feed.Counts != feed.CountsArrivals
+	return c.packetsExpected && c.now.Sub(max(c.lastPacket(), c.expectedSince)) > c.silenceLimit() && c.feed.Counts != feed.CountsArrivals
 }
 
 func (c check) noPackets() string {
@@ -196,12 +196,12 @@ func (c check) noPackets() string {
 // silentLine compares a line with the others, so it finds a dead line before the open.
 func (c check) silentLine() string {
 	own := c.receiver.LastPacket(c.cond.line)
-	if own != 0 && !c.isRecent(c.lastPacket(), c.silence()) {
+	if own != 0 && !c.isRecent(c.lastPacket(), c.silenceLimit()) {
 		own = own.Add(maxLineLag) // The last packet before this pause may be the copy on a slower line.
 	}
-	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
+	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silenceLimit()
 	sendsWhileClosed := c.calendar.Load().IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
-	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
+	isDue := (c.packetsExpected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
 	cannotReceive := c.health.interfaces[c.cond.line].fault != nil || c.inbox.LineErr(c.cond.line) != nil
 	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || cannotReceive
 	if !isBehind || !isDue || isReported {
@@ -213,8 +213,8 @@ func (c check) silentLine() string {
 // silentUnit finds a unit that has stopped on a line, while the other units keep that line alive.
 func (c check) silentUnit() string {
 	line := c.cond.line
-	isLive := c.isRecent(c.receiver.LastPacket(line), c.silence())
-	if c.feed.Covers != feed.CoversUnit || !c.expected || !isLive {
+	isLive := c.isRecent(c.receiver.LastPacket(line), c.silenceLimit())
+	if c.feed.Covers != feed.CoversUnit || !c.packetsExpected || !isLive {
 		return ""
 	}
 	for t := range c.receiver.Arbiter.Takes {
@@ -265,7 +265,7 @@ func venueIn(states ...receiver.VenueState) func(check) string {
 // silentServer finds a MoldUDP64 server. Only the next gap can show that it has returned.
 func (c check) silentServer() string {
 	for i, server := range c.cfg.Receiver.Servers {
-		if c.isRecent(c.receiver.Arbiter.SilentAt(c.now, i), remembered) {
+		if c.isRecent(c.receiver.Arbiter.SilentAt(c.now, i), rememberProblem) {
 			c.blameServer(server.String())
 			return fmt.Sprintf("the request server %v has not answered its last requests", server)
 		}
@@ -318,7 +318,7 @@ func (c check) lowQuota() string {
 }
 
 func (c check) hostDrops() string {
-	if c.clock.Wall().Time().Sub(max(c.drops.noticed, c.health.overflowed).Time()) > remembered {
+	if c.clock.Wall().Time().Sub(max(c.drops.noticed, c.health.overflowed).Time()) > rememberProblem {
 		return ""
 	}
 	return fmt.Sprintf("full buffers have dropped %d packets and %d messages since the start", c.drops.total, c.health.warned.QueueDropped)

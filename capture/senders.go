@@ -14,8 +14,8 @@ import (
 // senderWarnEvery is long, so that another sender cannot fill the log.
 const senderWarnEvery = 10 * time.Minute
 
-// senderHealth is what was reported about the senders of one line.
-type senderHealth struct {
+// senderAdvice is what was reported about the senders of one line.
+type senderAdvice struct {
 	warnedSource, warnedResent bool
 }
 
@@ -30,16 +30,16 @@ func (c check) unknownSender() string {
 	return fmt.Sprintf("both %v and %v have sent messages on line %s", seen.From, seen.To, c.cond.Line)
 }
 
-func (c *Channel) watchSenders(now moldcast.Instant, line int) {
+func (c *Channel) adviseIfAllHaveSent(now moldcast.Instant, line int) {
 	seen := c.receiver.Senders(line)
-	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silence()/2 // An idle host sends heartbeats.
+	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silenceLimit()/2 // An idle host sends heartbeats.
 	if allHaveSent {
-		c.adviseOn(line)
+		c.adviseOnSenders(line)
 	}
 }
 
-// adviseOn gives each warning about the configuration of a line once.
-func (c *Channel) adviseOn(line int) {
+// adviseOnSenders gives each warning about the configuration of a line once.
+func (c *Channel) adviseOnSenders(line int) {
 	seen, h := c.receiver.Senders(line), &c.health.senders[line]
 	configured := c.cfg.Lines[line]
 	if len(configured.Senders) == 0 && len(seen.Addrs) > 0 && !h.warnedSource {

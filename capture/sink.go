@@ -74,8 +74,8 @@ func newSink(c *Channel, f feed.Properties) *sink {
 	}
 }
 
-// place returns the channel and the feed of the recordings of a unit.
-func (s *sink) place(unit uint32) (channel string, f moldcast.Feed) {
+// channelAndFeed returns the channel and the feed of the recordings of a unit.
+func (s *sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 	f = s.feed.Feed(unit)
 	f.LineCopy = s == s.channel.copies
 	return s.feed.Channel(s.channel.Name(), unit), f
@@ -107,7 +107,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if l.rec == nil {
 		return nil, l.err
 	}
-	r := s.wrap(l.rec, id, l.held)
+	r := s.newRecording(l.rec, id, l.held)
 	s.channel.acks.follow(l.rec)
 	v := l.rec.View()
 	senders := v.Senders()
@@ -128,7 +128,7 @@ func (s *sink) loading() bool {
 }
 
 func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
-	channel, f := s.place(id.Unit)
+	channel, f := s.channelAndFeed(id.Unit)
 	for _, r := range closing {
 		if r.Ref().Channel == channel && (r.Ref().Session == id.Session || s.feed.Dated()) {
 			<-r.released
@@ -182,7 +182,7 @@ func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 }
 
 func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
-	channel, _ := s.place(id.Unit)
+	channel, _ := s.channelAndFeed(id.Unit)
 	s.channel.creating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
 	s.channel.creating.Store(false)
@@ -193,7 +193,7 @@ func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	if cause != "" && rec.Ref().Take > 1 {
 		s.logOf(rec).Warn("NEW TAKE: the session name is used again, so a new recording begins", "why", cause)
 	}
-	return s.wrap(rec, id, moldcast.Held{}), nil
+	return s.newRecording(rec, id, moldcast.Held{}), nil
 }
 
 // logOf returns the log of a recording.
@@ -208,10 +208,10 @@ func (s *sink) noteOpen(err error) {
 	s.openErr = err
 }
 
-func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *recording {
+func (s *sink) newRecording(rec *store.Recording, id arbiter.ID, held moldcast.Held) *recording {
 	c := s.channel
 	rec.SetLines(c.Lines())
-	_, f := s.place(id.Unit)
+	_, f := s.channelAndFeed(id.Unit)
 	rec.SetFeed(f)
 	rec.SetQuiet(s.feed.Quiet)
 	rec.SetTimestamps(c.cfg.Receiver.Timestamps)

@@ -224,8 +224,8 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 	snapshot := func() {
 		measured := c.receiver.Arbiter.Stats()
 		c.lineSamples.note(measured)
-		c.watchGaps(c.clock.Now())
-		c.watch(c.clock.Now())
+		c.noteGaps(c.clock.Now())
+		c.applyRules(c.clock.Now())
 		*st = c.status(measured)
 	}
 	if c.receiver.Do(ctx, snapshot) {
@@ -329,7 +329,7 @@ func (c *Channel) status(measured *measure.LineTotals) Status {
 		}
 		if last := c.receiver.LastPacket(i); last != 0 {
 			l.LastPacket = new(c.wall(last))
-			if now.Sub(last) <= c.silence() {
+			if now.Sub(last) <= c.silenceLimit() {
 				l.State = LineLive
 			}
 		}

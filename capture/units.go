@@ -14,8 +14,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A unitWatcher remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
-type unitWatcher struct {
+// A unitState remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
+type unitState struct {
 	received map[string]receivedUnit // within the last day
 	expected atomic.Pointer[expectedUnits]
 	readFor  *hours.Calendar // of the expected ones
@@ -38,13 +38,13 @@ func (c check) findSilentUnits() []string {
 		return nil
 	}
 	c.noteUnits()
-	hasWaited := c.now.Sub(max(c.readingSince(), c.opened)) > c.silence()
-	if !c.expected || !hasWaited {
+	hasWaited := c.now.Sub(max(c.readingSince(), c.expectedSince)) > c.silenceLimit()
+	if !c.packetsExpected || !hasWaited {
 		return nil
 	}
 	due := slices.Clone(c.expectedUnits())
 	for name, u := range c.units.received {
-		if u.last >= c.opened {
+		if u.last >= c.expectedSince {
 			due = append(due, name)
 		}
 	}
@@ -52,7 +52,7 @@ func (c check) findSilentUnits() []string {
 	return slices.DeleteFunc(slices.Compact(due), func(name string) bool {
 		u := c.units.received[name]
 		mayBeSilent := u.hasEnded && !c.calendar.Load().IsSet() // See expectsPackets.
-		return mayBeSilent || c.isRecent(u.last, c.silence())
+		return mayBeSilent || c.isRecent(u.last, c.silenceLimit())
 	})
 }
 
@@ -75,7 +75,7 @@ func (c check) noteUnits() {
 		}
 		received[name] = u
 	}
-	maps.DeleteFunc(received, func(_ string, u receivedUnit) bool { return !c.isRecent(u.last, time.Duration(lastDay)) })
+	maps.DeleteFunc(received, func(_ string, u receivedUnit) bool { return !c.isRecent(u.last, time.Duration(oneDay)) })
 }
 
 // isLineOfSilentUnits reports whether they explain the silence of a line, because it has carried no other unit.
@@ -111,7 +111,7 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 	recordings, err := store.Around(c.sink.archive, c.Name(), moldcast.StampOf(earlier.Begin), now)
 	if err != nil {
 		c.log.Warn("the units of the last trading day cannot be read, so status may not miss one; set the key units", "err", err)
-		return &expectedUnits{until: now + moldcast.Stamp(remembered)}
+		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)}
 	}
 	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)
 	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // These may be new today.

@@ -53,7 +53,7 @@ func TestAnExpectedUnitThatNeverArrivesIsCritical(t *testing.T) {
 		virtual(t, false, withUnits(key), func(l *late) {
 			w := must(l.archive.RecordNew("test.3", sess))
 			w.SetFeed(feed.Cboe{}.Properties().Feed(3))
-			at := moldcast.StampOf(time.Now().Add(5*time.Minute)) - 3*lastDay
+			at := moldcast.StampOf(time.Now().Add(5*time.Minute)) - 3*oneDay
 			must(w.Append(moldcast.Piece{First: 1, Time: at, Arrival: at, Msgs: moldcast.MessagesOf([]byte{0, 2, 2, 0x99}, 1)}))
 			must(0, w.Close())
 			l.beatUnits("1", "1")

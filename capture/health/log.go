@@ -22,14 +22,14 @@ type Log struct {
 	mu           sync.Mutex
 	begun, ended []Problem
 	due          moldcast.Instant
-	recent       map[Problem]*spread // by Kind and Cause
+	recent       map[Problem]*causePause // by Kind and Cause
 }
 
 // spreadTime is the pause between two lines about one cause. Each channel notices a dead server only at its next gap.
 const spreadTime = time.Minute
 
-// A spread has the problems that have begun since the last line about their cause.
-type spread struct {
+// A causePause has the problems that have begun since the last line about their cause.
+type causePause struct {
 	until moldcast.Instant
 	later []Problem
 }
@@ -79,11 +79,11 @@ func (l *Log) release(origin Problem) {
 // pause begins the pause of each cause that has begun and not ended.
 func (l *Log) pause() {
 	if l.recent == nil {
-		l.recent = map[Problem]*spread{}
+		l.recent = map[Problem]*causePause{}
 	}
 	for _, p := range l.begun {
 		if p.Cause != "" {
-			l.recent[p.origin()] = &spread{until: l.due.Add(spreadTime)}
+			l.recent[p.origin()] = &causePause{until: l.due.Add(spreadTime)}
 		}
 	}
 	for _, p := range l.ended {

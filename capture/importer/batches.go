@@ -59,7 +59,7 @@ func (s *streams) batchesOf(files []*file) (batches []*batch) {
 	for _, f := range files {
 		family := s.families.find(f.family)
 		previous := newest[family]
-		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsWrongLines
+		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsMisplaced
 		if showsLines && previous.isContinuedBy(f) {
 			previous.add(f)
 			continue
@@ -102,12 +102,12 @@ func (s *streams) placeFiles() {
 		s.families[i] = slices.IndexFunc(flows, func(o *capfile.Flow) bool {
 			return s.targets[o].channel == to.channel && capfile.Channel{flow}.Relation(o) != capfile.Unrelated
 		})
-		for _, seen := range s.sightings {
-			times := seen.destinations[flow.Dst]
+		for _, scan := range s.scans {
+			times := scan.destinations[flow.Dst]
 			if times == nil {
 				continue
 			}
-			f := seen.file
+			f := scan.file
 			f.flows = append(f.flows, flow)
 			f.lines[flow] = *times
 			f.period.from = moldcast.MinNonZero(f.period.from, times.from)

@@ -64,10 +64,10 @@ func (im *importer) openTemporary() error {
 	return nil
 }
 
-// passOn repairs the archive from a closed take of the temporary one, and adds the result to the report.
-func (t *take) passOn(ctx context.Context) {
+// repairLiveRecording repairs the archive from a closed take of the temporary one, and adds the result to the report.
+func (t *take) repairLiveRecording(ctx context.Context) {
 	im, theirs := t.channel.im, listing.Describe(t.View())
-	site := repair.ArchiveSite(t.Archive, t.origin.fill.Source)
+	site := repair.ArchiveSite(t.Archive, t.contribution.fill.Source)
 	listAll := site.List
 	site.List = func(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
 		list, err := listAll(ctx, q)

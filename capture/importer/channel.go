@@ -38,7 +38,7 @@ type channel struct {
 	latest, previous moldcast.Stamp // the highest time, and that of the last packet
 	offered          moldcast.Stamp // of the last packet, even if the file has no times
 	lastOnLine       [moldcast.AnswerLine]position
-	held             []*merge.Packet // see outlier.go
+	waiting          []*merge.Packet // see outlier.go
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.

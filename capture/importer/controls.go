@@ -51,7 +51,7 @@ func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 // AddControl stores a control packet unless it is stored already.
 func (t *take) AddControl(m moldcast.ControlPacket) {
 	t.used = true
-	m.Line = t.line(m.Line)
+	m.Line = t.ownLine(m.Line)
 	switch m.Kind {
 	case moldcast.End:
 		end, _ := t.View().Ended()
@@ -70,7 +70,7 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	c.controls.unread = slices.DeleteFunc(c.controls.unread, func(o *take) bool {
 		needed := o == t || c.feed.Dated()
 		if needed {
-			o.check(o.countControls())
+			o.failOn(o.countControls())
 		}
 		return needed
 	})
@@ -96,10 +96,10 @@ func (t *take) hasMissed(end moldcast.ControlPacket) bool {
 // packets of its lines, and an earlier time in a later file would look like a clock that was set back.
 func (t *take) storeControl(m moldcast.ControlPacket) {
 	if t.isOfCapture {
-		if !t.origin.hasControls() {
-			t.AddControlImport(t.origin.fill, store.Times{})
+		if !t.contribution.hasControls() {
+			t.AddControlImport(t.contribution.fill, store.Times{})
 		}
-		t.origin.controls.Add(m.Stamp)
+		t.contribution.controls.Add(m.Stamp)
 	}
 	t.Recording.AddControl(m)
 }

@@ -204,20 +204,20 @@ func (im *importer) readToEnd(ctx context.Context) error {
 }
 
 func (im *importer) readFiles(ctx context.Context) (err error) {
-	im.streams, err = im.survey(ctx)
+	im.streams, err = im.firstPass(ctx)
 	if err != nil {
 		return err
 	}
 	if skipped := im.report.Skipped; len(skipped) > 0 {
 		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", brief.List(skipped, 5, ", "))
 	}
-	return im.importAll(ctx)
+	return im.secondPass(ctx)
 }
 
-// importAll follows the survey.
-func (im *importer) importAll(ctx context.Context) error {
+// secondPass follows the survey.
+func (im *importer) secondPass(ctx context.Context) error {
 	files, streams := slices.Clone(im.files), im.streams
-	streams.readsWrongLines = false
+	streams.readsMisplaced = false
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
 		slices.SortStableFunc(files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
@@ -227,7 +227,7 @@ func (im *importer) importAll(ctx context.Context) error {
 	}
 	// A wrong clock may have put its line anywhere in the files, and the corrected times are estimates.
 	// So such a line is read last, like a file of its own, and only adds what the other lines lack.
-	streams.readsWrongLines = true
+	streams.readsMisplaced = true
 	again := slices.DeleteFunc(files, func(f *file) bool { return !f.hasWrongLine })
 	if err := im.importFiles(ctx, again, streams); err != nil {
 		return err
@@ -298,7 +298,7 @@ func (im *importer) finish(ctx context.Context) (err error) {
 			err = finishErr
 		}
 		if t.Archive == im.temporary {
-			t.passOn(ctx)
+			t.repairLiveRecording(ctx)
 		} else if t.used {
 			im.report.add(t.result)
 		}

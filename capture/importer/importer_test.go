@@ -50,7 +50,7 @@ func TestRefusesSessionThatIsWritten(t *testing.T) {
 	dir := t.TempDir()
 	first, second := start(t, dir), start(t, dir)
 	var firstErr, secondErr error
-	for range maxHeld { // The first packets of a file wait.
+	for range maxWaiting { // The first packets of a file wait.
 		firstErr, secondErr = first(), second()
 	}
 	if firstErr != nil || !errors.Is(secondErr, store.ErrLocked) {

@@ -33,7 +33,7 @@ func (im *importer) findFiles(ctx context.Context, names []string) error {
 	})
 	im.skipOtherFiles()
 	nothingIsLeft := len(im.files) == 0 && len(im.unreadable) > 0
-	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.numbersOnward)
+	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.continuesNumbering)
 	if nothingIsLeft || mayMisnumber {
 		return errors.New("nothing was imported: " + brief.List(im.unreadable, 5, "; "))
 	}

@@ -96,30 +96,30 @@ func describe(v *store.View) knownRecording {
 	return k
 }
 
-// A kinship is the evidence that streams belong to the channel of a recording. A higher one is stronger.
-type kinship int
+// A likeness is the evidence that streams belong to the channel of a recording. A higher one is stronger.
+type likeness int
 
 const (
-	noKinship    kinship = iota
-	sameName             // The session may be the same, but no group or message shows it.
-	sameLines            // The recording is of another session, and has one of the groups.
-	sameMessages         // It has other groups, but equal messages.
-	sameStream           // It has the session name and one of the groups.
+	unrelated    likeness = iota
+	sameName              // The session may be the same, but no group or message shows it.
+	sameLines             // The recording is of another session, and has one of the groups.
+	sameMessages          // It has other groups, but equal messages.
+	sameStream            // It has the session name and one of the groups.
 )
 
-func (k knownRecording) kinship(flows capfile.Channel, s *streams) kinship {
+func (k knownRecording) likenessTo(flows capfile.Channel, s *streams) likeness {
 	props := flows[0].Feed.Properties()
 	hasName := slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Sessions, k.Session) })
 	hasGroup := slices.ContainsFunc(flows, k.hasLine)
 	switch {
 	case k.Feed.Name != props.Name:
-		return noKinship
+		return unrelated
 	case hasGroup && hasName:
 		return sameStream
 	case hasGroup:
 		return sameLines
 	case slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool { return f.Feed != nil && k.hasLine(f) }):
-		return noKinship // Its own lines are in the files, and the survey has compared them.
+		return unrelated // Its own lines are in the files, and the survey has compared them.
 	}
 	// In a dated feed, a session can run for days under the name of its first one.
 	mayContinue := hasName || props.Dated() && k.isNear(flows[0], s)
@@ -129,7 +129,7 @@ func (k knownRecording) kinship(flows capfile.Channel, s *streams) kinship {
 	case relation == capfile.Disjoint && mayContinue:
 		return sameName
 	}
-	return noKinship
+	return unrelated
 }
 
 func (k knownRecording) hasLine(f *capfile.Flow) bool {
@@ -138,11 +138,11 @@ func (k knownRecording) hasLine(f *capfile.Flow) bool {
 
 // isNear reports whether f begins in a file so near to the recording that one could continue the other.
 func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
-	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
-		if !seen.has(f.Dst) {
+	return slices.ContainsFunc(s.scans, func(scan fileScan) bool {
+		if !scan.has(f.Dst) {
 			return false
 		}
-		began := seen.destinations[f.Dst].from
+		began := scan.destinations[f.Dst].from
 		nearest := min(max(began, k.from), k.to)
 		return moldcast.SameDay(began, nearest)
 	})
@@ -153,18 +153,18 @@ func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 func (im *importer) continuedName(flows capfile.Channel, known []knownRecording, s *streams) string {
 	group := lowestGroup(flows)
 	name, best := groupName(group), sameName
-	kinships := make([]kinship, len(known))
+	likenesses := make([]likeness, len(known))
 	for i, k := range known {
-		kinships[i] = k.kinship(flows, s)
-		if kinships[i] > best {
+		likenesses[i] = k.likenessTo(flows, s)
+		if likenesses[i] > best {
 			name = k.channel
-			best = kinships[i]
+			best = likenesses[i]
 		}
 	}
 	var others []string
 	for i, k := range known {
-		undecided := kinships[i] == sameName && best < sameMessages
-		if k.channel != name && (undecided || kinships[i] >= sameMessages) {
+		undecided := likenesses[i] == sameName && best < sameMessages
+		if k.channel != name && (undecided || likenesses[i] >= sameMessages) {
 			others = append(others, k.ref.String())
 		}
 	}

@@ -83,12 +83,12 @@ func isService(dst netip.AddrPort) bool {
 }
 
 // reportLeftOut reports the flows that are no streams. The files all have a stream, too.
-func (im *importer) reportLeftOut(files []sighting, s *streams) {
+func (im *importer) reportLeftOut(files []fileScan, s *streams) {
 	var unknown []*capfile.Flow
 	var unknownNames, unicastNames []string
 	for _, f := range s.Flows() {
 		isLeftOut := f.Feed == nil && !f.Ambiguous
-		if !isLeftOut || !slices.ContainsFunc(files, func(seen sighting) bool { return seen.has(f.Dst) }) {
+		if !isLeftOut || !slices.ContainsFunc(files, func(scan fileScan) bool { return scan.has(f.Dst) }) {
 			continue
 		}
 		switch examined := f.Unreadable == capfile.Whole; {
@@ -110,20 +110,20 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 	if len(unicastNames) > 0 {
 		im.report.notef("not imported: %s (cut or damaged unicast, which may be no feed)", brief.List(unicastNames, 5, ", "))
 	}
-	for _, seen := range s.sightings {
-		im.reportPortless(seen, s)
+	for _, scan := range s.scans {
+		im.reportPortless(scan, s)
 	}
 }
 
 // reportPortless reports the groups of a file of which no UDP header could be read.
-func (im *importer) reportPortless(seen sighting, s *streams) {
-	for _, addr := range slices.SortedFunc(maps.Keys(seen.portless), netip.Addr.Compare) {
+func (im *importer) reportPortless(scan fileScan, s *streams) {
+	for _, addr := range slices.SortedFunc(maps.Keys(scan.portless), netip.Addr.Compare) {
 		isReported := slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool {
 			return f.Dst.Addr() == addr && (f.Feed != nil || f.Unreadable != capfile.Whole)
 		})
 		selected := len(im.Filter) == 0 || slices.ContainsFunc(im.Filter, func(dst netip.AddrPort) bool { return dst.Addr() == addr })
 		if selected && !isReported {
-			im.report.faultf(seen.file.Name, "%v was not imported: %v", addr, seen.portless[addr])
+			im.report.faultf(scan.file.Name, "%v was not imported: %v", addr, scan.portless[addr])
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 
 // readFailed reports a fault at m. It returns an error of the file system if the import must end.
 func (im *importer) readFailed(f *file, m *message, err error) error {
-	if errors.As(err, new(*fs.PathError)) && im.numbersOnward(f) {
+	if errors.As(err, new(*fs.PathError)) && im.continuesNumbering(f) {
 		return err
 	}
 	im.report.faultAt(f, Fault{Position: m.pos, Line: m.line}, err.Error())

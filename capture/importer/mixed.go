@@ -20,7 +20,7 @@ import (
 // mayBeMixed reports whether t is older than the import, and the files have another take of its session at the same time.
 func (t *take) mayBeMixed() bool {
 	isRival := func(o *take) bool { return o != t && o.used && o.key() == t.key() && o.overlaps(t) }
-	return t.had.Len() > 0 && slices.ContainsFunc(t.channel.im.takes, isRival)
+	return t.heldBefore.Len() > 0 && slices.ContainsFunc(t.channel.im.takes, isRival)
 }
 
 func (t *take) overlaps(o *take) bool {
@@ -45,7 +45,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 	}
 	defer again.removeTemporary()
 	again.archive = again.temporary
-	err := again.importAll(ctx)
+	err := again.secondPass(ctx)
 	for _, t := range again.takes {
 		err = errors.Join(err, t.finish())
 	}

@@ -19,8 +19,8 @@ import (
 // the day of those neighbours if the sequence numbers of their line continue.
 
 const (
-	maxHeld = 16  // packets; enough to include the next one of the same line
-	maxLost = 256 // messages between two packets that continue each other; a few full packets
+	maxWaiting = 16  // packets; enough to include the next one of the same line
+	maxLost    = 256 // messages between two packets that continue each other; a few full packets
 )
 
 // A position describes a packet of a line. The zero value continues with nothing.
@@ -45,12 +45,12 @@ func (c *channel) add(p *merge.Packet) error {
 		c.count(p)
 		return nil
 	}
-	if len(c.held) == 0 && !c.isSuspicious(p) {
+	if len(c.waiting) == 0 && !c.isSuspicious(p) {
 		c.offer(p)
 		return c.im.err
 	}
-	c.held = append(c.held, new(p.Clone()))
-	for len(c.held) == maxHeld || len(c.held) > 0 && !c.isSuspicious(c.held[0]) {
+	c.waiting = append(c.waiting, new(p.Clone()))
+	for len(c.waiting) == maxWaiting || len(c.waiting) > 0 && !c.isSuspicious(c.waiting[0]) {
 		c.releaseFirst()
 	}
 	return c.im.err
@@ -63,14 +63,14 @@ func (c *channel) isSuspicious(p *merge.Packet) bool {
 
 // releaseAll offers the packets that wait, because no other one follows.
 func (c *channel) releaseAll() {
-	for len(c.held) > 0 {
+	for len(c.waiting) > 0 {
 		c.releaseFirst()
 	}
 }
 
 func (c *channel) releaseFirst() {
-	p := c.held[0]
-	c.held = c.held[1:]
+	p := c.waiting[0]
+	c.waiting = c.waiting[1:]
 	before, after := c.neighboursOf(p)
 	isFar := c.isSuspicious(p) && !moldcast.SameDay(before, p.Stamp)
 	if isFar && moldcast.JudgeTime(before, p.Stamp, after, continuity.NewDay/2) == moldcast.Outlier {
@@ -84,12 +84,12 @@ func (c *channel) releaseFirst() {
 
 // neighboursOf returns two times to compare p with. Both are its own if it has no neighbours.
 func (c *channel) neighboursOf(p *merge.Packet) (before, after moldcast.Stamp) {
-	isFirst, isLast := c.previous == 0, len(c.held) == 0
+	isFirst, isLast := c.previous == 0, len(c.waiting) == 0
 	switch {
 	case !isFirst && !isLast:
-		return c.previous, c.held[0].Stamp
+		return c.previous, c.waiting[0].Stamp
 	case isFirst && c.isContinued(p):
-		return c.held[0].Stamp, c.held[min(1, len(c.held)-1)].Stamp
+		return c.waiting[0].Stamp, c.waiting[min(1, len(c.waiting)-1)].Stamp
 	case isLast && c.lastOnLine[p.Line].continuesWith(p):
 		return c.previous, c.previous
 	}
@@ -98,14 +98,14 @@ func (c *channel) neighboursOf(p *merge.Packet) (before, after moldcast.Stamp) {
 
 // isContinued reports whether the next packet on the line of p continues its numbers.
 func (c *channel) isContinued(p *merge.Packet) bool {
-	i := slices.IndexFunc(c.held, func(q *merge.Packet) bool { return q.Line == p.Line && q.Unit == p.Unit })
-	return i >= 0 && positionOf(p).continuesWith(c.held[i])
+	i := slices.IndexFunc(c.waiting, func(q *merge.Packet) bool { return q.Line == p.Line && q.Unit == p.Unit })
+	return i >= 0 && positionOf(p).continuesWith(c.waiting[i])
 }
 
 // ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the
 // archive, so the take would otherwise seem to reach into another day.
 func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {
-	const reach = maxHeld * maxLost // messages that hold maxHeld packets
+	const reach = maxWaiting * maxLost // messages that hold maxWaiting packets
 	coverage := t.View().Coverage()
 	if len(coverage) == 0 {
 		return
@@ -117,7 +117,7 @@ func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {
 	if len(first) == 0 || len(last) == 0 {
 		return
 	}
-	begin, end := median(first[:min(len(first), maxHeld)]), median(last[max(0, len(last)-maxHeld):])
+	begin, end := median(first[:min(len(first), maxWaiting)]), median(last[max(0, len(last)-maxWaiting):])
 	if h.From < begin && !moldcast.SameDay(h.From, begin) {
 		h.From = begin
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A captureReader passes the datagrams of one batch to their channels.
-type captureReader struct {
+// A batchReader passes the datagrams of one batch to their channels.
+type batchReader struct {
 	im      *importer
 	streams *streams
 
@@ -22,10 +22,10 @@ type captureReader struct {
 }
 
 // streamOf returns the stream of p, or nil if p is not to be imported. It reports a damaged datagram.
-func (c *captureReader) streamOf(p *capfile.Packet) *capfile.Flow {
+func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
 	flow, fault := c.streams.Judge(p)
 	switch {
-	case flow == nil, c.im.misplaced[p.Dst] != c.streams.readsWrongLines:
+	case flow == nil, c.im.misplaced[p.Dst] != c.streams.readsMisplaced:
 		return nil
 	case fault != capfile.Whole:
 		_ = c.reject(p, fault.String())
@@ -35,7 +35,7 @@ func (c *captureReader) streamOf(p *capfile.Packet) *capfile.Flow {
 }
 
 // release imports the earliest datagrams of the sorter, until at most so many are left.
-func (c *captureReader) release(left int) error {
+func (c *batchReader) release(left int) error {
 	for c.im.sorter.len() > left {
 		d := c.im.sorter.pop()
 		if d.flow != c.flow {
@@ -49,13 +49,13 @@ func (c *captureReader) release(left int) error {
 }
 
 // reject reports a fault of p. It returns nil, because the import continues.
-func (c *captureReader) reject(p *capfile.Packet, reason string) error {
+func (c *batchReader) reject(p *capfile.Packet, reason string) error {
 	c.im.report.faultAt(c.im.files[p.File], Fault{Position: p.Pos, Frame: p.Frame}, reason)
 	return nil
 }
 
 // addMerged imports the packets that receive offload has merged. It rejects any other payload with cause.
-func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
+func (c *batchReader) addMerged(p *capfile.Packet, cause error) error {
 	parts := capfile.Split(c.flow.Feed, p.Payload, &c.out.Packet)
 	if parts == nil {
 		return c.reject(p, "malformed: "+cause.Error())
@@ -69,7 +69,7 @@ func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
 }
 
 // addPayload imports the payload of p, or one part of it.
-func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
+func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	file := c.im.files[p.File]
 	err := c.flow.Feed.Parse(payload, &out.Packet)

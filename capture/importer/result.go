@@ -47,8 +47,8 @@ func (r *Result) describe(v *store.View) {
 
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
-	for _, o := range t.origins {
-		t.storeOrigin(o)
+	for _, o := range t.contributions {
+		t.storeContribution(o)
 	}
 	r := &t.result
 	r.describe(t.View())
@@ -61,7 +61,7 @@ func (t *take) finish() error {
 		r.dropUnsynced(t.View().Coverage(), t.Unsynced())
 		return fmt.Errorf("%v: %w", t.Ref(), err)
 	}
-	t.check(nil) // A capture may have closed it earlier.
+	t.failOn(nil) // A capture may have closed it earlier.
 	return nil
 }
 

@@ -46,6 +46,8 @@ func causeOf(err error) error {
 	return err
 }
 
-// numbersOnward reports whether the messages of f may get their numbers from the files before it.
+// continuesNumbering reports whether the messages of f may get their numbers from the files before it.
 // Then no file may be left out, because all later numbers would be wrong.
-func (im *importer) numbersOnward(f *file) bool { return im.Session != nil && !f.Format.HasFrames() }
+func (im *importer) continuesNumbering(f *file) bool {
+	return im.Session != nil && !f.Format.HasFrames()
+}

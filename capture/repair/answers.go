@@ -23,9 +23,9 @@ func newTarget(holes []moldcast.Hole) *target {
 }
 
 func (f *filler) loadDiscontinuities() {
-	f.table = continuity.New(f.recordDiscontinuity)
+	f.discontinuities = continuity.New(f.recordDiscontinuity)
 	for _, d := range f.w.View().Held().Discontinuities {
-		f.table.Load(d)
+		f.discontinuities.Load(d)
 	}
 }
 
@@ -51,7 +51,7 @@ func (f *filler) settle(d moldcast.Doubt) {
 // compare fetches the stored messages that the source has not delivered yet, without their neighbours.
 // It returns a *ConflictError if one differs. The source must answer for them, or for the holes.
 func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
-	return f.fetchStored(ctx, query{want: f.delivered.Missing(stored...)}, holes)
+	return f.fetchStored(ctx, query{want: f.confirmed.Missing(stored...)}, holes)
 }
 
 func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Range) error {
@@ -67,19 +67,19 @@ func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Rang
 
 // compareAnswer uses an answer without storing any of it.
 func (f *filler) compareAnswer(a answer) error {
-	if err := f.match(a.pieces, f.held); err != nil {
+	if err := f.checkEqual(a.pieces, f.held); err != nil {
 		return err
 	}
 	f.lastTime = a.pieces[len(a.pieces)-1].Time
-	before := f.delivered.Count()
-	f.show(a)
-	f.Compared += f.delivered.Count() - before
+	before := f.confirmed.Count()
+	f.noteShown(a)
+	f.Compared += f.confirmed.Count() - before
 	f.logProgress()
 	return nil
 }
 
-// match compares the pieces that have a message of stored. It returns a *ConflictError if one differs.
-func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
+// checkEqual compares the pieces that have a message of stored. It returns a *ConflictError if one differs.
+func (f *filler) checkEqual(pieces []moldcast.Piece, stored *moldcast.Set) error {
 	for _, p := range pieces {
 		if !stored.Overlaps(p.Range()) {
 			continue
@@ -96,8 +96,8 @@ func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
 	return nil
 }
 
-// store stores answers in their order. They have matched what was stored when they arrived.
-func (f *filler) store(batch []answer, to *target) error {
+// storeAnswers stores answers in their order. They have matched what was stored when they arrived.
+func (f *filler) storeAnswers(batch []answer, to *target) error {
 	var bytes int
 	for _, a := range batch {
 		bytes += a.bytes
@@ -108,18 +108,18 @@ func (f *filler) store(batch []answer, to *target) error {
 	}
 	defer f.recordSource(to)
 	for _, a := range batch {
-		if err := f.match(a.pieces, &f.stored); err != nil {
+		if err := f.checkEqual(a.pieces, &f.added); err != nil {
 			return err
 		}
 		for _, r := range intersect([]moldcast.Range{a.shown.Range}, to.wanted) {
 			f.admit(r, to, a.shown)
 		}
 		for _, p := range a.pieces {
-			if err := f.put(p, to); err != nil {
+			if err := f.storeWanted(p, to); err != nil {
 				return err
 			}
 		}
-		f.show(a)
+		f.noteShown(a)
 	}
 	return nil
 }
@@ -130,9 +130,9 @@ func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 	if f.held.Len() == 0 {
 		switch doubted := shown.Declared.Intersect(r); {
 		case !f.isSameTake:
-			f.table.Open(moldcast.Replaced, fill.Hole)
+			f.discontinuities.Open(moldcast.Replaced, fill.Hole)
 		case doubted.Len() > 1: // The first answer needs no link to a stored message, but it keeps the doubts of its source.
-			f.table.Open(moldcast.Source, doubted)
+			f.discontinuities.Open(moldcast.Source, doubted)
 		}
 		return
 	}
@@ -145,11 +145,11 @@ func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 			fill.Hole.Next = q.First
 		}
 	}
-	f.table.Admit(fill)
+	f.discontinuities.Admit(fill)
 }
 
-// put stores the wanted messages of p.
-func (f *filler) put(p moldcast.Piece, to *target) error {
+// storeWanted stores the wanted messages of p.
+func (f *filler) storeWanted(p moldcast.Piece, to *target) error {
 	for p.Msgs.Len() > 0 {
 		r, isWanted := to.wanted.Cut(p.Range())
 		part := p.Cut(int(r.Len()))
@@ -163,14 +163,14 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		to.wanted.Remove(r)
 		to.unrecorded.Add(r)
 		f.held.Add(r)
-		f.stored.Add(r)
+		f.added.Add(r)
 		f.Messages += r.Len()
 	}
 	return nil
 }
 
-// append stores a piece that lies in a hole. A packet of another archive's lines stays as it is.
-func (f *filler) append(p moldcast.Piece, hole moldcast.Hole) error {
+// appendPiece stores a piece that lies in a hole. A packet of another archive's lines stays as it is.
+func (f *filler) appendPiece(p moldcast.Piece, hole moldcast.Hole) error {
 	if p.Flags&moldcast.Repaired == 0 && p.Time != 0 {
 		_, err := f.w.Append(p)
 		return err
@@ -192,12 +192,12 @@ func (f *filler) recordSource(to *target) {
 	f.logProgress()
 }
 
-// show notes an answer whose messages equal all stored ones, and ends the discontinuities that it completes.
-func (f *filler) show(a answer) {
+// noteShown notes an answer whose messages equal all stored ones, and ends the discontinuities that it completes.
+func (f *filler) noteShown(a answer) {
 	for _, run := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
 		shown := continuity.Shown{Range: run, Declared: a.shown.Declared}
-		f.delivered.Add(run)
-		f.table.Show(shown)
+		f.confirmed.Add(run)
+		f.discontinuities.Show(shown)
 		for _, boundaries := range shown.Boundaries() {
 			f.shown.Add(boundaries)
 			f.proof.Messages.Add(moldcast.Range{First: boundaries.First - 1, Next: boundaries.Next})

@@ -21,7 +21,7 @@ type archiveSource struct {
 	*listing.Recording
 }
 
-// matchingTake searches all channels of a for the recording that can repair ours. Unlike a survey, it needs
+// matchingTake searches all channels of a for the recording that can repair ours. Unlike a pairing, it needs
 // no times, so it also serves a damaged recording. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()

@@ -16,8 +16,8 @@ import (
 
 const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
 
-// clocksOf returns the sites of a source that can tell the times of their own lines from those that they have copied.
-func clocksOf(of source) map[string]listing.ReceivedFunc {
+// sitesOf returns the sites of a source that can tell the times of their own lines from those that they have copied.
+func sitesOf(of source) map[string]listing.ReceivedFunc {
 	sites := map[string]listing.ReceivedFunc{}
 	switch src := of.(type) {
 	case *archiveSource:
@@ -48,11 +48,11 @@ func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none sto
 
 // storeOffsets measures the clock of the current source if that adds something now, or has done so without a measurement.
 func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
-	clocks := clocksOf(f.src)
+	clocks := sitesOf(f.src)
 	if len(clocks) == 0 {
 		return nil
 	}
-	if _, isLocal := f.w.(local); isLocal { // Its View shows only the fills and witnesses that are written.
+	if _, isLocal := f.w.(localWriter); isLocal { // Its View shows only the fills and witnesses that are written.
 		if err := f.w.View().Archive().Flush(ctx); err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 		return nil
 	}
 	if f.isListed() { // Its times must prove the hours with the same offsets as at the source.
-		f.addOffsets(only(f.pair.theirs.Relayed, func(w store.Witness) bool { return w.Offset != nil }))
+		f.addOffsets(filter(f.pair.theirs.Relayed, func(w store.Witness) bool { return w.Offset != nil }))
 	}
 	if wasMeasured && !adds {
 		return nil

@@ -20,7 +20,7 @@ import (
 // inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
 func (f *filler) inheritDoubts() {
 	theirs := f.listedSource()
-	if theirs == nil || f.delivered.Len() == 0 {
+	if theirs == nil || f.confirmed.Len() == 0 {
 		return
 	}
 	for _, d := range theirs.Inherited {
@@ -38,7 +38,7 @@ func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	}
 	_, hasEnded := v.Ended()
 	knowsMore := hasEnded || v.Extent().Next > d.Range.First || v.PacketTimes().To > d.Time
-	return !knowsMore && f.stored.Contains(f.held.Bounds().Next-1)
+	return !knowsMore && f.added.Contains(f.held.Bounds().Next-1)
 }
 
 // conflictingMessages returns the first and the last one. The range of a conflict begins with their lower neighbour.
@@ -50,7 +50,7 @@ func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
 // isCopied reports whether the current source has supplied our message q.
 func (f *filler) isCopied(q moldcast.Seq) bool {
 	v := f.w.View()
-	if f.stored.Contains(q) {
+	if f.added.Contains(q) {
 		return !f.ownTimes.Contains(q)
 	}
 	if own := listing.Received(v); own.Contains(q) { // The receiver does not record who has answered its requests.
@@ -87,7 +87,7 @@ func hasSettled(v *store.View, d moldcast.Doubt) bool {
 // isIndependentOf reports whether the equal messages of the current source can settle one of our doubts. For a conflict,
 // another site must have received them on its own lines. A server without a list counts as the venue's.
 func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
-	sites := clocksOf(f.src)
+	sites := sitesOf(f.src)
 	if d.Reason != moldcast.Conflict || len(sites) == 0 {
 		return true
 	}

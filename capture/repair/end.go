@@ -18,7 +18,7 @@ import (
 // requests as long as it sends more. Those for a venue's feed cost quota, so they need a known loss.
 func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
-	_, isFileLost := f.found.Needs()
+	_, isFileLost := f.verified.Needs()
 	hasLoss := isFileLost || slices.ContainsFunc(v.Info().Doubts, isLoss)
 	if err := f.withdrawEarlyEnd(ctx); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
 		return false, nil
 	}
-	return f.delivered.Contains(last.Next - 1), nil
+	return f.confirmed.Contains(last.Next - 1), nil
 }
 
 func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }

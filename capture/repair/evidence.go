@@ -53,7 +53,7 @@ func (f *filler) storeTimed() {
 		return
 	}
 	for _, w := range f.pair.theirs.Witnesses() {
-		f.addWitness(store.Witness{Site: w.Site, Timed: f.ownTimes.Missing(intersect(w.Timed, &f.stored)...)})
+		f.addWitness(store.Witness{Site: w.Site, Timed: f.ownTimes.Missing(intersect(w.Timed, &f.added)...)})
 	}
 }
 
@@ -106,7 +106,7 @@ func (f *filler) mayHaveJoinedLate() bool {
 func (f *filler) validPart(listed store.Witness) store.Witness {
 	ours, theirs := f.w.View().Extent(), f.pair.theirs
 	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
-	w.Packets = only(listed.Packets, func(s store.Observation) bool {
+	w.Packets = filter(listed.Packets, func(s store.Observation) bool {
 		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
 		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
 		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
@@ -135,11 +135,11 @@ func (f *filler) needs(w, stored store.Witness) bool {
 		}
 		return slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return s.Time < seen.From || s.Time > seen.To })
 	}
-	hasTimedMessages := len(stored.Timed) > 0 || f.stored.Len() > 0
+	hasTimedMessages := len(stored.Timed) > 0 || f.added.Len() > 0
 	if !hasTimedMessages && f.pair.mayHaveBegunAgain() {
 		return false
 	}
-	isInUse := !stored.IsEmpty() || f.stored.Len() > 0
+	isInUse := !stored.IsEmpty() || f.added.Len() > 0
 	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return !hasSamePacket(ours.Packets, s) })
 	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
 
@@ -166,10 +166,10 @@ func storedOf(v *store.View, site string) (all store.Witness) {
 
 // difference returns w without the evidence that is stored.
 func difference(w, stored store.Witness) store.Witness {
-	w.Packets = only(w.Packets, func(s store.Observation) bool { return !slices.Contains(stored.Packets, s) })
-	w.Restarts = only(w.Restarts, func(r store.Restart) bool { return !slices.Contains(stored.Restarts, r) })
-	w.Watched = only(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
-	w.Repeated = only(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
+	w.Packets = filter(w.Packets, func(s store.Observation) bool { return !slices.Contains(stored.Packets, s) })
+	w.Restarts = filter(w.Restarts, func(r store.Restart) bool { return !slices.Contains(stored.Restarts, r) })
+	w.Watched = filter(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
+	w.Repeated = filter(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
 	return w
 }
 

@@ -42,7 +42,7 @@ func (f *FeedCheck) refuses(r *listing.Recording) bool {
 	return !slices.ContainsFunc(groupsOf(r), func(group string) bool { return slices.Contains(f.Groups, group) })
 }
 
-func (f *FeedCheck) learnFrom(found *survey) {
+func (f *FeedCheck) learnFrom(found *pairing) {
 	for _, p := range found.pairs {
 		if p.IsSameTake() && f.refuses(p.theirs) {
 			f.Groups = append(f.Groups, groupsOf(p.theirs)...)
@@ -50,36 +50,36 @@ func (f *FeedCheck) learnFrom(found *survey) {
 	}
 }
 
-// refuseOtherFeeds removes from the survey what the FeedCheck refuses. It fails if something would have been copied.
+// refuseOtherFeeds removes from the pairing what the FeedCheck refuses. It fails if something would have been copied.
 func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
 	if c.Feed == nil {
 		return nil
 	}
 	err := c.searchCommonMessage(ctx)
-	refused := only(c.found.theirs, c.Feed.refuses)
+	refused := filter(c.pairing.theirs, c.Feed.refuses)
 	for _, r := range refused {
 		hasRecentMessages := len(r.Held) > 0 && r.To >= c.query.From
 		if err == nil && (hasRecentMessages || c.isMissing(r)) {
 			err = &OtherFeedError{c.site.Name, r}
 		}
 	}
-	c.found.remove(refused)
+	c.pairing.remove(refused)
 	return err
 }
 
 // searchCommonMessage compares earlier days too, until the FeedCheck knows the groups of all listed recordings.
 func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
 	const maxDays = 10 // with recordings; the days between them cost nothing
-	found := c.found
+	found := c.pairing
 	for range maxDays {
 		c.Feed.learnFrom(found)
 		hasNothingEarlier := len(found.ours) == 0 || len(found.theirs) == 0
-		if hasNothingEarlier || !slices.ContainsFunc(c.found.theirs, c.Feed.refuses) {
+		if hasNothingEarlier || !slices.ContainsFunc(c.pairing.theirs, c.Feed.refuses) {
 			return nil
 		}
 		until := min(found.theirs[0].From-1, found.ours[len(found.ours)-1].To+newDay)
 		earlier := listing.Query{Channel: c.query.Channel, Times: store.Times{From: until - 2*newDay, To: until}, IsBrief: true}
-		found, err = newSurvey(ctx, c.Archive, c.site, earlier)
+		found, err = newPairing(ctx, c.Archive, c.site, earlier)
 		if err != nil {
 			return err
 		}

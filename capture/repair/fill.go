@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
-	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -46,17 +45,17 @@ type Result struct {
 // A filler stores messages in one recording.
 type filler struct {
 	Result
-	w         writer
-	archive   *store.Archive // of w
-	by        string
-	found     verify.Report // before the repair
-	beginning Beginning
-	proof     verify.Proof
-	log       *slog.Logger
-	progress  rate.Sometimes
-	fatal     error    // ends the repair; other errors end only the use of one source
-	refused   error    // of a source that has another take before a late join
-	silent    []string // the sources that could not be reached
+	w            writer
+	archive      *store.Archive // of w
+	by           string
+	verified     verify.Report // before the repair
+	beginning    Beginning
+	proof        verify.Proof
+	log          *slog.Logger
+	progress     rate.Sometimes
+	fatal        error    // ends the repair; other errors end only the use of one source
+	otherTakeErr error    // of a source that has another take before a late join
+	silent       []string // the sources that could not be reached
 
 	hasOnlyPeers bool // see Sync.HasOnlyPeers
 
@@ -64,14 +63,14 @@ type filler struct {
 	shown moldcast.Set  // the boundaries that equal answers of any source have covered
 
 	// These describe the use of the current source.
-	src        source
-	pair       pair // zero unless a survey has chosen the source
-	isSameTake bool
-	table      *continuity.Table
-	delivered  moldcast.Set   // it has these messages as they are stored now
-	lastTime   moldcast.Stamp // its time for the last compared message, or 0
-	stored     moldcast.Set   // the part of them that it has added
-	ownTimes   moldcast.Set   // the part of those for which we have stored our own packets; see original
+	src             source
+	pair            pair // zero unless a pairing has chosen the source
+	isSameTake      bool
+	discontinuities *continuity.Table
+	confirmed       moldcast.Set   // it has these messages as they are stored now
+	lastTime        moldcast.Stamp // its time for the last compared message, or 0
+	added           moldcast.Set   // the part of them that it has added
+	ownTimes        moldcast.Set   // the part of those for which we have stored our own packets; see original
 }
 
 // after adds an earlier result for the same recording.
@@ -84,7 +83,7 @@ func (r Result) after(earlier Result) Result {
 	return r
 }
 
-// isListed reports whether a survey has chosen the current source.
+// isListed reports whether a pairing has chosen the current source.
 func (f *filler) isListed() bool { return f.pair.theirs != nil }
 
 // listedSource describes the recording of an archive or a peer. It returns nil for any other source.
@@ -103,7 +102,7 @@ func (f *filler) isNewestTake() bool {
 }
 
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
-	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
+	f := &filler{by: by, verified: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
 	return f
 }
@@ -112,7 +111,7 @@ func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 // What was filled before an error is kept, and is named in the audit log.
 func (f *filler) runOn(ctx context.Context, dial remote.Dialer, v *store.View, sources []source) error {
 	err := withWriter(ctx, dial, v, func(ctx context.Context, w writer) error { return f.run(ctx, w, sources) })
-	return errors.Join(err, audit(v, f.by, f.Filled))
+	return errors.Join(err, auditFills(v, f.by, f.Filled))
 }
 
 // run uses each source in turn. An error of the archive ends it.
@@ -147,8 +146,8 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 	f.noteEndMessage()
 	f.Remaining = f.remaining(before.HighWaterMark)
 	f.NeverRecorded = w.View().Info().NeverRecorded
-	if f.fatal == nil && f.NeverRecorded > 0 && f.refused != nil {
-		return fmt.Errorf("the messages before the late join were not fetched: %w", f.refused)
+	if f.fatal == nil && f.NeverRecorded > 0 && f.otherTakeErr != nil {
+		return fmt.Errorf("the messages before the late join were not fetched: %w", f.otherTakeErr)
 	}
 	return f.fatal
 }
@@ -178,7 +177,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	}
 	f.isSameTake = f.isSameTake || p.continuesPruned
 	f.held = setOf(f.w.View().Coverage())
-	f.delivered.Clear()
+	f.confirmed.Clear()
 	f.ownTimes.Clear()
 	f.lastTime = 0
 	f.loadDiscontinuities()
@@ -194,7 +193,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	defer f.inheritDoubts() // What a failed source has added stays.
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {
-		f.refused = endErr
+		f.otherTakeErr = endErr
 		return endErr
 	}
 	if err := f.fillHoles(ctx); err != nil {
@@ -220,7 +219,7 @@ func (f *filler) fillHoles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if f.delivered.Len() == 0 && !f.isSameTake {
+	if f.confirmed.Len() == 0 && !f.isSameTake {
 		if err := f.judgeUncompared(holes); err != nil {
 			return err
 		}
@@ -233,12 +232,12 @@ func (f *filler) fillHoles(ctx context.Context) error {
 }
 
 // mayOnlyBeginAlike reports whether a source of another day has shown only messages with which each day may begin.
-// A survey has ruled that out for a listed source. The server of a feed without session names holds today's session.
+// A pairing has ruled that out for a listed source. The server of a feed without session names holds today's session.
 func (f *filler) mayOnlyBeginAlike() bool {
-	if f.isListed() || f.delivered.Len() == 0 {
+	if f.isListed() || f.confirmed.Len() == 0 {
 		return false
 	}
-	last := f.delivered.Bounds().Next - 1
+	last := f.confirmed.Bounds().Next - 1
 	theirTime := f.lastTime
 	if theirTime == 0 && feed.IsDated(f.w.View().Feed()) {
 		theirTime = moldcast.StampOf(f.archive.Now())
@@ -290,14 +289,14 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 	var due time.Time
 	flush := func() error {
 		slices.SortStableFunc(batch, func(a, b answer) int { return cmp.Compare(a.shown.First, b.shown.First) })
-		err := f.store(batch, to)
+		err := f.storeAnswers(batch, to)
 		batch = nil
 		size = 0
 		due = time.Now().Add(batchTime)
 		return err
 	}
 	err := f.src.Fetch(ctx, query{want: rangesOf(holes), stored: f.held.Bounds()}, func(a answer) error {
-		if err := f.match(a.pieces, f.held); err != nil {
+		if err := f.checkEqual(a.pieces, f.held); err != nil {
 			return err
 		}
 		batch = append(batch, a)
@@ -314,125 +313,12 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 	return cmp.Or(storeErr, err)
 }
 
-// fillBeginning fetches the messages before a late join, unless retention has
-// deleted the beginning of the recording.
-func (f *filler) fillBeginning(ctx context.Context) {
-	info := f.w.View().Info()
-	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 || f.beginning.IsUnwanted {
-		return
-	}
-	err := f.extendBackwards(ctx, info)
-	if err != nil {
-		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
-	}
-	if errors.Is(err, errOtherTake) {
-		f.refused = err
-	}
-}
-
-func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
-	joined := moldcast.StampOf(*info.FirstTime)
-	if err := f.compareBeginning(ctx, joined); err != nil {
-		return err
-	}
-	for next := info.FirstSeq; next > 1; {
-		step := lastOf(intersect([]moldcast.Range{{First: 1, Next: next}}, setOf(f.src.Coverage())), stepMessages)
-		answers, end, err := f.fetchEnd(ctx, step)
-		if err != nil || end.Empty() {
-			return err
-		}
-		if err := f.storeBackwards(answers, moldcast.Hole{Range: end, After: joined}); err != nil {
-			return err
-		}
-		// A lost answer leaves a discontinuity, which would grow with each further step.
-		if err := f.showBoundaries(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
-			return err
-		}
-		next = end.First
-	}
-	return nil
-}
-
-// compareBeginning requires all of the first messages that the source may hold, because only one side can be compared.
-func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
-	var edge moldcast.Set
-	for _, r := range intersect(f.src.Coverage(), f.held) {
-		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), f.src.Edge()-edge.Count()))})
-	}
-	if edge.Count() == 0 {
-		return f.checkOwnPast(joined)
-	}
-	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
-		return err
-	}
-	if archive, ok := f.src.(*archiveSource); ok {
-		if err := archive.checkDay(edge.Bounds().First, joined); err != nil {
-			return err
-		}
-	}
-	if same := setOf(intersect(edge.Ranges(), &f.delivered)).Count(); same < edge.Count() {
-		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", f.src.Name(), same, edge.Count())
-	}
-	return nil
-}
-
-// checkOwnPast refuses a beginning that cannot be compared, unless this archive has recorded it before its disk went
-// back in time. The capture would have continued those messages, with the doubt that the join gets now.
-func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
-	archive, isArchive := f.src.(*archiveSource)
-	theirs := setOf(f.src.Coverage()).Bounds()
-	if !isArchive || theirs.Next > f.held.Bounds().First || !restore.IsOwnPast(f.w.View(), archive.View) {
-		return fmt.Errorf("%s has none of the stored messages, so it cannot be compared", f.src.Name())
-	}
-	return archive.checkDay(theirs.Next-1, joined)
-}
-
-// fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.
-func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, err error) {
-	lacking := setOf([]moldcast.Range{step})
-	var cut moldcast.Range
-	err = f.src.Fetch(ctx, query{want: []moldcast.Range{step}, stored: f.held.Bounds()}, func(a answer) error {
-		answers = append(answers, a)
-		for _, p := range a.pieces {
-			lacking.Remove(p.Range())
-			if p.Range().Contains(step.First) {
-				cut = p.Range()
-			}
-		}
-		return f.match(a.pieces, f.held)
-	})
-	end = moldcast.Range{First: max(step.First, lacking.Bounds().Next), Next: step.Next}
-	if step.First > 1 && cut.Next < step.Next {
-		// The step may have cut its lowest packet, so the next step fetches that whole.
-		end.First = max(end.First, cut.Next)
-	}
-	return answers, end, err
-}
-
-// storeBackwards stores the messages just before the recording. A crash creates no hole,
-// because the highest piece is stored first. The seal restores the order.
-func (f *filler) storeBackwards(answers []answer, before moldcast.Hole) error {
-	to := newTarget([]moldcast.Hole{before})
-	f.admit(before.Range, to, continuity.Shown{})
-	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(b.shown.Next, a.shown.Next) })
-	for _, a := range answers {
-		slices.Reverse(a.pieces)
-	}
-	if err := f.store(answers, to); err != nil {
-		return err
-	}
-	for _, a := range answers { // An answer may continue one that was stored after it.
-		f.show(a)
-	}
-	return nil
-}
-
 // reportFills ends the use of a source.
 func (f *filler) reportFills() {
-	for _, r := range f.stored.Ranges() {
+	for _, r := range f.added.Ranges() {
 		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name()})
 	}
-	f.stored.Clear()
+	f.added.Clear()
 }
 
 func (f *filler) logProgress() {

@@ -29,7 +29,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		return []lostEnd{{next: r.Extent.Next, Times: r.Times}}
 	}
 	since := r.From
-	for i, d := range only(r.View.Info().Doubts, isReplaced) {
+	for i, d := range filter(r.View.Info().Doubts, isReplaced) {
 		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
 		if !isLateJoin {
@@ -57,7 +57,7 @@ func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
 }
 
 // unknownEndsOf returns the lost ends that belong to none of our other recordings.
-func (s *survey) unknownEndsOf(r *listing.Recording) []lostEnd {
+func (s *pairing) unknownEndsOf(r *listing.Recording) []lostEnd {
 	takes := slices.DeleteFunc(s.takesBeside(r), isKeptEnd)
 	tolerance := toleranceOf(s.ours)
 	return slices.DeleteFunc(lostEndsOf(r), func(end lostEnd) bool {
@@ -82,7 +82,7 @@ func toleranceOf(takes []*listing.Recording) moldcast.Stamp {
 // keepLosses lets each take begin where the redundant recording does, because its source may have joined later than we.
 // An end of an unknown take gets a recording without messages.
 func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recording) error {
-	for _, take := range c.found.takesBeside(redundant) {
+	for _, take := range c.pairing.takesBeside(redundant) {
 		if overlap(take, redundant) < 0 || take.View.Extent().First <= redundant.Extent.First {
 			continue
 		}
@@ -94,7 +94,7 @@ func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recordi
 			return err
 		}
 	}
-	for _, end := range c.found.unknownEndsOf(redundant) {
+	for _, end := range c.pairing.unknownEndsOf(redundant) {
 		if err := c.create(c.self(), end.asRecording(redundant)); err != nil {
 			return err
 		}
@@ -120,6 +120,6 @@ func isKeptEnd(r *listing.Recording) bool {
 }
 
 // isNeedlessEnd reports whether a source has since shown the loss that r has kept.
-func (s *survey) isNeedlessEnd(r *listing.Recording) bool {
+func (s *pairing) isNeedlessEnd(r *listing.Recording) bool {
 	return isKeptEnd(r) && len(s.unknownEndsOf(r)) == 0
 }

@@ -42,7 +42,7 @@ func (f *filler) storedDiscontinuities() []moldcast.Doubt {
 
 // needsOfFaults returns the messages whose comparison may end a fault.
 func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
-	needed, needsAll := f.found.Needs()
+	needed, needsAll := f.verified.Needs()
 	if needsAll {
 		needed.Add(f.w.View().Extent())
 	}
@@ -78,7 +78,7 @@ func (f *filler) prove(ctx context.Context) error {
 	}
 	f.combineSites()
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
-	f.table.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
+	f.discontinuities.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
 	for _, d := range f.storedDiscontinuities() {
 		if isProved(d) && f.isIndependentOf(ctx, d) {
 			f.settle(d)
@@ -100,7 +100,7 @@ func (f *filler) narrowToSource(d moldcast.Doubt) {
 	rest := moldcast.Range{First: unshown.First - 1, Next: unshown.Next}
 	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2 // Our copy would then confirm that of the source.
 	if rest != d.Range && !f.pair.theirs.Declared(rest).Empty() && !looksLikeFailover {
-		f.table.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
+		f.discontinuities.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
 	}
 }
@@ -156,7 +156,7 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	v := f.w.View()
 	compared := moldcast.Range{First: v.Extent().First, Next: theirs.Extent.Next}
 	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered
-	isEqual := len(f.delivered.Missing(compared)) == 0 && theirs.Declared(compared.Widen()).Empty()
+	isEqual := len(f.confirmed.Missing(compared)) == 0 && theirs.Declared(compared.Widen()).Empty()
 	end, hasEnded := v.Ended()
 	switch {
 	case !isComparable || !isEqual:
@@ -188,7 +188,7 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 			if pair.First == theirs.First {
 				lower, upper = upper, lower
 			}
-			isEqual := len(f.delivered.Missing(sides...)) == 0
+			isEqual := len(f.confirmed.Missing(sides...)) == 0
 			if isEqual && followsOnLine(pieceAt(lower, pair.First), pieceAt(upper, pair.First+1)) {
 				f.shown.Add(continuity.Boundaries(pair))
 			}
@@ -203,14 +203,14 @@ func (f *filler) combineSites() {
 	if !f.isListed() {
 		return
 	}
-	for _, hole := range f.delivered.Missing(f.delivered.Bounds()) {
+	for _, hole := range f.confirmed.Missing(f.confirmed.Bounds()) {
 		if !f.held.Overlaps(hole) && f.pair.theirs.Declared(hole.Widen()).Empty() {
 			f.shown.Add(continuity.Boundaries(hole.Widen()))
 		}
 	}
 	for _, ours := range f.pair.ours.Failovers {
 		confirms := func(theirs moldcast.Doubt) bool { return theirs.Range == ours.Range && theirs.Time != ours.Time }
-		if slices.ContainsFunc(f.pair.theirs.Failovers, confirms) && f.delivered.Includes(ours.Range) {
+		if slices.ContainsFunc(f.pair.theirs.Failovers, confirms) && f.confirmed.Includes(ours.Range) {
 			f.shown.Add(continuity.Boundaries(ours.Range))
 		}
 	}

@@ -14,7 +14,7 @@
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
 // logged. A source with another take is a failure, unless another source has them.
 //
-// An archive or one of our nodes also lists what it holds (site.go). A survey then finds the same takes (survey.go), and
+// An archive or one of our nodes also lists what it holds (site.go). A pairing then finds the same takes (pairing.go), and
 // a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (evidence.go).
 // A copy keeps the doubts of its source (doubts.go), and a split keeps our own packets (split.go).
 //
@@ -82,12 +82,12 @@ type Job struct {
 	// KeepsOpen leaves it to the caller to close the archive and the sources of Open. The next job then need not read their audit logs again.
 	KeepsOpen bool
 
-	ours     *store.View
-	oursDir  string
-	sources  []source
-	archives []*archiveSource // a subset of sources
-	opened   []*store.Archive
-	lines    []restore.Restored // of the audit log
+	ours          *store.View
+	oursDir       string
+	sources       []source
+	archives      []*archiveSource // a subset of sources
+	opened        []*store.Archive
+	restoredLines []restore.Restored // of the audit log
 
 	hasReached bool // see HasReached
 }
@@ -138,7 +138,7 @@ func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 // end of the log. After a failure the verification reports the lines that are still damaged.
 func (j *Job) restoreLog(a, source *store.Archive) {
 	lines, err := restore.AuditLog(a, source, j.By)
-	j.lines = append(j.lines, lines...)
+	j.restoredLines = append(j.restoredLines, lines...)
 	if err != nil {
 		j.Log.Warn("the audit log may not be restored", "source", source.Dir(), "err", err)
 	}
@@ -151,7 +151,7 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 	s := newServer(j.ours, cfg, timeout)
 	if slices.Contains(j.Silent, s.Name()) {
 		s.timeout /= 10
-	} else if s.stream() && j.addListed(ctx, PeerSite(cfg, timeout)) {
+	} else if s.isStream() && j.addListed(ctx, PeerSite(cfg, timeout)) {
 		return
 	}
 	j.sources = append(j.sources, s)
@@ -164,7 +164,7 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 	calendars, _ := a.Calendars(a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
 	q := queryFor(calendars, ours.BaseChannel(), store.Times{From: ours.From, To: ours.To + newDay})
 	q.Channel = ours.Channel
-	found, err := newSurvey(ctx, a, site, q)
+	found, err := newPairing(ctx, a, site, q)
 	if err != nil {
 		return false
 	}
@@ -207,7 +207,7 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	}
 	v, err := matchingTake(ctx, a, j.ours)
 	if err != nil {
-		if len(j.lines) > 0 && errors.Is(err, store.ErrNotFound) {
+		if len(j.restoredLines) > 0 && errors.Is(err, store.ErrNotFound) {
 			return nil
 		}
 		return err
@@ -271,7 +271,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	report := &Report{Session: j.ours.Ref().String(), AuditLog: j.lines, Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
+	report := &Report{Session: j.ours.Ref().String(), AuditLog: j.restoredLines, Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
 	found, err = j.restoreFiles(ctx, a, found, report)
 	if err != nil {
 		return nil, err
@@ -382,8 +382,8 @@ func (j *Job) withResult(ctx context.Context, a *store.Archive, use func(*store.
 	return use(a.Loaded(j.ours.Ref()), found)
 }
 
-// audit writes one entry for all fills.
-func audit(v *store.View, by string, filled []store.Fill) error {
+// auditFills writes one entry for all fills.
+func auditFills(v *store.View, by string, filled []store.Fill) error {
 	if len(filled) == 0 {
 		return nil
 	}
@@ -392,7 +392,7 @@ func audit(v *store.View, by string, filled []store.Fill) error {
 		entry.Messages += f.Seqs().Len()
 		entry.FirstSeq, entry.LastSeq = min(entry.FirstSeq, f.FirstSeq), max(entry.LastSeq, f.LastSeq)
 	}
-	reason := count(len(filled), "range") + " filled: " + report.DescribeFills(filled)
+	reason := plural(len(filled), "range") + " filled: " + report.DescribeFills(filled)
 	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return v.Archive().Audit(entry)
 }
@@ -435,11 +435,11 @@ func (j *Job) whatRemains(r *Report) error {
 	case len(r.Remaining) > 0:
 		return j.holesRemain(r)
 	case len(r.Faults) > 0 && r.acceptable:
-		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, count(len(r.Faults), "fault"), r.Faults[0], advice)
+		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, plural(len(r.Faults), "fault"), r.Faults[0], advice)
 	case len(r.Faults) > 0:
-		return fmt.Errorf("%s: %s left, the first is %v", r.Session, count(len(r.Faults), "fault"), r.Faults[0])
+		return fmt.Errorf("%s: %s left, the first is %v", r.Session, plural(len(r.Faults), "fault"), r.Faults[0])
 	case len(r.Doubts) > 0:
-		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, count(len(r.Doubts), "doubt"), r.Doubts[0], advice)
+		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, plural(len(r.Doubts), "doubt"), r.Doubts[0], advice)
 	case !r.Verdict.Sound():
 		return fmt.Errorf("%s is %s, and no repair can change that; run verify", r.Session, r.Verdict)
 	}
@@ -447,7 +447,7 @@ func (j *Job) whatRemains(r *Report) error {
 }
 
 func (j *Job) holesRemain(r *Report) error {
-	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, count(len(r.Remaining), "hole"), r.Remaining[0].Range.First, r.Remaining[0].Range.Next-1)
+	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, plural(len(r.Remaining), "hole"), r.Remaining[0].Range.First, r.Remaining[0].Range.Next-1)
 	switch {
 	case len(j.sources) == 0:
 		return fmt.Errorf("%w; name a source of these messages with --from", err)
@@ -460,4 +460,4 @@ func (j *Job) holesRemain(r *Report) error {
 	return err
 }
 
-func count(n int, noun string) string { return english.Plural(n, noun, "") }
+func plural(n int, noun string) string { return english.Plural(n, noun, "") }

@@ -483,7 +483,7 @@ func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 // fillFrom repairs a recording that has no faults.
 func fillFrom(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
 	f := newFiller(log, "test", verify.Report{})
-	err := f.run(ctx, local{w, ctx}, sources)
+	err := f.run(ctx, localWriter{w, ctx}, sources)
 	return f.Result, err
 }
 

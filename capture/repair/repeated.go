@@ -16,7 +16,7 @@ import (
 
 // setAsideRepeated leaves each message in one of our recordings, whoever has stored it twice.
 // A recording that may mix takes gives way to one that cannot.
-func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
+func (s *pairing) setAsideRepeated(ctx context.Context, self Site) error {
 	all := slices.SortedFunc(slices.Values(s.ours), func(a, b *listing.Recording) int { return a.Ref().Compare(b.Ref()) })
 	for i, older := range all {
 		for _, newer := range all[i+1:] {
@@ -47,7 +47,7 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 // worseCopy chooses the older of two copies of a take, because a capture continues the newer one.
 // But one that only repairs have filled, and that no capture continues, must not replace our own packets.
 // Neither must one that is set aside itself for hiding our times, because no copy would then be left.
-func (s *survey) worseCopy(ctx context.Context, older, newer *listing.Recording) *listing.Recording {
+func (s *pairing) worseCopy(ctx context.Context, older, newer *listing.Recording) *listing.Recording {
 	hasOurPackets := func(r *listing.Recording) bool { return new(listing.Received(r.View)).Len() > 0 }
 	isOnlyFilled := newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older)
 	if isOnlyFilled || s.hidesOurTimes(ctx, newer) {
@@ -67,7 +67,7 @@ func (p pair) isStoredTwice() bool {
 // differOnlyInClock reports whether two recordings with equal messages are one take, for which two sites have different
 // times. A lagging line or a wrong clock causes that. Takes that only begin alike look the same, but then
 // the first one has an end, or a site has seen the numbers go back. Each site is judged by its own clock alone.
-func (s *survey) differOnlyInClock(p pair) bool {
+func (s *pairing) differOnlyInClock(p pair) bool {
 	if endsBefore(p.ours, p.theirs) || endsBefore(p.theirs, p.ours) || overlap(p.ours, p.theirs) < -verify.LongestChange {
 		return false
 	}
@@ -78,7 +78,7 @@ func (s *survey) differOnlyInClock(p pair) bool {
 }
 
 // showsReset reports whether any site has seen the numbers go back between the two recordings.
-func (s *survey) showsReset(p pair) bool {
+func (s *pairing) showsReset(p pair) bool {
 	theirs := s.packetsOf(p.theirs)
 	return slices.ContainsFunc(s.packetsOf(p.ours), func(seen sitePacket) bool { return slices.ContainsFunc(theirs, seen.isOfOtherTake) })
 }
@@ -98,7 +98,7 @@ func (a sitePacket) isOfOtherTake(b sitePacket) bool {
 }
 
 // packetsOf returns the listed packets of a recording, and those of its best match at the other site.
-func (s *survey) packetsOf(r *listing.Recording) (packets []sitePacket) {
+func (s *pairing) packetsOf(r *listing.Recording) (packets []sitePacket) {
 	witnesses := r.Witnesses()
 	isMatch := func(p pair) bool { return p.has(r) && p.IsSameTake() && overlap(p.ours, p.theirs) >= 0 }
 	if i := slices.IndexFunc(s.pairs, isMatch); i >= 0 {
@@ -133,7 +133,7 @@ func (p pair) mustSplit(r *listing.Recording) bool {
 }
 
 // setAsideWithCopies makes one of our recordings redundant. It refuses the same mix at the other site, which would join the parts again.
-func (s *survey) setAsideWithCopies(ours *listing.Recording) {
+func (s *pairing) setAsideWithCopies(ours *listing.Recording) {
 	s.redundant = append(s.redundant, ours)
 	for _, p := range s.pairs {
 		if p.ours == ours && p.hasOurDoubts() {

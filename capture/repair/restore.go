@@ -52,9 +52,9 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 
 // CopyUnsequenced treats theirs like a recording that was split into the takes.
 func (r ForRestore) CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error {
-	c := &channelSync{Sync: NewSync(takes[0].Archive(), r.By, r.Log), found: new(survey)}
+	c := &channelSync{Sync: NewSync(takes[0].Archive(), r.By, r.Log), pairing: new(pairing)}
 	for _, v := range takes {
-		c.found.ours = append(c.found.ours, listing.Describe(v))
+		c.pairing.ours = append(c.pairing.ours, listing.Describe(v))
 	}
 	return c.copyUnsequenced(ctx, listing.Describe(theirs))
 }

@@ -23,7 +23,7 @@ import (
 //	4. within a doubt: the take of its neighbour, or else a new recording
 
 // partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
-func (s *survey) partsOf(ctx context.Context, listed *listing.Recording) (parts []*listing.Recording) {
+func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts []*listing.Recording) {
 	redundant := withNarrowDoubts(ctx, listed, listed.Doubts...)
 	var cuts moldcast.Set
 	for _, d := range redundant.View.Info().Doubts {
@@ -56,7 +56,7 @@ func withNarrowDoubts(ctx context.Context, r *listing.Recording, doubts ...moldc
 	isPlaced := func(p store.Observation) bool { return !p.Seqs().Empty() || r.Declared(p.Seqs().Widen()).Empty() }
 	witnesses := r.Witnesses()
 	for i, w := range witnesses {
-		witnesses[i].Packets = only(w.Packets, isPlaced)
+		witnesses[i].Packets = filter(w.Packets, isPlaced)
 	}
 	narrowed.Witness = witnesses[0]
 	narrowed.Relayed = witnesses[1:]
@@ -162,7 +162,7 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 // keepOneCurrent lets the take with the latest packet answer for the session, if no remaining one does.
 // A capture would otherwise continue the take that was copied last, which may be an earlier one.
 func (c *channelSync) keepOneCurrent(redundant *listing.Recording) error {
-	takes := only(c.found.takesBeside(redundant), func(r *listing.Recording) bool { return r.Session == redundant.Session })
+	takes := filter(c.pairing.takesBeside(redundant), func(r *listing.Recording) bool { return r.Session == redundant.Session })
 	isCurrent := func(r *listing.Recording) bool { return !r.View.Activity().Superseded || r.View.Activity().Writing }
 	if !isCurrent(redundant) || len(takes) == 0 || slices.ContainsFunc(takes, isCurrent) {
 		return nil
@@ -206,7 +206,7 @@ func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
 
 // addContained adds the packets within a range of a redundant recording that another of our recordings holds too, or has pruned.
 func (c *channelSync) addContained(ctx context.Context, contained *moldcast.Set, redundant *listing.Recording, within moldcast.Range) error {
-	takes := c.found.takesBeside(redundant)
+	takes := c.pairing.takesBeside(redundant)
 	oldest := oldestAfterPruning(takes, redundant)
 	for block, err := range redundant.View.Scan(within.First).HeldBelow(ctx, within.Next) {
 		if err != nil {
@@ -247,26 +247,26 @@ func isOfPrunedPart(redundant *listing.Recording, p moldcast.Piece, oldest moldc
 	return p.Range().Next <= oldest && (isFetched || isLinked)
 }
 
-// strayParts returns the parts that have no message in common with any of our takes, after those are filled. Both sites have then lost
+// unmatchedParts returns the parts that have no message in common with any of our takes, after those are filled. Both sites have then lost
 // the messages that would link them. Each keeps the hole before it, so its day cannot pass until another source fills that.
-func (s *survey) strayParts() (strays []*listing.Recording) {
-	for _, part := range only(s.parts, s.lacks) {
-		strays = append(strays, asStray(part))
+func (s *pairing) unmatchedParts() (unmatched []*listing.Recording) {
+	for _, part := range filter(s.parts, s.lacks) {
+		unmatched = append(unmatched, asOwnRecording(part))
 	}
-	return strays
+	return unmatched
 }
 
-// asStray describes the new recording for a part.
-func asStray(part *listing.Recording) *listing.Recording {
-	stray := *part
-	stray.Times = store.Times{}
-	stray.Add(pieceAt(part.View, part.Extent.First).Time, pieceAt(part.View, part.Extent.Next-1).Time)
-	stray.Extent.First = part.View.Extent().First
-	stray.Relayed = withoutUptimes(part.Relayed)
-	for i, w := range stray.Relayed {
-		stray.Relayed[i].Packets = only(w.Packets, func(p store.Observation) bool { return part.Extent.Overlaps(p.Seqs()) })
+// asOwnRecording describes the new recording for a part.
+func asOwnRecording(part *listing.Recording) *listing.Recording {
+	own := *part
+	own.Times = store.Times{}
+	own.Add(pieceAt(part.View, part.Extent.First).Time, pieceAt(part.View, part.Extent.Next-1).Time)
+	own.Extent.First = part.View.Extent().First
+	own.Relayed = withoutUptimes(part.Relayed)
+	for i, w := range own.Relayed {
+		own.Relayed[i].Packets = filter(w.Packets, func(p store.Observation) bool { return part.Extent.Overlaps(p.Seqs()) })
 	}
-	return &stray
+	return &own
 }
 
 // placeRest stores the messages of a range that no source could place. That needs a guess, so they stay in doubt.
@@ -276,7 +276,7 @@ func (c *channelSync) placeRest(ctx context.Context, redundant *listing.Recordin
 	var unplaced moldcast.Range
 	for _, r := range intersect([]moldcast.Range{rest}, setOf(redundant.View.Coverage())) {
 		neighbour := nearerNeighbour(redundant.View, r)
-		fitting := only(c.found.takesBeside(redundant), func(take *listing.Recording) bool { return holds(take, neighbour) && hasPlaceFor(take.View, r) })
+		fitting := filter(c.pairing.takesBeside(redundant), func(take *listing.Recording) bool { return holds(take, neighbour) && hasPlaceFor(take.View, r) })
 		if len(fitting) == 0 {
 			unplaced = unplaced.Span(r)
 		} else if err := c.fillFromPart(ctx, fitting[0], partOf(&doubted, r.Span(neighbour.Range()))); err != nil {
@@ -286,12 +286,12 @@ func (c *channelSync) placeRest(ctx context.Context, redundant *listing.Recordin
 	if unplaced.Empty() {
 		return nil
 	}
-	stray := asStray(partOf(withNarrowDoubts(ctx, redundant, unplaced), unplaced))
-	if err := c.create(c.self(), stray); err != nil {
+	own := asOwnRecording(partOf(withNarrowDoubts(ctx, redundant, unplaced), unplaced))
+	if err := c.create(c.self(), own); err != nil {
 		return err
 	}
-	created := c.found.ours[len(c.found.ours)-1]
-	return c.fillFromPart(ctx, created, stray)
+	created := c.pairing.ours[len(c.pairing.ours)-1]
+	return c.fillFromPart(ctx, created, own)
 }
 
 // hasPlaceFor reports whether a recording has no message of r, and has not ended before them.

@@ -38,7 +38,7 @@ type server struct {
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
 
-	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
+	knownSeq  moldcast.Seq // a message that it has sent; the highest one that began an answer
 	source    continuity.Source
 	streamErr error // of the last connection, unless a message has arrived since
 }
@@ -75,10 +75,10 @@ func (s *server) unauthorised() bool {
 	return ok && rejected.Code == soup.NotAuthorised
 }
 
-func (s *server) stream() bool { return len(s.config.Servers) == 0 }
+func (s *server) isStream() bool { return len(s.config.Servers) == 0 }
 
 func (s *server) Name() string {
-	if s.stream() {
+	if s.isStream() {
 		return "tcp://" + s.config.Peers.Addrs[0]
 	}
 	return s.config.Servers[0].Addr.String()
@@ -98,7 +98,7 @@ func (*server) Close() {}
 
 // Reach waits for the first message of the server.
 func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
-	if s.known != 0 {
+	if s.knownSeq != 0 {
 		return nil
 	}
 	// The holes come second, because their messages cannot be stored yet.
@@ -129,11 +129,13 @@ func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) erro
 	q.want = intersect(q.want, setOf(s.Coverage()))
 	f := s.newFetch(q, fn)
 	silence := checkAfter
-	if s.stream() {
+	if s.isStream() {
 		silence *= 2 // A login takes several round trips.
 	}
 	f.timeout = min(s.timeout, checksPerRange*silence)
-	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.timeout) }
+	check := func() error {
+		return s.await(ctx, []moldcast.Range{{First: s.knownSeq, Next: s.knownSeq + 1}}, s.timeout)
+	}
 	// An outage may have used up the timeout of a range. So the rest is requested
 	// again until that yields nothing.
 	for round := 0; f.wanted.Len() > 0; round++ {
@@ -149,11 +151,11 @@ func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) erro
 func (s *server) newFetch(q query, fn func(answer) error) *fetch {
 	deliver := func(a answer) error {
 		s.streamErr = nil
-		s.known = max(s.known, a.pieces[0].First)
+		s.knownSeq = max(s.knownSeq, a.pieces[0].First)
 		return fn(a)
 	}
 	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver, source: &s.source}
-	s.source.IsServer = !s.stream()
+	s.source.IsServer = !s.isStream()
 	return f
 }
 
@@ -186,7 +188,7 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 
 // Describe requests the newest message from a stream without a list.
 func (s *server) Describe(ctx context.Context) *listing.Recording {
-	if s.listed != nil || !s.stream() {
+	if s.listed != nil || !s.isStream() {
 		return s.listed
 	}
 	head := new(listing.Recording)
@@ -220,7 +222,7 @@ func (s *server) Describe(ctx context.Context) *listing.Recording {
 func (s *server) rangesFor(wanted *moldcast.Set) (ranges []moldcast.Range) {
 	for _, r := range wanted.Ranges() {
 		last := len(ranges) - 1
-		if s.stream() && last >= 0 && r.First-ranges[last].Next <= streamThrough {
+		if s.isStream() && last >= 0 && r.First-ranges[last].Next <= streamThrough {
 			ranges[last].Next = r.Next
 		} else {
 			ranges = append(ranges, r)

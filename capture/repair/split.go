@@ -31,10 +31,10 @@ type original struct {
 }
 
 // originalsOf returns the oldest one first, because a later one may be from an imported file.
-func (s *survey) originalsOf(theirs *listing.Recording) (all []*original) {
+func (s *pairing) originalsOf(theirs *listing.Recording) (all []*original) {
 	for _, p := range s.compared {
 		if p.theirs == theirs && slices.Contains(s.redundant, p.ours) {
-			rivals := only(s.compared, func(o pair) bool {
+			rivals := filter(s.compared, func(o pair) bool {
 				return o.ours == p.ours && o.theirs != theirs && slices.Contains(s.theirs, o.theirs)
 			})
 			all = append(all, &original{recording: p.ours, received: listing.Received(p.ours.View), take: theirs, rivals: rivals})
@@ -91,7 +91,7 @@ func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole)
 		for i := 0; i < len(f.pair.originals) && !isOurs; i++ {
 			p, isOurs = f.pair.originals[i].find(p)
 		}
-		if err := f.append(p, hole); err != nil {
+		if err := f.appendPiece(p, hole); err != nil {
 			return err
 		}
 		if isOurs {
@@ -104,7 +104,7 @@ func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole)
 
 // hidesOurTimes reports whether a capture or an import has begun r as a second copy, and has other times for messages for which a
 // redundant recording has our own packets. A stored message never changes, so only a new recording can keep their times.
-func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
+func (s *pairing) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 	if isFilledByRepair := sourceOf(r.View, setOf(r.Held).Bounds().First) != ""; isFilledByRepair {
 		return false
 	}
@@ -120,8 +120,8 @@ func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 }
 
 // takesBeside returns our recordings that may replace a redundant one.
-func (s *survey) takesBeside(redundant *listing.Recording) []*listing.Recording {
-	return only(s.ours, func(r *listing.Recording) bool {
+func (s *pairing) takesBeside(redundant *listing.Recording) []*listing.Recording {
+	return filter(s.ours, func(r *listing.Recording) bool {
 		return haveOneSession(r, redundant) && overlap(r, redundant) > -newDay
 	})
 }
@@ -129,7 +129,7 @@ func (s *survey) takesBeside(redundant *listing.Recording) []*listing.Recording 
 // copyUnsequenced stores each unsequenced packet of a redundant recording in the take of its time, unless that has
 // it already. No source sends such packets. The count of the lost ones moves too, because they fail the date.
 func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Recording) error {
-	takes, info := c.found.takesBeside(redundant), redundant.View.Info()
+	takes, info := c.pairing.takesBeside(redundant), redundant.View.Info()
 	if info.Unsequenced+info.UnsequencedLost == 0 {
 		return nil
 	}

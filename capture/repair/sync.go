@@ -111,7 +111,7 @@ type channelSync struct {
 	latest  []*listing.Recording // those of them that a capture must continue
 
 	// These describe the latest round.
-	found   *survey
+	pairing *pairing
 	missing []*listing.Recording // theirs, for which we need a new recording
 	failure error                // of single recordings, which the next round may not have
 }
@@ -121,7 +121,7 @@ func (c *channelSync) run(ctx context.Context) error {
 	if err := c.round(ctx, false); err != nil || c.isSettled() {
 		return err
 	}
-	c.reload(ctx, only(c.missing, c.found.isLatest)) // The capture may begin a missing take itself.
+	c.reload(ctx, filter(c.missing, c.pairing.isLatest)) // The capture may begin a missing take itself.
 	err := c.createAll(ctx)
 	c.reload(ctx, c.latest)
 	if err != nil || c.isSettled() {
@@ -130,7 +130,7 @@ func (c *channelSync) run(ctx context.Context) error {
 	if err := c.round(ctx, false); err != nil { // The redundant recordings have grown until the reload.
 		return err
 	}
-	for _, redundant := range c.found.redundant {
+	for _, redundant := range c.pairing.redundant {
 		c.failure = errors.Join(c.failure, c.retire(ctx, redundant))
 	}
 	return nil
@@ -146,34 +146,34 @@ func (c *channelSync) createAll(ctx context.Context) error {
 	}
 }
 
-// isSettled is false if two of our recordings are filled from one take, because only the next survey may show that they repeat each other.
+// isSettled is false if two of our recordings are filled from one take, because only the next pairing may show that they repeat each other.
 func (c *channelSync) isSettled() bool {
-	needsSurvey := c.found.fillsTwoFromOne() || slices.ContainsFunc(c.found.ours, c.found.isNeedlessEnd)
-	return len(c.missing)+len(c.found.redundant) == 0 && !needsSurvey
+	needsRound := c.pairing.fillsTwoFromOne() || slices.ContainsFunc(c.pairing.ours, c.pairing.isNeedlessEnd)
+	return len(c.missing)+len(c.pairing.redundant) == 0 && !needsRound
 }
 
 func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	if err := c.Archive.Health().Err; err != nil {
 		return fmt.Errorf("%w: nothing more is fetched from %s: %w", ErrLeftOut, c.site.Name, err)
 	}
-	found, err := newSurvey(ctx, c.Archive, c.site, c.query)
+	found, err := newPairing(ctx, c.Archive, c.site, c.query)
 	if err != nil {
 		return err
 	}
-	c.found = found
+	c.pairing = found
 	c.failure = c.refuseOtherFeeds(ctx)
-	if err := c.found.setAsideMixed(ctx, c.Archive); err != nil {
+	if err := c.pairing.setAsideMixed(ctx, c.Archive); err != nil {
 		return err
 	}
-	c.missing = only(c.found.theirs, c.isMissing)
+	c.missing = filter(c.pairing.theirs, c.isMissing)
 	if mayCreate {
 		c.createMissing()
 	}
-	for _, ours := range c.found.ours {
-		c.failure = errors.Join(c.failure, c.fill(ctx, ours.View, c.found.sourcesOf(ours.Ref())))
+	for _, ours := range c.pairing.ours {
+		c.failure = errors.Join(c.failure, c.fill(ctx, ours.View, c.pairing.sourcesOf(ours.Ref())))
 	}
 	if mayCreate { // Readers get these packets in the order of storing, so they precede those that a capture adds after the reload.
-		for _, redundant := range c.found.redundant {
+		for _, redundant := range c.pairing.redundant {
 			c.failure = errors.Join(c.failure, c.copyUnsequenced(ctx, redundant))
 		}
 	}
@@ -185,20 +185,20 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
 	hasLostAll := len(theirs.Held) == 0 && theirs.Missing() > 0
-	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.found.lacks(theirs)
+	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.pairing.lacks(theirs)
 }
 
 // createMissing begins with their takes. In a later round, each part of a redundant recording that fits no take gets its own, so
 // that the redundant one can be retired. Their recordings without messages come last, because each may be the tail of another one.
 func (c *channelSync) createMissing() {
 	before := len(c.created)
-	takes := only(c.missing, func(r *listing.Recording) bool { return !mayBeTail(r) })
+	takes := filter(c.missing, func(r *listing.Recording) bool { return !mayBeTail(r) })
 	c.createEach(c.site, takes)
-	if len(takes) == 0 && !slices.ContainsFunc(c.found.redundant, c.awaitsPeer) {
-		c.createEach(c.self(), c.found.strayParts())
+	if len(takes) == 0 && !slices.ContainsFunc(c.pairing.redundant, c.awaitsPeer) {
+		c.createEach(c.self(), c.pairing.unmatchedParts())
 	}
 	if len(c.created) == before {
-		c.createEach(c.site, only(c.missing, mayBeTail))
+		c.createEach(c.site, filter(c.missing, mayBeTail))
 	}
 }
 
@@ -226,7 +226,7 @@ const maxCopies = 2
 // originOf names the recording from which r was copied first, or else r itself.
 func originOf(r *listing.Recording) string { return cmp.Or(r.CopyOf, r.Site+":"+r.Ref().String()) }
 
-// checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A survey would not recognize that recording.
+// checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A pairing would not recognize that recording.
 func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 	infos, err := store.Around(s.Archive, channel, within.From, within.To)
 	for _, info := range infos {
@@ -246,8 +246,8 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 	if c.Dial == nil {
 		return
 	}
-	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.found.isLatest(r) }
-	for _, r := range slices.Concat(latest, only(c.found.redundant, needsReload)) {
+	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.pairing.isLatest(r) }
+	for _, r := range slices.Concat(latest, filter(c.pairing.redundant, needsReload)) {
 		_ = mcast.Sleep(ctx, decisionTime-max(c.Archive.Now().Sub(r.From.Time()), 0)) // The next step notices an interruption.
 		remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
 	}
@@ -255,7 +255,7 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 
 // create adds a recording that consists of a hole, so that even an interrupted Sync shows what is missing.
 func (c *channelSync) create(site Site, theirs *listing.Recording) error {
-	if c.found.copies[originOf(theirs)] >= maxCopies {
+	if c.pairing.copies[originOf(theirs)] >= maxCopies {
 		return errors.New("its earlier copies mix takes; repair from another source")
 	}
 	if err := checkRoom(c.Archive, int(theirs.Bytes)); err != nil {
@@ -269,10 +269,10 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	w.SetFeed(theirs.Feed)
 	w.SetQuiet(theirs.Quiet)
 	w.SetLines(theirs.Lines)
-	for _, o := range c.found.originalsOf(theirs) { // Our own packets keep their groups.
+	for _, o := range c.pairing.originalsOf(theirs) { // Our own packets keep their groups.
 		w.SetLines(o.recording.Lines)
 	}
-	isLatest := c.found.isLatest(theirs)
+	isLatest := c.pairing.isLatest(theirs)
 	if isLatest {
 		c.latest = append(c.latest, theirs)
 	}
@@ -293,8 +293,8 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	ours.Times = theirs.Times
 	p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
 	p.Agreement = compare.Incomparable
-	c.found.ours = append(c.found.ours, ours)
-	c.found.pairs = append(c.found.pairs, p)
+	c.pairing.ours = append(c.pairing.ours, ours)
+	c.pairing.pairs = append(c.pairing.pairs, p)
 	return nil
 }
 
@@ -305,7 +305,7 @@ func (s *Sync) Unlisted(ctx context.Context, v *store.View, cfg receiver.Config,
 
 func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error {
 	if v.Info().IsPruned() { // What was pruned comes back only on request.
-		sources = only(sources, func(src source) bool {
+		sources = filter(sources, func(src source) bool {
 			p, _ := src.(pair)
 			return p.continuesPruned
 		})

@@ -19,7 +19,7 @@ const venueEdge = 32 // Both edges and a short hole fit the smallest request of 
 // gets none that only shows whether it is running.
 type venue struct {
 	config  receiver.Config
-	held    receiver.VenueSource // keeps the connection and the groups between two fetches
+	client  receiver.VenueSource // keeps the connection and the groups between two fetches
 	request fill.Request
 	timeout time.Duration
 	first   moldcast.Seq // of the recording
@@ -47,14 +47,14 @@ func (j *Job) AddVenue(from receiver.Config, timeout time.Duration) error {
 	}
 	lowest, err := j.ours.Cursor(1).NextHeld()
 	request := fill.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
-	j.sources = append(j.sources, &venue{config: cfg, held: held, request: request, timeout: timeout, first: lowest.First})
+	j.sources = append(j.sources, &venue{config: cfg, client: held, request: request, timeout: timeout, first: lowest.First})
 	return nil
 }
 
-func (v *venue) Name() string { return v.held.Status().Addr }
+func (v *venue) Name() string { return v.client.Status().Addr }
 func (*venue) Edge() uint64   { return venueEdge }
 
-func (v *venue) Close() { v.held.Close() }
+func (v *venue) Close() { v.client.Close() }
 
 func (*venue) Coverage() []moldcast.Range { return []moldcast.Range{{First: 1, Next: math.MaxUint64}} }
 

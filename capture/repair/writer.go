@@ -37,22 +37,22 @@ type writer interface {
 	Close() error
 }
 
-// A local is a recording that the repair has opened itself.
-type local struct {
+// A localWriter is a recording that the repair has opened itself.
+type localWriter struct {
 	*store.Recording
 	ctx context.Context
 }
 
-func (l local) Append(p moldcast.Piece) (int, error) {
+func (l localWriter) Append(p moldcast.Piece) (int, error) {
 	if err := l.View().Archive().AwaitRoom(l.ctx); err != nil {
 		return 0, err
 	}
 	return l.Recording.Append(p)
 }
 
-func (local) MayExtend() bool { return true }
+func (localWriter) MayExtend() bool { return true }
 
-func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
+func (l localWriter) Compare(p moldcast.Piece) (compare.Comparison, error) {
 	return compare.Messages(l.View(), p.First, p.Msgs, true)
 }
 
@@ -106,5 +106,5 @@ func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted
 	if err := a.TakeInventory(ref); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
-	return local{w, ctx}, nil
+	return localWriter{w, ctx}, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// An origin is what one file has added to a take.
-type origin struct {
+// An contribution is what one file has added to a take.
+type contribution struct {
 	file  *file // nil before the first change
 	batch *batch
 	fill  store.Fill
@@ -21,10 +21,10 @@ type origin struct {
 	controls store.Times // see take.storeControl
 }
 
-func (o *origin) hasControls() bool { return o.controls.From != 0 }
+func (o *contribution) hasControls() bool { return o.controls.From != 0 }
 
-// news is the latest packet with a message that a take never had.
-type news struct {
+// addition is the latest packet with a message that a take never had.
+type addition struct {
 	file   *file
 	packet moldcast.Range
 }
@@ -34,25 +34,25 @@ type news struct {
 func (t *take) beginChange() error {
 	im := t.channel.im
 	f := t.channel.file()
-	if i := slices.IndexFunc(t.origins, func(o *origin) bool { return o.file == f }); i >= 0 {
-		t.origin = t.origins[i]
+	if i := slices.IndexFunc(t.contributions, func(o *contribution) bool { return o.file == f }); i >= 0 {
+		t.contribution = t.contributions[i]
 		return nil
 	}
-	t.origins = slices.DeleteFunc(t.origins, func(o *origin) bool {
+	t.contributions = slices.DeleteFunc(t.contributions, func(o *contribution) bool {
 		isOver := o.batch != im.batch || o.file.period.to < f.period.from
 		if isOver {
-			t.storeOrigin(o)
+			t.storeContribution(o)
 		}
 		return isOver
 	})
 	path := f.path()
-	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: im.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
+	t.contribution = &contribution{file: f, batch: im.batch, fill: store.Fill{Time: im.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
 	if len(f.flows) > 0 { // Only a capture file has a period.
-		t.origin.fill.FileBegan = f.period.from.Time().UTC()
+		t.contribution.fill.FileBegan = f.period.from.Time().UTC()
 	}
-	t.origins = append(t.origins, t.origin)
+	t.contributions = append(t.contributions, t.contribution)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
-	t.check(err)
+	t.failOn(err)
 	return err
 }
 
@@ -88,8 +88,8 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 // The files of the batch that has created t count as one.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 	current := t.channel.file()
-	hasNews := (t.created || t.news.file == current) && !t.news.packet.Intersect(r).Empty()
-	return current.mayBeExport && !hasNews
+	hasAdded := (t.created || t.lastAddition.file == current) && !t.lastAddition.packet.Intersect(r).Empty()
+	return current.mayBeExport && !hasAdded
 }
 
 // everHeld returns the messages that are stored or damaged.
@@ -111,26 +111,26 @@ func (t *take) addsTo(r moldcast.Range) bool {
 
 // noteAdded counts the new messages of a packet for the current file.
 func (t *take) noteAdded(packet moldcast.Range, stored int) {
-	if !t.had.Includes(packet) {
-		t.news = news{t.origin.file, packet}
+	if !t.heldBefore.Includes(packet) {
+		t.lastAddition = addition{t.contribution.file, packet}
 	}
-	f := &t.origin.fill
+	f := &t.contribution.fill
 	isFirst := f.Imported == 0
 	if isFirst || packet.First < f.FirstSeq {
 		f.FirstSeq = packet.First
 	}
 	f.LastSeq = max(f.LastSeq, packet.Next-1)
 	f.Imported += uint64(stored)
-	f.Untimed = t.origin.file.lacksTimes
+	f.Untimed = t.contribution.file.lacksTimes
 	if isFirst {
 		begun := *f
 		begun.Unfinished = true
-		t.AddFill(begun) // storeOrigin replaces it, unless the import is killed.
+		t.AddFill(begun) // storeContribution replaces it, unless the import is killed.
 	}
 }
 
-// storeOrigin stores with the recording what a file has added.
-func (t *take) storeOrigin(o *origin) {
+// storeContribution stores with the recording what a file has added.
+func (t *take) storeContribution(o *contribution) {
 	hasMessages := o.fill.Imported > 0
 	if hasMessages {
 		t.AddFill(o.fill)

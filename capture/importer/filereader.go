@@ -13,8 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// A source reads the datagrams of a capture file. The first call of read opens the file.
-type source struct {
+// A fileReader reads the datagrams of a capture file. The first call of read opens the file.
+type fileReader struct {
 	im     *importer
 	file   *file
 	raw    io.ReadCloser
@@ -26,7 +26,7 @@ type source struct {
 	due  moldcast.Stamp // when it is the turn of this source
 }
 
-func (s *source) open() (err error) {
+func (s *fileReader) open() (err error) {
 	s.raw, err = s.file.open()
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (s *source) open() (err error) {
 }
 
 // read sets s.packet to the next datagram. It ends with io.EOF.
-func (s *source) read(ctx context.Context) error {
+func (s *fileReader) read(ctx context.Context) error {
 	if s.count%checkEvery == 0 && ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -62,7 +62,7 @@ func (s *source) read(ctx context.Context) error {
 }
 
 // close frees the file and its buffers.
-func (s *source) close() {
+func (s *fileReader) close() {
 	if s.reader == nil {
 		return
 	}
@@ -72,17 +72,17 @@ func (s *source) close() {
 	}
 	s.reader.Close()
 	s.raw.Close()
-	*s = source{}
+	*s = fileReader{}
 }
 
 // compare orders sources by their turn. At equal times, the lower line is first, and then the earlier file.
-func (s *source) compare(o *source) int {
+func (s *fileReader) compare(o *fileReader) int {
 	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.period.from, o.file.period.from))
 }
 
 // readPackets calls each for every datagram of a capture file.
 func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet)) error {
-	s := source{im: im, file: f}
+	s := fileReader{im: im, file: f}
 	defer s.close()
 	for {
 		if err := s.read(ctx); err == io.EOF {
@@ -96,14 +96,14 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 
 // importCaptures is the second pass. It merges capture files by time, and opens each only for its own period.
 func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
-	c := captureReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
-	var queue []*source
+	c := batchReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
+	var queue []*fileReader
 	for _, f := range files {
-		s := &source{im: im, file: f, due: f.period.from}
+		s := &fileReader{im: im, file: f, due: f.period.from}
 		defer s.close()
 		queue = append(queue, s)
 	}
-	slices.SortStableFunc(queue, (*source).compare)
+	slices.SortStableFunc(queue, (*fileReader).compare)
 	for len(queue) > 0 {
 		s := queue[0]
 		if s.flow != nil {
@@ -134,7 +134,7 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 }
 
 // reportEnd reports why a file could not be read to its end in either pass.
-func (c *captureReader) reportEnd(ctx context.Context, f *file, err error) {
+func (c *batchReader) reportEnd(ctx context.Context, f *file, err error) {
 	if err == io.EOF {
 		err = f.damage
 	}

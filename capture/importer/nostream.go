@@ -1,0 +1,108 @@
+package importer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast/support/brief"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// requireStream reports whether a flow of a file is a stream. If none is, it adds a fault,
+// unless the file is only an idle one among others.
+func (im *importer) requireStream(scan fileScan, s *streams) bool {
+	var refused []*capfile.Flow
+	var reasons []string
+	for _, f := range s.Flows() {
+		if !scan.has(f.Dst) {
+			continue
+		}
+		if f.Feed != nil || f.Ambiguous { // An ambiguous flow has its own fault.
+			return true
+		}
+		refused = append(refused, f)
+		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
+	}
+	none, advice := im.explainRefusal(refused)
+	switch name := scan.file.Name; {
+	case len(s.targets) > 0 && im.isIdle(scan, refused):
+		im.report.Skipped = append(im.report.Skipped, name)
+	case len(reasons) > 0:
+		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
+	case scan.file.damage != nil:
+	case len(scan.destinations) > 0 && len(im.Filter) > 0:
+		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
+	default:
+		im.report.faultf(name, "%s: %s", none, scan.whyNoFlow())
+	}
+	return false
+}
+
+// isIdle reports whether all frames of a file were understood, and none may be of a feed.
+func (im *importer) isIdle(scan fileScan, refused []*capfile.Flow) bool {
+	mayBeFeed := slices.ContainsFunc(refused, im.mayBeFeed)
+	undecoded := slices.ContainsFunc(scan.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
+	return !mayBeFeed && !undecoded && scan.file.damage == nil && scan.headerFault == capfile.Whole
+}
+
+// explainRefusal returns what the flows are not, and the flags that may import them.
+func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string) {
+	fits := fitsOf(refused)
+	switch {
+	case im.Feed != nil:
+		none = "no " + im.Feed.Properties().Name + " stream"
+	case len(fits) > 0:
+		none = "no stream was recognized"
+	default:
+		none = "no stream of a known feed"
+	}
+	if len(fits) > 0 {
+		return none, "; the packets fit `--feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`, and --feed raw stores any datagrams"
+	}
+	for _, f := range refused {
+		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
+			advice = "; `moldtape import --filter G:P` imports a flow anyway"
+		}
+	}
+	if im.Feed != (feed.Raw{}) {
+		if im.Feed != nil {
+			advice += "; without --feed, the feed is detected"
+		}
+		advice += "; name one of `moldtape config feeds` with --feed NAME; --feed raw stores any datagrams"
+	}
+	return none, advice
+}
+
+// fitsOf returns the framings that were not tried, but fit one of the flows that are no streams.
+func fitsOf(flows []*capfile.Flow) []feed.Framing {
+	return slices.DeleteFunc(slices.Clone(feed.All), func(framing feed.Framing) bool {
+		return !slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Fits, framing) })
+	})
+}
+
+// whyNoFlow explains a file without flows. It denies UDP only if every frame was understood.
+func (scan fileScan) whyNoFlow() string {
+	var reasons, others []string
+	for _, note := range scan.file.FrameNotes {
+		switch note.Kind {
+		case capfile.NotDecoded:
+			reasons = append(reasons, note.String())
+		case capfile.NotUDP:
+			others = append(others, note.Header)
+		}
+	}
+	if scan.headerFault != capfile.Whole {
+		reasons = append(reasons, "no UDP header could be read: "+scan.headerFault.String())
+	}
+	switch {
+	case len(scan.destinations) > 0:
+		return "its flows were not examined"
+	case len(reasons) > 0:
+		return brief.List(reasons, 3, "; ")
+	case len(others) > 0:
+		return "it holds no UDP over IP, only " + brief.List(others, 5, ", ")
+	}
+	return "it holds no UDP over IP"
+}

@@ -1,0 +1,95 @@
+package importer
+
+import (
+	"context"
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+)
+
+// These bound what is remembered of one file.
+const maxDestinations, maxDays = 1 << 14, 1 << 12
+
+// A fileScan is what the first pass found in one file.
+type fileScan struct {
+	file         *file
+	destinations map[netip.AddrPort]*period
+	portless     map[netip.Addr]capfile.Fault // multicast addresses of datagrams whose UDP header is missing
+	headerFault  capfile.Fault                // of a frame whose UDP header could not be read
+}
+
+func (scan fileScan) has(dst netip.AddrPort) bool {
+	_, found := scan.destinations[dst]
+	return found
+}
+
+func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan, error) {
+	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]capfile.Fault{}}
+	type destination struct {
+		dst   netip.AddrPort
+		times *period
+	}
+	var recent [2]destination // Nearly all packets go to two lines, so this saves the map access.
+	before, today := s.DataPackets(), moldcast.Stamp(0)
+	f.firstTime = 0
+	f.began = 0
+	f.period.from = math.MaxInt64 // A file without a stream is sorted last.
+	f.lines = map[*capfile.Flow]period{}
+	f.days = map[moldcast.Stamp]bool{}
+	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) {
+		s.Add(p)
+		if f.firstTime == 0 {
+			f.firstTime = p.Stamp
+		}
+		if p.NoPort {
+			scan.addPortless(p)
+			return
+		}
+		if f.began == 0 && s.DataPackets() > before {
+			f.began = p.Stamp
+		}
+		if midnight := p.Stamp - p.Stamp%day; midnight != today && len(f.days) < maxDays {
+			f.days[midnight] = true
+			today = midnight
+		}
+		if p.Dst != recent[0].dst {
+			recent[0], recent[1] = recent[1], recent[0]
+		}
+		if p.Dst != recent[0].dst {
+			recent[0] = destination{p.Dst, scan.periodOf(p)}
+		}
+		times := recent[0].times
+		if times.from == 0 {
+			times.from = p.Stamp
+		}
+		times.to = p.Stamp
+	})
+	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
+		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
+	})
+	return scan, ctx.Err()
+}
+
+// periodOf finds or adds the period of the destination of p. A full table does not keep it.
+func (scan *fileScan) periodOf(p *capfile.Packet) *period {
+	times := scan.destinations[p.Dst]
+	if times == nil {
+		times = new(period)
+		if len(scan.destinations) < maxDestinations {
+			scan.destinations[p.Dst] = times
+		}
+	}
+	return times
+}
+
+// addPortless notes a datagram whose UDP header could not be read.
+func (scan *fileScan) addPortless(p *capfile.Packet) {
+	scan.headerFault = p.Fault
+	partIsMissing := p.Fault == capfile.Cut || p.Fault == capfile.Incomplete
+	if partIsMissing && p.Dst.Addr().IsMulticast() && len(scan.portless) < maxDestinations {
+		scan.portless[p.Dst.Addr()] = p.Fault
+	}
+}

@@ -1,0 +1,260 @@
+package importer
+
+import (
+	"bytes"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+)
+
+// A take is a recording that the import has opened.
+type take struct {
+	capture.Adapter
+	channel       *channel
+	result        Result
+	contribution  *contribution   // of the last change
+	contributions []*contribution // of the files that may still add messages
+	lastAddition  addition
+	created       bool  // by the current batch
+	used          bool  // a packet belonged to it
+	previous      *take // the current take of the name when this one was created, or nil
+
+	heldBefore  moldcast.Set // before the import, even if it is damaged
+	refusals    int64        // its part of Report.Faults
+	notedPruned bool
+	isTakenOver atomic.Bool
+
+	ownTimes    moldcast.Set   // before the import; see listing.OwnTimes
+	isOfCapture bool           // likewise; see listing.IsCaptured
+	watched     *store.TimeSet // likewise; see store.Watched
+	clocks      map[*file]fileClock
+
+	// The arbiter compares a waiting packet twice, at different times.
+	waiting, accepted sequentialReader
+
+	lines [moldcast.AnswerLine]uint8 // its own number for each line of the channel, plus 1; 0 if it has none yet
+}
+
+func (t *take) failOn(err error) {
+	if t.isTakenOver.Load() {
+		err = ErrTakenOver
+	}
+	if err != nil {
+		t.channel.im.fail(fmt.Errorf("%v: %w", t.Ref(), err))
+	}
+}
+
+func (t *take) history() merge.History {
+	from, to := timesOf(t.View())
+	return merge.History{From: from, To: to, Holds: t.holds, Place: t.placeRaw}
+}
+
+// timesOf returns the times of the first and the last message, or else that of the first control packet, or 0.
+func timesOf(v *store.View) (from, to moldcast.Stamp) {
+	if info := v.Info(); info.FirstTime != nil && info.LastTime != nil {
+		return moldcast.StampOf(*info.FirstTime), moldcast.StampOf(*info.LastTime)
+	}
+	m, _ := v.Controls(0).Next()
+	return m.Stamp, m.Stamp
+}
+
+func (t *take) holds(p *merge.Packet) bool {
+	stored, err := t.View().Cursor(p.First).Next()
+	return err == nil && stored.Time == p.Piece().Time && t.Compare(p.First, p.Msgs) == merge.Same
+}
+
+// placeRaw finds a datagram of a raw feed by its time. If it is new, it continues a take of this
+// import on the same day, so that the files of a folder become one recording.
+func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
+	v := t.View()
+	for p.First = 1; ; p.First++ {
+		found, err := store.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
+		t.failOn(err)
+		if found == 0 {
+			break
+		}
+		p.First = found
+		if t.holds(p) {
+			return found
+		}
+	}
+	if from, to := timesOf(v); t.used && to <= p.Stamp && from/day == p.Stamp/day {
+		return v.Extent().Next
+	}
+	return 0
+}
+
+// ownLine converts a line of the channel, because the take may have other groups.
+func (t *take) ownLine(number uint8) uint8 {
+	if int(number) >= len(t.channel.groups) {
+		return number
+	}
+	if t.lines[number] == 0 {
+		groups := t.View().Groups()
+		for n, group := range t.channel.groups[:number+1] {
+			// The lower lines keep their order, unless they may carry only other units.
+			if n == int(number) || t.channel.feed.Covers != feed.CoversUnit {
+				t.lines[n] = lineIn(&groups, group) + 1
+			}
+		}
+		t.SetLines(groups)
+	}
+	return t.lines[number] - 1
+}
+
+// AddSeqRegression stores d with the take's own number for its line.
+func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
+	d.Line = t.ownLine(d.Line)
+	t.Adapter.AddSeqRegression(d)
+}
+
+// AddLineStats stores s with the take's own numbers for its lines. A file of messages
+// does not show what the lines have delivered, and invented times show no lag.
+func (t *take) AddLineStats(s measure.Second) {
+	if !t.channel.im.batch.showsLines {
+		return
+	}
+	for i, l := range s.Lines {
+		s.Lines[i].Line = t.ownLine(l.Line)
+	}
+	t.Adapter.AddLineStats(s)
+}
+
+// seqRegressions returns the stored sequence regressions with the channel's numbers for their lines.
+func (t *take) seqRegressions() []moldcast.SeqRegression {
+	seqRegressions, groups := t.View().Senders().SeqRegressions, t.View().Groups()
+	for i, d := range seqRegressions {
+		if int(d.Line) < len(groups) {
+			seqRegressions[i].Line = lineIn(&t.channel.groups, groups[d.Line])
+		}
+	}
+	return seqRegressions
+}
+
+func (t *take) Append(p moldcast.Piece) (int, error) {
+	if err := t.channel.im.err; err != nil {
+		return 0, err // A comparison may have failed.
+	}
+	t.used = true
+	if line := t.ownLine(p.Line); line != p.Line { // A write would delay the copy of p below.
+		p.Line = line
+	}
+	if t.contribution.file != t.channel.file() && t.addsTo(p.Range()) {
+		if err := t.beginChange(); err != nil {
+			return 0, err
+		}
+	}
+	stored, err := t.Recording.Append(p)
+	t.failOn(err)
+	if stored > 0 {
+		t.noteAdded(p.Range(), stored)
+	}
+	if err != nil {
+		return stored, err
+	}
+	t.result.Messages += uint64(stored)
+	t.result.Duplicates += uint64(p.Msgs.Len() - stored)
+	if stored < p.Msgs.Len() {
+		t.notePruned(p.First)
+		t.compareClock(&p)
+	}
+	return stored, nil
+}
+
+// notePruned says once that messages are skipped because a prune has deleted them.
+func (t *take) notePruned(first moldcast.Seq) {
+	if !t.notedPruned && first < t.View().Joinable() {
+		t.notedPruned = true
+		t.channel.im.report.notef("%v: pruned messages count as duplicates, but are neither compared nor stored again; use another --channel to store them", t.Ref())
+	}
+}
+
+// A sequentialReader speeds up comparisons with the disk that proceed in order.
+type sequentialReader struct {
+	cursor *store.Cursor
+	piece  moldcast.Piece
+}
+
+// equal reports whether m is stored as one packet that begins at first.
+func (r *sequentialReader) equal(v *store.View, first moldcast.Seq, m moldcast.Messages) bool {
+	if r.piece.First != first {
+		if r.cursor == nil || r.cursor.Seq() != first {
+			r.cursor = v.Cursor(first)
+		}
+		r.piece, _ = r.cursor.Next() // The full comparison reports errors.
+	}
+	return r.piece.First == first && bytes.HasPrefix(r.piece.Msgs.Framed(), m.Framed())
+}
+
+func (t *take) compare(r *sequentialReader, first moldcast.Seq, m moldcast.Messages) compare.Comparison {
+	if same, _ := t.View().CompareRecent(first, m); same == m.Len() || same == 0 && r.equal(t.View(), first, m) {
+		return compare.Comparison{Same: m.Len()}
+	}
+	all := moldcast.Range{First: first, Next: first + moldcast.Seq(m.Len())}
+	if part, stored := t.View().Covers(all); part == all && !stored {
+		return compare.Comparison{}
+	}
+	c, err := compare.Messages(t.View(), first, m, true)
+	t.failOn(err)
+	return c
+}
+
+func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
+	c := t.compare(&t.waiting, first, m)
+	return merge.MatchOf(c.Same, c.Different)
+}
+
+// CompareRecent also reads the disk, so that no conflict passes as a duplicate.
+func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
+	c := t.compare(&t.accepted, first, m)
+	return c.Same, c.Different
+}
+
+// Refuse reports the place in the file.
+func (t *take) Refuse(p *merge.Packet) {
+	c := t.compare(&t.accepted, p.First, p.Msgs)
+	t.used = true
+	t.result.Duplicates += uint64(c.Same)
+	t.result.Conflicts += uint64(c.Different)
+	reason := fmt.Sprintf("%v: message %d differs from the one in the archive", t.Ref(), c.At)
+	switch {
+	case c.Same == p.Msgs.Len():
+		return
+	case c.Different == 0:
+		reason = fmt.Sprintf("%v: messages %v were not stored, because they follow a conflict or the End of Session", t.Ref(), p.Range())
+	case c.Same+c.Different < p.Msgs.Len():
+		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
+	}
+	t.refusals++
+	im := t.channel.im
+	im.report.faultAt(im.files[p.File], Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame, refusedBy: t}, reason)
+}
+
+// Room is always true, because Append waits for the disk.
+func (t *take) Room(moldcast.Seq) bool { return true }
+
+// Lose does nothing, because a later file may hold the range.
+func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
+
+// SetCurrent does nothing, because importing an old file again must not make its
+// take the current one. Close decides about new takes.
+func (t *take) SetCurrent(bool) {}
+
+func (t *take) Close(closed, next *merge.Take) {
+	if !t.created {
+		return
+	}
+	t.created = false
+	t.Recording.SetCurrent(closed.IsCurrent())
+	// A stray take replaces nothing: it is not current, and no take continues it.
+	if t.previous != nil && (closed.IsCurrent() || next != nil) {
+		t.previous.Supersede(t.Ref().String())
+	}
+}

@@ -1,0 +1,127 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/restore"
+)
+
+// fillBeginning fetches the messages before a late join, unless retention has
+// deleted the beginning of the recording.
+func (f *filler) fillBeginning(ctx context.Context) {
+	info := f.w.View().Info()
+	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 || f.beginning.IsUnwanted {
+		return
+	}
+	err := f.extendBackwards(ctx, info)
+	if err != nil {
+		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
+	}
+	if errors.Is(err, errOtherTake) {
+		f.otherTakeErr = err
+	}
+}
+
+func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
+	joined := moldcast.StampOf(*info.FirstTime)
+	if err := f.compareBeginning(ctx, joined); err != nil {
+		return err
+	}
+	for next := info.FirstSeq; next > 1; {
+		step := lastOf(intersect([]moldcast.Range{{First: 1, Next: next}}, setOf(f.src.Coverage())), stepMessages)
+		answers, end, err := f.fetchEnd(ctx, step)
+		if err != nil || end.Empty() {
+			return err
+		}
+		if err := f.storeBackwards(answers, moldcast.Hole{Range: end, After: joined}); err != nil {
+			return err
+		}
+		// A lost answer leaves a discontinuity, which would grow with each further step.
+		if err := f.showBoundaries(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
+			return err
+		}
+		next = end.First
+	}
+	return nil
+}
+
+// compareBeginning requires all of the first messages that the source may hold, because only one side can be compared.
+func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
+	var edge moldcast.Set
+	for _, r := range intersect(f.src.Coverage(), f.held) {
+		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), f.src.Edge()-edge.Count()))})
+	}
+	if edge.Count() == 0 {
+		return f.checkOwnPast(joined)
+	}
+	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
+		return err
+	}
+	if archive, ok := f.src.(*archiveSource); ok {
+		if err := archive.checkDay(edge.Bounds().First, joined); err != nil {
+			return err
+		}
+	}
+	if same := setOf(intersect(edge.Ranges(), &f.confirmed)).Count(); same < edge.Count() {
+		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", f.src.Name(), same, edge.Count())
+	}
+	return nil
+}
+
+// checkOwnPast refuses a beginning that cannot be compared, unless this archive has recorded it before its disk went
+// back in time. The capture would have continued those messages, with the doubt that the join gets now.
+func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
+	archive, isArchive := f.src.(*archiveSource)
+	theirs := setOf(f.src.Coverage()).Bounds()
+	if !isArchive || theirs.Next > f.held.Bounds().First || !restore.IsOwnPast(f.w.View(), archive.View) {
+		return fmt.Errorf("%s has none of the stored messages, so it cannot be compared", f.src.Name())
+	}
+	return archive.checkDay(theirs.Next-1, joined)
+}
+
+// fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.
+func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, err error) {
+	lacking := setOf([]moldcast.Range{step})
+	var cut moldcast.Range
+	err = f.src.Fetch(ctx, query{want: []moldcast.Range{step}, stored: f.held.Bounds()}, func(a answer) error {
+		answers = append(answers, a)
+		for _, p := range a.pieces {
+			lacking.Remove(p.Range())
+			if p.Range().Contains(step.First) {
+				cut = p.Range()
+			}
+		}
+		return f.checkEqual(a.pieces, f.held)
+	})
+	end = moldcast.Range{First: max(step.First, lacking.Bounds().Next), Next: step.Next}
+	if step.First > 1 && cut.Next < step.Next {
+		// The step may have cut its lowest packet, so the next step fetches that whole.
+		end.First = max(end.First, cut.Next)
+	}
+	return answers, end, err
+}
+
+// storeBackwards stores the messages just before the recording. A crash creates no hole,
+// because the highest piece is stored first. The seal restores the order.
+func (f *filler) storeBackwards(answers []answer, before moldcast.Hole) error {
+	to := newTarget([]moldcast.Hole{before})
+	f.admit(before.Range, to, continuity.Shown{})
+	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(b.shown.Next, a.shown.Next) })
+	for _, a := range answers {
+		slices.Reverse(a.pieces)
+	}
+	if err := f.storeAnswers(answers, to); err != nil {
+		return err
+	}
+	for _, a := range answers { // An answer may continue one that was stored after it.
+		f.noteShown(a)
+	}
+	return nil
+}

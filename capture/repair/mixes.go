@@ -1,0 +1,168 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
+// alone do not show that, because a line may lag.
+func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
+	pairs := filter(s.pairs, func(p pair) bool { return p.has(r) })
+	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
+		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
+	})
+	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) }) {
+		return false
+	}
+	hasSwitched := func(p pair) bool {
+		return p.mayHaveSwitched(r) && p.mayHaveSwitched(p.ours) != p.mayHaveSwitched(p.theirs)
+	}
+	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) || switchesUnseen(r, pairs) {
+		return true
+	}
+	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
+		return true
+	}
+	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
+	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, mayBeWithin(r, pairs))
+	return wasInterrupted && !isWithinOneTake && isShownByTimes
+}
+
+// mayBeWithin returns the partners of r, except those that only a lag or a clock lets overlap with it:
+// a take that begins before r must fit its first messages. Any other one must have those, or fit its last message.
+func mayBeWithin(r *listing.Recording, pairs []pair) (partners []*listing.Recording) {
+	var first moldcast.Range
+	if runs := r.Runs(); len(runs) > 0 {
+		first = runs[0]
+	}
+	for _, p := range pairs {
+		o := p.partnerOf(r)
+		edge := moldcast.Only(r.Extent.Next - 1) // It is a hole if only a heartbeat of the later take has arrived.
+		if o.From < r.From || p.IsEqualIn(first) {
+			edge = first
+		}
+		if !p.Unequal.Overlaps(edge) {
+			partners = append(partners, o)
+		}
+	}
+	return partners
+}
+
+// hasOurDoubts reports whether theirs equals ours on both sides of all our doubts, and has those too. A split would only copy the same mix again.
+func (p pair) hasOurDoubts() bool {
+	doubted := p.ours.Declared(p.ours.Extent).Intersect(setOf(p.ours.Held).Bounds())
+	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty() && !p.doubtsOnlyAPart()
+}
+
+// doubtsOnlyAPart reports whether theirs doubts only some of the messages that ours doubts as a whole, because a source has supplied
+// them all. For example, a new disk receives only the end of a week, and fetches the rest from a site with a doubt on Friday.
+// A new copy of theirs then lets Monday pass.
+func (p pair) doubtsOnlyAPart() bool {
+	isWhollyDoubted := slices.ContainsFunc(p.ours.View.Info().Doubts, isReplaced)
+	return isWhollyDoubted && p.IsSameTake() && !p.theirs.Declared(p.Equal).Includes(p.Equal)
+}
+
+// switchesUnseen reports whether r leaves one take of the other site, and ends in another.
+// It has no doubt there if that take has continued with exactly the next number, so only these messages show the mix.
+func switchesUnseen(r *listing.Recording, pairs []pair) bool {
+	return slices.ContainsFunc(pairs, func(later pair) bool {
+		q := later.Unequal.First
+		isLeft := func(p pair) bool {
+			// If the other site has mixed the takes, its copy of our beginning may end at the switch too. Only the order shows who has.
+			endsAtSwitch := p.Equal.Next == later.Unequal.Next && p.partnerOf(r).From < later.partnerOf(r).From
+			return p.IsEqualIn(moldcast.Only(q)) && (p.Unequal.First > q || endsAtSwitch)
+		}
+		isExplained := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
+		return later.Equal.Next > later.Unequal.Next && !isExplained && slices.ContainsFunc(pairs, isLeft)
+	})
+}
+
+// joinsTwoTakes reports whether the other site holds two runs of r in two takes.
+func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
+	runs := r.Runs()
+	for i, first := range runs {
+		for _, second := range runs[i+1:] {
+			for _, later := range pairs {
+				isEarlier := func(p pair) bool {
+					continuesOtherwise := p.Unequal.Overlaps(second) && p.partnerOf(r).Declared(first.Span(second)).Empty()
+					isShown := continuesOtherwise || later.Unequal.Overlaps(first) || areTwoTakes(r, p, later) && !r.IsPart() // see mustSplit
+					return p.sharesOnly(first, second) && isShown
+				}
+				if later.sharesOnly(second, first) && slices.ContainsFunc(pairs, isEarlier) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// areTwoTakes judges two partners of r, if no message shows a difference. Both sites must get the same
+// result. Otherwise one of them refuses r for good, while the other one never splits it.
+func areTwoTakes(r *listing.Recording, earlier, later pair) bool {
+	mayBeginAlike := min(overlap(earlier.ours, earlier.theirs), overlap(later.ours, later.theirs)) < 0
+	wouldHideHole := later.partnerOf(r).Extent.First > earlier.partnerOf(r).Extent.Next // Neither partner knows of the messages between them.
+	return !mayBeginAlike && !wouldHideHole
+}
+
+// sharesOnly reports whether the two have the messages of one run in common, and not those of another.
+func (p pair) sharesOnly(run, other moldcast.Range) bool {
+	return p.IsEqualIn(run) && !p.IsEqualIn(other)
+}
+
+// beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
+// They are heartbeats, or both takes begin alike and the capture or its lines were down at the change.
+func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.Recording) bool {
+	if ours.CopyOf == originOf(theirs) && len(ours.Doubts) == 0 { // It was created for that take, so only our clock says otherwise.
+		return false
+	}
+	replaced := filter(ours.View.Info().Doubts, isReplaced)
+	if ours.From >= theirs.From {
+		// Our clock may be ahead, or our line may lag. But a source of another time must not clear the doubt that it has caused.
+		seen := cmp.Or(listing.RefusedTime(ours.View), store.Forever)
+		for _, p := range ours.Packets { // The fill may be much later than the packets of our lines, for example after a full disk.
+			seen = min(seen, p.Time)
+		}
+		next := setOf(theirs.Held).Bounds().Next
+		keepsLoss := next < ours.Extent.Next // The date of our packets then still fails after a split.
+
+		// Our lines have delivered only heartbeats or ends, and these follow exactly their last message.
+		isOnlyTail := next == ours.Extent.Next && listing.RefusedTime(ours.View) == 0
+		return len(replaced) > 0 && (keepsLoss || isOnlyTail || distance(theirs, min(replaced[0].Time, seen)) <= longestLag)
+	}
+	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
+	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
+	return hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First) || len(replaced) > 0
+}
+
+// mayHoldBeginning returns their recordings. If ours begins with a message, it leaves out those that have another one in its place.
+func (s *pairing) mayHoldBeginning(ours *listing.Recording) []*listing.Recording {
+	first := pieceAt(ours.View, setOf(ours.Held).Bounds().First)
+	return filter(s.theirs, func(theirs *listing.Recording) bool {
+		differs := func(p pair) bool { return p.ours == ours && p.theirs == theirs && p.Unequal.Contains(first.First) }
+		return first.Time != ours.From || !slices.ContainsFunc(s.pairs, differs)
+	})
+}
+
+func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
+
+// spansChange reports whether one take of another site has ended during r, and another one has then begun.
+func spansChange(r *listing.Recording, others []*listing.Recording) bool {
+	during := filter(others, func(o *listing.Recording) bool { return haveOneSession(r, o) && overlap(r, o) > skew })
+	isTooShortToTell := r.To-r.From <= skew
+	return isTooShortToTell || slices.ContainsFunc(during, func(earlier *listing.Recording) bool {
+		return slices.ContainsFunc(during, func(later *listing.Recording) bool { return follows(later, earlier) })
+	})
+}
+
+// follows reports whether one take comes after another one of the same archive.
+// They may overlap by a lag, because a repaired take has the times of both sites.
+func follows(later, earlier *listing.Recording) bool {
+	return earlier.From < later.From && earlier.To < later.To && overlap(earlier, later) <= longestLag
+}

@@ -1,0 +1,175 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// A pair is a source that may hold the take of one of our recordings.
+type pair struct {
+	ours, theirs *listing.Recording
+	source
+	since moldcast.Stamp // Their earlier packets are of another take that begins alike.
+	compare.Match
+
+	isAtMissedChange bool // see pairing.isAtMissedChange
+	continuesPruned  bool // see pair.outlastsPruned
+
+	// sourcesOf sets these.
+	originals  []*original
+	successors []store.Times // see pairing.successorsOf
+}
+
+func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs == r }
+
+// hasOneNameAndGroup reports whether both sites have received a session of that name on the same multicast group. It is false for the zero pair.
+// If the feed has no names, a site names a take after the day on which it has joined. Receiving at the same time then counts too.
+func (p pair) hasOneNameAndGroup() bool {
+	if p.theirs == nil {
+		return false
+	}
+	isOurs := func(group string) bool { return slices.Contains(p.ours.Lines, group) }
+	hasOneName := p.ours.Session == p.theirs.Session || overlap(p.ours, p.theirs) > skew
+	return hasOneName && slices.ContainsFunc(p.theirs.Lines, isOurs)
+}
+
+// clashes reports whether the two have different messages at the same time.
+func (p pair) clashes() bool {
+	return p.Agreement == compare.Different && overlap(p.ours, p.theirs) > skew
+}
+
+// endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
+func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
+
+// differsAfterOurDoubt reports whether the two are equal up to one of our doubts. Ours has then continued in a take that the other site has not received.
+func (p pair) differsAfterOurDoubt() bool {
+	between := moldcast.Range{First: p.Equal.Next - 1, Next: p.Unequal.First + 1}
+	return !p.Equal.Empty() && p.Equal.Next <= p.Unequal.First && !p.ours.Declared(between).Empty()
+}
+
+// cannotBeFilled reports whether ours has no message, and its heartbeats or its end leave no place for theirs.
+// It must then not stand for theirs, which would never be fetched.
+func (p pair) cannotBeFilled() bool {
+	isEmpty := len(p.ours.Held) == 0 && len(p.theirs.Held) > 0
+	mayBeLaterTake := p.outlastsPruned() && !p.continuesPruned
+	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0 || mayBeLaterTake)
+}
+
+func endsBefore(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
+
+// isTail reports whether theirs consists of the heartbeats or ends after our last message, as after a late start.
+// A receiver would add those to our take, so they need no recording of their own.
+func (p pair) isTail() bool {
+	next := p.ours.Extent.Next
+	followsOurLast := announcedBy(p.theirs) == next && setOf(p.ours.Held).Contains(next-1)
+	followsSoon := p.ours.From < p.theirs.From && overlap(p.ours, p.theirs) >= -longestLag
+	return mayBeTail(p.theirs) && followsOurLast && followsSoon
+}
+
+// mayBeTail reports whether r has joined a take after its last message, and knows of no loss.
+func mayBeTail(r *listing.Recording) bool {
+	return r.Extent.Empty() && announcedBy(r) > 1 && len(r.Doubts)+len(r.Inherited) == 0
+}
+
+// announcedBy returns the number of the next message. In a copy without messages, only the witnessed packets show it.
+func announcedBy(r *listing.Recording) moldcast.Seq {
+	next := r.Extent.Next
+	for _, seen := range r.Witnessed().Packets {
+		next = max(next, seen.Next)
+	}
+	return next
+}
+
+// wasPruned reports whether retention has deleted what we have received at the same time. Ours may have mixed several of their takes.
+func (p pair) wasPruned() bool {
+	info := p.ours.View.Info()
+	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
+}
+
+// outlastsPruned reports whether theirs has further messages, after all that retention has deleted here. If hasOurLastPacket
+// shows one take, ours gets only those. Otherwise theirs needs a recording of its own, although pruned messages may then return.
+func (p pair) outlastsPruned() bool {
+	return p.wasPruned() && p.theirs.To > p.ours.To && p.theirs.Extent.Next != p.ours.Extent.Next
+}
+
+// hasOurLastPacket reports whether the other site has received the number of our last pruned message at the same time, and
+// continues it without a doubt. No bytes are left to compare, and a mere overlap of the times may be due to a lag or a clock.
+func (p pair) hasOurLastPacket(ctx context.Context) (bool, error) {
+	next := p.ours.Extent.First
+	for _, lastReceived := range sitesOf(p.source) {
+		seen, err := lastReceived(ctx, next)
+		if err != nil {
+			return false, err
+		}
+		if seen.Next == next && haveOneTime(seen.Time, p.ours.View.Activity().LastTime) {
+			return p.theirs.Declared(moldcast.Range{First: next - 1, Next: next + 1}).Empty(), nil
+		}
+	}
+	return false, nil
+}
+
+// haveOneSession reports whether a capture would have to decide between two recordings.
+func haveOneSession(a, b *listing.Recording) bool {
+	return a.Channel == b.Channel && a.Feed == b.Feed && (a.Session == b.Session || feed.IsDated(a.Feed))
+}
+
+// overlap returns how long both were received. If it is negative, they were that far apart.
+func overlap(a, b *listing.Recording) moldcast.Stamp { return a.Overlap(b.Times) }
+
+// skipBetween returns how many numbers the later recording skips. It is negative if they go back, and 0 for recordings of the same time.
+func skipBetween(a, b *listing.Recording) int64 {
+	if overlap(a, b) >= 0 {
+		return 0
+	}
+	if b.From < a.From {
+		a, b = b, a
+	}
+	return int64(b.Extent.First - a.Extent.Next)
+}
+
+// compare sets the Match and continuesPruned.
+func (p *pair) compare(ctx context.Context) (err error) {
+	if p.outlastsPruned() {
+		p.continuesPruned, err = p.hasOurLastPacket(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	p.Match, err = compare.Takes(ctx, p.ours, p.theirs, p.read)
+	if errors.Is(err, errOtherTake) {
+		return nil
+	}
+	if hasGoneBack := skipBetween(p.ours, p.theirs) < 0; hasGoneBack && !p.IsSameTake() {
+		p.Agreement = compare.Different
+	}
+	return err
+}
+
+// read is the compare.Reader of the source.
+func (p *pair) read(ctx context.Context, want []moldcast.Range, use func(moldcast.Piece) error) error {
+	if err := p.Reach(ctx, want, nil); err != nil {
+		return err
+	}
+	return p.Fetch(ctx, query{want: want}, func(a answer) error {
+		for _, piece := range a.pieces {
+			if err := use(piece); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (p pair) partnerOf(r *listing.Recording) *listing.Recording {
+	if r == p.ours {
+		return p.theirs
+	}
+	return p.ours
+}

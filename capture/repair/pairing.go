@@ -1,0 +1,297 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// This file pairs the recordings of two sites. compare.Takes says which are the same take. The times then
+// choose among equally good partners, and show a recording that has continued across a change of take.
+
+const (
+	skew       = moldcast.Stamp(moldcast.ClockSkew)
+	newDay     = moldcast.Stamp(continuity.NewDay)
+	longestLag = moldcast.Stamp(moldcast.LongestLag)
+)
+
+// A pairing compares the recordings of one channel at both sites.
+type pairing struct {
+	ours, theirs []*listing.Recording
+	pairs        []pair // of one session; the best one first
+
+	// Neither of these is in the lists above.
+	redundant []*listing.Recording // ours that mix takes, or repeat the take of a better one
+	refused   []*listing.Recording // theirs that mix takes
+
+	parts    []*listing.Recording // of the redundant ones
+	compared []pair               // also those of the removed recordings
+	copies   map[string]int       // counts our recordings by their CopyOf, also the retired ones
+}
+
+// newPairing lists and pairs the recordings of both sites. Call setAsideMixed before anything is copied.
+func newPairing(ctx context.Context, a *store.Archive, site Site, q listing.Query) (s *pairing, err error) {
+	s = new(pairing)
+	s.theirs, err = site.List(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range s.theirs {
+		q.Add(r.From-newDay, r.To+newDay)
+	}
+	s.ours, err = listing.All(ctx, a, q)
+	if err != nil {
+		return nil, err
+	}
+	self := listing.SiteOf(a)
+	for _, r := range slices.Concat(s.ours, s.theirs) {
+		nameSites(r, self)
+	}
+	s.copies = map[string]int{}
+	for _, r := range s.ours {
+		s.copies[r.CopyOf]++
+	}
+	// A deleted recording stays in the list, so that it is not fetched again.
+	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().UnknownSender })
+	return s, s.addPairs(ctx, site, s.theirs)
+}
+
+// setAsideMixed sets redundant and refused. The parts of our redundant recordings become further sources.
+func (s *pairing) setAsideMixed(ctx context.Context, a *store.Archive) error {
+	s.compared = slices.Clone(s.pairs)
+	isMixed := func(r *listing.Recording) bool { return s.mixesTakes(ctx, r) }
+	s.refused = filter(s.theirs, isMixed)
+	s.redundant = filter(s.ours, isMixed)
+	s.remove(slices.Concat(s.refused, s.redundant))
+	if err := s.setAsideRepeated(ctx, ArchiveSite(a, a.Dir())); err != nil {
+		return err
+	}
+	s.setAside(s.isNeedlessEnd)
+	s.setAside(s.isSecondCopy)
+	s.setAside(func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })
+	for _, r := range s.redundant {
+		s.parts = append(s.parts, s.partsOf(ctx, r)...)
+	}
+	err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.parts)
+	// A part may be of any take, so only its messages can place it.
+	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.Contains(s.parts, p.theirs) && !p.IsSameTake() })
+	return err
+}
+
+func (s *pairing) setAside(isRedundant func(*listing.Recording) bool) {
+	s.redundant = append(s.redundant, filter(s.ours, isRedundant)...)
+	s.remove(s.redundant)
+}
+
+// filter returns a new list with the elements that keep accepts.
+func filter[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(e T) bool { return !keep(e) })
+}
+
+func (s *pairing) remove(list []*listing.Recording) {
+	isRemoved := func(r *listing.Recording) bool { return slices.Contains(list, r) }
+	s.ours = slices.DeleteFunc(s.ours, isRemoved)
+	s.theirs = slices.DeleteFunc(s.theirs, isRemoved)
+	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.ContainsFunc(list, p.has) })
+}
+
+func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
+	for _, theirs := range list {
+		for _, ours := range s.ours {
+			seemOfTwoDays := overlap(ours, theirs) <= -newDay
+			if !haveOneSession(ours, theirs) || seemOfTwoDays && !mayReachBack(ours, theirs) || isKeptEnd(ours) {
+				continue
+			}
+			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
+			p.isAtMissedChange = s.isAtMissedChange(theirs)
+			if err := p.compare(ctx); err != nil {
+				return err
+			}
+			if !seemOfTwoDays || p.IsBeyondBeginning() {
+				s.pairs = append(s.pairs, p)
+			}
+		}
+	}
+	slices.SortStableFunc(s.pairs, func(p, o pair) int {
+		closer := cmp.Compare(overlap(o.ours, o.theirs), overlap(p.ours, p.theirs))
+		return cmp.Or(cmp.Compare(o.Agreement, p.Agreement), closer)
+	})
+	for i, p := range s.pairs {
+		s.pairs[i].since = s.endOfEarlier(p)
+	}
+	return nil
+}
+
+// mayReachBack reports whether the later of two recordings may have begun earlier than its times say, because no site
+// has seen its first message on a line. After a late join on Tuesday, a request server supplies Monday with times of Tuesday.
+func mayReachBack(a, b *listing.Recording) bool {
+	later := slices.MaxFunc([]*listing.Recording{a, b}, func(x, y *listing.Recording) int { return cmp.Compare(x.From, y.From) })
+	hasFirst := func(seen store.Observation) bool { return seen.Seqs().Contains(later.Held[0].First) }
+	return len(later.Held) > 0 && !slices.ContainsFunc(later.Witnessed().Packets, hasFirst)
+}
+
+// endOfEarlier returns when we last received an earlier take of the same session, or 0. It skips a take that the
+// other site holds apart too. Their packets cannot be of that one, even if a slow clock gives them its times.
+func (s *pairing) endOfEarlier(p pair) (last moldcast.Stamp) {
+	for _, o := range s.ours {
+		if !haveOneSession(p.ours, o) || o.To >= p.ours.From {
+			continue
+		}
+		if !s.holdsApart(o, p.theirs) {
+			last = max(last, o.To)
+		}
+	}
+	return last
+}
+
+// holdsApart reports whether the other site has one of our takes in another recording than theirs, and only there.
+// While that site splits a mixed recording, it lists both that one and its takes.
+func (s *pairing) holdsApart(ours, theirs *listing.Recording) bool {
+	match := s.matchOf(ours)
+	if match == nil || match == theirs || !slices.Contains(s.theirs, theirs) {
+		return false
+	}
+	hasItsMessages := slices.ContainsFunc(s.pairs, func(p pair) bool { return p.ours == ours && p.theirs == theirs && !p.Equal.Empty() })
+	return !hasItsMessages || overlap(match, theirs) <= skew
+}
+
+// matchOf returns the recording that has most messages in common with one of ours, or nil.
+func (s *pairing) matchOf(ours *listing.Recording) *listing.Recording {
+	pairs := s.pairsOf(ours.Ref())
+	if pairs == nil || pairs[0].Agreement == compare.Incomparable {
+		return nil
+	}
+	return pairs[0].theirs
+}
+
+// isAtMissedChange reports whether the other site has seen a change to or from one of its takes, and we lack the far side of that change.
+func (s *pairing) isAtMissedChange(theirs *listing.Recording) bool {
+	isMissed := func(seen store.Observation) bool {
+		isNear := theirs.From-verify.LongestChange <= seen.Time && seen.Time <= theirs.To+verify.LongestChange
+		return isNear && !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return hasSamePacket(r.Packets, seen) })
+	}
+	return slices.ContainsFunc(s.theirs, func(o *listing.Recording) bool {
+		return o != theirs && o.Channel == theirs.Channel && slices.ContainsFunc(o.Witnessed().Packets, isMissed)
+	})
+}
+
+// isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
+func (s *pairing) isSecondCopy(r *listing.Recording) bool {
+	theirs := s.takeOf(r)
+	if theirs == nil || len(theirs.Held) == 0 { // Without a message, it fits any take of its time.
+		return false
+	}
+	return slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
+		staysInDoubt := o.Declared(o.Extent).Next > theirs.Extent.Next+1 // Such a recording must not replace a sound one.
+		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs && !staysInDoubt
+	})
+}
+
+// fillsTwoFromOne reports whether one of their recordings is a source for two of ours.
+func (s *pairing) fillsTwoFromOne() bool {
+	isUsed := map[*listing.Recording]bool{}
+	for _, r := range s.ours {
+		for _, p := range s.pairsOf(r.Ref()) {
+			if isUsed[p.theirs] {
+				return true
+			}
+			isUsed[p.theirs] = true
+		}
+	}
+	return false
+}
+
+// takeOf returns the best match for one of our recordings, if that is of the same time, and has no doubt or a narrower one. Otherwise it returns nil.
+func (s *pairing) takeOf(r *listing.Recording) *listing.Recording {
+	pairs := s.pairsOf(r.Ref())
+	if pairs == nil || pairs[0].ours != r || overlap(r, pairs[0].theirs) < 0 {
+		return nil
+	}
+	best := pairs[0]
+	if len(best.theirs.Doubts) > 0 && !best.doubtsOnlyAPart() {
+		return nil
+	}
+	return best.theirs
+}
+
+// pairsOf returns the recordings with the same messages as one of ours, or else the nearest one that may have.
+func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
+	above := compare.Different
+	for _, p := range s.pairs {
+		if p.ours.Ref() != ref || p.Agreement <= above || p.cannotBeFilled() {
+			continue
+		}
+		seemsAnotherTake := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
+		onlyBeginsAlike := seemsAnotherTake && !s.differOnlyInClock(p)
+		if !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
+			pairs = append(pairs, p)
+			above = compare.Incomparable
+		}
+	}
+	return pairs
+}
+
+// isPlacedElsewhere reports whether theirs has the messages of another of our recordings, and cannot be compared with ours or only begins alike.
+// An empty recording of the same time keeps that source, which shows that it is a second copy.
+func (s *pairing) isPlacedElsewhere(p pair) bool {
+	isEmptyTwin := len(p.ours.Held) == 0 && overlap(p.ours, p.theirs) >= 0
+	isOneTake := p.IsSameTake() && (overlap(p.ours, p.theirs) >= 0 || !s.showsReset(p))
+	if isOneTake || isEmptyTwin {
+		return false
+	}
+	return slices.ContainsFunc(s.pairs, func(o pair) bool {
+		return o.theirs == p.theirs && o.IsSameTake() && overlap(o.ours, o.theirs) >= 0
+	})
+}
+
+// sourcesOf returns the sources of pairsOf, and the tails of that take.
+func (s *pairing) sourcesOf(ref store.Ref) (sources []source) {
+	takes := slices.DeleteFunc(s.pairsOf(ref), pair.isTail)
+	tails := filter(s.pairs, func(p pair) bool { return p.ours.Ref() == ref && p.isTail() })
+	for _, p := range slices.Concat(takes, tails) {
+		p.originals = s.originalsOf(p.theirs)
+		p.successors = s.successorsOf(p.theirs)
+		sources = append(sources, p)
+	}
+	return sources
+}
+
+// successorsOf returns when the other site has received the takes that follow one of its own. It leaves out
+// those that we do not record from message 1, because our archive would not show what it lacks of them.
+func (s *pairing) successorsOf(old *listing.Recording) (times []store.Times) {
+	tolerance := toleranceOf(s.ours)
+	for _, ours := range s.ours {
+		next := s.matchOf(ours)
+		follows := next != nil && next.Channel == old.Channel && next.From > old.To
+		if follows && ours.Extent.First == 1 {
+			times = append(times, store.Times{From: next.From - tolerance, To: next.To})
+		}
+	}
+	return times
+}
+
+// lacks reports whether none of our recordings stands for one of theirs. If we have recorded something else
+// in its place, the sites do not receive the same feed.
+func (s *pairing) lacks(theirs *listing.Recording) bool {
+	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
+		chosen := s.pairsOf(p.ours.Ref())
+		isOtherFeed := chosen == nil && p.clashes() && !p.differsAfterOurDoubt()
+		isPruned := p.wasPruned() && !p.outlastsPruned()
+		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
+		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || isPruned)
+	})
+}
+
+// isLatest reports whether neither site has received another take of the same session as recently.
+func (s *pairing) isLatest(r *listing.Recording) bool {
+	return !slices.ContainsFunc(slices.Concat(s.ours, s.theirs), func(o *listing.Recording) bool {
+		return haveOneSession(r, o) && o.Times != r.Times && o.To > r.To-skew
+	})
+}
