@@ -14,18 +14,21 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file tells a publisher which of its messages are safely on our disk. A publisher that requires a quorum counts a
+// message as durable only when enough archives have acknowledged it; see package quorum.
+
 // AckConfig says where a channel acknowledges its durable messages.
 type AckConfig struct {
-	To  []mcast.Remote // publishers
-	Key []byte         // of quorum.AckCodec
+	To  []mcast.Remote // the publishers
+	Key []byte         // authenticates each acknowledgement; see quorum.AckCodec
 }
 
-// AckNode identifies the archive. The channels of one process share it.
+// AckNode identifies this archive in each acknowledgement. The channels of one process share it.
 type AckNode struct {
-	ID    quorum.NodeID
-	Place uint64
-	Epoch uint64 // from 1
-	acks  atomic.Uint64
+	ID    quorum.NodeID // is stored in the archive, so a copy of the archive has it too
+	Place uint64        // a hash of the machine and the directory, which distinguishes an archive from its copy
+	Epoch uint64        // counts the starts of a capture into the archive, from 1
+	acks  atomic.Uint64 // counts the acknowledgements since this start
 }
 
 // AckStatus counts the acknowledgements of a channel.
@@ -33,39 +36,57 @@ type AckStatus struct {
 	Node    quorum.NodeID    `json:"node"` // zero until it is known
 	To      []netip.AddrPort `json:"to"`
 	Sent    uint64           `json:"sent"`
-	NotSent uint64           `json:"not_sent"` // refused by the system
+	NotSent uint64           `json:"not_sent"` // datagrams that the operating system has refused
 }
 
 const (
-	ackMinPause   = 5 * time.Millisecond    // between two acknowledgements of new messages
-	ackIdle       = 50 * time.Millisecond   // between checked messages, and until the first look without a sync
-	ackAfterClose = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
+	// ackMinPause follows each acknowledgement of new messages, so that frequent syncs cannot flood the publisher.
+	ackMinPause = 5 * time.Millisecond
+
+	// hashEvery limits how often a new message is read and hashed.
+	hashEvery = 50 * time.Millisecond
+
+	// ackAfterClose is how long a closed recording is still acknowledged, in case its last acknowledgement was lost.
+	ackAfterClose = 5 * quorum.AckKeepAlive
 )
 
-// An acker acknowledges the current takes on its own goroutine, after each sync.
+// An acker sends the acknowledgements of one channel. It has its own goroutine, which each sync of the archive wakes, so the
+// path of a datagram does no work for it.
+//
+// An acknowledgement is one UDP datagram for one session. It names the messages that are synced without a hole, and never
+// more:
+//
+//	stored         1 2 3  sync   4 - 6 7  sync   5  sync
+//	acknowledged          1..3            1..4      1..7
+//
+// Each datagram holds the whole state, and is repeated every quorum.AckKeepAlive. So a lost one only causes a delay. It also
+// has the hash of one recent message, by which the publisher notices if we record another stream under the same name.
 type acker struct {
 	to     []mcast.Remote
 	codec  *quorum.AckCodec
 	socket mcast.Socket
-	wake   chan struct{}
+	wake   chan struct{} // gets a value after each sync
 
-	takes         sync.Map // from moldcast.Session to *acked
-	node          atomic.Pointer[AckNode]
+	takes         sync.Map                // from moldcast.Session to *ackedTake
+	node          atomic.Pointer[AckNode] // nothing is sent while it is nil
 	sent, notSent atomic.Uint64
 	failure       atomic.Pointer[ackFailure] // the latest one, or nil
 }
 
+// An ackFailure is a datagram that could not be sent. The rule unsentAcks reports it.
 type ackFailure struct {
 	at  time.Time
 	to  netip.AddrPort
 	err error
 }
 
-// ackedTake is the last acknowledgement of a take.
+// An ackedTake is the current take (recording) of a session, and what was last sent about it.
 type ackedTake struct {
-	rec                           *store.Recording
-	last                          quorum.Ack
-	sentAt, checkedAt, lastOpenAt time.Time
+	rec        *store.Recording
+	last       quorum.Ack // without the fields of the AckNode, so that it changes only with the recording
+	sentAt     time.Time
+	hashedAt   time.Time // when a message was last read for its hash
+	lastOpenAt time.Time // when the recording was last seen to be open
 }
 
 func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
@@ -76,14 +97,14 @@ func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
 	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, wake: make(chan struct{}, 1)}, nil
 }
 
-// Acknowledge starts the acknowledgements. Any goroutine may call it.
+// Acknowledge starts the acknowledgements, in the name of n. Any goroutine may call it.
 func (c *Channel) Acknowledge(n *AckNode) {
 	if c.acks != nil {
 		c.acks.node.Store(n)
 	}
 }
 
-// follow makes rec the take that is acknowledged under its name.
+// follow makes rec the take that is acknowledged under its session name, in place of any earlier one. The acker may be nil.
 func (a *acker) follow(rec *store.Recording) {
 	if a != nil {
 		a.takes.Store(rec.Ref().Session, &ackedTake{rec: rec, lastOpenAt: time.Now()})
@@ -91,10 +112,13 @@ func (a *acker) follow(rec *store.Recording) {
 	}
 }
 
+// run sends acknowledgements until stop is closed. Without a sync it still wakes, for the repetitions and the hashes that are
+// due. That pause grows while nothing changes, so that an idle channel costs little.
 func (a *acker) run(stop <-chan struct{}) {
-	for pause := ackIdle; ; pause = min(2*pause, quorum.AckKeepAlive/4) {
+	const firstPause, longestPause = hashEvery, quorum.AckKeepAlive / 4
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		if a.sendDue(false) {
-			pause = ackIdle
+			pause = firstPause
 			time.Sleep(ackMinPause)
 		}
 		select {
@@ -109,20 +133,22 @@ func (a *acker) run(stop <-chan struct{}) {
 	}
 }
 
-// sendDue sends the acknowledgements that are due, and reports whether one was new.
-func (a *acker) sendDue(all bool) (changed bool) {
+// sendDue acknowledges each take whose state has changed or is due to be repeated. If isLast is set, it acknowledges all
+// takes. It reports whether any state has changed.
+func (a *acker) sendDue(isLast bool) (changed bool) {
 	node := a.node.Load()
 	now := time.Now()
 	for name, value := range a.takes.Range {
 		t := value.(*ackedTake)
-		if t.rec.View().Activity().Local {
+		if isOpen := t.rec.View().Activity().Local; isOpen {
 			t.lastOpenAt = now
 		} else if now.Sub(t.lastOpenAt) > ackAfterClose {
 			a.takes.CompareAndDelete(name, t)
 		}
-		ack := t.current(now, all)
-		due := all || ack != t.last || now.Sub(t.sentAt) >= quorum.AckKeepAlive
-		if node == nil || ack.Held.First == 0 || !due {
+		ack := t.current(now, isLast)
+		isDue := isLast || ack != t.last || now.Sub(t.sentAt) >= quorum.AckKeepAlive
+		hasBegun := ack.Held.First != 0
+		if node == nil || !hasBegun || !isDue {
 			continue
 		}
 		changed = changed || ack != t.last
@@ -136,26 +162,27 @@ func (a *acker) sendDue(all bool) (changed bool) {
 	return changed
 }
 
-// current returns the durable range, with the hash of one of its newest messages.
-func (t *ackedTake) current(now time.Time, check bool) quorum.Ack {
+// current returns the state of the take: its durable range, and the hash of a message in that range. It keeps the previous
+// hash for hashEvery, unless mustHash is set or that message is no longer in the range.
+func (t *ackedTake) current(now time.Time, mustHash bool) quorum.Ack {
 	ack := t.last
 	ack.Session = t.rec.Ref().Session
 	ack.Held = t.rec.Durable()
 	if !ack.Held.Contains(ack.Checked) {
 		ack.Checked, ack.Check = 0, 0
-		check = true
+		mustHash = true
 	}
-	check = check || now.Sub(t.checkedAt) >= ackIdle
-	if q := ack.Held.Next - 1; check && !ack.Held.Empty() && q != ack.Checked {
-		t.checkedAt = now
-		if framed, n, _ := t.rec.View().Append(nil, q, 1, moldcast.MaxDatagram, true); n == 1 {
-			ack.Checked, ack.Check = q, quorum.AckCheck(q, framed[moldcast.LengthSize:])
+	isHashDue := mustHash || now.Sub(t.hashedAt) >= hashEvery
+	if newest := ack.Held.Next - 1; isHashDue && !ack.Held.Empty() && newest != ack.Checked {
+		t.hashedAt = now
+		if framed, n, _ := t.rec.View().Append(nil, newest, 1, moldcast.MaxDatagram, true); n == 1 {
+			ack.Checked, ack.Check = newest, quorum.AckCheck(newest, framed[moldcast.LengthSize:])
 		}
 	}
 	return ack
 }
 
-// resolved returns the publishers whose addresses are known by now.
+// resolved returns the addresses of the publishers, except those whose names have not been resolved yet.
 func (a *acker) resolved() (all []netip.AddrPort) {
 	for _, to := range a.to {
 		if addr, err := to.AddrPort(); err == nil {

@@ -23,16 +23,30 @@ import (
 )
 
 const (
-	reviewEvery = 500 * time.Millisecond
-	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
+	reviewEvery = 500 * time.Millisecond // between two calls of Channel.review
+	warnEvery   = 10 * time.Second       // A lasting problem is logged at this interval.
 
-	// catchUpLimit is how long packets wait for a disk that makes no room. Then they are refused.
+	// catchUpLimit is how long packets wait in the inbox for a disk that makes no room. After that they are read again, and
+	// the archive refuses their messages.
 	catchUpLimit = 30 * time.Second
-	minPause     = time.Second // between two batches
+
+	// minPause is the time between two batches from which the process counts as having been paused.
+	minPause = time.Second
 )
 
-// Channel captures one channel. The goroutine of Run owns its fields, and any
-// goroutine may call the other exported methods.
+// A Channel captures one channel, which is one feed with all its lines (the venue's redundant copies, A and B). It connects a
+// receiver, which decides what is new and requests what is missing, to the archive.
+//
+// A feed does not wait, so the goroutine of Run must keep reading whatever the disk does. It runs this loop:
+//
+//	congested   If the archive has no room, the packets stay in the inbox and the kernel, which can hold far more.
+//	a batch     inbox ─► receiver ─► arbiter ─► recording.Append, which only copies into the archive's write buffer
+//	step        stores the doubts that a kill would otherwise hide, and decides whether to stop
+//	review      every 500 ms: finds problems (rules.go), samples the rates, and stores the statistics of the lines
+//
+// That goroutine owns all fields that are not atomic, so the path of a datagram needs no lock of the channel. Any goroutine
+// may call the other exported methods. Those that need this state pass a function to the loop with receiver.Do or
+// receiver.Post.
 type Channel struct {
 	cfg      Config
 	clock    mcast.Clock
@@ -41,29 +55,39 @@ type Channel struct {
 	receiver *receiver.Receiver
 	feed     feed.Properties
 	sink     *sink
-	copies   *sink  // of the lines as received, or nil
-	acks     *acker // or nil
+	copies   *sink  // for Config.RecordLines, or nil
+	acks     *acker // nil without Config.Acks
 
 	calendar atomic.Pointer[hours.Calendar] // replaces cfg.Calendar, because a reload may change it
 
-	watchStart             atomic.Int64 // see started
-	hasOpened              bool         // any line has been open
-	began, nextReview      moldcast.Instant
-	congestedAt, hadRoomAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
-	batchAt, resumedAt     moldcast.Instant // the last batch, and the first after the last pause
-	health                 healthState
-	units                  unitState
-	samples                []sample
-	lineSamples            lineSamples
-	drops                  drops
-	silences               atomic.Uint64 // of all lines, that have ended
-	splitAt                atomic.Int64  // see arbiter.Arbiter.SplitAt
-	isRecovering           atomic.Bool   // a recovery stream was delivering at the last review
-	creating               atomic.Bool   // Run waits until the disk has created a recording
+	// The watch is the time since a line was first open. A verdict counts the time before it as an outage.
+	watchStart atomic.Int64 // a moldcast.Stamp
+	hasOpened  bool         // any line has been open
 
-	watchEnd moldcast.Stamp     // at the end of Run
-	handover arbiter.Handover   // at the end of Run
-	stop     context.CancelFunc // is set by a Node
+	// These let congested limit its wait, and keep our own pauses from counting as a silence of the lines.
+	batchAt     moldcast.Instant // of the last batch
+	resumedAt   moldcast.Instant // of the first batch after the last pause; see minPause
+	congestedAt moldcast.Instant // when packets were last left in the inbox
+	hadRoomAt   moldcast.Instant // when the archive last had room
+
+	// These serve step and review.
+	began, nextReview moldcast.Instant
+	health            healthState
+	units             unitState
+	samples           []sample
+	lineSamples       lineSamples
+	drops             drops
+
+	// Other goroutines read these.
+	silences     atomic.Uint64 // counts the silences of all lines that have ended; each makes the healer search again
+	splitAt      atomic.Int64  // when a take began that a slower line has not reached yet, or 0; see awaitSlowLines
+	isRecovering atomic.Bool   // a recovery stream was delivering at the last review
+	creating     atomic.Bool   // Run waits until the disk has created a recording
+
+	// These describe the end of Run. After a reload, the successor continues from the first two; see continueWatch.
+	watchEnd moldcast.Stamp
+	handover arbiter.Handover
+	stop     context.CancelFunc // ends Run; a Node sets it
 	err      error              // of Run
 	stopped  chan struct{}      // is closed when err and final are set
 	final    Status
@@ -108,6 +132,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 // started returns since when the channel has had an open line. A verdict counts the time before as an outage.
 func (c *Channel) started() moldcast.Stamp { return moldcast.Stamp(c.watchStart.Load()) }
 
+// noteOpening moves the start of the watch to the present for as long as no line has been open.
 func (c *Channel) noteOpening() {
 	c.hasOpened = c.hasOpened || c.openErr() == nil
 	if !c.hasOpened {
@@ -126,7 +151,7 @@ func (c *Channel) Lines() (addrs []string) {
 	return addrs
 }
 
-// silenceLimit is the time after which a line counts as silent.
+// silenceLimit is the time without a packet after which a line counts as silent: three heartbeat intervals.
 func (c *Channel) silenceLimit() time.Duration {
 	return 3 * cmp.Or(c.cfg.Receiver.Arbiter.Heartbeat, c.feed.Quiet, time.Second)
 }
@@ -199,7 +224,7 @@ func (c *Channel) step(now moldcast.Instant) error {
 		c.noteDrops(now)
 	}
 	if now >= c.nextReview {
-		c.nextReview = now.Add(reviewEvery - time.Duration(now)%reviewEvery) // An idle channel has a step then.
+		c.nextReview = now.Add(reviewEvery - time.Duration(now)%reviewEvery) // It is aligned with the steps of an idle channel.
 		c.review(now)
 	}
 	if c.cfg.UntilEnd && arb.Ended() && !c.sink.storage().Failing() {
@@ -231,14 +256,16 @@ func (c *Channel) timedOut(now moldcast.Instant) bool {
 	return !repairsLastGaps && c.inbox.Idle()
 }
 
-// congested leaves packets in the inbox while the archive loads a recording, or while its write
-// buffer is full. The inbox and the kernel hold far more of them than the arbiter and that buffer.
+// congested reports whether the receiver must leave the packets in the inbox. That is so while the archive loads a recording,
+// or while its write buffer is full. The inbox and the kernel hold far more packets than the arbiter and that buffer.
 func (c *Channel) congested(now moldcast.Instant) bool {
 	if now.Sub(c.batchAt) >= minPause {
 		c.resumedAt = now
 	}
 	c.batchAt = now
-	// After a start, all channels wait for the same journal. A channel that loads while others write must not hold their ring.
+	// KeepAlive makes a full inbox hold back its receive ring instead of dropping packets, and other channels may share that
+	// ring. After a start this costs nothing, because all channels wait for the same journal. But a channel that loads while
+	// others already write must not delay them.
 	isLoading := c.sink.loading()
 	if !isLoading || c.sink.archive.Health().Writes == 0 {
 		c.inbox.KeepAlive()
@@ -267,6 +294,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 	return last
 }
 
+// review does the periodic work that is too costly for each batch.
 func (c *Channel) review(now moldcast.Instant) {
 	c.noteOpening()
 	c.applyRules(now)
@@ -275,13 +303,15 @@ func (c *Channel) review(now moldcast.Instant) {
 	since, _ := c.expectsPackets(now)
 	c.receiver.Arbiter.IsTrading = since != 0
 	c.lineSamples.take(now, c.receiver.Arbiter)
-	// The statistics say until when the lines were watched. A kill would lose the backlog of that time.
+	// The stored statistics claim that the lines were watched until now. While packets wait unread, a kill would lose them and
+	// make that claim false, so nothing is stored then.
 	isBehind := c.congestedAt == c.batchAt || c.inbox.IsBehind()
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
 		rec.reportDiscontinuitiesIfDue()
-		isDue := now.Sub(rec.statsAt) >= statsEvery || c.linesOf(t) > rec.statsLines // A verdict asks which lines have delivered.
+		// A verdict needs to know which lines have delivered, so a further line is stored at once.
+		isDue := now.Sub(rec.statsAt) >= statsEvery || c.linesOf(t) > rec.statsLines
 		if isDue && !isBehind {
 			rec.storeStats(t)
 		}
@@ -291,7 +321,7 @@ func (c *Channel) review(now moldcast.Instant) {
 // Want requests missing messages at once, because a client waits for them. It
 // does not block, and returns false if too many calls wait.
 func (c *Channel) Want(s moldcast.Session, r moldcast.Range) bool {
-	for _, name := range c.sink.sessionOf.Range { // The other channels are not woken.
+	for _, name := range c.sink.sessionOf.Range { // A channel without this session is not woken.
 		if name == s {
 			return c.receiver.Post(func() { c.receiver.Arbiter.Want(c.clock.Now(), s, r) })
 		}

@@ -7,8 +7,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file reports the lines that lack the times of their card or switch.
+// A line may take its packet times from the network card or from a switch (the key timestamps) instead of the host. This file
+// reports a line on which those times are missing, or differ from the host's clock.
 
+// adviseOnClock warns once for each line whose clock has a notable offset, and suggests the setting that corrects it.
 func (c *Channel) adviseOnClock(line int) {
 	if skew := c.receiver.Clock(line).Skew; skew.Abs() >= moldcast.NotableSkew {
 		c.health.clocks[line].Do(func() {
@@ -19,7 +21,7 @@ func (c *Channel) adviseOnClock(line int) {
 	}
 }
 
-// inexactTimes lasts for a while after a line has delivered a packet without a usable time.
+// inexactTimes is the rule (see rules.go) that finds a line with a recent packet without a usable time.
 func (c check) inexactTimes() string {
 	line := c.cond.line
 	clock, source := c.receiver.Clock(line), c.cfg.Receiver.Timestamps.Source

@@ -16,13 +16,13 @@ import (
 // MaxLines is the largest number of lines in one channel.
 const MaxLines = 16
 
-// Line is one copy of a channel's stream.
+// A Line is one of the redundant copies in which a venue sends a feed. They are named A, B and so on.
 type Line struct {
 	Addr      netip.AddrPort // IPv4 group and port to join, or a unicast address to bind
 	Interface string         // to join on; empty: Config.Interface
 	Senders   []netip.Addr   // if any, only datagrams from these addresses are received
 	Standby   bool           // it may be silent while other lines deliver
-	Tap       bool           // it is passive; see mcast.ListenConfig.Tap
+	Tap       bool           // it only observes packets, as on a mirror port; see mcast.ListenConfig.Tap
 }
 
 func (l Line) String() string {
@@ -72,7 +72,7 @@ type Config struct {
 	Receiver  receiver.Config
 	Acks      AckConfig
 
-	// Remotes are the servers of Receiver and Acks. The channel reports one whose name does not resolve.
+	// Remotes repeats the servers of Receiver and Acks, so that the channel can report one whose name does not resolve.
 	Remotes []mcast.Remote
 
 	// Calendar, if it is set, says when packets are expected. A Node stores it in the archive, and replaces it at each Reload.
@@ -103,8 +103,9 @@ type Config struct {
 	FDStore mcast.FDStore
 }
 
-// DelayFor returns Config.Delay for a process with so many channels, whose messages must be durable within sync.
-// The caller subtracts it from store.Options.Sync. A few channels are cheap enough without a delay.
+// DelayFor returns Config.Delay for a process with so many channels, whose messages must be durable within sync. A delay saves
+// CPU time, because each wake-up then handles more packets. A few channels are cheap enough without one. The caller subtracts
+// the result from store.Options.Sync, so that the sum stays within the limit.
 func DelayFor(channels int, sync time.Duration) time.Duration {
 	const few, longest = 8, 20 * time.Millisecond
 	if channels <= few {

@@ -14,8 +14,11 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// LinesOfDays finds the lines that were dead or lossy on the judged days. It reads no messages.
-// The units of a channel count together, because a line may carry only some of them.
+// LinesOfDays finds the lines that were dead or lossy on the days that `verify DATE` has judged. A day can be complete
+// although one line has failed, and the operator should learn of that before the other one fails too.
+//
+// It reads only the stored statistics. The units of a channel (its partitions, which have their own numbers) count together,
+// because a line may carry only some of them.
 func LinesOfDays(a *store.Archive, days []*verify.Day) []health.Group {
 	all := map[string]*channelDay{}
 	for _, day := range days {
@@ -35,6 +38,7 @@ func LinesOfDays(a *store.Archive, days []*verify.Day) []health.Group {
 	return health.Grouped(problems)
 }
 
+// A channelDay sums the statistics of all recordings of one channel on one date.
 type channelDay struct {
 	packets uint64
 	lines   map[string]lineDay
@@ -42,7 +46,7 @@ type channelDay struct {
 
 type lineDay struct {
 	packets    uint64
-	owed, lost uint64 // messages
+	owed, lost uint64 // the messages that the line should have delivered, and those that it has missed
 	isStandby  bool
 }
 
@@ -65,7 +69,8 @@ func (d *channelDay) add(v *store.View, day *verify.Day, messages uint64) {
 	}
 }
 
-// linesAtEndOf returns the lines of the last capture of a day. The measurements of a unit lack a line that has never sent.
+// linesAtEndOf returns the lines that were configured in the last capture of a day. The measurements alone would not show a
+// dead line, because they lack a line that has never delivered the unit.
 func linesAtEndOf(v *store.View, day *verify.Day) []LineStatus {
 	var last store.CaptureInfo
 	for f := range v.Files() {

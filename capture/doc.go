@@ -4,8 +4,13 @@
 //	lines, repairs ──► receiver ──► sink ──► store.Recording
 //
 // Package receiver decides what is new and requests what is missing. This
-// package adds the archive (sink.go), the state of a channel (health.go,
-// status.go), acknowledgements to a publisher (acks.go) and retention.
+// package adds the rest. Begin with channel.go, which has the loop.
+//
+//	sink.go, doubts.go       what the arbiter stores, and what only the capture can see
+//	rules.go, health.go      the problems of a channel; status.go reports its state
+//	node.go, reload.go       many channels in one process
+//	heal.go, repairs.go      repairs beside the receiver: automatic ones, and those of other processes
+//	acks.go, retention.go    acknowledgements to a publisher, and the deletion of old segments
 //
 // The goroutine of a channel does not write itself, and reads stored messages
 // in the background. If the disk is slow, the packets stay in the inbox and the kernel. If it is full or hangs,

@@ -10,20 +10,23 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file stores the losses and discontinuities that only the capture can see. Without that, a
-// recording would look intact after a stop or a kill.
+// This file stores doubts: possible losses and restarts that the sequence numbers cannot show. For example, the kernel drops
+// the packets after message 3, and the capture is then stopped. The recording 1..3 has no hole, and would look intact.
+//
+// Only the running capture knows of such events, and it may be killed at any time. So it stores each doubt at once, and ends
+// it when a later packet or an answer has settled it.
 
 const (
-	dropsEvery = 50 * time.Millisecond // between two looks at the counters of the sockets
+	dropsEvery = 50 * time.Millisecond // between two readings of the drop counters of the sockets
 
-	// A take that is opened within this time after a drop may begin with packets from before it.
+	// A take that is opened within dropReach after a drop gets the doubt too, because its packets may precede that drop.
 	dropReach = time.Minute
 )
 
 // drops is what a channel knows of the packets that this host has dropped.
 type drops struct {
-	due     moldcast.Instant
-	ofLine  [MaxLines]uint64 // that are holes of raw recordings
+	due     moldcast.Instant // the next reading of the counters
+	ofLine  [MaxLines]uint64 // the drops that noteRawDrops has turned into holes
 	total   uint64
 	noticed moldcast.Stamp // when the total last rose, or 0
 }
@@ -47,7 +50,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 	c.noteUnknownLoss()
 }
 
-// noteUnknownLoss stores that packets have arrived, but were not read.
+// noteUnknownLoss stores in each current take that packets have arrived, but were not read.
 func (c *Channel) noteUnknownLoss() {
 	c.drops.noticed = c.clock.Wall()
 	for t := range c.receiver.Arbiter.Takes {
@@ -78,7 +81,8 @@ func (r *recording) noteDrop() {
 	}
 }
 
-// noteUndecided stores whether a kill would lose packets that wait for a decision.
+// noteUndecided stores whether packets wait in the arbiter's memory until it knows their take. A kill would lose them, so the
+// recording has a provisional doubt for as long as they wait.
 func (r *recording) noteUndecided(undecided bool) {
 	d := moldcast.Doubt{Reason: moldcast.Undecided, State: moldcast.Provisional}
 	switch {
@@ -91,15 +95,15 @@ func (r *recording) noteUndecided(undecided bool) {
 	r.undecided = undecided
 }
 
-// noteTail stores the highest gap. The archive does not know a gap that only an End of
-// Session has announced, until that end is confirmed.
+// noteTail stores that the messages of the highest open gap exist. If only an End of Session has announced them, the archive
+// would otherwise not know of them until that end is confirmed.
 func (r *recording) noteTail(t *merge.Take) {
 	if g, ok := t.Gaps.Highest(); ok && t.Repairing() {
 		r.Expect(g.Next)
 	}
 }
 
-// OpenDiscontinuity stores a discontinuity. Most are proved within milliseconds, so the report waits.
+// OpenDiscontinuity stores a possible restart of the sender. Most are ruled out within milliseconds, so it is not logged yet.
 func (r *recording) OpenDiscontinuity(d moldcast.Doubt) {
 	d.Time = r.sink.channel.clock.Wall()
 	if r.unreported == 0 {
@@ -110,7 +114,7 @@ func (r *recording) OpenDiscontinuity(d moldcast.Doubt) {
 
 func (r *recording) EndDiscontinuity(d moldcast.Doubt) { r.EndDoubt(d) }
 
-// reportDiscontinuitiesIfDue calls reportDiscontinuities when a proof has had its time.
+// reportDiscontinuitiesIfDue calls reportDiscontinuities once the oldest unreported one has had warnEvery to be ruled out.
 func (r *recording) reportDiscontinuitiesIfDue() {
 	if r.unreported != 0 && time.Duration(r.sink.channel.clock.Wall()-r.unreported).Abs() >= warnEvery {
 		r.reportDiscontinuities()

@@ -27,28 +27,39 @@ import (
 )
 
 const (
-	// The pause between two rounds at the sources doubles from firstLook to lookEvery.
+	// The pause between two rounds doubles from firstRoundPause to longestRoundPause.
 	firstRoundPause   = 3 * time.Second
 	longestRoundPause = 30 * time.Second
 
-	longestSkip = 4 // rounds from one attempt of a failing task to the next
+	longestSkip = 4 // the most rounds from one attempt of a failing task to the next
 
-	healTimeout = 3 * time.Second // of a silent source
-	healWorkers = 4               // channels at a time
+	healTimeout = 3 * time.Second // after which a silent source has failed
+	healWorkers = 4               // channels that are healed at the same time
 
-	stoppedAfter = 90 * time.Second // without a packet; that is three heartbeat intervals of CME
+	// A recording without a packet for so long may have stopped. That is three heartbeat intervals of CME.
+	stoppedAfter = 90 * time.Second
 
 	oneDay       = moldcast.Stamp(24 * time.Hour)
-	longestReach = 7 * oneDay // of the lists of the peers, and of a search
+	longestReach = 7 * oneDay // how far back the lists of the peers and the searches reach
 )
 
-// A healer fetches the messages that the receiver does not request, such as those of an earlier session.
+// A healer repairs the archive of a running node from its peers (other moldtape nodes) and request servers. The receiver
+// requests only the gaps of the sessions that it receives now. The healer fetches the rest, such as a session that began and
+// ended while this host was down.
+//
+// A search is costly, and on most days it finds nothing. So the healer works in rounds. Each round gets one brief list from
+// each peer, and describes in a string what both sites lack (stateOf). Only if that string has changed, or the last search has
+// failed, does a repair.Sync search for the difference:
+//
+//	round    1        2       3                      4       5
+//	state    A        A       B (a new hole)         B       B
+//	search   works    -       fails                  works   -
 type healer struct {
 	archive *store.Archive
 	dial    remote.Dialer
-	by      string
+	by      string // the user, for the audit log
 
-	query listing.Query // for the peers, at the latest look
+	query listing.Query // for the lists of the peers, in the latest round
 	tasks map[*Channel][]*healTask
 	peers map[string]*peerList // by their addresses and logins
 }
@@ -57,16 +68,16 @@ type healer struct {
 type healTask struct {
 	addr   string
 	source receiver.Config
-	peer   *peerList // has no list for a request server
+	peer   *peerList // stays empty for a request server, which gives no list
 
 	// synced is the time before which the peer has nothing new: the beginning of the last search that has
 	// succeeded, or the end of an older recording that has changed since then. It is 0 after a start.
 	synced moldcast.Stamp
-	known  map[store.Ref]string // the state of each recording of the peer
+	known  map[store.Ref]string // stateOfOne for each recording of the peer, in the last round
 
 	feed repair.FeedCheck
 
-	state  string // of both sites; the task is repeated if that changes
+	state  string // the last result of stateOf
 	rounds uint   // since the state has changed, or 0 after a success
 }
 
@@ -74,9 +85,9 @@ type healTask struct {
 type peerList struct {
 	site       repair.Site
 	recordings []*listing.Recording
-	rejections uint  // rounds since it has rejected the request
-	fault      error // of the last look
-	failures   int   // rounds in a row with a fault
+	rejections uint  // rounds since it has first rejected the request for a list
+	fault      error // of the last request
+	failures   int   // requests in a row with a fault
 }
 
 // A sourceFault is a problem that the healer has with a peer or a request server.
@@ -86,7 +97,7 @@ type sourceFault struct {
 	addr string
 }
 
-// setFault ends the fault if err is nil.
+// setFault stores the text of a fault for the rules of the channel. It ends the fault if err is nil.
 func (c *Channel) setFault(f sourceFault, err error) {
 	if err == nil {
 		c.health.sources.Delete(f)
@@ -101,7 +112,7 @@ func (c *Channel) faultOf(f sourceFault) string {
 	return text
 }
 
-// isDue doubles the pause after each failure, up to longestSkip.
+// isDue selects the rounds 0, 1, 2, 4, 8, 12 and so on. So the pause doubles after each failure, up to longestSkip.
 func isDue(rounds uint) bool { return bits.OnesCount(rounds) <= 1 || rounds%longestSkip == 0 }
 
 // Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. Its first search covers
@@ -117,7 +128,8 @@ func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote
 	}
 }
 
-// pause waits for the next look. It tries the peers that have a fault, so that their problem ends soon after it.
+// pause waits for the next round. Meanwhile it retries the peers that have a fault, so that a problem ends soon after its
+// cause.
 func (h *healer) pause(ctx context.Context, d time.Duration) error {
 	end := time.Now().Add(d)
 	for time.Until(end) > retryEvery && mcast.Sleep(ctx, retryEvery) == nil {
@@ -142,7 +154,7 @@ func (h *healer) addTasks(c *Channel) {
 		h.tasks[c] = append(h.tasks[c], &healTask{addr: addr, source: source, peer: h.peers[key], feed: repair.FeedCheck{Groups: slices.Clone(groups)}})
 	}
 	for _, server := range all.Servers {
-		if !server.IsAtSender() { // Only a live stream shows its sender.
+		if !server.IsAtSender() { // Such a server has the address of the sender, which only a live packet shows.
 			source := receiver.Config{Servers: []receiver.Server{server}, Host: all.Host, Clock: all.Clock}
 			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
 			h.tasks[c] = append(h.tasks[c], &healTask{addr: server.String(), source: source, peer: new(peerList)})
@@ -150,7 +162,7 @@ func (h *healer) addTasks(c *Channel) {
 	}
 }
 
-// round compares brief lists, so that a plant without a change costs one request to each peer.
+// round runs the tasks that are due. If nothing has changed, it costs only one request to each peer.
 func (h *healer) round(ctx context.Context, now moldcast.Stamp) {
 	h.query = listing.Query{Times: store.Times{From: now - longestReach, To: now + oneDay}, IsBrief: true}
 	h.updatePeers(ctx, func(*peerList) bool { return true })
@@ -214,7 +226,7 @@ func (p *peerList) update(ctx context.Context, q listing.Query) {
 
 func isRefusal(err error) bool { return errors.As(err, new(*soup.RejectedError)) }
 
-// peerAdvice says what an operator can do. A peer does not tell a stranger why it refuses.
+// peerAdvice says what an operator can do. A peer gives an unknown client no reason for a refusal.
 func peerAdvice(err error) string {
 	failed, _ := errors.AsType[*net.OpError](err)
 	switch {
@@ -242,13 +254,16 @@ func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
 	return slices.DeleteFunc(slices.Clone(list), func(r *listing.Recording) bool { return r.Channel != c.feed.Channel(c.Name(), r.Feed.Unit) })
 }
 
+// runIfDue runs a task if the state of either site has changed, or if a failed task is due again.
 func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
 	isFull := h.archive.Health().Err != nil
 	if isFull || t.peer.fault != nil || c.isRecovering.Load() { // The receiver's own requests go first.
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
-	if len(theirs) == 0 { // Without a list, a source needs a stored message to compare. The receiver repairs its own recordings.
+	// A source without a list can only fill a recording that has a message to compare. And the receiver itself requests what
+	// the open recordings lack.
+	if len(theirs) == 0 {
 		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local || len(r.Held) == 0 })
 	}
 	t.noteChanges(theirs, c.clock.Wall())
@@ -256,7 +271,7 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 		t.state = state
 		t.rounds = 0
 	} else if t.rounds == 0 {
-		return
+		return // The last search has succeeded, and nothing has changed since.
 	}
 	t.rounds++
 	if !isDue(t.rounds) {
@@ -303,8 +318,9 @@ func (t *healTask) noteChanges(theirs []*listing.Recording, now moldcast.Stamp) 
 	t.known = known
 }
 
-// stateOfOne stays the same while a running recording grows without a loss. A doubt may be listed
-// as a failover only later, when its recording shows the new address and that the capture was running.
+// stateOfOne describes what one recording lacks. The result stays the same while the recording grows without a loss. It
+// includes the number of failovers, because a doubt may be listed as one only later, when the recording shows the new address
+// and that the capture was running.
 func stateOfOne(r *listing.Recording, now moldcast.Stamp) string {
 	state := fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Failovers), len(r.Restarts))
 
@@ -316,7 +332,8 @@ func stateOfOne(r *listing.Recording, now moldcast.Stamp) string {
 	return state
 }
 
-// stateOf describes what both sites lack, and what can settle their doubts. It stays the same while both receive the feed.
+// stateOf describes what both sites lack, and the evidence that can settle their doubts. The result is only compared with an
+// earlier one. It must change whenever a search could find something new, and stay the same while both sites receive the feed.
 func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
@@ -330,8 +347,10 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 			last[site] = max(last[site], r.To)
 		}
 	}
-	lead := max(time.Duration(last[1]-last[0]), 0)              // It grows while only our lines are silent.
-	hasPassedStart := last[1] > c.started()+highestOffset(ours) // Only then can the peer cover our last outage by each offset of its clock.
+	// The lead of the peer grows while only our lines are silent.
+	lead := max(time.Duration(last[1]-last[0]), 0)
+	// The peer can cover our last outage only when its packets have passed our start, by each measured offset of its clock.
+	hasPassedStart := last[1] > c.started()+highestOffset(ours)
 	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load(), hasPassedStart)
 }
 
@@ -363,6 +382,7 @@ func (c *Channel) hasOnlyPeers() bool {
 	return len(c.cfg.Receiver.Servers)+len(c.cfg.Receiver.Venues) == 0
 }
 
+// run fetches the difference from the source of t. Without a list, it only fills the recordings that we have.
 func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*listing.Recording) (err error) {
 	if len(ofChannel(t.peer.recordings, c)) == 0 {
 		for _, r := range ours {

@@ -16,6 +16,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file turns the rules of rules.go into the state of a channel. Each review applies all rules. A condition remembers the
+// result, so that the beginning and the end of a problem are each logged once, and so that Status can say how long it has
+// lasted.
+
 // The states of a channel.
 const (
 	StateOK       = "ok"       // The channel works now. Earlier losses show in the verdict.
@@ -64,11 +68,12 @@ type condition struct {
 	line int
 	peer string // its address
 
-	on, logged bool
+	on         bool // The problem exists now.
+	logged     bool // Its beginning is in the log, and its end is not.
 	since      moldcast.Instant
 	quietUntil moldcast.Instant // The problem is not logged again before this instant.
-	times      uint64
-	past       time.Duration
+	times      uint64           // how often it has begun
+	past       time.Duration    // the total duration of those that have ended
 }
 
 func newConditions(cfg Config) (all []condition) {
@@ -100,7 +105,7 @@ func hostOf(addr string) string {
 	return host
 }
 
-// shortName is hostOf, unless that would also name another one of all.
+// shortName returns the host of addr, or the whole address if another one of all has the same host.
 func shortName(addr string, all []string) string {
 	if slices.ContainsFunc(all, func(other string) bool { return other != addr && hostOf(other) == hostOf(addr) }) {
 		return addr
@@ -129,15 +134,15 @@ func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 	}
 }
 
-// A healthState is what a channel remembers of its problems.
+// healthState is what a channel remembers of its problems.
 type healthState struct {
-	conditions []condition
+	conditions []condition // in the order of rules, so the first one is that of the gaps
 	log        *health.Log
 	senders    [MaxLines]senderAdvice
-	clocks     [MaxLines]sync.Once // of the advice about their offset
+	clocks     [MaxLines]sync.Once // see adviseOnClock
 	interfaces [MaxLines]lineInterface
-	sources    sync.Map // from sourceFault to its text; the healer writes it
-	wasSilent  bool
+	sources    sync.Map       // from sourceFault to its text; the healer writes it
+	wasSilent  bool           // all lines were silent when the rules were last applied
 	overflowed moldcast.Stamp // when the write buffer last dropped messages
 
 	warned   merge.Counters // at the last warning about counters
@@ -155,7 +160,8 @@ func (c *Channel) interfaceOf(line int) lineInterface {
 	return lineInterface{cmp.Or(opened, c.cfg.Lines[line].On(c.cfg.Interface).Interface), mcast.InterfaceFault(opened)}
 }
 
-// noteGaps runs after every batch, so that it also counts short gaps.
+// noteGaps notes whether a gap is open, and what each take still waits for. It runs after every batch, because most gaps are
+// closed long before the next review.
 func (c *Channel) noteGaps(now moldcast.Instant) {
 	open := false
 	for t := range c.receiver.Arbiter.Takes {
@@ -200,7 +206,7 @@ func (c *Channel) applyRules(now moldcast.Instant) {
 			cond.logged = false
 			cond.quietUntil = now.Add(cond.rule.quiet)
 			ended = append(ended, c.problemOf(cond))
-		case slices.ContainsFunc(lasting, explains):
+		case slices.ContainsFunc(lasting, explains): // Only its cause is logged.
 		case now >= cond.quietUntil && c.problemOf(cond).HasLasted(c.wall(now)):
 			cond.logged = true
 			begun = append(begun, at.diagnosed())
@@ -224,6 +230,7 @@ func (c *Channel) problemOf(cond *condition) health.Problem {
 	return p
 }
 
+// diagnosed returns the problem with the result of the rule's slow diagnosis, if it has one.
 func (c check) diagnosed() health.Problem {
 	p := c.problemOf(c.cond)
 	if diagnose := c.cond.rule.diagnose; diagnose != nil {
@@ -252,7 +259,7 @@ func (c *Channel) wrongFeed() bool {
 	return n.Malformed > 0 && n.Packets+n.WrongSession == 0
 }
 
-// warnOfCounters logs what the path of a datagram only counts.
+// warnOfCounters logs the counters that have risen. The path of a datagram must not log, so it only counts such events.
 func (c *Channel) warnOfCounters(now moldcast.Instant, stored Storage) {
 	h, n := &c.health, c.receiver.Arbiter.Counters
 	if h.warnedAt != 0 && now.Sub(h.warnedAt) < warnEvery {

@@ -26,23 +26,25 @@ import (
 // retryEvery is the pause before a job of a node tries again what has failed, such as a peer or a write to a full disk.
 const retryEvery = 10 * time.Second
 
-// A Node records channels into one archive. A channel or a line that fails does not stop the others,
-// and neither does one that is added, changed or removed. After Lock and Start,
-// it is safe for concurrent use, but only one goroutine may call Wait.
+// A Node records many channels into one archive, each on its own goroutine. A channel or a line that fails does not stop the
+// others, and neither does one that a reload adds, changes or removes.
+//
+// Call Open, Lock and Start in this order. After that, the Node is safe for concurrent use, but only one goroutine may call
+// Wait.
 type Node struct {
 	log      *slog.Logger
-	hub      mcast.Lines
+	hub      mcast.Lines // has the sockets and receive rings, which the channels share
 	clock    mcast.Clock // With one clock, the idle channels share their wake-ups.
 	archive  *store.Archive
 	problems health.Log
 	channels atomic.Pointer[Channels]
 	names    atomic.Pointer[[]string]
-	lastSeal atomic.Int64            // see repairConn.Seal
+	lastSeal atomic.Int64            // the last request for a seal; see repairConn.Seal
 	ackNode  atomic.Pointer[AckNode] // nil until the archive has recorded this start
 
-	// All channels stop together, because they share their receive rings. So the stop waits for a change.
-	changing  chan struct{} // see lockChanges
-	receiving context.Context
+	// All channels stop together, because they share their receive rings. So a stop first waits until a reload has finished.
+	changing  chan struct{}   // the lock that a reload or a stop holds; see lockChanges
+	receiving context.Context // ends all channels
 	stop      context.CancelFunc
 	ends      chan struct{} // gets a value when a channel has ended
 }
@@ -70,13 +72,15 @@ func newNode(log *slog.Logger, clock mcast.Clock) *Node {
 	return &Node{log: log, clock: clock, problems: health.Log{To: log}, changing: make(chan struct{}, 1), ends: make(chan struct{}, 1)}
 }
 
-// lockChanges uses a channel, because the holder waits for timers. A wait for a mutex would stop the virtual time of a test.
+// lockChanges excludes other reloads and stops. The lock is a Go channel, because its holder waits for timers, and a goroutine
+// that waits for a mutex would keep the virtual time of a test from advancing.
 func (n *Node) lockChanges() (unlock func()) {
 	n.changing <- struct{}{}
 	return func() { <-n.changing }
 }
 
-// open returns channels that do not run yet; see mcast.Hub.Open. For several, see Config.listen.
+// open returns new channels that do not run yet. They take over the unchanged lines of the replaced ones; see mcast.Hub.Open.
+// If several is set, the errors of a line name its channel.
 func (n *Node) open(cfgs []Config, several bool, replaced Channels) (channels Channels, err error) {
 	var lines [][]mcast.ListenConfig
 	for _, cfg := range cfgs {
@@ -112,6 +116,7 @@ func (c *Channel) openErr() error {
 	return fmt.Errorf("line %s/%s: %w", c.Name(), moldcast.LineName(0), c.inbox.LineErr(0))
 }
 
+// use publishes the current list of channels.
 func (n *Node) use(channels Channels) {
 	n.channels.Store(&channels)
 	n.names.Store(new(channels.names()))
@@ -281,7 +286,8 @@ func (cs Channels) Alive(ctx context.Context) error {
 	return nil
 }
 
-// An Upstream passes the requests of clients to the channel of a Node that has a name, or to all for "".
+// An Upstream lets a server in this process tell the capture that a client waits for missing messages. Channel names the
+// channel to tell, or is empty for all.
 type Upstream struct {
 	Node    *Node
 	Channel string

@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file derives recent figures from counters that only grow: the rate of a channel, the recent loss of each line, and how
+// long messages wait until they are durable. Status and the rules read them.
+
 // Rate is the average per second over the last four seconds.
 type Rate struct {
 	Packets  float64 `json:"packets"`
@@ -18,6 +21,7 @@ type Rate struct {
 	Bytes    float64 `json:"bytes"`
 }
 
+// A sample has the counters at one review.
 type sample struct {
 	at       moldcast.Instant
 	counters merge.Counters
@@ -28,12 +32,15 @@ func (c *Channel) sample(now moldcast.Instant) {
 	c.samples = append(c.samples[max(0, len(c.samples)-kept):], sample{now, c.receiver.Arbiter.Counters})
 }
 
-// lineSamples let a new fault of a line show after days without one.
+// lineSamples has the counters of the lines at the last two full minutes of the channel, and the latest ones. The difference
+// between older and latest is the loss of the last one to two minutes. In the totals, days without a fault would hide a new
+// one.
 type lineSamples struct {
 	older, newer, latest [MaxLines]measure.LineCounters
 	due                  moldcast.Instant
 }
 
+// take shifts the samples once a minute.
 func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
 	if now < s.due {
 		return
@@ -44,7 +51,7 @@ func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
 	s.newer = s.latest
 }
 
-// note is not called at each review, because the totals are costly.
+// note sets the latest counters. Only take and Channel.Status call it, because the totals are too costly for each review.
 func (s *lineSamples) note(totals *measure.LineTotals) {
 	for i := range min(len(totals.Lines), MaxLines) {
 		s.latest[i] = totals.Lines[i].LineCounters
@@ -70,6 +77,7 @@ type lag struct {
 	due    moldcast.Instant
 }
 
+// A lagPoint says that the messages below head had been stored at that instant.
 type lagPoint struct {
 	at   moldcast.Instant
 	head moldcast.Seq

@@ -5,8 +5,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// An Adapter connects a recording of the archive with an arbiter. A type that
-// embeds it adds the other methods of merge.TakeWriter.
+// An Adapter lets an arbiter write to a store.Recording. It has the methods of merge.TakeWriter that only pass a call on to
+// the store. The live capture (sink.go) and package importer each embed it, and add the methods in which they differ.
 type Adapter struct {
 	*store.Recording
 	Archive *store.Archive

@@ -14,6 +14,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
+// This file changes the channels of a running Node. A Channel cannot change its settings, so it is replaced by a successor.
+// The order of the steps ensures that no packet is lost, and that a mistake in the configuration ends no recording:
+//
+//   1. open: the successors open their lines, and their inboxes begin to buffer packets.
+//   2. admit: the change is refused if it would leave a channel without a working line. Nothing has stopped so far.
+//   3. replace: the old channels stop and close their recordings, and the successors continue those.
+
 // Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused by their venue.
 // Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
 //
@@ -36,8 +43,8 @@ func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
 	return stopped, nil
 }
 
-// Retry is Reload for the running settings. It replaces only the channels for which
-// one of Config.Inputs is new or has changed, and those that report IsRerouted.
+// Retry is Reload for unchanged settings, when the host may have changed. It replaces only the channels for which one of
+// Config.Inputs is new or has changed, and those that report IsRerouted.
 func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
 	return n.change(cfgs, func(c *Channel, cfg Config) bool { return c.isRunning() && c.lacksInputOf(cfg) || c.IsRerouted() })
 }
@@ -45,7 +52,8 @@ func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
 // IsRerouted reports whether c runs, and a line that has not found its feed yet has got a route to another interface.
 func (c *Channel) IsRerouted() bool { return c.isRunning() && c.inbox.IsRerouted(false) }
 
-// lacksInputOf ignores an input that only c has. A file that has become unreadable is no reason to stop using it.
+// lacksInputOf reports whether cfg has a new or changed input. It ignores an input that only c has, because a file that has
+// become unreadable is no reason to stop using its content.
 func (c *Channel) lacksInputOf(cfg Config) bool {
 	for name, input := range cfg.Inputs {
 		if c.cfg.Inputs[name] != input {
@@ -55,6 +63,7 @@ func (c *Channel) lacksInputOf(cfg Config) bool {
 	return false
 }
 
+// differsFrom reports whether a reload must replace c.
 func (c *Channel) differsFrom(cfg Config) bool {
 	hasFailed := !c.isRunning() && c.err != nil
 	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
@@ -62,6 +71,7 @@ func (c *Channel) differsFrom(cfg Config) bool {
 	return hasFailed || isRefused || hasChanged || c.isRunning() && c.inbox.IsRerouted(true)
 }
 
+// change gives the node the channels of cfgs. It keeps each running one for which needsSuccessor is false.
 func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool) ([]Status, error) {
 	unlock := n.lockChanges()
 	defer unlock()
@@ -157,7 +167,7 @@ func (n *Node) unlockUnused(candidates Channels) {
 	}
 }
 
-// replace stops some channels and then starts others. The inboxes of those buffer the packets meanwhile.
+// replace stops the replaced channels, and then starts the added ones, whose inboxes buffer the packets meanwhile.
 func (n *Node) replace(replaced, added Channels) {
 	replaced.awaitSlowLines()
 	n.hub.Remove(replaced.inboxes())
@@ -176,7 +186,8 @@ func (n *Node) replace(replaced, added Channels) {
 // slowLineWait is how long after a reset a stop waits for a slower line.
 const slowLineWait = 4 * time.Second
 
-// awaitSlowLines delays a stop while the lines of a channel are on both sides of a reset. All channels record meanwhile.
+// awaitSlowLines delays a stop while one line of a channel has passed a sequence reset and another has not. A successor loads
+// only the newest take, so it would store the rest of the slower line as a further one. All channels record meanwhile.
 func (cs Channels) awaitSlowLines() {
 	ctx, cancel := context.WithTimeout(context.Background(), slowLineWait)
 	defer cancel()
@@ -191,8 +202,9 @@ func (cs Channels) awaitSlowLines() {
 	}
 }
 
-// continueWatch lets a channel with unchanged lines continue the watch of its predecessor, which may be nil.
-// A silence around the handover then counts as no outage. The predecessor must have stopped, and c must not run yet.
+// continueWatch lets a channel with unchanged lines continue the watch of its predecessor, which may be nil. The watch is the
+// time in which the lines were received without interruption, so a silence around the handover then counts as no outage. The
+// predecessor must have stopped, and c must not run yet.
 func (c *Channel) continueWatch(old *Channel) {
 	switch {
 	case old == nil || !old.hasOpened || old.final.State == StateFailed:
@@ -200,12 +212,12 @@ func (c *Channel) continueWatch(old *Channel) {
 		c.hasOpened = true
 		c.watchStart.Store(int64(old.started()))
 		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
-	default: // An overlap of the two would look like a clock that was set back.
+	default: // A new watch begins. If the two overlapped, that would look like a clock that was set back.
 		c.watchStart.Store(int64(max(old.watchEnd, c.started())))
 	}
 }
 
-// watchKey describes all that decides which packets a channel receives.
+// watchKey describes all settings that decide which packets a channel receives.
 func (c *Channel) watchKey() string {
 	r := &c.cfg.Receiver
 	return fmt.Sprintln(c.Name(), c.feed.Name, c.cfg.Lines, c.cfg.Interface, r.Timestamps.Source, r.Arbiter.Sessions)

@@ -10,7 +10,11 @@ import (
 	"github.com/moldtape/moldtape/store/retention"
 )
 
-// Retention removes old segments while a node captures.
+// Retention removes old segments while a node captures. Package retention decides what to delete; this type only repeats that,
+// and logs the results.
+//
+// New limits that would delete most of the archive may be a typing error. So they first wait (retention.Guard), and meanwhile
+// delete only what keeps the disk from filling.
 type Retention struct {
 	Rules retention.Rules
 	By    string // the user, for the audit log

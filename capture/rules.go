@@ -16,29 +16,34 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-const (
-	lossyShare = 0.01
-	lossySkips = 5 // One outage, or one packet of a sparse channel, does not make a line lossy.
+// This file lists the problems that a channel can find in itself, with one function for each. Channel.applyRules runs them all
+// at each review and for each Status. A rule only says what is wrong now. Package health knows how severe each kind is, how
+// long it must last to be reported, and what the operator should do.
 
-	maxLag          = 30 * time.Second // An open gap causes a lag of up to gap_timeout.
+const (
+	lossyShare = 0.01 // of the messages that a line must miss to be lossy
+	lossySkips = 5    // One outage, or one packet of a sparse channel, does not make a line lossy.
+
+	maxLag          = 30 * time.Second // until a message is durable; an open gap alone causes a lag of up to gap_timeout
 	maxLineLag      = 10 * time.Second // of one line behind another
 	closedQuiet     = 90 * time.Second // Outside the trading hours, heartbeats may be a minute apart.
-	rememberProblem = 15 * time.Minute // for a problem whose end cannot be seen
+	rememberProblem = 15 * time.Minute // how long a problem is reported if its end cannot be seen
 )
 
 // A rule finds one problem of a channel, or of each of its lines or peers.
 type rule struct {
 	kind   health.Kind
-	reason string // if the problem makes the channel StateDegraded
+	reason string // is set if the problem makes the channel StateDegraded
 	ofLine bool
 	ofPeer bool
 	find   func(check) string // returns a description, or "" without the problem; it may set the Cause of the condition
 
 	quiet    time.Duration      // the pause before the problem is logged again
-	diagnose func(check) string // is too slow for anything but the log
+	diagnose func(check) string // adds details; it is slow, so it runs only for the log
 }
 
-// rules with the same reason are neighbours. The one for gaps comes first; see noteGaps.
+// In rules, the one for gaps must come first, because noteGaps sets its condition. Rules with the same reason must be
+// neighbours, because addReason sums them up.
 var rules = []rule{
 	{kind: health.Gap, reason: ReasonGap, find: check.gap, quiet: warnEvery},
 	{kind: health.NotStoring, reason: ReasonStorage, find: check.storage},
@@ -67,19 +72,19 @@ var rules = []rule{
 	{kind: health.HostDrops, find: check.hostDrops},
 }
 
-// A check applies the rule of a condition at one instant.
+// A check is the argument of a rule: the channel at one instant, and the condition that names the line or peer in question.
 type check struct {
 	*Channel
 	cond *condition
 	now  moldcast.Instant
 
-	// All rules share these.
+	// These are computed once for all rules.
 	stored          Storage
 	venues          []receiver.VenueStatus
-	packetsExpected bool             // see expectsPackets
-	expectedSince   moldcast.Instant // likewise
+	packetsExpected bool             // a silence is a problem now; see expectsPackets
+	expectedSince   moldcast.Instant // when the trading hours began, or 0
 
-	silentUnits []string
+	silentUnits []string // see findSilentUnits
 }
 
 // isRecent reports whether something has happened within d. The instant 0 means never.
@@ -89,7 +94,8 @@ func (c check) lineName() string {
 	return fmt.Sprintf("line %s (%v)", c.cond.Line, c.inbox.Line(c.cond.line).Addr)
 }
 
-// atInterface names the interface as the cause of a line's problem.
+// atInterface wraps a rule for a line, and names its interface as the cause. So the problems of all channels on one interface
+// are reported together.
 func atInterface(find func(check) string) func(check) string {
 	return func(c check) string {
 		text := find(c)
@@ -119,8 +125,8 @@ func (c check) closedLine() string {
 	return ""
 }
 
-// blameInterfaces sets the cause of the silence of all lines, and returns the words about it.
-// An interface that is down is the cause only if no other one could deliver.
+// blameInterfaces sets the cause of the silence of all lines, and returns the end of the sentence that describes it. An
+// interface that is down is the cause only if no other one could deliver.
 func (c check) blameInterfaces() string {
 	all := slices.Clone(c.health.interfaces[:len(c.cfg.Lines)])
 	slices.SortFunc(all, func(a, b lineInterface) int { return cmp.Compare(a.name, b.name) })
@@ -174,7 +180,8 @@ func (c check) storage() string {
 	return c.stored.Error + "; " + c.stored.Advice
 }
 
-// lacksPackets is false for a feed without heartbeats, which is silent whenever it is idle.
+// lacksPackets reports whether all lines are silent although packets are expected. It is false for a raw feed, which has no
+// heartbeats, and so is silent whenever it is idle.
 func (c check) lacksPackets() bool {
 	return c.packetsExpected && c.now.Sub(max(c.lastPacket(), c.expectedSince)) > c.silenceLimit() && c.feed.Counts != feed.CountsArrivals
 }
@@ -262,7 +269,8 @@ func venueIn(states ...receiver.VenueState) func(check) string {
 	}
 }
 
-// silentServer finds a MoldUDP64 server. Only the next gap can show that it has returned.
+// silentServer finds a MoldUDP64 request server that has not answered. The problem lasts for rememberProblem, because only the
+// next gap can show that the server has returned.
 func (c check) silentServer() string {
 	for i, server := range c.cfg.Receiver.Servers {
 		if c.isRecent(c.receiver.Arbiter.SilentAt(c.now, i), rememberProblem) {

@@ -9,18 +9,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file reports who sends on the lines. A line without source= records all of them.
+// A line without source= records every host that sends to its group, so a test sender could spoil the recording. This file
+// reports a second sender, and advises the operator how to configure the line.
 
 // senderWarnEvery is long, so that another sender cannot fill the log.
 const senderWarnEvery = 10 * time.Minute
 
-// senderAdvice is what was reported about the senders of one line.
+// senderAdvice remembers which warnings a line has had.
 type senderAdvice struct {
 	warnedSource, warnedResent bool
 }
 
-// unknownSender lasts for a while after the messages of a line without source=
-// have come from another address. A raw feed may have any number of senders.
+// unknownSender is the rule (see rules.go) that finds a line without source= whose sender has recently changed. A raw feed may
+// have any number of senders.
 func (c check) unknownSender() string {
 	seen := c.receiver.Senders(c.cond.line)
 	isWatched := len(c.cfg.Lines[c.cond.line].Senders) == 0 && c.feed.Counts != feed.CountsArrivals
@@ -30,6 +31,7 @@ func (c check) unknownSender() string {
 	return fmt.Sprintf("both %v and %v have sent messages on line %s", seen.From, seen.To, c.cond.Line)
 }
 
+// adviseIfAllHaveSent waits until each sender of the line has had time to send, so that the suggested source= is complete.
 func (c *Channel) adviseIfAllHaveSent(now moldcast.Instant, line int) {
 	seen := c.receiver.Senders(line)
 	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silenceLimit()/2 // An idle host sends heartbeats.

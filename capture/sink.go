@@ -33,31 +33,42 @@ const (
 	stopReadWait = 500 * time.Millisecond // for all comparisons at the end of a channel
 )
 
-// A sink opens the recordings of a channel.
+// A sink is the arbiter.Sink of a live channel. The arbiter calls Load for the first packet of a session, to continue what an
+// earlier process has stored. It calls Create to begin a take, which is one run of the session's numbers. Both return a
+// recording.
+//
+// The arbiter runs on the channel's goroutine, which must keep reading packets. So loading, comparing with old messages and
+// closing happen in the background. The call returns "pending" meanwhile, and the arbiter repeats it:
+//
+//	arbiter       Load: pending    Load: pending    Load: the stored take
+//	background    reads the archive ............... wakes the channel
+//
+// Only Create waits for the disk, and so does everything once the channel stops.
 type sink struct {
 	channel *Channel
 	feed    feed.Properties
 	archive *store.Archive
 
-	loads    map[arbiter.ID]chan loaded
-	closed   []*recording
-	stopping time.Time // since when calls wait for the disk, or zero
+	loads    map[arbiter.ID]chan loaded // the results of the calls of Load that are pending
+	closed   []*recording               // for Status; the archive may still be closing them
+	stopping time.Time                  // when the channel began to stop, or zero
 
-	loadBegan    map[arbiter.ID]time.Time // of each of loads
+	// These serve Status and the log.
+	loadBegan    map[arbiter.ID]time.Time // of each pending Load
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
 	readWarning  rate.Sometimes
-	lastLoss     moldcast.Stamp
-	messagesLost uint64 // at lastLoss
+	lastLoss     moldcast.Stamp // when messages were last lost
+	messagesLost uint64         // the arbiter's counter at lastLoss
 
-	sessionOf  sync.Map // from each open *recording to its name
+	sessionOf  sync.Map // from each open *recording to its session name, for Channel.Want
 	background sync.WaitGroup
 	reading    atomic.Bool // a comparison reads the disk
 	closeErr   atomic.Pointer[error]
 }
 
-// loaded is the current take of a session. rec is nil if there is none.
+// loaded is the result of sink.load: the current take of a session. rec is nil if there is none.
 type loaded struct {
 	rec       *store.Recording
 	held      moldcast.Held
@@ -81,7 +92,8 @@ func (s *sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.channel.Name(), unit), f
 }
 
-// Load works in the background, because it may have to scan a whole journal.
+// Load returns the current take of a session, if the archive has one. It returns arbiter.ErrPending while it works in the
+// background, because it may have to scan a whole journal.
 func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if s.feed.Counts == feed.CountsArrivals {
 		return nil, nil // A raw feed continues no take.
@@ -127,6 +139,7 @@ func (s *sink) loading() bool {
 	return false
 }
 
+// load opens the current take. It first waits for those of the closing recordings that may be that take.
 func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	channel, f := s.channelAndFeed(id.Unit)
 	for _, r := range closing {
@@ -149,7 +162,8 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	return loaded{rec: rec, held: held, idleUntil: s.idleUntil(rec.View(), held)}
 }
 
-// idleUntil returns 0 if the highest message is recent enough to link the next packet, because the packets wait while it reads.
+// idleUntil returns until when stored heartbeats show that the take was still running; see continuity.IdleUntil. Packets wait
+// while it reads those. So it returns 0 without reading if the highest message is recent enough to link the next packet.
 func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
 		return 0
@@ -165,8 +179,9 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	})
 }
 
-// heldForReceiver leaves the hole before a part of a mixed recording to the healer, which compares all takes first.
-// The receiver would fill that hole from the peer's copy of the same mix.
+// heldForReceiver returns what rec holds, but hides one kind of hole from the receiver. If a repair has split rec off a
+// recording that mixed two takes, rec begins with a hole. The receiver would fill that from the peer's copy of the same mix.
+// So the hole is left to the healer, which compares all takes first.
 func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 	held := rec.Held()
 	beginsWithHole := len(held.Holes) > 0 && held.Holes[0].Range.First == held.First
@@ -181,6 +196,7 @@ func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 	return held
 }
 
+// Create begins a new take of a session.
 func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, _ := s.channelAndFeed(id.Unit)
 	s.channel.creating.Store(true)
@@ -201,6 +217,7 @@ func (s *sink) logOf(rec *store.Recording) *slog.Logger {
 	return s.channel.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 }
 
+// noteOpen remembers for Status whether the last attempt to open a recording has failed, and since when they fail.
 func (s *sink) noteOpen(err error) {
 	if s.openErr == nil {
 		s.openErrSince = time.Now()
@@ -242,26 +259,29 @@ func (s *sink) close(arb *arbiter.Arbiter) error {
 	return nil
 }
 
-// A recording is a take that a channel writes.
+// A recording is the merge.TakeWriter for one take of a live channel. New messages go straight to the embedded
+// store.Recording. The other methods add the log, the statistics and the doubts (doubts.go).
 type recording struct {
 	Adapter
 	sink     *sink
 	log      *slog.Logger
 	released chan struct{} // is closed when the archive has closed it
 
-	ended, replaced bool
-	undecided       bool           // see noteUndecided
-	unreported      moldcast.Stamp // of the oldest discontinuity that is not reported yet, or 0
-	began           moldcast.Stamp
-	statsAt         moldcast.Instant
-	stats           []byte // as stored last
-	statsLines      int    // how many lines had delivered by then
-	lag             lag
+	ended      bool             // it has an End of Session
+	replaced   bool             // another take or session has followed it
+	undecided  bool             // packets wait for a decision; see noteUndecided
+	unreported moldcast.Stamp   // of the oldest discontinuity that is not reported yet, or 0
+	began      moldcast.Stamp   // when this process opened it
+	statsAt    moldcast.Instant // when storeStats last ran
+	stats      []byte           // the statistics that were stored last
+	statsLines int              // how many lines had delivered by then
+	lag        lag
 }
 
 func recordingOf(t *merge.Take) *recording { return t.Writer.(*recording) }
 
-// Compare reads old messages into the archive's cache in the background.
+// Compare compares with the stored messages. If they are not in memory, it reads them into the archive's cache in the
+// background, and returns merge.Pending. Only a channel that stops waits for them, up to stopReadWait.
 func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	for s := r.sink; ; time.Sleep(time.Millisecond) {
 		c, err := compare.Messages(r.View(), first, m, false)
@@ -271,7 +291,7 @@ func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match
 		if s.reading.CompareAndSwap(false, true) {
 			go r.read(first, m.Clone()) // The end of the channel does not wait for it.
 		}
-		if time.Since(s.stopping) > stopReadWait {
+		if time.Since(s.stopping) > stopReadWait { // That is always so while stopping is zero.
 			return merge.Pending
 		}
 	}
@@ -317,6 +337,7 @@ func (r *recording) SetCurrent(current bool) {
 	}
 }
 
+// Lose stores a gap that is no longer requested as a hole, with the most exact reason, and logs it.
 func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
 	hasVenue := len(r.sink.channel.cfg.Receiver.Venues) > 0
 	if r.sink.feed.Counts == feed.CountsArrivals {
@@ -361,7 +382,8 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 	return ""
 }
 
-// Close works in the background, because it waits for a sync.
+// Close stores the last state of t, which next continues unless it is nil. The store's recording is closed in the background,
+// because that waits for a sync.
 func (r *recording) Close(t, next *merge.Take) {
 	s := r.sink
 	if next != nil {

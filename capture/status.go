@@ -17,8 +17,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Status is a snapshot of a channel. It is an element of "channels" in /status
-// and in the stopped event.
+// Status is a snapshot of a channel, for the command status, the metrics and the console. It is an element of "channels" in
+// /status and in the stopped event, so its JSON is a stable interface.
+//
+// The loop of the channel takes the snapshot between two batches. What is slow to count is added afterwards; see withCounts.
 type Status struct {
 	Channel    string                 `json:"channel"`
 	Feed       feed.Properties        `json:"feed"`
@@ -63,7 +65,8 @@ type SenderStatus struct {
 	Line string     `json:"line"`
 }
 
-// Verdicts count what became of the messages. WrongSession counts datagrams.
+// Verdicts count what the arbiter has done with the received messages; they are unrelated to store.Verdict. WrongSession
+// counts datagrams.
 type Verdicts struct {
 	InOrder      uint64 `json:"in_order"`
 	Early        uint64 `json:"early"` // stored above a gap
@@ -80,7 +83,7 @@ type LineStatus struct {
 	Line       string     `json:"line"`
 	Addr       string     `json:"addr"`
 	State      string     `json:"state,omitempty"`
-	Standby    bool       `json:"standby,omitempty"` // It has that option.
+	Standby    bool       `json:"standby,omitempty"` // see Line.Standby
 	LastPacket *time.Time `json:"last_packet,omitempty"`
 	measure.LineCounters
 
@@ -295,6 +298,7 @@ func (s *SessionStatus) count() {
 	}
 }
 
+// status takes the snapshot. It must run on the goroutine of Run.
 func (c *Channel) status(measured *measure.LineTotals) Status {
 	now, arb := c.clock.Now(), c.receiver.Arbiter
 	st := Status{
@@ -345,7 +349,7 @@ func (c *Channel) status(measured *measure.LineTotals) Status {
 	return st
 }
 
-// lineStatus also extends measured to the lines that have delivered nothing.
+// lineStatus describes each configured line. It appends an empty entry to measured for each line that has delivered nothing.
 func (c *Channel) lineStatus(measured *measure.LineTotals) (lines []LineStatus) {
 	for i, addr := range c.Lines() {
 		if i == len(measured.Lines) {

@@ -10,8 +10,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Storage describes the archive of a channel. The channels of a process share
-// one journal, so they report the same bytes and journals.
+// Storage is the part of a Status that says whether received messages reach the disk, and else what the operator can do. The
+// channels of a process share one journal, so they report the same bytes and journals.
 type Storage struct {
 	State        string     `json:"state"`
 	Since        *time.Time `json:"since,omitempty"`
@@ -56,7 +56,7 @@ func advice(err error) string {
 	return "remove the cause of the error"
 }
 
-// storage returns the state of the archive.
+// storage returns the state of the archive. Of several faults, it reports the most severe one.
 func (s *sink) storage() Storage {
 	h := s.archive.Health()
 	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}

@@ -7,8 +7,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// CurrentTake returns the highest take of a session that is current, or else the
-// highest one. It ignores the void ones. Its Take is 0 if there is none.
+// This file finds the stored take that new packets of a session should continue. A session has several takes (recordings) if
+// its sender has restarted under the same name. A later take supersedes an earlier one, but the highest number need not be the
+// current take, because an import or a repair may add an old one afterwards.
+
+// CurrentTake returns the highest take of a session that is not superseded, or else the highest one. It ignores void takes,
+// such as deleted ones. The Take of the result is 0 if there is none.
 func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Ref, error) {
 	v, err := currentView(a, channel, s)
 	if v == nil {
@@ -40,8 +44,8 @@ func currentView(a *store.Archive, channel string, s moldcast.Session) (highest 
 	return highest, nil
 }
 
-// newestTake returns the current take of the session of a feed whose name sorts
-// last in a channel. It is nil if the channel has no recording of that feed.
+// newestTake returns the current take of the latest session of a feed in a channel, or nil. It serves feeds without session
+// names, whose sessions are named after their dates, so that the latest one sorts last.
 func newestTake(a *store.Archive, channel string, f moldcast.Feed) (*store.View, error) {
 	refs, err := a.Refs(channel)
 	if err != nil {

@@ -14,11 +14,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A unitState remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
+// Some venues divide a channel into units, each with its own sequence numbers. If one unit stops, the others keep the lines
+// alive, and no gap shows the loss. This file finds such a silent unit for the rules in rules.go.
+//
+// A unit should send if it was received since the trading hours began, or if it is expected. The key units lists the expected
+// ones. Without that key, they are those that the archive has of the last trading day.
+
+// unitState remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
 type unitState struct {
 	received map[string]receivedUnit // within the last day
 	expected atomic.Pointer[expectedUnits]
-	readFor  *hours.Calendar // of the expected ones
+	readFor  *hours.Calendar // the trading hours for which the expected units were read
 }
 
 type receivedUnit struct {
@@ -56,6 +62,7 @@ func (c check) findSilentUnits() []string {
 	})
 }
 
+// noteUnits updates the received units from the arbiter, and forgets those that have been silent for a day.
 func (c check) noteUnits() {
 	received := c.units.received
 	for id, at := range c.receiver.Arbiter.LastPackets {
@@ -78,7 +85,7 @@ func (c check) noteUnits() {
 	maps.DeleteFunc(received, func(_ string, u receivedUnit) bool { return !c.isRecent(u.last, time.Duration(oneDay)) })
 }
 
-// isLineOfSilentUnits reports whether they explain the silence of a line, because it has carried no other unit.
+// isLineOfSilentUnits reports whether the silent units explain the silence of a line, because it has carried no other unit.
 func (c check) isLineOfSilentUnits(line int) bool {
 	for name, u := range c.units.received {
 		if u.lines[line] && !slices.Contains(c.silentUnits, name) {
@@ -88,7 +95,8 @@ func (c check) isLineOfSilentUnits(line int) bool {
 	return len(c.silentUnits) > 0
 }
 
-// expectedUnits returns those that were read last. It reads them again in the background on each date, and for other hours.
+// expectedUnits returns the expected units as they were last read. They come from the disk, so it reads them again in the
+// background when the date or the trading hours have changed.
 func (c *Channel) expectedUnits() []string {
 	known, calendar := c.units.expected.Load(), c.calendar.Load()
 	if now := c.clock.Wall(); now >= known.until || calendar != c.units.readFor {
@@ -99,7 +107,7 @@ func (c *Channel) expectedUnits() []string {
 	return known.names
 }
 
-// readExpectedUnits follows the running configuration, as the other rules do.
+// readExpectedUnits uses the trading hours of the running configuration, as the other rules do, and not the stored ones.
 func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 	cs := store.Calendars{Now: now.Time().Local(), Given: store.Hours{Default: *c.calendar.Load()}}
 	h := cs.Of(c.Name())
@@ -114,6 +122,6 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)}
 	}
 	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)
-	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // These may be new today.
+	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // The units that were received today before this process started.
 	return &expectedUnits{append(names, beforeRestart...), moldcast.StampOf(today.End)}
 }
