@@ -14,14 +14,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// acceptPause follows a failure, such as too many open files.
+// acceptPause is the pause after a failed accept, so that an error such as too many open files causes no busy loop.
 const acceptPause = 100 * time.Millisecond
 
 // An Acceptor accepts the TCP connections of a server, whatever its protocol is.
 type Acceptor struct {
 	Listener net.Listener
 	Access   *Access
-	Limit    int // of connections that are served at one time
+	Limit    int // the most connections that are served at one time
 	Log      *slog.Logger
 
 	// Serve gets a goroutine for each connection, and a number that rises with each.
@@ -58,6 +58,7 @@ func (a Acceptor) Run(ctx context.Context) error {
 	}
 }
 
+// admit serves conn in a new goroutine, or refuses it if its network is not allowed or the limit is reached.
 func (a Acceptor) admit(ctx context.Context, served *errgroup.Group, conn net.Conn, number int) {
 	serve := func() error {
 		a.Serve(ctx, conn, number)

@@ -16,7 +16,7 @@ type Access struct {
 
 	mu       sync.Mutex
 	allow    []netip.Prefix
-	admitted map[net.Conn]*recovery.Login // The login is nil until one has passed.
+	admitted map[net.Conn]*recovery.Login // The value is nil until the connection has logged in.
 }
 
 // NewAccess admits the networks as admit.Allowed does. Without users, it accepts every login.
@@ -49,7 +49,8 @@ func (a *Access) Leave(conn net.Conn) {
 	delete(a.admitted, conn)
 }
 
-// LogIn is Users.Check for a connection that has entered.
+// LogIn checks the login of a connection that has entered. It remembers an accepted login, so that Review can check it
+// again.
 func (a *Access) LogIn(conn net.Conn, login recovery.Login) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -60,8 +61,9 @@ func (a *Access) LogIn(conn net.Conn, login recovery.Login) error {
 	return err
 }
 
-// Review replaces the allowed networks, and closes each connection that would not be admitted now.
-// It returns the error of the file of users. Every connection with a login is then closed.
+// Review is called at a reload. It replaces the allowed networks, reads the users again, and closes each connection that
+// would not be admitted now. If the file of users cannot be read, it closes every connection that has logged in, and
+// returns the error.
 func (a *Access) Review(allow []netip.Prefix) (err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -17,15 +17,18 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// Catalog chooses the recording that answers for a session name. It implements
-// Sessions and Recordings, and it is safe for concurrent use. It lists the
-// recordings that the archive has loaded (see Follower), and loads others when they are named.
+// Catalog chooses the recording that answers a request or a login. A client names only a session, but the archive may hold
+// that name several times:
+//   - A sender that restarts may use the name and the numbers again. Each such run is a take with its own recording, and
+//     the current take answers. That is the highest one that is not marked as superseded.
+//   - Unrelated feeds use the same names. If several channels hold the name, none answers, because the client could get the
+//     messages of another feed.
 //
-// A name means its current take. If several channels hold the name, none answers,
-// because unrelated feeds use the same names.
+// Catalog implements Sessions and Recordings, and it is safe for concurrent use. It lists the recordings that a Follower
+// has loaded, and loads older ones when a client names them.
 type Catalog struct {
-	// Channels returns those that are served, or none for all. Captured returns those that this
-	// process captures. A node whose channels change replaces them before use. They must not wait.
+	// Channels returns the channels that are served; an empty list means all. Captured returns the channels that this process
+	// captures. A node whose channels can change replaces both functions before it uses the Catalog. They must not block.
 	Channels, Captured func() []string
 
 	archive *store.Archive
@@ -44,7 +47,8 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 	}
 }
 
-// Spelled loads and returns the recording of a name with any padding, or nil. If a spelling is ambiguous, no later one answers.
+// Spelled loads and returns the recording of a name, or nil. A client may pad the name in another way than the sender, so
+// each padding is tried. The first one that a served recording has decides, even if it is ambiguous and the result is nil.
 func (c *Catalog) Spelled(name moldcast.Session) *store.View {
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
@@ -85,12 +89,15 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 	return v.Ref().Session, recording{v, c}, true
 }
 
-// longestTake bounds the times of a client, so that one login cannot load all years.
+// longestTake bounds the period that a client can name, so that one login cannot load the recordings of all years.
 const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
 
-// Match implements Recordings. It considers the recordings of the same feed and unit,
-// which must also have the same name unless that is a date. It first chooses their
-// channel, and then the take that was received at the same time as the client's.
+// Match implements Recordings. Its client is usually another node that repairs its own recording t. Some feeds have no
+// session names, and two nodes may have named the same messages after different dates. So the name alone is not enough.
+//
+// The candidates have the client's feed and unit, and also its session name unless that is a date. Match first chooses
+// their channel: the one with the client's channel name, else the only one with the session, else the only one at all. In
+// that channel, it chooses the take whose time overlaps most with the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
@@ -110,7 +117,7 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 	ofFeed := onlyChannel(views, func(store.Ref) bool { return true })
 	channel := cmp.Or(ofSameChannel, withSession, ofFeed)
 	isCloser := func(v, other *store.View) bool { return overlap(v, t) >= overlap(other, t) }
-	for _, v := range bestOfEach(views, haveOneChannel, isCloser) {
+	for _, v := range bestOfEach(views, sameChannel, isCloser) {
 		if v.Ref().Channel == channel {
 			return v.Ref().Session, recording{v, c}, true
 		}
@@ -139,24 +146,25 @@ func (c *Catalog) List(ctx context.Context, q listing.Query) ([]*listing.Recordi
 // onlyChannel returns the channel of the views that match, or "" unless there is exactly one.
 func onlyChannel(views []*store.View, match func(store.Ref) bool) string {
 	matching := slices.DeleteFunc(slices.Clone(views), func(v *store.View) bool { return !match(v.Ref()) })
-	if channels := slices.CompactFunc(matching, haveOneChannel); len(channels) == 1 {
+	if channels := slices.CompactFunc(matching, sameChannel); len(channels) == 1 {
 		return channels[0].Ref().Channel
 	}
 	return ""
 }
 
-// overlap returns how long both were received. If it is negative, they were that far apart.
+// overlap returns for how long v and the client's take were received at the same time. A negative result is the time
+// between them.
 func overlap(v *store.View, t soup.Take) moldcast.Stamp {
 	a := v.Activity()
 	return min(a.LastTime, t.To) - max(a.FirstTime, t.From)
 }
 
-// Views lists the recordings that a request to their channel can name, and all others with a fault,
-// because Match may choose those. They are sorted by channel and session.
+// Views lists the recordings for the status, sorted by channel and session. These are the current take of each MoldUDP64
+// session, and all takes of other feeds. An earlier take is also listed if it has a fault, because Match may choose it.
 func (c *Catalog) Views() (listed []*store.View) {
 	served := c.served()
 	isCurrent := map[*store.View]bool{}
-	for _, v := range bestOfEach(served, haveOneSession, replaces) {
+	for _, v := range bestOfEach(served, sameSession, replacesTake) {
 		isCurrent[v] = true
 	}
 	for _, v := range served {
@@ -167,9 +175,11 @@ func (c *Catalog) Views() (listed []*store.View) {
 	return listed
 }
 
-// OfFeed lists the recordings that answer in the protocol of a venue. That is the current
-// one of each unit, or the current take of each session if requests name a session, as IEX's do.
-// A name SESSION[@TAKE] selects others. Without its suffix .UNIT, it means all units.
+// OfFeed lists the recordings that answer in the protocol of a venue. Without a name, that is the current recording of each
+// unit. If requests name a session, as IEX's do, it is the current take of each session.
+//
+// A name of the form SESSION[@TAKE] selects those recordings instead. If SESSION lacks its suffix .UNIT, it means all
+// units.
 func (c *Catalog) OfFeed(feed, name string) []*store.View {
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool { return v.Feed().Name != feed })
 	switch {
@@ -188,7 +198,8 @@ func hasName(r store.Ref, name string) bool {
 	return (session == r.Session.String() || session == date) && take == strconv.Itoa(r.Take)
 }
 
-// serves leaves out deleted recordings and those of strangers, so the catalog needs no other rule for them.
+// serves reports whether v is of a served channel. It also leaves out void recordings (deleted, redundant, or from an
+// unknown sender), so the rest of the catalog needs no rule for them.
 func (c *Catalog) serves(v *store.View) bool {
 	channels := c.Channels()
 	isSelected := len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
@@ -209,10 +220,10 @@ func (c *Catalog) named(name moldcast.Session) (current *store.View) {
 		case !c.serves(v):
 		case current == nil:
 			current = v
-		case !haveOneChannel(v, current):
+		case !sameChannel(v, current):
 			c.warnAmbiguous(current, v)
 			return nil
-		case replaces(v, current):
+		case replacesTake(v, current):
 			current = v
 		}
 	}
@@ -231,13 +242,13 @@ func (c *Catalog) Current(channel string) *store.View {
 
 // currentSessions returns the recording that was written last on each channel.
 func currentSessions(sorted []*store.View) []*store.View {
-	return bestOfEach(currentTakes(sorted), haveOneChannel, isNewer)
+	return bestOfEach(currentTakes(sorted), sameChannel, isNewer)
 }
 
 // currentTakes returns one take of each session: the highest that is not superseded, or else the
 // highest. It leaves out line copies, and recordings that are so new that their feed is not stored yet.
 func currentTakes(sorted []*store.View) []*store.View {
-	takes := bestOfEach(sorted, haveOneSession, replaces)
+	takes := bestOfEach(sorted, sameSession, replacesTake)
 	return slices.DeleteFunc(takes, func(v *store.View) bool { return v.Activity().Blank || v.Feed().LineCopy })
 }
 
@@ -254,32 +265,35 @@ func bestOfEach(views []*store.View, haveOneGroup, isBetter func(v, other *store
 	return best
 }
 
-func haveOneChannel(v, other *store.View) bool { return v.Ref().Channel == other.Ref().Channel }
+func sameChannel(v, other *store.View) bool { return v.Ref().Channel == other.Ref().Channel }
 
-func haveOneSession(v, other *store.View) bool {
-	return haveOneChannel(v, other) && v.Ref().Session == other.Ref().Session
+func sameSession(v, other *store.View) bool {
+	return sameChannel(v, other) && v.Ref().Session == other.Ref().Session
 }
 
-// isNewer compares two sessions of one channel.
+// isNewer reports whether v is a better choice than other as the current session of their channel. A session that is being
+// written wins over one that is not, and then the later last message decides.
 func isNewer(v, other *store.View) bool {
 	a, b := v.Activity(), other.Activity()
-	// A session without messages has only just begun. It waits until the other one has stopped.
-	switch bothGrow := a.Writing && rank(a) == rank(b); {
+	// A session without messages has only just begun. It becomes current once the other one has stopped.
+	switch bothGrow := a.Writing && writerRank(a) == writerRank(b); {
 	case bothGrow && a.LastTime == 0:
 		return hasStopped(other)
 	case bothGrow && b.LastTime == 0:
 		return !hasStopped(v)
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.LastTime, b.LastTime)) > 0
+	return cmp.Or(cmp.Compare(writerRank(a), writerRank(b)), cmp.Compare(a.LastTime, b.LastTime)) > 0
 }
 
+// hasStopped reports whether a session has ended, or has had no message for 10 s.
 func hasStopped(v *store.View) bool {
 	const pause = 10 * time.Second
 	_, ended := v.Ended()
 	return ended || v.Archive().Now().Sub(v.Activity().LastTime.Time()) > pause
 }
 
-func rank(a store.Activity) int {
+// writerRank is highest if this process writes the recording, and lowest if no process does.
+func writerRank(a store.Activity) int {
 	switch {
 	case a.Local:
 		return 2
@@ -289,9 +303,9 @@ func rank(a store.Activity) int {
 	return 0
 }
 
-// replaces reports whether a higher take answers in place of a lower one.
-func replaces(higher, lower *store.View) bool {
-	_, head := higher.Bounds() // An empty take may be so new that its mark is not stored yet.
+// replacesTake reports whether a higher take answers in place of a lower one.
+func replacesTake(higher, lower *store.View) bool {
+	_, head := higher.Bounds() // An empty take may be so new that it is not yet marked as superseded.
 	return lower.Activity().Superseded || head > 0 && !higher.Activity().Superseded
 }
 
@@ -327,12 +341,13 @@ type recording struct {
 	catalog *Catalog
 }
 
+// Growing implements Recording.
 func (r recording) Growing() bool {
 	if r.Activity().Writing {
 		return true
 	}
-	// A restarted capture opens its session only when a packet arrives. It will
-	// then request what is missing.
+	// A restarted capture opens its session only when a packet arrives, and then requests what is missing.
+	// So the current session of a captured channel can still grow, although nobody writes it now.
 	_, ended := r.Ended()
 	return !ended && slices.ContainsFunc(r.catalog.Captured(), r.InChannel) && r.catalog.Current(r.Ref().Channel) == r.View
 }

@@ -16,7 +16,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
-// SoupBinTCP sends a user and a password in clear text, so only TLS protects them.
+// This file reads the files with logins and TLS certificates. It also has the client's end of a recovery stream's
+// connection, StreamClient, which follows the same rules for logins as the server. The server's list of users is in
+// users.go.
+
+// These are the sizes of the fields in a SoupBinTCP login. It is sent in clear text, so only TLS protects it.
 const (
 	maxUser     = 6
 	maxPassword = 10
@@ -146,7 +150,7 @@ func checkClientLogin(user, password string) error {
 func checkLogin(user, password string) error {
 	switch {
 	case user == "" || len(user) > maxUser:
-		return fmt.Errorf("the user has %d characters; want 1 to %d", len(user), maxUser) // It may be a misplaced password.
+		return fmt.Errorf("the user has %d characters; want 1 to %d", len(user), maxUser) // The user is not shown, because it may be a password.
 	case len(password) > maxPassword:
 		return fmt.Errorf("the password has %d characters; want at most %d", len(password), maxPassword)
 	case strings.HasSuffix(user, soup.SnapshotMark):

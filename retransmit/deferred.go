@@ -16,6 +16,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
+// One goroutine of a Server answers all requests from memory, and must never wait. This file handles the requests that it
+// cannot answer at once: their messages are on the disk, or they are missing and a capture may still fetch them from its
+// own sources (Upstream).
+//
+// Each such request becomes a job with its own goroutine. The number of jobs is bounded, a repeated request gets no second
+// job, and jobs that need the same block share one disk read.
+
 // Upstream fetches messages that clients request and the archive lacks.
 type Upstream interface {
 	// Want reports a range in a hole or below the first message. It must not
@@ -24,11 +31,11 @@ type Upstream interface {
 }
 
 const (
-	diskReads   = 4    // at the same time, unless there are more cores
-	maxDeferred = 1024 // At 1 ms per read, all finish before a receiver's slowest retry.
+	diskReads   = 4    // The most reads at one time, unless Config.Cores is higher.
+	maxDeferred = 1024 // The most jobs. At 1 ms per read, all finish before a receiver's slowest retry.
 
 	// These limits keep clients from flooding the venue through Upstream.
-	wantEvery = 50 * time.Millisecond // for the same range
+	wantEvery = 50 * time.Millisecond // the least time between two requests for the same range
 	wantRate  = 200                   // ranges a second
 
 	wantFor = 250 * time.Millisecond // A request waits about this long for Upstream.
@@ -43,11 +50,12 @@ type deferred struct {
 	requests map[request]bool // The mutex of the Server guards it.
 
 	// Only the goroutine of Run uses these.
-	wants  *rate.Limiter
-	wanted []wanted // within wantEvery; wants bounds their number
+	upstreamRate *rate.Limiter
+	recent       []upstreamRequest // those within wantEvery; upstreamRate bounds their number
 }
 
-type wanted struct {
+// An upstreamRequest is a range that was passed to Upstream.
+type upstreamRequest struct {
 	session moldcast.Session
 	seqs    moldcast.Range
 	at      moldcast.Instant
@@ -56,7 +64,7 @@ type wanted struct {
 func newDeferred(cores int) deferred {
 	return deferred{
 		disk: semaphore.NewWeighted(int64(max(diskReads, cores))), requests: map[request]bool{},
-		wants: rate.NewLimiter(wantRate, wantRate/4),
+		upstreamRate: rate.NewLimiter(wantRate, wantRate/4),
 	}
 }
 
@@ -64,7 +72,7 @@ func newDeferred(cores int) deferred {
 // request wait if that can help, and otherwise counts it as unanswered.
 func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) {
 	now := s.cfg.Clock.Now()
-	isWanted := o.isMissing() && s.cfg.Upstream != nil && s.want(now, r, v)
+	isWanted := o.isMissing() && s.cfg.Upstream != nil && s.requestUpstream(now, r, v)
 	if o.why == onDisk || isWanted {
 		why := s.reserve(r)
 		if why == NoReason {
@@ -79,9 +87,9 @@ func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) 
 
 func (o outcome) isMissing() bool { return o.why == Missing || o.why == BelowFirst }
 
-// want passes the missing start of r to Upstream. It reports whether Upstream
-// has been given that range within wantEvery.
-func (s *Server) want(now moldcast.Instant, r request, v View) bool {
+// requestUpstream passes the missing start of r to Upstream, unless that range is pruned or the rate is exceeded. It
+// reports whether Upstream has received the range now or within wantEvery, so that it is worth waiting for.
+func (s *Server) requestUpstream(now moldcast.Instant, r request, v View) bool {
 	d, missing := &s.deferred, r.Range()
 	if first, _ := v.Bounds(); r.First < first {
 		missing.Next = min(missing.Next, first)
@@ -93,16 +101,16 @@ func (s *Server) want(now moldcast.Instant, r request, v View) bool {
 		}
 		missing.Next = min(missing.Next, h.Hole.Range.Next)
 	}
-	d.wanted = slices.DeleteFunc(d.wanted, func(w wanted) bool { return time.Duration(now-w.at) >= wantEvery })
-	for _, w := range d.wanted {
+	d.recent = slices.DeleteFunc(d.recent, func(w upstreamRequest) bool { return time.Duration(now-w.at) >= wantEvery })
+	for _, w := range d.recent {
 		if w.session == r.Session && w.seqs.Intersect(missing) == missing {
 			return true
 		}
 	}
-	if !d.wants.Allow() {
+	if !d.upstreamRate.Allow() {
 		return false
 	}
-	d.wanted = append(d.wanted, wanted{r.Session, missing, now})
+	d.recent = append(d.recent, upstreamRequest{r.Session, missing, now})
 	s.cfg.Upstream.Want(r.Session, missing)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,8 +141,10 @@ type job struct {
 	out    [1]mcast.Datagram
 }
 
+// attempt tries to build the answer. It reads the disk only if cold is set.
 func (j *job) attempt(cold bool) { j.outcome = j.server.answer(&j.out[0], j.request, j.view, cold) }
 
+// run loads the session if necessary, waits for missing messages with growing pauses, reads the disk, and sends the answer.
 func (j *job) run(ctx context.Context) {
 	s := j.server
 	wasMissing := j.isMissing()

@@ -12,13 +12,14 @@ import (
 
 const refreshEvery = 100 * time.Millisecond
 
-// Follower loads the newest recordings of an archive, and follows what other processes change. One
-// Follower is enough for all catalogs of the archive.
+// A Follower keeps a server's view of an archive up to date. Another process may capture, import or prune there, so the
+// Follower loads the newest recordings, and looks for changes ten times a second. One Follower is enough for all catalogs
+// of the archive.
 type Follower struct {
-	archive *store.Archive
-	log     *slog.Logger
-	loaded  chan struct{}
-	problem atomic.Value // a string
+	archive   *store.Archive
+	log       *slog.Logger
+	loaded    chan struct{}
+	lastError atomic.Value // a string; empty after a successful refresh
 }
 
 // NewFollower returns a Follower that does nothing until Run.
@@ -40,7 +41,7 @@ func (f *Follower) refresh() {
 	if err := f.archive.Follow(); err != nil {
 		problem = err.Error()
 	}
-	if f.problem.Swap(problem) != problem && problem != "" {
+	if f.lastError.Swap(problem) != problem && problem != "" {
 		f.log.Error("archive cannot be read", "error", problem)
 	}
 }
@@ -56,6 +57,6 @@ func (f *Follower) WaitLoaded(ctx context.Context) {
 
 // Problem says why the last refresh failed. It is empty after a success.
 func (f *Follower) Problem() string {
-	problem, _ := f.problem.Load().(string)
+	problem, _ := f.lastError.Load().(string)
 	return problem
 }

@@ -16,9 +16,12 @@ type Exchange struct {
 	Next       moldcast.Seq
 }
 
-// A RequestHook sees each Exchange before the answer is sent. If it returns false, the answer
-// is lost as if on the network; a snapshot is never lost. It must be safe for concurrent use.
-// The answer waits for it, and so may later ones.
+// A RequestHook lets the owner of a server observe and disturb its answers. A replay uses it to learn what its clients
+// request, and a conformance scenario also to lose answers on purpose.
+//
+// The hook sees each Exchange before the answer is sent. If it returns false, the answer is dropped as if the network had
+// lost it; a snapshot is never dropped. The hook must be safe for concurrent use. The answer waits for it, and later ones
+// may too.
 type RequestHook func(Exchange) (send bool)
 
 // Permits calls w. A nil RequestHook permits every answer.

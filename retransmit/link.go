@@ -23,13 +23,17 @@ const (
 	lingerTime  = 2 * time.Second // A client has this long to read the last frames.
 	unsentBytes = 128 << 10       // bounds the kernel's memory for a client that does not read
 
-	// A stall is measured in several timeouts. A pause of this machine then
-	// counts as only one of them.
+	// The time of a stall is measured as four shorter timeouts in a row. If this machine pauses, only one of them expires, and
+	// the client is not blamed for the pause.
 	stallSlices = 4
 )
 
-// A link is the SoupBinTCP connection of a reader. Any goroutine may write to it
-// or end it. The first ending counts, and later writes do nothing.
+// A link is the SoupBinTCP connection of one client of a StreamServer. It handles the socket, while the type reader decides
+// what is sent.
+//
+// Several goroutines use a link: one sends messages, one sends heartbeats, and one receives. Any of them may find a reason
+// to end it, such as a hole, a timeout or a logout. The first ending becomes the cause of ctx, and later writes do nothing.
+// The method close then sends that ending's last frame, and gives the client time to read it.
 type link struct {
 	ctx      context.Context
 	end      func(*ending)
@@ -40,8 +44,8 @@ type link struct {
 	closed   chan struct{}
 	idle     *time.Timer // fires when a heartbeat is due
 
-	writing chan struct{} // a lock for whole frames
-	unsent  []byte        // the rest of a failed write, which may begin within a frame
+	writing chan struct{} // holds a token during a write, so that frames are not mixed
+	unsent  []byte        // the rest of a failed write, which close sends so that the last frame begins at a boundary
 }
 
 func newLink(s *StreamServer, conn net.Conn, stopping <-chan struct{}) *link {
@@ -57,7 +61,7 @@ func newLink(s *StreamServer, conn net.Conn, stopping <-chan struct{}) *link {
 	return l
 }
 
-// start begins to read from the client. A call of close must follow.
+// start begins to read from the client, and returns the channel on which its login arrives. A call of close must follow.
 func (l *link) start() <-chan *soup.Login {
 	logins := make(chan *soup.Login, 1)
 	context.AfterFunc(l.ctx, l.linger)
@@ -86,6 +90,7 @@ func (l *link) linger() {
 	time.AfterFunc(lingerTime, func() { socket.Close() })
 }
 
+// receive reads the login and then the client's heartbeats, until the client leaves, falls silent or breaks the protocol.
 func (l *link) receive(logins chan<- *soup.Login) *ending {
 	var err error
 	_ = l.conn.SetReadDeadline(time.Now().Add(soup.LoginTimeout)) // It includes the TLS handshake.
@@ -108,7 +113,7 @@ func (l *link) receive(logins chan<- *soup.Login) *ending {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return timeout
 	case errors.Is(err, soup.ErrProtocol), errors.As(err, new(tls.RecordHeaderError)):
-		return explained(StreamProtocol, slog.LevelWarn, err.Error())
+		return explainedEnding(StreamProtocol, slog.LevelWarn, err.Error())
 	}
 	return &ending{why: StreamLost, detail: err.Error()}
 }
@@ -125,7 +130,7 @@ func (l *link) write(frames []byte) bool {
 	l.idle.Reset(soup.Beat)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		l.unsent = slices.Clone(frames[n:])
-		l.end(explained(StreamStalled, slog.LevelWarn, "the client read nothing for "+l.socket.stall.String()))
+		l.end(explainedEnding(StreamStalled, slog.LevelWarn, "the client read nothing for "+l.socket.stall.String()))
 	} else if err != nil {
 		l.end(&ending{why: StreamLost, detail: err.Error()})
 	}
@@ -141,6 +146,7 @@ func (l *link) waitIdle() bool {
 	return l.ctx.Err() == nil
 }
 
+// ending returns why the link has ended. It must have ended.
 func (l *link) ending() *ending { return context.Cause(l.ctx).(*ending) }
 
 // close sends the last frame of an ended link, and waits for the client to close.

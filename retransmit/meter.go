@@ -12,8 +12,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// A Meter has the rates and the counters of one request server, whatever its
-// protocol is. It is safe for concurrent use.
+// A Meter applies the rate limits of one request server, and keeps its counters. The MoldUDP64 server and the servers of
+// package venue all use it, so they have the same limits and the same status. It is safe for concurrent use.
+//
+// The limits are token buckets of package admit. A request costs one token before it is answered, which covers 1,500 bytes.
+// A larger answer pays for the rest afterwards. A datagram over the limit is refused (Admit); a request on a connection
+// waits (Pay).
 type Meter struct {
 	addr  netip.AddrPort
 	clock mcast.Clock
@@ -22,7 +26,7 @@ type Meter struct {
 	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
 	limits   admit.Config
 	admitter *admit.Admitter
-	census   census
+	clients  clientTable
 	stats    Stats
 }
 
@@ -30,7 +34,7 @@ type Meter struct {
 func NewMeter(addr netip.AddrPort, limits admit.Config, clock mcast.Clock, log *slog.Logger) *Meter {
 	return &Meter{
 		addr: addr, limits: limits, clock: clock, log: newRareLog(log, int(Reasons)),
-		admitter: admit.New(limits), census: newCensus(),
+		admitter: admit.New(limits), clients: newClientTable(),
 	}
 }
 
@@ -51,7 +55,7 @@ func (m *Meter) Addr() netip.AddrPort { return m.addr }
 func (m *Meter) Stats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.stats.Clients = m.census.clients.Len()
+	m.stats.Clients = m.clients.byAddr.Len()
 	return m.stats
 }
 
@@ -92,7 +96,7 @@ func (m *Meter) Streamed(client netip.Addr, messages, bytes int) {
 func (m *Meter) countSent(client netip.Addr, messages, bytes int) {
 	m.stats.Messages += uint64(messages)
 	m.stats.Bytes += uint64(bytes)
-	m.census.of(client).Bytes += uint64(bytes)
+	m.clients.of(client).Bytes += uint64(bytes)
 }
 
 // Count counts a request, which was answered if why is NoReason. An invalid request is zero.
@@ -100,8 +104,8 @@ func (m *Meter) Count(from netip.Addr, r moldcast.Request, why Reason) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stats.Requests++
-	client := m.census.of(from)
-	client.requested(m.clock.Now(), r)
+	client := m.clients.of(from)
+	client.countRequest(m.clock.Now(), r)
 	if why == NoReason {
 		m.stats.Answered++
 		client.Answered++

@@ -18,7 +18,8 @@ import (
 // gapPoll is how often a reader checks whether missing messages have arrived.
 const gapPoll = 250 * time.Millisecond
 
-// An ending is the error that ends a connection.
+// An ending says why a connection ends, what the client is sent last, and what is logged. It is an error, so that it can be
+// the cause of a context.
 type ending struct {
 	why    StreamEnd
 	frame  []byte     // the last frame for the client, or nil
@@ -28,13 +29,14 @@ type ending struct {
 
 func (e *ending) Error() string { return strings.TrimSuffix(e.why.String()+": "+e.detail, ": ") }
 
-// explained returns an ending whose reason is sent to the client.
-func explained(why StreamEnd, level slog.Level, text string) *ending {
+// explainedEnding returns an ending whose reason is sent to the client.
+func explainedEnding(why StreamEnd, level slog.Level, text string) *ending {
 	return &ending{why, soup.AppendDebug(nil, text), level, text}
 }
 
-// unreadable sends only text to the client, because the error may contain paths.
-func unreadable(text string, err error) *ending {
+// unreadableEnding returns the ending for an error of the archive. The client gets only text, because err may contain
+// paths.
+func unreadableEnding(text string, err error) *ending {
 	return &ending{StreamFailed, soup.AppendDebug(nil, text), slog.LevelError, err.Error()}
 }
 
@@ -43,14 +45,20 @@ var (
 	endNotAllowed   = &ending{StreamNotAllowed, notAuthorised, slog.LevelWarn, "the client is outside the allowed networks; add its network to the key allow"}
 	endUnauthorised = &ending{StreamUnauthorised, notAuthorised, slog.LevelWarn, "wrong user or password, or too many attempts"}
 	endRejected     = &ending{why: StreamRejected, frame: soup.AppendRejected(nil, soup.SessionNotAvailable)}
-	endFull         = explained(StreamFull, slog.LevelWarn, "no room for another reader; try again later")
-	endNoLogin      = explained(StreamNoLogin, slog.LevelDebug, "no login was received in time")
-	endSilent       = explained(StreamSilent, slog.LevelDebug, "no heartbeat was received in time")
-	endMoved        = explained(StreamMoved, slog.LevelDebug, "another take of the session is now current; log in again")
-	endStopped      = explained(StreamStopped, slog.LevelDebug, "the server is stopping")
+	endFull         = explainedEnding(StreamFull, slog.LevelWarn, "no room for another reader; try again later")
+	endNoLogin      = explainedEnding(StreamNoLogin, slog.LevelDebug, "no login was received in time")
+	endSilent       = explainedEnding(StreamSilent, slog.LevelDebug, "no heartbeat was received in time")
+	endMoved        = explainedEnding(StreamMoved, slog.LevelDebug, "another take of the session is now current; log in again")
+	endStopped      = explainedEnding(StreamStopped, slog.LevelDebug, "the server is stopping")
 )
 
-// A reader is one client of a StreamServer. The goroutine of run owns it.
+// A reader is the server's state for one client of a recovery stream. It checks the login, finds the recording, and sends
+// an optional snapshot, the stored messages and then the live ones.
+//
+// Nothing is queued for a reader. It only has a position, info.Next, and each step sends the messages from there. A stream
+// never skips a message: the reader waits at a gap that a capture may still fill, and ends the stream at a permanent hole.
+//
+// The goroutine of run owns the reader.
 type reader struct {
 	*link
 	server    *StreamServer
@@ -58,12 +66,12 @@ type reader struct {
 	session   moldcast.Session // the client's name for the recording
 	chunk     *chunk
 	offset    int            // of the next message in chunk
-	unchecked moldcast.Range // that was announced last
+	unchecked moldcast.Range // the possible restarts that were last announced to the client
 
 	// The owner changes these only under the mutex of the server.
 	info   ReaderInfo
-	feed   *feed // nil before the login
-	ticket int   // in the queue for the disk, or 0
+	shared *sharedRecording // nil before the login
+	ticket int              // its number in the queue for the disk, or 0 if it is not waiting
 }
 
 func (r *reader) describe() (info ReaderInfo) {
@@ -74,8 +82,8 @@ func (r *reader) describe() (info ReaderInfo) {
 			info.State = ReaderWaiting
 			info.Place = max(1, s.stats.Waiting-(s.tickets-r.ticket))
 		}
-		if info.Next != 0 && info.Next < r.feed.head {
-			info.Lag = uint64(r.feed.head - info.Next)
+		if info.Next != 0 && info.Next < r.shared.head {
+			info.Lag = uint64(r.shared.head - info.Next)
 		}
 	})
 	info.Since = r.since.UTC()
@@ -99,7 +107,7 @@ func (r *reader) serve(l *soup.Login) {
 	s := r.server
 	s.locked(func() { r.info.User = l.Name() })
 	if s.Access.LogIn(r.socket.Conn, recovery.Login{User: l.Name(), Password: l.Password}) != nil {
-		_ = mcast.Sleep(r.ctx, denyAfter)
+		_ = mcast.Sleep(r.ctx, denyAfter) // The delay slows down the guessing of passwords.
 		r.end(endUnauthorised)
 		return
 	}
@@ -113,7 +121,7 @@ func (r *reader) serve(l *soup.Login) {
 		return
 	}
 	s.locked(func() {
-		r.feed = s.join(name, feedKey{rec, l.WantsPackets(), l.Times})
+		r.shared = s.join(name, sharedKey{rec, l.WantsPackets(), l.Times})
 		r.info.Session = name
 	})
 	r.session = name
@@ -130,11 +138,12 @@ func (r *reader) serve(l *soup.Login) {
 	}
 }
 
-// list returns the ending that answers a query.
+// list answers a peer that asks which recordings this node has. The list is the last frame of the connection, so it is
+// returned as an ending.
 func (r *reader) list(query string) *ending {
 	var q listing.Query
 	if err := json.Unmarshal([]byte(query), &q); err != nil {
-		return explained(StreamProtocol, slog.LevelWarn, "the query of a list is invalid")
+		return explainedEnding(StreamProtocol, slog.LevelWarn, "the query of a list is invalid")
 	}
 	var list []*listing.Recording
 	err := r.fromDisk(func() (err error) {
@@ -142,12 +151,13 @@ func (r *reader) list(query string) *ending {
 		return err
 	})
 	if err != nil {
-		return unreadable("the archive cannot be listed", err)
+		return unreadableEnding("the archive cannot be listed", err)
 	}
 	text, _ := json.Marshal(append([]*listing.Recording{}, list...)) // All fields can be encoded.
 	return &ending{why: StreamComplete, frame: soup.AppendList(nil, text)}
 }
 
+// find returns the recording that a login means.
 func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {
 	if l.WantsPackets() {
 		return s.cfg.Recordings.Match(l.Session, l.Take)
@@ -164,15 +174,15 @@ func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {
 // firstAvailable returns the lowest sequence from q on that is not lost, but at
 // most the head. A q of 0 means the newest message.
 func (r *reader) firstAvailable(q moldcast.Seq) moldcast.Seq {
-	end, _ := r.feed.rec.Ended()
-	first, head := r.feed.rec.Bounds()
+	end, _ := r.shared.rec.Ended()
+	first, head := r.shared.rec.Bounds()
 	if q == 0 && head > first {
 		q = head - 1
 	}
 	head = max(head, end, 1)
 	for q = max(q, first, 1); q < head; {
 		hole, lost := r.holeAt(q, r.fromArchive(func(cold bool) error {
-			_, _, err := r.feed.rec.Append(nil, q, 1, 1, cold)
+			_, _, err := r.shared.rec.Append(nil, q, 1, 1, cold)
 			return err
 		}))
 		if !lost {
@@ -183,13 +193,14 @@ func (r *reader) firstAvailable(q moldcast.Seq) moldcast.Seq {
 	return head
 }
 
-// holeAt interprets the error of a read at q. The range is empty for other errors.
+// holeAt interprets the error of a read at q. If it reports a hole, missing is the rest of that hole from q on; otherwise
+// missing is empty. lost is false if a capture may still store these messages.
 func (r *reader) holeAt(q moldcast.Seq, err error) (missing moldcast.Range, lost bool) {
 	h, ok := errors.AsType[*moldcast.HoleError](err)
 	if !ok || h.Hole.Range.Next <= q {
 		return missing, false
 	}
-	return moldcast.Range{First: q, Next: h.Hole.Range.Next}, h.Hole.Reason != moldcast.NotCaptured || !r.feed.rec.Growing()
+	return moldcast.Range{First: q, Next: h.Hole.Range.Next}, h.Hole.Reason != moldcast.NotCaptured || !r.shared.rec.Growing()
 }
 
 // accept accepts the login and starts the heartbeats.
@@ -213,8 +224,8 @@ func (r *reader) accept(first moldcast.Seq) {
 // step sends the next messages, waits for them, or ends the stream.
 func (r *reader) step() {
 	s := r.server
-	var f feed
-	s.locked(func() { f = *r.feed })
+	var f sharedRecording
+	s.locked(func() { f = *r.shared })
 	switch {
 	case r.info.Next < f.head:
 		r.sendMessages(f.moved)
@@ -229,8 +240,8 @@ func (r *reader) step() {
 		case <-r.ctx.Done():
 		case <-r.stopping: // The capture may have stored more since the last poll.
 			s.locked(func() {
-				s.poll(r.feed)
-				if r.feed.progress == f.progress {
+				s.poll(r.shared)
+				if r.shared.progress == f.progress {
 					r.end(endStopped)
 				}
 			})
@@ -238,6 +249,8 @@ func (r *reader) step() {
 	}
 }
 
+// sendMessages sends the next chunk, or deals with the reason why it cannot be read. moved says that another take is now
+// current.
 func (r *reader) sendMessages(moved bool) {
 	s := r.server
 	c, err := r.nextFrames()
@@ -254,12 +267,12 @@ func (r *reader) sendMessages(moved bool) {
 			})
 		}
 	case missing.Empty():
-		r.end(unreadable("the archive cannot be read", err))
+		r.end(unreadableEnding("the archive cannot be read", err))
 	case moved: // After a hole, the client would continue in the other take.
 		r.end(endMoved)
 	case lost:
 		r.end(&ending{why: StreamHole, frame: soup.AppendHole(nil, missing)})
-	case r.info.State != ReaderGap:
+	case r.info.State != ReaderGap: // The gap may still be filled. It is announced once, and then polled.
 		s.locked(func() { r.info.State = ReaderGap })
 		r.write(soup.AppendGap(nil, missing))
 	default:
@@ -267,10 +280,11 @@ func (r *reader) sendMessages(moved bool) {
 	}
 }
 
-// announceDiscontinuities precedes messages that have been read. A client must not take them
-// for a proof if they are in doubt here.
+// announceDiscontinuities tells the client where the sender may have restarted within messages. Otherwise the client would
+// take the unbroken stream as proof that there was no restart. It is called after the messages are read, because the
+// archive stores a discontinuity before its messages, and before they are sent.
 func (r *reader) announceDiscontinuities(messages moldcast.Range) {
-	if unchecked := r.feed.rec.DiscontinuitiesIn(messages); unchecked != r.unchecked {
+	if unchecked := r.shared.rec.DiscontinuitiesIn(messages); unchecked != r.unchecked {
 		r.unchecked = unchecked
 		r.write(soup.AppendUnchecked(nil, unchecked))
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file describes the servers and the served recordings for a node's /status. A process may have one server for each
+// channel, so the reports are sums. Scripts rely on the JSON names.
+
 const reportedClients = 100
 
 // Servers are the request servers of one process.

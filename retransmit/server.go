@@ -19,8 +19,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Held reads the messages of one take. It must be safe for concurrent use.
-type Held interface {
+// A MessageReader reads the messages of one take, which is one run of a session's numbers between restarts of the sender.
+// It must be safe for concurrent use.
+type MessageReader interface {
 	// Bounds returns the first sequence and one past the highest that may be served.
 	Bounds() (first, head moldcast.Seq)
 
@@ -31,7 +32,7 @@ type Held interface {
 
 // View is a take from which requests are answered.
 type View interface {
-	Held
+	MessageReader
 
 	// UpToDiscontinuity has the contract of store.View.UpToDiscontinuity.
 	UpToDiscontinuity(r moldcast.Range) moldcast.Range
@@ -78,8 +79,11 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// Server answers requests. One goroutine answers from memory, without waiting
-// or allocating. A request that must wait gets a goroutine of its own.
+// Server answers MoldUDP64 retransmission requests over UDP, each with at most one packet.
+//
+// Most requests are for messages that were sent a moment ago, and their clients are stalled until the answer arrives. So
+// one goroutine answers from memory, without waiting or allocating. A request that needs the disk or an upstream server
+// gets a goroutine of its own (deferred.go), and delays no other.
 type Server struct {
 	*Meter
 	cfg      Config
@@ -102,7 +106,8 @@ func (s *Server) Review(limits admit.Config) error {
 	return nil
 }
 
-// ShareWork is like StreamServer.ShareWork.
+// ShareWork makes s share the limit on disk reads with another server. Otherwise the reads would grow with the channels of
+// a node. Call it before Run.
 func (s *Server) ShareWork(other *Server) { s.deferred.disk = other.deferred.disk }
 
 // Stats returns the counters. Any goroutine may call it.
@@ -110,7 +115,7 @@ func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stats.Pending = len(s.deferred.requests)
-	s.stats.Clients = s.census.clients.Len()
+	s.stats.Clients = s.clients.byAddr.Len()
 	return s.stats
 }
 
@@ -156,14 +161,14 @@ func (s *Server) Start() (stop func() error) {
 	})
 }
 
-// A request is comparable, and it has everything that addresses its answer.
+// A request has everything that addresses its answer. It is comparable, so that a repeated request can be recognised.
 type request struct {
 	moldcast.Request
 	from  netip.AddrPort
 	local netip.Addr // the address of this host that it was sent to
 }
 
-// handle reports whether it has put an answer into out.
+// handle processes one received datagram, and reports whether it has put an answer into out.
 func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcast.Datagram) bool {
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
@@ -219,7 +224,7 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 		why = SeqZero
 	}
 	s.stats.Requests++
-	s.census.of(d.Src.Addr()).requested(now, parsed)
+	s.clients.of(d.Src.Addr()).countRequest(now, parsed)
 	return request{Request: parsed, from: d.Src, local: d.Local}, why
 }
 
@@ -271,15 +276,19 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	return outcome{why: ReadFailed, err: err}
 }
 
-// endAtDiscontinuity shortens a packet with n messages, so that its receiver can rely on all being of one take.
+// endAtDiscontinuity shortens a packet with n messages, so that it does not cross a discontinuity: a range in which the
+// sender may have restarted. A receiver relies on all messages of one answer being from the same run of the sender.
 func endAtDiscontinuity(v View, packet []byte, first moldcast.Seq, n int) (shorter []byte, kept int) {
 	kept = int(v.UpToDiscontinuity(moldcast.Range{First: first, Next: first + moldcast.Seq(n)}).Len())
 	_, rest := moldcast.MessagesOf(packet[moldcast.HeaderSize:], n).Split(kept)
 	return packet[:len(packet)-len(rest.Framed())], kept
 }
 
-// hidesDiscontinuity reports whether first lies in a discontinuity with its predecessor, and both are too large for one
-// answer. A receiver could not see that the previous answer has ended at the discontinuity, and would take both for a proof.
+// hidesDiscontinuity reports whether an answer that begins at first would mislead the receiver, and must be refused.
+//
+// A receiver notices a discontinuity because an answer ends there although the next message would have fitted. If the
+// messages first-1 and first lie in a discontinuity and are too large for one answer, it cannot notice that. It would take
+// the two answers as proof that the sender has not restarted.
 func hidesDiscontinuity(v View, packet []byte, first moldcast.Seq, cold bool) bool {
 	pair := moldcast.Range{First: first - 1, Next: first + 1}
 	if v.UpToDiscontinuity(pair) == pair {
@@ -303,7 +312,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	client := s.census.of(r.from.Addr())
+	client := s.clients.of(r.from.Addr())
 	if o.why != NoReason {
 		s.stats.Unanswered[o.why]++
 		client.Refused[o.why]++
@@ -333,7 +342,8 @@ func (s *Server) send(answers []mcast.Datagram) int {
 // logEvery is the least time between two lines of one kind.
 const logEvery = 10 * time.Second
 
-// rareLog keeps clients from filling the log.
+// A rareLog permits one line of each kind every logEvery, so that clients cannot fill the log. A kind is a Reason or a
+// StreamEnd.
 type rareLog struct {
 	*slog.Logger
 	kinds []*rate.Limiter

@@ -10,6 +10,11 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+// An application can store its own state in the archive with `moldtape snapshot put`, together with the number of the next
+// message that it needs. After a restart, it requests that snapshot in the login of a recovery stream, and then gets only
+// the later messages. The server treats the snapshot as opaque bytes. The venues' snapshots of order books are in package
+// venue.
+
 // Snapshot is an open snapshot of an application's state.
 type Snapshot interface {
 	Seq() moldcast.Seq // the first message after it
@@ -21,7 +26,8 @@ type Snapshot interface {
 	Close() error
 }
 
-// sendSnapshot accepts a login that requests a snapshot at or below q.
+// sendSnapshot accepts a login, and sends the newest snapshot at or below message q. If there is none, it says so, and the
+// stream begins with the first available message.
 func (r *reader) sendSnapshot(q moldcast.Seq) {
 	var state Snapshot
 	var frame, piece []byte
@@ -32,7 +38,7 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		}
 	}
 	err := r.fromDisk(func() (err error) {
-		state, err = r.feed.rec.Snapshot(q)
+		state, err = r.shared.rec.Snapshot(q)
 		return err
 	})
 	if errors.Is(err, snapshot.ErrNone) {
@@ -58,7 +64,7 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		case io.EOF:
 			send(soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: at})
 		default:
-			r.end(unreadable("the snapshot cannot be read", err))
+			r.end(unreadableEnding("the snapshot cannot be read", err))
 		}
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
+// This file has the counters and states of both servers. Their names appear in /status and in the metrics, so they must not
+// change.
+
 // Reason says why a request was not answered.
 type Reason uint8
 

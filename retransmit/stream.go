@@ -24,7 +24,7 @@ import (
 // Recording is a take from which recovery streams are sent. Two values for the
 // same take must be equal.
 type Recording interface {
-	Held
+	MessageReader
 
 	// DiscontinuitiesIn has the contract of store.View.DiscontinuitiesIn.
 	DiscontinuitiesIn(r moldcast.Range) moldcast.Range
@@ -73,7 +73,12 @@ type StreamConfig struct {
 // stopTime is how long a stopping server continues to send.
 const stopTime = time.Second
 
-// StreamServer serves recovery streams.
+// StreamServer serves recovery streams: SoupBinTCP connections on which a client receives a recording from any message on,
+// and then follows it live. Clients use them to recover more than is practical with UDP requests.
+//
+// Each connection is a reader with its own goroutine. Readers of the same recording share its polling (shared.go) and its
+// encoded messages (chunk.go). The server limits their disk reads and their CPU time, so that they cannot starve a capture
+// in the same process.
 type StreamServer struct {
 	Access *Access
 
@@ -81,11 +86,11 @@ type StreamServer struct {
 	log    rareLog
 	chunks *lru.Cache[chunkKey, *chunk]
 	disk   *semaphore.Weighted
-	turns  chan struct{} // see pacedConn
+	turns  chan struct{} // holds a token for each reader that is copying to its socket
 
 	mu      sync.Mutex // never held during I/O
 	readers []*reader  // oldest first
-	feeds   map[feedKey]*feed
+	shared  map[sharedKey]*sharedRecording
 	tickets int // readers that have ever joined the queue for the disk
 	stats   StreamStats
 }
@@ -101,7 +106,7 @@ func NewStream(cfg StreamConfig) *StreamServer {
 		Access: NewAccess(cfg.Allow, cfg.Users),
 		cfg:    cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
-		feeds: map[feedKey]*feed{},
+		shared: map[sharedKey]*sharedRecording{},
 	}
 }
 
@@ -152,7 +157,8 @@ func (s *StreamServer) serve(ctx context.Context, conn net.Conn, _ int) {
 	s.remove(r, r.close())
 }
 
-// refuse sends the reason, unless that would have to wait for a TLS handshake.
+// refuse counts a connection that is not served, and sends it the reason. With TLS it sends nothing, because the accepting
+// goroutine must not wait for a handshake.
 func (s *StreamServer) refuse(conn net.Conn, why Reason) {
 	e := endFull
 	if why == NotAllowed {
@@ -198,8 +204,8 @@ func (s *StreamServer) remove(r *reader, e *ending) {
 	s.readers = slices.DeleteFunc(s.readers, func(other *reader) bool { return other == r })
 	s.stats.Readers--
 	s.stats.Ends[e.why]++
-	if r.feed != nil {
-		s.leave(r.feed)
+	if r.shared != nil {
+		s.leave(r.shared)
 	}
 }
 

@@ -74,7 +74,8 @@ func ReadVenueUsers(feed, file string, log *slog.Logger) (*Users, error) {
 	})
 }
 
-// usersInFile checks a file now, and reads it again at each login. While it is wrong, nobody may log in.
+// usersInFile returns Users that call read at each login, so a change of the file needs no restart. While the file is
+// wrong, nobody may log in. The error is that of a first read.
 func usersInFile(log *slog.Logger, read func() ([]user, error)) (*Users, error) {
 	u := NewUsers()
 	u.read = read
@@ -128,7 +129,8 @@ func (u *Users) Check(host netip.Addr, l recovery.Login) error {
 	return err
 }
 
-// match compares every password, so the duration of a refusal does not reveal whether the user exists.
+// match looks for a login in the list. It hashes and compares the password for every user, so the duration of a refusal
+// does not reveal whether the user exists.
 func match(list []user, l recovery.Login) error {
 	err := ErrLogin
 	for _, listed := range list {

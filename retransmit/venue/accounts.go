@@ -11,36 +11,39 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// A venue limits how many requests a login may send in a second, a minute and a day, and permits one connection for each
+// login. The server imitates these rules, so that a client that works here also works at the venue.
+
 const (
 	maxAccounts = 4096 // Without a login file, clients can invent any number.
 	day         = 24 * time.Hour
 )
 
-// A tally counts within one period of the UTC clock.
-type tally struct {
+// A periodCount counts events within one second, minute or day of the UTC clock. It begins at 0 in each new period.
+type periodCount struct {
 	period moldcast.Stamp
 	count  int
 }
 
 // at returns the count of the period that contains now.
-func (t *tally) at(now moldcast.Stamp, length time.Duration) int {
+func (t *periodCount) at(now moldcast.Stamp, length time.Duration) int {
 	if period := now / moldcast.Stamp(length); period != t.period {
-		*t = tally{period: period}
+		*t = periodCount{period: period}
 	}
 	return t.count
 }
 
 // isSpent reports whether the period that contains now has reached a limit. The limit 0 is none.
-func (t *tally) isSpent(now moldcast.Stamp, length time.Duration, limit int) bool {
+func (t *periodCount) isSpent(now moldcast.Stamp, length time.Duration, limit int) bool {
 	return limit > 0 && t.at(now, length) >= limit
 }
 
 // An account is the state of one login.
 type account struct {
-	second, minute, day tally // of requests
-	refreshes           tally
-	allSymbols          map[uint16]*tally // by the type of NYSE's request
-	holder              *conn             // may have ended
+	second, minute, day periodCount // of requests
+	refreshes           periodCount
+	allSymbols          map[uint16]*periodCount // by the type of NYSE's request
+	holder              *conn                   // the connection that uses the login; it may have ended
 }
 
 // accounts applies the venue's quotas. It is safe for concurrent use.
@@ -57,13 +60,13 @@ func newAccounts(limits recovery.Limits, clock mcast.Clock) *accounts {
 	return &accounts{limits: limits, clock: clock, byName: byName}
 }
 
-// with calls use under the mutex.
+// with calls use with the account of a login, under the mutex. It creates the account if necessary.
 func (all *accounts) with(login recovery.Login, use func(*account)) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	a, ok := all.byName.Get(login.String())
 	if !ok {
-		a = &account{allSymbols: map[uint16]*tally{recovery.NYSERefresh: {}, recovery.NYSEMapping: {}}}
+		a = &account{allSymbols: map[uint16]*periodCount{recovery.NYSERefresh: {}, recovery.NYSEMapping: {}}}
 		all.byName.Add(login.String(), a)
 	}
 	use(a)
@@ -107,8 +110,8 @@ func (all *accounts) spendRefresh(login recovery.Login, r recovery.NYSERefreshRe
 	return err
 }
 
-// claim gives a login to c as soon as its holder has ended. It waits briefly,
-// because a client may connect again before the server has noticed that it left.
+// claim applies Cboe's rule that the first connection keeps a login. It gives the login to c as soon as the present holder
+// has ended. It waits up to a second, because a client may connect again before the server has noticed that it left.
 func (all *accounts) claim(login recovery.Login, c *conn) error {
 	timeout := time.After(time.Second)
 	for ended := (*conn)(nil); ; {
@@ -131,7 +134,7 @@ func (all *accounts) claim(login recovery.Login, c *conn) error {
 	}
 }
 
-// takeOver gives a login to the newer of c and its holder, and closes the other.
+// takeOver applies NYSE's rule that the newest connection gets a login. It closes the older of c and the present holder.
 func (all *accounts) takeOver(login recovery.Login, c *conn) {
 	all.with(login, func(a *account) {
 		switch {

@@ -13,16 +13,21 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// lapAhead is how far a 32-bit number may lie above the head. A higher one means the previous lap.
+// This file has the steps of an answer that all venues share: apply the venue's limits to a requested range, read its
+// messages, and encode them as packets of the feed. The files of the protocols parse the requests, and send the packets.
+
+// Cboe, NYSE and CME have 32-bit numbers that roll over, while the archive keeps counting. So a requested number could mean
+// a message of any lap. It means the latest lap in which it is at most lapAhead above the head, the end of the stored
+// messages.
 const lapAhead = 1 << 28
 
 // An answer holds the available messages of a range.
 type answer struct {
 	rec    Recording
 	wanted moldcast.Range
-	pieces []moldcast.Piece // in order, within wanted
+	pieces []moldcast.Piece // the stored packets or parts of them, in order, within wanted
 
-	lost bool // The RequestHook withholds the packets.
+	isWithheld bool // The RequestHook has dropped the answer, as if the network had lost it.
 }
 
 // request describes a for the statistics.
@@ -80,30 +85,33 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	if err := s.read(&a); err != nil {
 		return a, err
 	}
-	if rec.crossesDiscontinuity(a.held()) { // A client could complete a shorter answer with those to others.
+	// A range across a possible restart of the sender is refused, not shortened. A client could
+	// complete a shorter answer with the answers to other clients, and so join two different runs.
+	if rec.crossesDiscontinuity(a.held()) {
 		return a, errDiscontinuity
 	}
-	// The newest message is the present, so that an old recording can be served.
+	// The age counts from the newest message, not from the clock, so that an old recording can be served.
 	age := time.Duration(rec.View.EstimateTime(head-1) - a.pieces[0].Time)
 	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
 		return a, errTooOld
 	}
-	s.show(&a)
+	s.callHook(&a)
 	return a, nil
 }
 
-// show passes an answer to the RequestHook. Refusals reach it through count.
-func (s *Server) show(a *answer) {
+// callHook passes an answer to the RequestHook. Refusals reach it through count.
+func (s *Server) callHook(a *answer) {
 	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason}
-	if a.lost {
-		x.Answered = moldcast.Range{} // It shares the fate of an earlier range in the same request.
+	if a.isWithheld {
+		x.Answered = moldcast.Range{} // The hook has dropped an earlier range of the same request, and with it this one.
 	}
 	if !s.cfg.RequestHook.Permits(x) {
-		a.lost = true
+		a.isWithheld = true
 	}
 }
 
-// read sets the pieces of a. It is an error if there are none.
+// read appends the available messages of a.wanted to a.pieces, and skips holes. If a has no pieces afterwards, the error
+// says why.
 func (s *Server) read(a *answer) error {
 	first, head := a.rec.Served.Bounds()
 	for rest := a.wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
@@ -160,10 +168,10 @@ func (s *Server) pieces(v *store.View, q moldcast.Seq) ([]moldcast.Piece, error)
 	return v.Pieces(q, true)
 }
 
-// packets returns a packet for each piece. It divides those that exceed size, unless
-// they have a single message. A piece without a header gets its own time.
+// packets encodes each piece as a packet of the feed. It halves a packet until it fits size or has a single message. A
+// piece without a recorded send time gets the time at which it was captured.
 func (a *answer) packets(framing feed.Framing, size int) (packets [][]byte) {
-	if a.lost {
+	if a.isWithheld {
 		return nil
 	}
 	for _, rest := range a.pieces {

@@ -11,6 +11,12 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file imitates Cboe's Gap Request Proxy. A client logs in over TCP, and requests a range of one unit, a partition of
+// the feed with its own numbers. The connection carries only the status of the request. The messages go to the unit's
+// multicast answer group, where all clients receive them.
+//
+// The spin server (spin.go) shares the login and the message loop.
+
 const cboeSilence = 10 * time.Second // two missed heartbeats of a client
 
 var cboeLoginStatus = map[error]recovery.CboeLoginStatus{
@@ -56,8 +62,9 @@ func (c *conn) serveCboe() error {
 	return c.converseCboe(messages, handle, func() { c.respond(recovery.CboeHeartbeat{}) })
 }
 
-// converseCboe is converse for messages. It begins with those that have followed the login in its frame.
-// An unknown message does not end the connection, because Cboe may add types.
+// converseCboe passes each of the client's messages to handle, and calls beat each second, until the connection ends. It
+// begins with first, the messages that followed the login in its frame. An unknown message does not end the connection,
+// because Cboe may add types.
 func (c *conn) converseCboe(first []recovery.Message, handle func(recovery.Message), beat func()) error {
 	handleAll := func(messages []recovery.Message) {
 		for _, m := range messages {
@@ -112,7 +119,7 @@ func (c *conn) answerCboe(login recovery.Login, r recovery.CboeRequest) {
 
 func (c *conn) fetchCboe(login recovery.Login, r recovery.CboeRequest) (answer, error) {
 	s := c.server
-	if err := c.pace(); err != nil {
+	if err := c.waitForRate(); err != nil {
 		return answer{}, err
 	}
 	if err := s.accounts.spend(login); err != nil {

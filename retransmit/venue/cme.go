@@ -12,9 +12,14 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// cmeNoRequest has the error of a client that gives up after the Logon, for each schema of the server.
-// A client's Logon does not show its schema. The server cannot send both Logons, because a client may take
-// the unknown one for the feed's packet 1. Each text fits a Logout.
+// This file imitates CME's TCP replay. Each connection carries one request: the client sends a Logon and a range of packet
+// numbers, and the server sends its own Logon, the packets and a Logout.
+
+// cmeNoRequest holds the error for a client that logs on but sends no request, by the schema of the server.
+//
+// The server's Logon exists in two schemas, and a client that knows only the other one gives up. The server cannot detect
+// that, because the client's Logon does not show its schema. Nor can it send both Logons, because a client may take the
+// unknown one for the feed's packet 1. So the error suggests the other schema. Each text is short enough for a Logout.
 var cmeNoRequest = map[recovery.CMESchema]error{
 	recovery.CMERecovery: refuse(retransmit.Silent, "the client logged on, but sent no request; "+
 		"it may know only the Logon of the core schema (template 15, not 408); then use schema=core"),
@@ -22,11 +27,12 @@ var cmeNoRequest = map[recovery.CMESchema]error{
 		"it may know only the Logon of the recovery schema (template 408, not 15); then use schema=recovery"),
 }
 
-// serveCME answers one request. Only the reason in the Logout tells a refusal from a success.
+// serveCME answers one request. The protocol has no status, so only the text of the Logout distinguishes a refusal from a
+// success.
 func (c *conn) serveCME() error {
 	s := c.server
 	a, err := c.fetchCME()
-	if err == io.EOF || a.lost { // TCP loses an answer only with its connection.
+	if err == io.EOF || a.isWithheld { // On TCP, an answer can be lost only together with its connection.
 		return io.EOF
 	}
 	if err == nil {
@@ -63,7 +69,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	if err := c.pace(); err != nil {
+	if err := c.waitForRate(); err != nil {
 		return answer{}, err
 	}
 	rec, ok := s.recordingOf(0)
@@ -93,7 +99,7 @@ func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error)
 	}
 }
 
-// sendCME writes each frame alone, because some clients fail on a divided one.
+// sendCME writes each frame with its own call, because some clients fail if a frame is divided between two reads.
 func (c *conn) sendCME(a *answer) error {
 	packets := a.packets(feed.CME{}, moldcast.MaxDatagram)
 	c.server.charge(c.host, a, packets)

@@ -28,7 +28,11 @@ const (
 	sendBuffer = 256 << 10        // bounds the kernel's memory for a client that does not read
 )
 
-// A conn is the TCP connection of a client. The goroutine of run owns it, but a snapshot writes from another one.
+// A conn is the TCP connection of a client, with what all protocols need: reading frames with a deadline, heartbeats, and
+// writes that cannot block for ever. Each protocol is a method of conn, such as serveCboe.
+//
+// The goroutine of run owns it. A second goroutine reads the socket and passes on whole frames, so that the owner can wait
+// for a frame and for the next heartbeat at once. While a snapshot is sent, a third goroutine writes too.
 type conn struct {
 	ctx    context.Context // of the server, because an answer may outlive its connection
 	server *Server
@@ -40,7 +44,7 @@ type conn struct {
 	readErr error // valid when frames is closed
 	beatDue time.Time
 
-	life      context.Context // is done when it no longer answers
+	life      context.Context // is done when the connection handles no more requests
 	sender    sync.WaitGroup  // the goroutine of a snapshot
 	isSending atomic.Bool     // a snapshot has begun and not ended
 	writing   chan struct{}   // holds a token during a write
@@ -68,6 +72,7 @@ type tcpSocket interface {
 	CloseWrite() error
 }
 
+// run serves the connection in the server's protocol, and then closes it.
 func (c *conn) run() {
 	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
 	tcp, isTCP := c.socket.(tcpSocket)
@@ -94,6 +99,7 @@ func (c *conn) run() {
 	c.sender.Wait()
 }
 
+// receive splits the input into frames, and passes them to read until the connection ends.
 func (c *conn) receive() {
 	defer close(c.frames)
 	scanner := bufio.NewScanner(c.socket)
@@ -168,19 +174,20 @@ func (c *conn) writeWithToken(frames []byte) error {
 	return refuse(retransmit.SendFailed, err.Error())
 }
 
-// respond sends a message that a client need not wait for. Requests that were
-// received are answered even if this fails.
+// respond sends a message and ignores a failure. A client need not wait for its responses, so requests that were already
+// received are still answered on the multicast group.
 func (c *conn) respond(m recovery.Message) { c.send(m.Append(nil)) }
 
-// send is respond for frames.
+// send is respond for frames that are already encoded.
 func (c *conn) send(frames []byte) {
 	if err := c.write(frames); err == errStalled {
 		c.server.count(c.host, moldcast.Request{}, err)
 	}
 }
 
-// pace waits until the rates permit an answer. The venues have no status for our rates.
-func (c *conn) pace() error {
+// waitForRate waits until the server's own rate limits permit an answer. It does not refuse the request, because the
+// venues' protocols have no status for these limits.
+func (c *conn) waitForRate() error {
 	if mcast.Sleep(c.ctx, c.server.Pay(c.host)) != nil {
 		return errStopped
 	}

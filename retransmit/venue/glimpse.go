@@ -12,7 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
-// serveGlimpse sends the snapshot of the login's moment or a later one, and then heartbeats until the client leaves.
+// This file imitates GLIMPSE, Nasdaq's snapshot service. A client logs in over SoupBinTCP and receives all open orders as
+// ITCH messages. The last message has the sequence number at which the client joins the live feed.
+
+// serveGlimpse sends a snapshot that is at least as new as the login, and then heartbeats until the client leaves.
 func (c *conn) serveGlimpse() error {
 	var login *soup.Login
 	for deadline := time.Now().Add(stepTime); login == nil; {
@@ -45,7 +48,8 @@ func (c *conn) serveGlimpse() error {
 	return c.converse(login.Silence(), handle, func() { c.send(soup.AppendHeartbeat(nil)) })
 }
 
-// parseSoup returns io.EOF for a logout, and no login for a frame that means nothing.
+// parseSoup parses a frame of the client. It returns io.EOF for a logout, and a nil login for other frames, such as a
+// heartbeat.
 func parseSoup(frame []byte, loggedIn bool) (*soup.Login, error) {
 	login, logout, err := soup.ReadFrame(bytes.NewReader(frame), loggedIn)
 	if logout {
@@ -56,7 +60,7 @@ func parseSoup(frame []byte, loggedIn bool) (*soup.Login, error) {
 
 func (r Recording) session() moldcast.Session { return cmp.Or(r.Session, r.View.Ref().Session) }
 
-// recordingNamed returns the first recording for a blank name.
+// recordingNamed returns the recording of a session. A blank name means the first recording.
 func (s *Server) recordingNamed(name moldcast.Session) (Recording, bool) {
 	for _, rec := range s.cfg.Recordings() {
 		if soup.SameName(name, soup.Blank) || soup.SameName(name, rec.session()) {

@@ -15,6 +15,13 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file imitates IEX's gap fill server, which receives requests on one port over both UDP and TCP. There is no login. A
+// request names a session and lists ranges, and the answer is packets of the feed, which IEX calls segments. A request
+// without ranges is a test, and gets a heartbeat.
+//
+// Over UDP, an answer ends at the venue's limit of messages. Over TCP it may have any length, and is read and sent in
+// parts.
+
 // iexNextRequest is how long a connection stays open after an answer. A further request may be on its way.
 const iexNextRequest = 100 * time.Millisecond
 
@@ -49,6 +56,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 	return nil
 }
 
+// describeIEX returns one range that spans all ranges of r, for the statistics.
 func describeIEX(r *recovery.IEXRequest) moldcast.Request {
 	request := moldcast.Request{Session: recovery.IEXSessionName(r.Session, r.Channel)}
 	if n := len(r.Ranges); n > 0 {
@@ -72,7 +80,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		err = s.read(&a)
 		if err == nil {
 			a.pieces = moldcast.Below(a.pieces, rec.upToDiscontinuity(a.held()).Next)
-			s.show(&a)
+			s.callHook(&a)
 		}
 		if left == 0 || err != nil && !isAbsent(err) {
 			break
@@ -140,6 +148,7 @@ func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, 
 	return segments, nil
 }
 
+// serveIEX answers the requests of a TCP connection, and ends when no further request follows promptly.
 func (c *conn) serveIEX() error {
 	var r recovery.IEXRequest
 	var next moldcast.Seq // Ranges must rise across all requests of a connection.
@@ -170,7 +179,8 @@ func (c *conn) serveIEX() error {
 	}
 }
 
-// answerIEX sends all ranges, which end before next. It holds only a part of them in memory.
+// answerIEX sends all ranges of r; next is the end of the last one. It reads and sends them in parts, so that a long range
+// needs little memory.
 func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 	s := c.server
 	rec, err := s.findIEX(r)
@@ -198,7 +208,7 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 			if rec.crossesDiscontinuity(held) {
 				return errDiscontinuity
 			}
-			s.show(&a)
+			s.callHook(&a)
 			if err := c.sendIEX(&a, r); err != nil {
 				return err
 			}
@@ -210,7 +220,8 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 	return nil
 }
 
-// nextPart returns the beginning of a long range. It ends with a packet or with a hole.
+// nextPart returns about the first MaxMessages numbers of r. It extends them to the end of a packet, so that no packet is
+// divided, or to the end of a hole, so that a long hole is skipped in one step.
 func (s *Server) nextPart(rec Recording, r moldcast.Range) moldcast.Range {
 	part := leading(r, s.limits.MaxMessages)
 	last := moldcast.Range{First: part.Next - 1, Next: r.Next}
@@ -228,7 +239,7 @@ func (s *Server) nextPart(rec Recording, r moldcast.Range) moldcast.Range {
 }
 
 func (c *conn) sendIEX(a *answer, r *recovery.IEXRequest) error {
-	if err := c.pace(); err != nil {
+	if err := c.waitForRate(); err != nil {
 		return err
 	}
 	segments, err := c.server.segments(c.host, a, r, moldcast.MaxDatagram)

@@ -21,7 +21,8 @@ const (
 	loopBurst = 2                      // packets
 )
 
-// Rounds has the limits that the loops of a process share.
+// Rounds limits how often the loops of a process send a round, and how often they warn. They share one Rounds, so that the
+// load does not grow with the number of channels.
 type Rounds struct {
 	turns             *rate.Limiter
 	failures, partial rate.Sometimes // warnings
@@ -32,7 +33,11 @@ func NewRounds() *Rounds {
 	return &Rounds{rate.NewLimiter(50, 1), rate.Sometimes{Interval: time.Minute}, rate.Sometimes{Interval: time.Minute}}
 }
 
-// Loop sends CME's price books again and again. Without a schema, it sends one placeholder, which lets a handler start.
+// Loop imitates the snapshot loop of one CME channel. CME has no requests for snapshots. Instead it sends the books of all
+// instruments to a multicast group again and again, and a feed handler that joins late waits for one whole round.
+//
+// Books can be built only with the venue's SBE schema. Without it, each round has one empty placeholder, which lets a
+// handler start.
 type Loop struct {
 	Recordings func() []Recording // as in Config
 	Images     Images
@@ -40,7 +45,7 @@ type Loop struct {
 	Channel    uint32 // the venue's number; 0 if it is unknown
 	Log        *slog.Logger
 
-	// See recovery.CMERound. Only Snapshots is required.
+	// These send to the groups for price books, order books and instrument definitions. Only Snapshots is required.
 	Snapshots, Orders, Definitions mcast.Socket
 
 	schemaless *store.View // the recording for which the placeholder stands
@@ -84,6 +89,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 	return errors.Join(sendPaced(ctx, l.Snapshots, snapshots), sendPaced(ctx, l.Orders, round.Orders), sendPaced(ctx, l.Definitions, round.Definitions))
 }
 
+// imageAt returns the books at m, or the placeholder if the recording has no schema.
 func (l *Loop) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	if m.view != l.schemaless {
 		image, err := l.Images.At(ctx, m.view, m.next)
@@ -96,6 +102,7 @@ func (l *Loop) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	return &book.Image{Next: m.next, Instruments: []mdp.Snapshot{recovery.CMEPlaceholder()}}, nil
 }
 
+// logPartial warns when the number of books with an unknown level has changed.
 func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
 	partial := len(slices.DeleteFunc(slices.Clone(all), func(s mdp.Snapshot) bool { return s.IsWhole }))
 	if partial == l.partial {

@@ -11,13 +11,20 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file imitates the request server of NYSE's Pillar feeds. There is no login: each request on the TCP connection
+// carries a source ID. The connection returns only a status, and the messages go to a multicast answer group. The server
+// sends a heartbeat each minute, and closes a connection that does not respond to it.
+//
+// Requests for snapshots, which NYSE calls refreshes, arrive on the same connection; refresh.go answers them.
+
 const (
 	nyseBeat       = time.Minute
-	nyseMaxRejects = 100 // of unknown source IDs and messages on one connection
+	nyseMaxRejects = 100 // A connection is closed after so many unknown source IDs and messages.
 	nyseBurst      = 2   // packets; a slow reader with a default socket has kept up with 0.5 ms for each
 )
 
-// nyseRefusals lacks the errors of the archive. Those are reported on the answer group.
+// nyseRefusals has the status for each refusal. A request for messages that the archive lacks is not refused: it is
+// accepted, and the range is declared unavailable on the answer group.
 var nyseRefusals = map[error]recovery.NYSEStatus{
 	retransmit.ErrLogin: recovery.NYSENoSourceID,
 	errSeqZero:          recovery.NYSETooMany,
@@ -131,7 +138,7 @@ func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
 // admit checks the rates, the source ID, a quota and the channel of a request.
 func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) error) (Recording, error) {
 	s := n.conn.server
-	if err := n.conn.pace(); err != nil {
+	if err := n.conn.waitForRate(); err != nil {
 		return Recording{}, err
 	}
 	if err := n.identify(r.SourceID); err != nil {
@@ -154,7 +161,8 @@ func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) e
 	return rec, nil
 }
 
-// nyseChannel returns the channel of the options, or else that of the recorded reset.
+// nyseChannel returns NYSE's product and channel numbers for a recording. They come from the options, or else from the
+// recording's first message if that is a sequence reset.
 func (s *Server) nyseChannel(rec Recording) (recovery.NYSEChannel, bool) {
 	if channel, ok := s.cfg.Options.NYSEChannel(); ok {
 		return channel, true

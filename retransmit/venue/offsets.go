@@ -10,10 +10,16 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// offsets finds the IEX header of messages that were repaired without one. It counts
-// the bytes from a message that has one. It is safe for concurrent use.
+// offsets reconstructs the headers of IEX packets. Each header has a stream offset: the number of message bytes that
+// precede the packet in its session. Messages that were repaired from a source without headers have none stored, but an
+// answer needs it.
+//
+// The offset follows from a neighbour. If a stored packet has the offset 1000 and 80 bytes of messages, the next one has
+// 1080. That works backwards too, but never across a hole, whose size in bytes is unknown.
+//
+// It is safe for concurrent use.
 type offsets struct {
-	// found shortens the next search in a long repaired range.
+	// found caches computed headers, so that the next search in a long repaired range ends early.
 	found *lru.Cache[position, moldcast.Header]
 }
 
@@ -98,7 +104,8 @@ func (o offsets) remember(v *store.View, q moldcast.Seq, h moldcast.Header) {
 	o.found.Add(position{v, p.First}, h)
 }
 
-// headerFromLater derives the header at q from the next stored one.
+// headerFromLater derives the header at q from the next stored header, by subtracting the bytes between them. Message 1
+// always has the offset 0, and needs only the flags, so a hole after it does no harm.
 func headerFromLater(v *store.View, q moldcast.Seq) (moldcast.Header, error) {
 	next, bytes := q, uint64(0)
 	for cursor := v.Cursor(q); ; {

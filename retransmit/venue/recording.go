@@ -8,7 +8,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Recording is a take, and the part of it that may be served.
+// A Recording is what a Server answers from: the stored messages of one take (one run of a session's numbers), and the part
+// of them that may be served. A server of an archive serves all of them. A replay serves only what it has played so far.
 type Recording struct {
 	View   *store.View
 	Served Served
@@ -16,8 +17,8 @@ type Recording struct {
 	// Session is the name under which a replay publishes the take. If it is zero, that is the recorded name.
 	Session moldcast.Session
 
-	// IsReplayed makes the server ignore the possible restarts. A handler must be able to recover
-	// all that a replay has sent, and it does not repeat a refused request.
+	// IsReplayed lets answers cross the places where the sender may have restarted. A feed handler must be
+	// able to recover all that a replay has sent, and it does not repeat a refused request.
 	IsReplayed bool
 }
 
@@ -86,11 +87,14 @@ const (
 	storedLag  = 250 * time.Millisecond // A capture syncs several times within it.
 )
 
+// stored implements Served for a whole recording of an archive.
 type stored struct{ *store.View }
 
-// Position stays before an open gap. A client would keep the wrong orders after the repair.
+// Position stays before the first gap that a capture still requests. A snapshot after the gap would lack the missing
+// messages, and its client would keep the wrong orders even after the repair.
 func (s stored) Position() moldcast.Seq { return s.Settled() }
 
+// Await implements Served. It waits only while a capture writes the recording.
 func (s stored) Await(next moldcast.Seq) {
 	isAwaited := func() bool {
 		_, head := s.Bounds()

@@ -14,6 +14,13 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file answers NYSE's requests for a refresh, which is a snapshot of the orders of one symbol or of all, and for the
+// symbol mapping. A client sends the request on its TCP connection, and gets the status there at once. The data follows on
+// the refresh group, a multicast group that all clients share, so accepted requests wait in one queue.
+//
+// NYSE has no message that withdraws an acceptance. So a request is first checked against the symbols of the latest image,
+// which is the state of all books at one message.
+
 const maxRefreshes = 8192 // in the queue; a client may request each symbol alone
 
 var errRefreshesWait = refuse(retransmit.ColdFull, "too many refreshes wait for the refresh group")
@@ -27,22 +34,23 @@ type refresh struct {
 // refreshGroup numbers the packets of NYSE's refresh group. It is safe for concurrent use.
 type refreshGroup struct {
 	socket  mcast.Socket
-	waiting chan refresh              // has room for maxRefreshes, and for one more of each connection
-	symbols atomic.Pointer[directory] // of the newest image; nil if that has failed
+	waiting chan refresh                // has room for maxRefreshes, and for one more of each connection
+	symbols atomic.Pointer[symbolIndex] // of the newest image; nil if that has failed
 
 	mu   sync.Mutex
 	sent uint32 // messages
 	err  error  // of the newest packet
 }
 
-// A directory is an image without its orders. It shows which requests have an answer.
-type directory struct {
+// A symbolIndex is an image without its orders. It is small enough to keep, and shows which requests have an answer.
+type symbolIndex struct {
 	at        moment
 	refresher *recovery.NYSERefresher
 }
 
-// answers reports whether a request will have an answer at m. A recording only gains symbols. It accepts a nil d.
-func (d *directory) answers(r recovery.NYSERefreshRequest, m moment) (hasPacket bool) {
+// hasAnswer reports whether r is certain to have an answer at m. An index of an earlier moment is enough for that, because
+// a recording only gains symbols. d may be nil.
+func (d *symbolIndex) hasAnswer(r recovery.NYSERefreshRequest, m moment) (hasPacket bool) {
 	if d != nil && d.at.view == m.view && d.at.next <= m.next {
 		d.refresher.Answer(r, func(recovery.NYSEPacket) { hasPacket = true })
 	}
@@ -70,7 +78,7 @@ func (g *refreshGroup) send(p recovery.NYSEPacket) (size int, err error) {
 	return len(datagram), g.err
 }
 
-// beat sends heartbeats. One client requests nothing before the first.
+// beat sends a heartbeat to the group each second. A known client requests nothing before it has received one.
 func (g *refreshGroup) beat(ctx context.Context) error {
 	for ctx.Err() == nil {
 		_, _ = g.send(recovery.NYSEPacket{Flag: recovery.NYSEFlagHeartbeat}) // A refresh reports a group that fails.
@@ -104,28 +112,29 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 		return
 	}
 	n.respond(r.Base, recovery.NYSEAccepted)
-	c.respond(recovery.NYSEHeartbeat{Header: n.header()}) // One client reads past the response, and loses data while it waits.
+	c.respond(recovery.NYSEHeartbeat{Header: n.header()}) // A known client reads past the response, and would lose data while it waits.
 	s.refreshes.waiting <- refresh{r, c}
 }
 
-// checkRefresh returns why a request cannot be answered. It builds an image only if the previous one has no answer.
+// checkRefresh returns why a request cannot be answered, or nil. An image is expensive, so it builds one only if the index
+// of the previous image has no answer.
 func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest, m moment) error {
-	if !s.refreshes.symbols.Load().answers(r, m) {
+	if !s.refreshes.symbols.Load().hasAnswer(r, m) {
 		symbols, err := s.withRefreshImage(ctx, m, func(*book.Image) {})
 		if err != nil {
 			return err
 		}
-		if !symbols.answers(r, m) {
+		if !symbols.hasAnswer(r, m) {
 			return unknownSymbol(r)
 		}
 	}
 	return s.refreshes.lastError()
 }
 
-// withRefreshImage is withImage, but it also keeps the directory for later requests.
-func (s *Server) withRefreshImage(ctx context.Context, m moment, use func(*book.Image)) (symbols *directory, err error) {
+// withRefreshImage is withImage, but it also keeps the symbolIndex for later requests.
+func (s *Server) withRefreshImage(ctx context.Context, m moment, use func(*book.Image)) (symbols *symbolIndex, err error) {
 	err = s.withImage(ctx, m, nil, func(image *book.Image) error {
-		symbols = &directory{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}
+		symbols = &symbolIndex{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}
 		s.refreshes.symbols.Store(symbols)
 		use(image)
 		return nil
@@ -164,7 +173,8 @@ func (s *Server) serveRefreshes(ctx context.Context) error {
 	}
 }
 
-// sendRefreshes fails if there is no image. It counts all other outcomes.
+// sendRefreshes answers a batch from one image. It returns an error only if there is no image, and the caller must then
+// finish the requests. Otherwise it finishes each request itself.
 func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 	present, exists := presentOf(s.cfg.Recordings())
 	if !exists {
@@ -177,7 +187,7 @@ func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 			if r.request.Type == recovery.NYSEMapping {
 				next = 0
 			}
-			s.showSnapshot(present.view, next)
+			s.callSnapshotHook(present.view, next)
 			r.finish(s.sendRefresh(refresher, r))
 		}
 	})

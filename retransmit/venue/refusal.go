@@ -10,7 +10,9 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// A refusal is the error of a request or a connection that is not served.
+// A refusal is the error of a request or a connection that is not served. The code that all venues share returns these
+// errors. Each protocol turns them into its own status for the client, and count turns them into a counter and a warning
+// for the operator.
 type refusal struct {
 	why  retransmit.Reason
 	text string
@@ -50,6 +52,7 @@ var (
 	errRefreshes = refuse(retransmit.VenueLimit, "the venue's quota of refreshes is spent for this day")
 )
 
+// reasonOf returns the counter for an error. An error that is not known here comes from the archive.
 func reasonOf(err error) retransmit.Reason {
 	switch r, refused := errors.AsType[*refusal](err); {
 	case err == nil:
@@ -81,7 +84,8 @@ func (s *Server) warn(client netip.Addr, why retransmit.Reason, err error) {
 	}
 }
 
-// record is count without a warning. It adds the request to the outcome x.
+// record is count without a warning. It also passes a refusal to the RequestHook, which has already seen an answer in
+// callHook.
 func (s *Server) record(client netip.Addr, r moldcast.Request, x retransmit.Exchange) {
 	if x.Why != retransmit.NoReason {
 		x.Session = r.Session

@@ -1,6 +1,7 @@
 // Package venue answers requests in the gap recovery protocols of Cboe, NYSE, CME
 // and IEX, from an archive or during a replay. It also serves the snapshots of Nasdaq,
-// Cboe and NYSE, and sends CME's empty loop. Package recovery has their bytes.
+// Cboe and NYSE, and sends CME's snapshot loop. A feed handler can so recover from moldtape as it would
+// from the venue. Package recovery encodes and parses the messages of these protocols.
 //
 // One goroutine serves each connection, and answers its requests in order. Only NYSE's
 // refreshes are queued. A second goroutine sends a snapshot, so that the heartbeats go on.
@@ -45,7 +46,7 @@ type Config struct {
 	// Older, if set, loads a session of IEX that Recordings does not list. It may return nil.
 	Older func(moldcast.Session) *store.View
 
-	// MayBeEmpty says that the caller knows that the first recording may be yet to come.
+	// MayBeEmpty suppresses the warning that there is no recording, as for a capture that has not received anything yet.
 	MayBeEmpty bool
 
 	// Images is the source of snapshots. NYSE's server needs it if it has Sockets.Refresh.
@@ -60,7 +61,7 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// A protocol is what the servers of the venues differ in.
+// A protocol has everything in which the servers of the venues differ.
 type protocol struct {
 	split bufio.SplitFunc
 	serve func(*conn) error
@@ -163,7 +164,7 @@ func (s *Server) Run(ctx context.Context) error {
 		tasks.Go(func() error { return s.beat(running) })
 	}
 	if s.hasSnapshots {
-		tasks.Go(func() error { return s.prepare(running) })
+		tasks.Go(func() error { return s.prepareImages(running) })
 	}
 	if s.refreshes != nil {
 		tasks.Go(func() error { return s.refreshes.beat(running) })

@@ -14,6 +14,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has what the snapshot services share. A snapshot gives a client that joins late the open orders, and the number
+// of the feed's next message.
+//
+// An image is the state of all books at one moment of a recording. Images builds it from the stored messages, transfers.go
+// bounds the memory of the images in use, and an encoder of the protocol turns an image into frames.
+
 const (
 	spinLag   = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
 	chunkSize = 64 << 10         // of one write
@@ -57,8 +63,10 @@ func presentOf(recordings []Recording) (moment, bool) {
 	return recordings[0].present(), true
 }
 
-// prepare keeps snapshots fast. It stays one step behind, because a spin may be of an earlier moment.
-func (s *Server) prepare(ctx context.Context) error {
+// prepareImages advances the books in the background, so that a request need not apply many messages first. It prepares the
+// position of its previous pass and not the present one, because a client of Cboe's spin server may request a moment that
+// was offered some seconds ago.
+func (s *Server) prepareImages(ctx context.Context) error {
 	earlier, exists := presentOf(s.cfg.Recordings())
 	for ctx.Err() == nil {
 		pause := time.Second
@@ -86,8 +94,8 @@ func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	return image, nil
 }
 
-// showSnapshot passes a snapshot to the RequestHook. Refusals reach it through countSnapshot.
-func (s *Server) showSnapshot(v *store.View, next moldcast.Seq) {
+// callSnapshotHook passes a snapshot to the RequestHook. Refusals reach it through countSnapshot.
+func (s *Server) callSnapshotHook(v *store.View, next moldcast.Seq) {
 	s.cfg.RequestHook.Permits(retransmit.Exchange{Session: v.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: next})
 }
 
@@ -115,16 +123,17 @@ func (c *conn) beginSnapshot(m moment, encode encoder) {
 }
 
 func (c *conn) sendSnapshot(m moment, encode encoder) error {
-	if err := c.pace(); err != nil {
+	if err := c.waitForRate(); err != nil {
 		return err
 	}
 	return c.server.withImage(c.life, m, c.socket, func(image *book.Image) error {
-		c.server.showSnapshot(m.view, image.Next)
+		c.server.callSnapshotHook(m.view, image.Next)
 		return c.stream(image, encode)
 	})
 }
 
-// stream writes whole frames, so that a heartbeat may come between two writes.
+// stream encodes an image and writes it in chunks. Each chunk ends with a whole frame, so that a heartbeat may be sent
+// between two writes.
 func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	var chunk []byte
 	size := 0
@@ -143,8 +152,8 @@ func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	}
 	c.server.Streamed(c.host, len(image.Orders), size)
 
-	// A client that has read the last frame must find that the snapshot has ended.
-	// But no other response may overtake that frame.
+	// isSending is cleared before the last write, because a client may request another snapshot as soon as it has read the
+	// last frame. The token is held meanwhile, so that the response to such a request cannot overtake that frame.
 	c.writing <- struct{}{}
 	defer func() { <-c.writing }()
 	c.isSending.Store(false)

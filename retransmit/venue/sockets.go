@@ -17,7 +17,8 @@ import (
 // would overflow a receive buffer of the default size.
 const burstPause = time.Millisecond
 
-// Sockets are those of a Server.
+// Sockets are the open sockets of a Server. Requests arrive on TCP and UDP. Cboe and NYSE do not answer on the connection,
+// but on multicast groups that all clients receive: the answer groups.
 type Sockets struct {
 	TCP    net.Listener
 	UDP    mcast.Socket // only for IEX
@@ -64,6 +65,7 @@ func (s Sockets) stopReceiving() {
 	}
 }
 
+// groupsOf returns the answer groups of a unit, or the common ones if it has none of its own.
 func (s *Server) groupsOf(unit uint8) []Group {
 	all := s.cfg.Sockets.Groups
 	if !slices.ContainsFunc(all, func(g Group) bool { return g.Unit == unit }) {
@@ -82,6 +84,7 @@ func (s *Server) multicast(unit uint8, packets ...[]byte) (err error) {
 	return err
 }
 
+// inBursts sends at most burst datagrams at once, and pauses for burstPause between them.
 func inBursts[T any](datagrams []T, burst int, send func([]T) (int, error)) error {
 	var pause time.Duration
 	for batch := range slices.Chunk(datagrams, burst) {

@@ -11,6 +11,10 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file imitates Cboe's spin server. A spin is a snapshot of the open orders of one unit. After the login, the server
+// announces each second up to which message an image of the books is available. The client requests one of these numbers,
+// receives the orders, and continues with the live feed after that message.
+
 const spinImages = 10 // A client may request one of the last so many.
 
 var (
@@ -20,7 +24,8 @@ var (
 	errGapAtSpin   = refuse(retransmit.Malformed, "a gap request (type 0x03) has come to the spin server; send it to the port of the request server")
 )
 
-// spinSession is the state of a connection. An image costs nothing until it is requested.
+// spinSession is the state of a connection. It remembers only the moments that it has offered; an image is built when the
+// client requests it.
 type spinSession struct {
 	conn    *conn
 	offered []moment // rising, and of one recording
@@ -77,7 +82,7 @@ func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, e
 		return recovery.CboeAccepted, nil
 	}
 	includes := func(m moment) bool { return m.last() >= r.Last }
-	if !slices.ContainsFunc(s.offered, includes) {
+	if !slices.ContainsFunc(s.offered, includes) { // The client is ahead, so wait for the next offer.
 		_ = mcast.Sleep(c.ctx, time.Until(c.beatDue)) // The next read notices the end.
 		s.offer()
 	}

@@ -23,7 +23,7 @@ const (
 
 const (
 	imageBuilds = 3           // at the same time, of different recordings
-	holdTime    = time.Minute // for which the clients of an image may let others wait
+	holdTime    = time.Minute // how long the clients of an image may keep others waiting
 )
 
 var errEvicted = refuse(retransmit.SendFailed, "the client reads its snapshot too slowly, and another one needs the memory")
@@ -31,8 +31,14 @@ var errEvicted = refuse(retransmit.SendFailed, "the client reads its snapshot to
 // transfers is shared by all servers, because a process may have hundreds.
 var transfers transferList
 
-// A transferList bounds the memory of the images that clients are reading. Clients share an image
-// if they can, and otherwise wait in their order. It is safe for concurrent use.
+// A transferList bounds the memory of snapshots. An image, the state of all books of a recording at one moment, stays in
+// memory until its slowest client has read it. If each client had its own, many slow clients could exhaust the memory.
+//
+// So clients share an image if they can. A new image is built only while the images in use are within the limits above, and
+// its clients wait in order until then. If they wait for an image that has been in use for holdTime, the slow clients of
+// that image are disconnected.
+//
+// It is safe for concurrent use.
 type transferList struct {
 	mu  sync.Mutex
 	all []*transfer // the oldest first
@@ -53,14 +59,15 @@ type transfer struct {
 	size   int
 }
 
+// A transferState only ever rises, so states are compared by their order.
 type transferState int
 
 const (
-	waiting transferState = iota
-	building
-	sending
-	overdue // It has been sent for holdTime.
-	evicted // Its clients are disconnected.
+	waiting  transferState = iota // There is no room for its image yet.
+	building                      // Its image is being built.
+	sending                       // Its clients read the image.
+	overdue                       // They have read for holdTime, and may be evicted.
+	evicted                       // Its clients are disconnected.
 )
 
 // withImage passes the books of a moment to use, which must not keep their orders. The books may be of a later
@@ -83,25 +90,27 @@ func (s *Server) withImage(ctx context.Context, m moment, client io.Closer, use 
 	return err
 }
 
-// suits reports whether a new client can use the image of t.
-func (t *transfer) suits(s *Server, m moment, othersWait bool) bool {
+// canBeSharedWith reports whether a new client can use the image of t.
+func (t *transfer) canBeSharedWith(s *Server, m moment, othersWait bool) bool {
 	if t.server != s || t.at.view != m.view || len(t.clients) == 0 {
 		return false
 	}
 	if isSpin := s.protocol.lag > 0; t.state == waiting && !isSpin {
 		return t.at.next <= m.next
 	}
-	// A late client may join only if nobody waits, because it restarts holdTime.
-	// It gets no degraded image, because a repair may have arrived since that was built.
+	// A client may join a finished image only if nobody waits, because it restarts holdTime.
+	// It does not join an image with a fault, because a repair may have arrived since that was built.
 	admitsLate := t.state == sending && !othersWait && t.err == nil && t.image.Fault == ""
 	return t.at.next == m.next && (t.state <= building || admitsLate)
 }
 
+// join adds a client to a transfer that it can share, or to a new one. A waiting transfer moves on to the client's later
+// moment.
 func (l *transferList) join(s *Server, m moment, client io.Closer) *transfer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	othersWait := slices.ContainsFunc(l.all, func(t *transfer) bool { return t.state == waiting })
-	i := slices.IndexFunc(l.all, func(t *transfer) bool { return t.suits(s, m, othersWait) })
+	i := slices.IndexFunc(l.all, func(t *transfer) bool { return t.canBeSharedWith(s, m, othersWait) })
 	if i < 0 {
 		i = len(l.all)
 		l.all = append(l.all, &transfer{server: s, ready: make(chan struct{})})
@@ -169,6 +178,8 @@ func (l *transferList) dispatch() {
 	}
 }
 
+// evictOldest disconnects the clients of the oldest overdue transfer that is in the way. If those are already disconnected,
+// it evicts no other, because their memory is about to be freed.
 func (l *transferList) evictOldest(isInTheWay func(*transfer) bool) {
 	i := slices.IndexFunc(l.all, func(t *transfer) bool {
 		canBeClosed := t.state == evicted || slices.ContainsFunc(t.clients, func(c io.Closer) bool { return c != nil })

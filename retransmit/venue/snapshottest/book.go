@@ -135,6 +135,7 @@ func text(field []byte) string { return strings.TrimRight(string(field), " \x00"
 func u16(b []byte) uint64 { return uint64(le.Uint16(b)) }
 func u32(b []byte) uint64 { return uint64(le.Uint32(b)) }
 
+// itch, pitch and pillar apply one message. The types and offsets are those of the venues' specifications.
 func (b *Book) itch(m []byte) {
 	number := func(at int) uint64 { return uint64(be.Uint32(m[at:])) }
 	switch m[0] {

@@ -12,6 +12,10 @@ import (
 	"time"
 )
 
+// These clients let a test fetch a snapshot from Nasdaq's GLIMPSE, Cboe's spin server or NYSE's refresh service. They spell
+// out the bytes of the venues' specifications on purpose: with moldtape's own encoders, a mistake would be made on both
+// sides and go unnoticed.
+
 // A Snapshot is what a client has received.
 type Snapshot struct {
 	Messages [][]byte // those that the feed has, too

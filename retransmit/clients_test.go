@@ -56,11 +56,11 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 
 func TestOnlyTheNewestClientsKeepTheirCounters(t *testing.T) {
 	r := run(t, Config{Sessions: memSessions{}})
-	for i := range censusSize + 10 {
+	for i := range maxClients + 10 {
 		r.send(ask(host(i), s1, 1, 1))
 	}
 	list, forgotten := r.Clients(1 << 20)
-	if len(list) != censusSize || forgotten != 10 || list[0].Addr != host(10).Addr() {
+	if len(list) != maxClients || forgotten != 10 || list[0].Addr != host(10).Addr() {
 		t.Errorf("%d clients, %d forgotten, first %+v", len(list), forgotten, list[0])
 	}
 }

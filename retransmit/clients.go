@@ -13,8 +13,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
 )
 
-// censusSize is the number of clients that have their own counters.
-const censusSize = 1024
+// A request server counts the requests of each client, so that the status can show who requests what, and who is refused.
+// The sender of a datagram can be forged, so the table has a fixed size.
+
+// maxClients is the number of clients that have their own counters.
+const maxClients = 1024
 
 // Client holds the counters of one address.
 type Client struct {
@@ -29,8 +32,8 @@ type Client struct {
 	Lowest   moldcast.Seq     // the lowest sequence requested in that session, or 0
 }
 
-// requested counts a request, which is zero if the datagram was malformed.
-func (c *Client) requested(now moldcast.Instant, r moldcast.Request) {
+// countRequest counts a request. For a malformed datagram, r is zero.
+func (c *Client) countRequest(now moldcast.Instant, r moldcast.Request) {
 	c.Requests++
 	c.Last = now
 	if r.First == 0 {
@@ -42,25 +45,26 @@ func (c *Client) requested(now moldcast.Instant, r moldcast.Request) {
 	c.Session, c.Range = r.Session, r.Range()
 }
 
-// census is a table of the clients that have sent a request most recently.
-type census struct {
-	clients   *simplelru.LRU[netip.Addr, *Client]
-	forgotten uint64
+// A clientTable holds the counters of the maxClients addresses that have sent a request most recently. The mutex of its
+// Meter guards it.
+type clientTable struct {
+	byAddr    *simplelru.LRU[netip.Addr, *Client]
+	forgotten uint64 // clients that were dropped to make room
 }
 
-func newCensus() census {
-	clients, _ := simplelru.NewLRU[netip.Addr, *Client](censusSize, nil) // The size is positive.
-	return census{clients: clients}
+func newClientTable() clientTable {
+	clients, _ := simplelru.NewLRU[netip.Addr, *Client](maxClients, nil) // The size is positive.
+	return clientTable{byAddr: clients}
 }
 
 // of returns the counters of a client. A new client replaces the one that was silent for longest.
-func (c *census) of(addr netip.Addr) *Client {
-	client, known := c.clients.Get(addr)
+func (c *clientTable) of(addr netip.Addr) *Client {
+	client, known := c.byAddr.Get(addr)
 	if known {
 		return client
 	}
 	client = &Client{Addr: addr}
-	if evicted := c.clients.Add(addr, client); evicted {
+	if evicted := c.byAddr.Add(addr, client); evicted {
 		c.forgotten++
 	}
 	return client
@@ -89,12 +93,12 @@ type ClientStatus struct {
 // Clients returns the n clients with the most requests, and the number of
 // clients whose counters were dropped. Any goroutine may call it.
 func (m *Meter) Clients(n int) (list []ClientStatus, forgotten uint64) {
-	clients := make([]Client, 0, censusSize)
+	clients := make([]Client, 0, maxClients)
 	m.mu.Lock()
-	for _, c := range m.census.clients.Values() {
+	for _, c := range m.clients.byAddr.Values() {
 		clients = append(clients, *c)
 	}
-	forgotten = m.census.forgotten
+	forgotten = m.clients.forgotten
 	m.mu.Unlock() // Sorting must not delay answers.
 	slices.SortFunc(clients, func(a, b Client) int {
 		if a.Requests != b.Requests {

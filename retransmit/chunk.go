@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -16,82 +15,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Each reader lengthens the interval of polls, so that many readers need fewer writes.
-const (
-	pollEvery     = 10 * time.Millisecond
-	pollPerReader = 50 * time.Microsecond
-)
-
-// A feed polls one recording for all its readers, so a capture never has to
-// wake them. The mutex of the StreamServer guards the fields that change.
-type feed struct {
-	feedKey
-	name    moldcast.Session
-	readers int
-	timer   *time.Timer
-	changed chan struct{} // closed and replaced when progress changes
-	progress
-}
-
-// Readers of packets or times have a feed of their own, so they never share a chunk with other readers.
-type feedKey struct {
-	rec     Recording
-	packets bool
-	times   bool
-}
-
-type progress struct {
-	head  moldcast.Seq // the End of Session if that is higher
-	ended bool
-	moved bool // another take is the current one
-}
-
-// join returns the one feed of a key. The caller holds the mutex.
-func (s *StreamServer) join(name moldcast.Session, key feedKey) *feed {
-	f := s.feeds[key]
-	if f == nil {
-		f = &feed{feedKey: key, name: name, changed: make(chan struct{})}
-		f.timer = time.AfterFunc(pollEvery, func() { s.locked(func() { s.poll(f) }) })
-		s.feeds[key] = f
-	}
-	f.readers++
-	s.poll(f)
-	return f
-}
-
-// leave drops a feed after its last reader. The caller holds the mutex.
-func (s *StreamServer) leave(f *feed) {
-	f.readers--
-	if f.readers > 0 {
-		return
-	}
-	delete(s.feeds, f.feedKey)
-	for _, key := range s.chunks.Keys() {
-		if key.feed == f {
-			s.chunks.Remove(key)
-		}
-	}
-}
-
-// poll updates a feed and schedules the next poll. The caller holds the mutex.
-func (s *StreamServer) poll(f *feed) {
-	moved := false
-	if !f.packets { // A reader of packets wants its own take, even if that is not current.
-		_, current, found := s.cfg.Recordings.Recording(f.name)
-		moved = found && current != f.rec
-	}
-	// The head is read last, so it includes all that was stored before an end.
-	end, ended := f.rec.Ended()
-	_, head := f.rec.Bounds()
-	if now := (progress{max(head, end), ended, moved}); now != f.progress {
-		close(f.changed)
-		f.progress = now
-		f.changed = make(chan struct{})
-	}
-	if f.readers > 0 {
-		f.timer.Reset(pollEvery + time.Duration(f.readers)*pollPerReader)
-	}
-}
+// Many clients of a StreamServer read the same messages, for example when all applications of a site restart together. To
+// read and encode each message only once, the server caches its SoupBinTCP frames in chunks, and each reader writes the
+// same bytes to its own connection.
+//
+// Readers that log in at the messages 100 and 700 begin with a chunk each. Both chunks end before message 2048, and from
+// there on the two readers share their chunks.
 
 const (
 	// A chunk ends at every multiple of chunkMessages, or with the packet that crosses
@@ -110,11 +39,12 @@ type chunk struct {
 }
 
 type chunkKey struct {
-	feed  *feed
-	first moldcast.Seq
+	shared *sharedRecording
+	first  moldcast.Seq
 }
 
-// content is an immutable state of a chunk. Later states begin with the same bytes.
+// content is the state of a chunk at one time. It is immutable, so readers use it without a lock. A later state begins with
+// the same bytes, so a reader's offset stays valid.
 type content struct {
 	frames []byte
 	next   moldcast.Seq // one past the last message
@@ -124,8 +54,9 @@ type content struct {
 // below the head. If that message is missing, the error is a *moldcast.HoleError.
 func (r *reader) nextFrames() (content, error) {
 	q := r.info.Next
-	if r.chunk == nil || q/chunkMessages != r.chunk.first/chunkMessages || r.offset >= chunkBytes {
-		r.chunk = r.server.chunkAt(chunkKey{r.feed, q})
+	needsChunk := r.chunk == nil || q/chunkMessages != r.chunk.first/chunkMessages || r.offset >= chunkBytes
+	if needsChunk {
+		r.chunk = r.server.chunkAt(chunkKey{r.shared, q})
 		r.offset = 0
 	}
 	if r.chunk.content.Load().next == q {
@@ -139,6 +70,7 @@ func (r *reader) nextFrames() (content, error) {
 	return unsent, nil
 }
 
+// chunkAt returns the cached chunk of a key, or adds an empty one. If two readers add one at once, both get the same.
 func (s *StreamServer) chunkAt(key chunkKey) *chunk {
 	if c, ok := s.chunks.Get(key); ok {
 		return c
@@ -160,9 +92,9 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 	if old.next > q {
 		return nil
 	}
-	encode := r.feed.appendMessages
-	if r.feed.packets || r.feed.times {
-		encode = r.feed.appendPackets
+	encode := r.shared.appendMessages
+	if r.shared.packets || r.shared.times {
+		encode = r.shared.appendPackets
 	}
 	return r.fromArchive(func(cold bool) error {
 		frames, n, err := encode(old.frames, q, cold)
@@ -187,7 +119,7 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
 // appendMessages appends messages from q on to the frames of a chunk, and returns their number.
-func (f *feed) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+func (f *sharedRecording) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
 	buf := readBuffers.Get().(*[chunkBytes]byte)
 	defer readBuffers.Put(buf)
 	stored, n, err := f.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold)
@@ -198,8 +130,9 @@ func (f *feed) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte,
 	return frames, n, nil
 }
 
-// appendPackets is like appendMessages, but it appends each packet up to its end.
-func (f *feed) appendPackets(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+// appendPackets is appendMessages for readers that have requested packet boundaries or times. It appends whole packets, so
+// the chunk may end a little beyond its limits.
+func (f *sharedRecording) appendPackets(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
 	pieces, err := f.rec.Pieces(q, cold)
 	next := q
 	for _, p := range pieces {
@@ -221,7 +154,8 @@ func (f *feed) appendPackets(frames []byte, q moldcast.Seq, cold bool) ([]byte, 
 	return frames, int(next - q), err
 }
 
-// fromArchive tries memory first, so that live readers never wait for the disk.
+// fromArchive calls read with cold false, which uses only memory. Only if that is not enough does the reader queue for the
+// disk, and call read with cold true. So live readers never wait behind those that read old messages.
 func (r *reader) fromArchive(read func(cold bool) error) error {
 	if err := read(false); !errors.Is(err, store.ErrCold) {
 		return err
