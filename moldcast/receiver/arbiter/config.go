@@ -38,7 +38,7 @@ type Config struct {
 	Offline bool
 }
 
-func limitsOf(cfg *Config) merge.Limits {
+func (cfg *Config) limits() merge.Limits {
 	if cfg.Offline {
 		return merge.Limits{Sessions: math.MaxInt, Takes: math.MaxInt, Senders: math.MaxInt, Jump: math.MaxUint64, Late: math.MaxUint64}
 	}
@@ -48,7 +48,7 @@ func limitsOf(cfg *Config) merge.Limits {
 func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	return &merge.Channel{
 		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
-		Offline: cfg.Offline, Limits: limitsOf(cfg), NamesSessions: len(cfg.Sessions) > 0,
+		Offline: cfg.Offline, Limits: cfg.limits(), NamesSessions: len(cfg.Sessions) > 0,
 		Counters: counters,
 	}
 }

@@ -9,12 +9,12 @@ import (
 
 // A Handover has the open sessions of an Arbiter. While the feed is silent, nothing else shows them to its successor.
 type Handover struct {
-	sessions []*revival
+	sessions []*handedSession
 	isEnding bool
 }
 
-// A revival is one session of a Handover.
-type revival struct {
+// A handedSession is one session of a Handover.
+type handedSession struct {
 	first merge.Packet // stands for the first packet, and only names the session and its date
 	lines merge.LinesAt
 }
@@ -24,7 +24,7 @@ func (a *Arbiter) Handover() Handover {
 	h := Handover{isEnding: a.Ending()}
 	for _, s := range a.sessions {
 		if t := s.router.Current; len(s.router.Takes) > 0 {
-			r := &revival{first: merge.Packet{Stamp: t.HeadStamp}, lines: t.LinesAtHead()}
+			r := &handedSession{first: merge.Packet{Stamp: t.HeadStamp}, lines: t.LinesAtHead()}
 			r.first.Session = s.id.Session
 			r.first.Unit = s.id.Unit
 			h.sessions = append(h.sessions, r)
@@ -39,7 +39,7 @@ func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	a.channel.Now = now
 	a.channel.SawEnd = h.isEnding
 	for _, r := range h.sessions {
-		a.session(&r.first).revived = r
+		a.session(&r.first).handedOver = r
 	}
 }
 

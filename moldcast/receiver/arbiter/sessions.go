@@ -15,13 +15,13 @@ import (
 // A session is everything that arrives under one name and unit. In a dated feed
 // the name is zero, and each take has its own. It is the takes.Host of its router.
 type session struct {
-	arbiter *Arbiter
-	id      ID
-	active  moldcast.Instant // when its last packet arrived
-	early   takes.Queue      // Packets wait here until the stored takes are loaded.
-	revived *revival         // is set by Arbiter.Continue
-	router  *takes.Router
-	filler  *fill.Filler
+	arbiter    *Arbiter
+	id         ID
+	active     moldcast.Instant // when its last packet arrived
+	early      takes.Queue      // Packets wait here until the stored takes are loaded.
+	handedOver *handedSession   // is set by Arbiter.Continue
+	router     *takes.Router
+	filler     *fill.Filler
 }
 
 // named returns the session that requests and answers mean by a name, or nil. Two units may have one name.
@@ -110,8 +110,8 @@ func (s *session) firstWaiting() *merge.Packet {
 	switch {
 	case s.router.Loaded:
 		return nil
-	case s.revived != nil:
-		return &s.revived.first
+	case s.handedOver != nil:
+		return &s.handedOver.first
 	case len(s.early.Packets) > 0:
 		return &s.early.Packets[0].Packet
 	}
@@ -152,8 +152,8 @@ func (s *session) resume(name moldcast.Session, stored []Stored) {
 		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Writer)
 		t.Resume(st.Held, st.History, st.IdleUntil)
 		t.Recall(st.StaleSenders, st.SeqRegressions)
-		if s.revived != nil {
-			t.RecallLines(s.revived.lines)
+		if s.handedOver != nil {
+			t.RecallLines(s.handedOver.lines)
 		}
 		loaded = append(loaded, t)
 		senders = st.Senders
@@ -212,7 +212,7 @@ func (s *session) review() {
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
-	showsWatch := s.arbiter.IsTrading && (t.Ended || s.revived != nil)
+	showsWatch := s.arbiter.IsTrading && (t.Ended || s.handedOver != nil)
 	mayFailOver := !t.Ended && len(t.Senders()) > 1 // Only the positions of its lines can rule out a restart then.
 	isKept := (showsWatch || mayFailOver) && s.successor(t) == nil
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
@@ -240,7 +240,7 @@ func (s *session) successor(t *merge.Take) *merge.Take {
 	}
 	for _, o := range s.arbiter.sessions {
 		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.ActiveAt() })
-		isNew := o != s && o.revived == nil
+		isNew := o != s && o.handedOver == nil
 		if isNew && o.id.Unit == s.id.Unit && i >= 0 {
 			return o.router.Takes[i]
 		}

@@ -80,11 +80,11 @@ func (snd *Sender) LowestNear(q moldcast.Seq) moldcast.Seq {
 
 // A stretch is a series of packets of one sender, which had no time to restart in between.
 type stretch struct {
-	rule   *Lines
-	resets int // of that rule, when the stretch began
-	end    point
-	from   moldcast.Seq // its first message that the take holds, or 0
-	linked bool         // its messages need no further proof
+	rule       *Lines
+	generation int // of that rule, when the stretch began
+	end        point
+	from       moldcast.Seq // its first message that the take holds, or 0
+	linked     bool         // its messages need no further proof
 
 	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
 }
@@ -104,20 +104,20 @@ func (s *stretch) include(p *Packet) {
 // packet just before it is stored, so a wrong decision about takes cannot hide a discontinuity.
 type Lines struct {
 	table   *Table
-	held    *Holdings
+	extent  *Extent
 	isEqual func(first moldcast.Seq, m moldcast.Messages) bool // to stored messages
 	quiet   time.Duration
 	offline bool
 
 	edge       point // after the newest packet of the lines that needs no further proof
 	isEdgeLive bool  // A packet has set it, and not the archive.
-	resets     int   // see Unlink
+	generation int   // see Unlink
 }
 
 // NewLines returns the rule for a take. isEqual reports whether messages repeat stored ones.
 // quiet is the longest pause of an idle sender, and offline says that the packets are from files.
-func NewLines(table *Table, held *Holdings, isEqual func(moldcast.Seq, moldcast.Messages) bool, quiet time.Duration, offline bool) *Lines {
-	return &Lines{table: table, held: held, isEqual: isEqual, quiet: quiet, offline: offline}
+func NewLines(table *Table, extent *Extent, isEqual func(moldcast.Seq, moldcast.Messages) bool, quiet time.Duration, offline bool) *Lines {
+	return &Lines{table: table, extent: extent, isEqual: isEqual, quiet: quiet, offline: offline}
 }
 
 // ContinueAt lets the lines continue after a message that has not passed Link. next is the number after it.
@@ -141,7 +141,7 @@ func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldc
 
 func (l *Lines) isStored(p *Packet) bool { return l.isEqual(p.First, p.Msgs) }
 
-func (l *Lines) owns(s *stretch) bool { return s.rule == l && s.resets == l.resets }
+func (l *Lines) owns(s *stretch) bool { return s.rule == l && s.generation == l.generation }
 
 // noRestart reports whether snd had no time to restart between two points.
 func (l *Lines) noRestart(snd *Sender, from, to point) bool {
@@ -173,12 +173,12 @@ func (l *Lines) inStretch(snd *Sender, p *Packet) bool {
 // followsEdge reports whether p continues the newest packet of the take without a proof.
 func (l *Lines) followsEdge(snd *Sender, p *Packet) bool {
 	switch {
-	case !l.held.HasMessages():
+	case !l.extent.HasMessages():
 		return true
 	case p.IsUntimed:
 		return p.First == l.edge.next
 	case p.First < l.edge.next: // A heartbeat has overtaken it.
-		return p.First >= l.held.Head && time.Duration(p.Stamp-l.edge.stamp).Abs() <= ReorderWindow
+		return p.First >= l.extent.Head && time.Duration(p.Stamp-l.edge.stamp).Abs() <= ReorderWindow
 	case !l.isEdgeLive && !l.offline && !snd.Near(l.edge.next, p.First, NearPackets):
 		return false // The time of a stored message may be estimated.
 	}
@@ -187,7 +187,7 @@ func (l *Lines) followsEdge(snd *Sender, p *Packet) bool {
 
 // SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
 func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
-	if p.Empty() || p.First <= l.edge.next || p.First < l.held.Head {
+	if p.Empty() || p.First <= l.edge.next || p.First < l.extent.Head {
 		return false
 	}
 	linked := snd.stretch.linked && l.inStretch(snd, p)
@@ -202,26 +202,26 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 	if !l.inStretch(snd, p) {
 		isDuplicate := equal && l.owns(s) && p.Next == s.end.next
 		if !isDuplicate {
-			*s = stretch{rule: l, resets: l.resets}
+			*s = stretch{rule: l, generation: l.generation}
 		}
 	}
 	s.end = p.finish()
 	switch {
 	case p.Empty():
 		s.linked = s.linked || l.followsEdge(snd, p)
-		mayHaveRestarted = !s.linked && p.First > l.held.HighWaterMark
+		mayHaveRestarted = !s.linked && p.First > l.extent.HighWaterMark
 	case equal || isProved:
 		snd.ClearSuspicion()
 		snd.inTake = p.Stamp
 		s.include(p)
-	case l.held.FirstNew(p.Range) != 0:
+	case l.extent.FirstNew(p.Range) != 0:
 		if l.goesBackInEmpty(p) {
 			l.NoteReplaced()
 		}
 		l.openIfUnproved(snd, p)
 		s.include(p)
 	}
-	raisesHead := !p.Empty() && s.end.next > l.held.Head
+	raisesHead := !p.Empty() && s.end.next > l.extent.Head
 	if s.linked && (raisesHead || s.end.next >= l.edge.next) {
 		l.edge = s.end
 		l.isEdgeLive = true
@@ -233,19 +233,19 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 // goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
 func (l *Lines) goesBackInEmpty(p *Packet) bool {
 	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
-	return !l.held.HasMessages() && !l.offline && p.First < l.held.HighWaterMark && l.held.First < l.held.HighWaterMark && isLate
+	return !l.extent.HasMessages() && !l.offline && p.First < l.extent.HighWaterMark && l.extent.First < l.extent.HighWaterMark && isLate
 }
 
 // NoteReplaced reports that the bounds of an empty take may be from before a restart.
 // No stored message is left that could prove the opposite.
 func (l *Lines) NoteReplaced() {
-	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.held.First, Next: l.held.HighWaterMark})
+	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.extent.First, Next: l.extent.HighWaterMark})
 }
 
 // Unlink makes the next message of each line need a proof.
 func (l *Lines) Unlink() {
 	l.edge = point{}
-	l.resets++
+	l.generation++
 }
 
 // openIfUnproved reports a discontinuity for the new messages of p, unless they need no proof.
@@ -263,7 +263,7 @@ func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
 		snd.stretch.from = 0
 	}
 	if reason != "" {
-		l.table.Open(reason, l.RangeToNeighbour(l.held.FirstNew(p.Range)))
+		l.table.Open(reason, l.RangeToNeighbour(l.extent.FirstNew(p.Range)))
 	}
 }
 
@@ -282,16 +282,16 @@ func (l *Lines) lateAround(q moldcast.Seq) *Discontinuity {
 // ReasonToDoubt judges the new messages of p by their place and time. It returns "" if
 // they need no proof.
 func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
-	q := l.held.FirstNew(p.Range)
+	q := l.extent.FirstNew(p.Range)
 	switch {
 	case l.followsEdge(snd, p), l.isStored(p):
 		return ""
-	case q >= l.held.Head && p.First >= l.edge.next:
+	case q >= l.extent.Head && p.First >= l.edge.next:
 		return moldcast.Skipped
-	case q >= l.held.Head:
+	case q >= l.extent.Head:
 		return moldcast.Late
 	}
-	hole := l.held.HoleAt(q)
+	hole := l.extent.HoleAt(q)
 	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
 	switch {
@@ -315,10 +315,10 @@ func (snd *Sender) inTime(p *Packet, hole moldcast.Hole) bool {
 
 // RangeToNeighbour returns the range from the new message q to its stored neighbour.
 func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
-	if q >= l.held.Head {
-		return moldcast.Range{First: max(l.held.Head, 2) - 1, Next: q + 1}
+	if q >= l.extent.Head {
+		return moldcast.Range{First: max(l.extent.Head, 2) - 1, Next: q + 1}
 	}
-	return l.table.Link(moldcast.Only(q), max(l.held.HoleAt(q).Range.Next, q))
+	return l.table.Link(moldcast.Only(q), max(l.extent.HoleAt(q).Range.Next, q))
 }
 
 // NoteConflict reports that snd has other bytes for stored messages in r. The discontinuity grows
@@ -326,8 +326,8 @@ func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	snd.Suspect(moldcast.Conflict)
 	snd.Interrupt()
-	r.First = max(r.First-1, l.held.Lowest)
-	r.Next = min(r.Next, l.held.Head)
+	r.First = max(r.First-1, l.extent.Lowest)
+	r.Next = min(r.Next, l.extent.Head)
 	l.table.Open(moldcast.Conflict, r)
 }
 
@@ -368,7 +368,7 @@ func (l *Lines) skipIsGone(d *Discontinuity) bool {
 	if d.Reason != moldcast.Skipped || !d.Filled || d.Repaired {
 		return false
 	}
-	missing := l.held.Gaps.Missing(d.Range)
+	missing := l.extent.Gaps.Missing(d.Range)
 	doubtsFill := func(o Discontinuity) bool { return o.Reason != moldcast.Skipped && d.Inner().Overlaps(o.Range) }
 	return missing.Empty() && !d.Inner().Overlaps(l.table.Conflicts()) && !slices.ContainsFunc(l.table.Provable(), doubtsFill)
 }

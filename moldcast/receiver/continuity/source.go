@@ -30,7 +30,7 @@ type Source struct {
 	refused  moldcast.Range   // the messages of the newest answer that was not believed
 	repeatAt moldcast.Instant // when those are requested again, or 0
 
-	equalAt    moldcast.Instant // when it last sent an answer that was believed, or 0
+	acceptedAt moldcast.Instant // when it last sent an answer that was believed, or 0
 	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after a believed one
 	refusedAt  moldcast.Instant // of the newest refusal that was counted
 	refusals   int              // since the last believed answer
@@ -38,12 +38,12 @@ type Source struct {
 	requests     moldcast.Set // includes the first number of each request
 	sendsSeveral bool         // It has answered one request with several packets.
 
-	ends    map[moldcast.Seq]end // by the number after each recent answer
-	pending moldcast.Set         // boundaries; see Accept
+	ends    map[moldcast.Seq]answerEnd // by the number after each recent answer
+	pending moldcast.Set               // boundaries; see Accept
 }
 
-// An end describes an accepted answer.
-type end struct {
+// An answerEnd describes an accepted answer.
+type answerEnd struct {
 	at    moldcast.Instant
 	bytes int // of its only message, or 0 if it had several
 }
@@ -64,7 +64,7 @@ func (s *Source) Reject(now moldcast.Instant) bool {
 
 // Forget forgets that the source has held the take, because the sender may have restarted.
 func (s *Source) Forget() {
-	s.equalAt = 0
+	s.acceptedAt = 0
 	s.refusals = 0
 	clear(s.ends)
 	s.pending.Clear()
@@ -79,14 +79,14 @@ func (s *Source) HasJustDiffered(now moldcast.Instant) bool { return now < s.res
 // HasPending reports whether a boundary waits for another answer. See Accept.
 func (s *Source) HasPending() bool { return s.pending.Len() > 0 }
 
-// Holds reports whether an answer was accepted within the given time before now.
-func (s *Source) Holds(now moldcast.Instant, within time.Duration) bool {
-	return s.equalAt != 0 && now.Sub(s.equalAt) <= within
+// WasAcceptedWithin reports whether an answer was accepted within the given time before now.
+func (s *Source) WasAcceptedWithin(now moldcast.Instant, within time.Duration) bool {
+	return s.acceptedAt != 0 && now.Sub(s.acceptedAt) <= within
 }
 
-// Refuse notes an answer that repeats no stored message, and that a check follows. It reports whether
+// NoteUncompared notes an answer that repeats no stored message, and that a check follows. It reports whether
 // the source holds none of our messages. Until that is known, a repetition becomes due; see PollRepeat.
-func (s *Source) Refuse(now moldcast.Instant) (holdsNone bool) {
+func (s *Source) NoteUncompared(now moldcast.Instant) (holdsNone bool) {
 	if s.refusals >= ignoredChecks {
 		return true
 	}
@@ -154,15 +154,15 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	}
 	delete(s.ends, first)
 	if s.ends == nil || len(s.ends)+s.pending.Len() > remembered {
-		s.ends = map[moldcast.Seq]end{}
+		s.ends = map[moldcast.Seq]answerEnd{}
 		s.pending.Clear() // That only costs more requests.
 	}
-	e := end{at: now}
+	e := answerEnd{at: now}
 	if msgs.Len() == 1 {
 		e.bytes = len(msgs.Framed())
 	}
 	s.ends[next] = e
-	s.equalAt = now
+	s.acceptedAt = now
 	s.refusals = 0
 	s.restsUntil = 0
 	s.refused = moldcast.Range{}

@@ -53,11 +53,11 @@ func Boundaries(r moldcast.Range) moldcast.Range {
 
 // Table holds the open discontinuities of one recording. One goroutine owns it.
 type Table struct {
-	report   func(moldcast.Doubt)
-	provable []Discontinuity // oldest first
-	below    moldcast.Seq    // No discontinuity reaches this far.
-	others   moldcast.Set    // the ranges of the discontinuities that cannot end here
-	shown    moldcast.Set    // boundaries
+	report     func(moldcast.Doubt)
+	provable   []Discontinuity // oldest first
+	reach      moldcast.Seq    // No discontinuity reaches this far.
+	unprovable moldcast.Set    // the ranges of the discontinuities that cannot end here
+	shown      moldcast.Set    // boundaries
 
 	conflicts moldcast.Range
 }
@@ -73,15 +73,15 @@ func (t *Table) Load(d moldcast.Doubt) {
 		d.Range = t.conflicts
 	}
 	if !d.HasTwoSides() {
-		t.others.AddBounded(d.Range, maxRanges)
+		t.unprovable.AddBounded(d.Range, maxRanges)
 		return
 	}
 	if len(t.provable) == 2*maxDiscontinuities {
-		t.others.AddBounded(t.provable[0].Range, maxRanges)
+		t.unprovable.AddBounded(t.provable[0].Range, maxRanges)
 		t.provable = slices.Delete(t.provable, 0, 1)
 	}
 	t.provable = append(t.provable, Discontinuity{Doubt: d})
-	t.below = max(t.below, d.Range.Next)
+	t.reach = max(t.reach, d.Range.Next)
 }
 
 // Open reports a new discontinuity and adds it. It ignores a conflict that adds no message to the earlier ones.
@@ -101,17 +101,17 @@ func (t *Table) Conflicts() moldcast.Range { return t.conflicts }
 func (t *Table) Provable() []Discontinuity { return t.provable }
 
 // Reaches reports whether one of those discontinuities may have a message from q on. It is fast.
-func (t *Table) Reaches(q moldcast.Seq) bool { return q < t.below }
+func (t *Table) Reaches(q moldcast.Seq) bool { return q < t.reach }
 
 // Touches reports whether any open discontinuity has a message of r.
 func (t *Table) Touches(r moldcast.Range) bool {
-	return t.others.Overlaps(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(r) })
+	return t.unprovable.Overlaps(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(r) })
 }
 
 // Divides reports whether a sender may have restarted within r.
 func (t *Table) Divides(r moldcast.Range) bool {
 	divides := func(d Discontinuity) bool { return d.Reason != moldcast.Source && r.Includes(d.Range) }
-	return t.others.Overlaps(r) || slices.ContainsFunc(t.provable, divides)
+	return t.unprovable.Overlaps(r) || slices.ContainsFunc(t.provable, divides)
 }
 
 // Link returns the range from the new messages r to a stored message that is in no doubt.
@@ -123,7 +123,7 @@ func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
 			link = link.Span(d.Range)
 		}
 	}
-	for _, other := range t.others.Ranges() { // These may have both of their ends in doubt.
+	for _, other := range t.unprovable.Ranges() { // These may have both of their ends in doubt.
 		switch {
 		case !other.Contains(neighbour) || other.Includes(r):
 		case neighbour < r.First:
@@ -192,7 +192,7 @@ func (t *Table) Admit(f Fill) *Discontinuity {
 
 // includes reports whether one discontinuity has all of r in doubt.
 func (t *Table) includes(r moldcast.Range, by any) bool {
-	return t.others.Includes(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.By == by && d.Range.Includes(r) })
+	return t.unprovable.Includes(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.By == by && d.Range.Includes(r) })
 }
 
 // openOrWiden opens a discontinuity for a source, which replaces those that it includes. In a full table it includes the nearest one.

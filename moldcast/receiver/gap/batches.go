@@ -46,7 +46,7 @@ func (p *part) isSpare() bool { return p.gap.spare || p.lost }
 // nothing more to expect from that server.
 func (s *Schedule) access(p *part, source int) Access {
 	src := &s.sources[source]
-	hasTries := src.Quota == nil || p.batches < MaxTries
+	hasTries := src.Quota == nil || p.batchTries < MaxTries
 	if !hasTries || !s.owner.Usable(source) || s.rangeFor(p, src).Empty() {
 		return Down
 	}
@@ -76,14 +76,14 @@ func (s *Schedule) ExpectsAnswer(r moldcast.Range) bool {
 
 // isHopeless reports whether p has had all its tries, and no line or other source could deliver it.
 func (s *Schedule) isHopeless(p *part) bool {
-	return s.hasQuota && !s.hasOthers && p.batches >= MaxTries && s.cfg.NoLines
+	return s.hasQuota && !s.hasNonBatch && p.batchTries >= MaxTries && s.cfg.NoLines
 }
 
 // chooseBatch returns the first batch server that can take a request for p, or -1.
 // It also reports whether one of them is only busy.
 func (s *Schedule) chooseBatch(now moldcast.Instant, p *part) (chosen int, busy bool) {
 	// A change of the server may cost a login, so the second try goes to the same one.
-	start := s.preferredBatch + max(0, p.batches-1)
+	start := s.preferredBatch + max(0, p.batchTries-1)
 	for k := range s.sources {
 		i := (start + k) % len(s.sources)
 		src := &s.sources[i]
@@ -110,12 +110,12 @@ func (s *Schedule) hasWaited(now moldcast.Instant, p *part, src *source) bool {
 		return false
 	case src.Quota == nil:
 		return true
-	case p.batches >= MaxTries, s.hasOthers && p.tries == 0 && !p.continues:
+	case p.batchTries >= MaxTries, s.hasNonBatch && p.tries == 0 && !p.continues:
 		return false
 	case now.Sub(p.gap.opened) >= freeWait:
 		return true
 	}
-	return (!s.hasOthers || p.refused) && !s.owner.OnItsWay(p.Range)
+	return (!s.hasNonBatch || p.refused) && !s.owner.OnItsWay(p.Range)
 }
 
 // hasGathered reports whether p has waited for the gaps that may follow it.
@@ -147,7 +147,7 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	hasLower := lower.Next > p.First && lowest >= oldest && stored.Contains(lowest)
 	both := lower.Span(upper)
 	switch {
-	case hasLower && hasUpper && p.batches == 0 && both.Len() <= src.MaxMessages:
+	case hasLower && hasUpper && p.batchTries == 0 && both.Len() <= src.MaxMessages:
 		return both
 	case hasLower && (p.fromStart || !hasUpper):
 		return lower
@@ -223,9 +223,9 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 
 // countTry notes that a batch server has received a request for p, and has not sent it.
 func (p *part) countTry(src *source, outcome Outcome) {
-	p.batches++
-	p.nextBatch = p.sent.Add(retryWait(p.batches, src))
+	p.batchTries++
+	p.nextBatch = p.sent.Add(retryWait(p.batchTries, src))
 	p.fromStart = !p.fromStart
 	// A server may refuse or end a request because of one message. That must not cost the other gaps.
-	p.alone = p.alone || outcome != Failed || p.batches > 1
+	p.alone = p.alone || outcome != Failed || p.batchTries > 1
 }

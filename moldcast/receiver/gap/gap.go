@@ -177,7 +177,7 @@ func (s *Schedule) Complete() bool { return s.parts.Len() == 0 }
 // Busy reports whether more messages are expected: some are missing and not
 // lost, or lost ones are arriving.
 func (s *Schedule) Busy(now moldcast.Instant) bool {
-	return s.open > 0 || s.Settling() || !s.Complete() && now < s.revivedUntil
+	return s.open > 0 || s.Settling() || !s.Complete() && now < s.lateFillsUntil
 }
 
 // RepairTimes holds how long the recovered gaps were open, in ns.

@@ -113,7 +113,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		s.nextLost = now.Add(lostSpacing)
 	}
 	switch {
-	case source < 0 && !s.hasOthers && s.bestAccess(p) == Granted:
+	case source < 0 && !s.hasNonBatch && s.bestAccess(p) == Granted:
 		p.state = resting // It only waits for its time, which is no try.
 		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
 	case source < 0:
@@ -208,9 +208,9 @@ func (s *Schedule) request(p *part, source int) {
 		p.due = p.sent.Add(min(src.server.timeout(), reviewEvery))
 	}
 	if r.First != p.last.First {
-		p.earlier = p.last.First
+		p.earlierFirst = p.last.First
 	}
-	p.previous = p.last.Len()
+	p.previousLen = p.last.Len()
 	p.last = r
 	s.owner.Request(source, r, p.isSpare())
 }
@@ -240,7 +240,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
-	if p.lost && now >= s.revivedUntil || nowhere {
+	if p.lost && now >= s.lateFillsUntil || nowhere {
 		wait = Backoff(minLostRetry, maxLostRetry, p.tries-1)
 		p.lacking = 0
 	}
@@ -268,7 +268,7 @@ func (s *Schedule) becomeLost(p *part) {
 			reason = moldcast.Quota
 		}
 		p.lost, p.tries = true, 1
-		if !p.gap.counted {
+		if !p.gap.wasCountedLost {
 			s.counters.MessagesLost += p.Len()
 		}
 		s.owner.Lose(p.Range, reason)

@@ -14,11 +14,11 @@ import (
 
 // A search is the state of a part at the request servers.
 type search struct {
-	aim      aim
-	last     moldcast.Range // the last request, also to a stream
-	previous uint64         // the length of the request before it
-	earlier  moldcast.Seq   // where the newest request began that did not begin like last
-	answered bool           // the Fill that follows is the answer that the part waits for
+	aim          aim
+	last         moldcast.Range // the last request, also to a stream
+	previousLen  uint64         // the length of the request before it
+	earlierFirst moldcast.Seq   // where the newest request began that did not begin like last
+	answered     bool           // the Fill that follows is the answer that the part waits for
 
 	// These are 0 after progress.
 	misses       int           // requests without an answer
@@ -150,9 +150,9 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
 		// A server that keeps whole packets may begin before the requested message.
 		isAwaited := r.Contains(p.last.First) && p.state != ready
-		isForLastTry := isAwaited && p.source == source && r.First != p.earlier
+		isForLastTry := isAwaited && p.source == source && r.First != p.earlierFirst
 		if isForLastTry {
-			s.learn(now, p)
+			s.noteLastTryAnswered(now, p)
 		}
 		if p.Overlaps(r) {
 			// A part that waits for another answer sends no second request.
@@ -175,14 +175,14 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	})
 }
 
-// learn notes that the last request for p was answered.
-func (s *Schedule) learn(now moldcast.Instant, p *part) {
+// noteLastTryAnswered notes that the last request for p was answered.
+func (s *Schedule) noteLastTryAnswered(now moldcast.Instant, p *part) {
 	server := s.sources[p.source].server
 	s.cfg.Pace.answered()
 	if p.tries == 1 {
 		server.measure(now.Sub(p.sent))
-	} else if p.previous > p.last.Len()+1 { // The difference is more than a neighbour.
-		server.lowerLimit(now, p.previous)
+	} else if p.previousLen > p.last.Len()+1 { // The difference is more than a neighbour.
+		server.lowerLimit(now, p.previousLen)
 	}
 }
 

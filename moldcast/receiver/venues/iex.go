@@ -25,12 +25,12 @@ func requestIEX(ctx context.Context, s *source, req *query) error {
 	})
 	session, hasSession := recovery.IEXSessionNumber(req.Session)
 	if !hasProtocol || !hasSession {
-		s.trouble.fail(errNoIEXHeader, freeBackoff)
+		s.backoff.fail(errNoIEXHeader, freeBackoff)
 		return errUnsent
 	}
 	request := recovery.IEXRequest{Protocol: protocol, Channel: req.Unit, Session: session, Ranges: []moldcast.Range{req.Range}}
 	if err := s.sendDatagram(ctx, request.Append(nil), req.exchange); err != nil {
-		s.trouble.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
+		s.backoff.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
 		return errUnsent
 	}
 	return nil

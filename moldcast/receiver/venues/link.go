@@ -31,7 +31,7 @@ type link struct {
 	logIn     func(context.Context, *connection) error
 
 	sources atomic.Int32 // that are open
-	trouble trouble
+	backoff backoff
 
 	turn         chan struct{}              // Only its holder may change the following fields.
 	connection   atomic.Pointer[connection] // or nil
@@ -57,7 +57,7 @@ func (l *link) quotaAccess(spare bool) gap.Access {
 // load reads the counts of earlier processes.
 func (l *link) load() {
 	if err := l.gate.update(false, func(*quota.Account) {}); err != nil {
-		l.trouble.fail(err, freeBackoff)
+		l.backoff.fail(err, freeBackoff)
 	}
 }
 
@@ -70,7 +70,7 @@ func (l *link) request(ctx context.Context, spare bool, exchange func(*connectio
 	case <-ctx.Done():
 		return errUnsent
 	}
-	if l.trouble.pauses() || l.quotaAccess(spare) != gap.Granted {
+	if l.backoff.isPaused() || l.quotaAccess(spare) != gap.Granted {
 		return errUnsent
 	}
 	if !l.isConnected() && !l.connect(ctx, spare, exchange == nil) {
@@ -80,25 +80,25 @@ func (l *link) request(ctx context.Context, spare bool, exchange func(*connectio
 		return errUnsent
 	}
 	err := exchange(l.connection.Load())
-	l.note(ctx, err)
+	l.noteResult(ctx, err)
 	return err
 }
 
 func (l *link) pass(e quota.Event, spare bool) bool {
 	err := l.gate.pass(e, spare)
 	if err != nil && err != errNoQuota {
-		l.trouble.fail(err, freeBackoff)
+		l.backoff.fail(err, freeBackoff)
 	}
 	return err == nil
 }
 
 // connect reports whether it has logged in. If that is only a trial, a server that is
 // not running yet is no failure.
-func (l *link) connect(ctx context.Context, spare, isTrial bool) bool {
+func (l *link) connect(ctx context.Context, spare, isLoginOnly bool) bool {
 	l.disconnect()
 	login, err := l.readLogin()
 	if err != nil {
-		l.trouble.fail(fmt.Errorf("its login cannot be read: %w", err), freeBackoff)
+		l.backoff.fail(fmt.Errorf("its login cannot be read: %w", err), freeBackoff)
 		return false
 	}
 	l.login = login
@@ -110,8 +110,8 @@ func (l *link) connect(ctx context.Context, spare, isTrial bool) bool {
 	socket, err := l.dial(dialing, l.addr)
 	if err != nil {
 		_ = l.gate.update(false, func(a *quota.Account) { a.Cancel(quota.Login) }) // One login too many is safe.
-		if !isTrial && ctx.Err() == nil {
-			l.trouble.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
+		if !isLoginOnly && ctx.Err() == nil {
+			l.backoff.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
 		}
 		return false
 	}
@@ -119,7 +119,7 @@ func (l *link) connect(ctx context.Context, spare, isTrial bool) bool {
 	l.connection.Store(c)
 	if err := l.logIn(ctx, c); err != nil {
 		l.disconnect()
-		l.note(ctx, err)
+		l.noteResult(ctx, err)
 		return false
 	}
 	return true
@@ -131,39 +131,39 @@ func (l *link) disconnect() {
 	}
 }
 
-// note draws the consequences of the result of a request or login.
-func (l *link) note(ctx context.Context, err error) {
+// noteResult draws the consequences of the result of a request or login.
+func (l *link) noteResult(ctx context.Context, err error) {
 	refused, isRefusal := errors.AsType[*refusal](err)
 	switch {
 	case err == nil:
 		l.rateRefusals = 0
 		l.spareLogons = gap.MaxTries - 1
-		l.trouble.succeed()
+		l.backoff.succeed()
 	case isRefusal:
 		l.noteRefusal(refused)
 	case ctx.Err() != nil: // The connection still serves the other sources.
 	case l.gate.current().Limits.Logins > 0:
 		l.disconnect()
-		l.trouble.fail(err, scarceBackoff)
+		l.backoff.fail(err, scarceBackoff)
 	default:
 		l.disconnect()
-		l.trouble.fail(err, usualBackoff)
+		l.backoff.fail(err, usualBackoff)
 	}
 }
 
 func (l *link) noteRefusal(r *refusal) {
 	if r.about == aboutLogon && l.spareLogons > 0 {
 		l.spareLogons--
-		l.trouble.fail(fmt.Errorf("it refuses the login (%w)", r), usualBackoff)
-		l.trouble.prolong(usualBackoff)
+		l.backoff.fail(fmt.Errorf("it refuses the login (%w)", r), usualBackoff)
+		l.backoff.prolong(usualBackoff)
 		return
 	}
 	if r.about == aboutLogin || r.about == aboutLogon {
 		l.disconnect()
-		l.trouble.stop(fmt.Errorf("it refuses the login (%w); correct the login file", r))
+		l.backoff.stop(fmt.Errorf("it refuses the login (%w); correct the login file", r))
 		l.awaitOtherLogin(l.login)
 	}
-	l.trouble.succeed()
+	l.backoff.succeed()
 	// If the file fails, the next request reports that and is not sent.
 	_ = l.gate.update(true, func(a *quota.Account) {
 		a.Count(now(), quota.Reject)
@@ -179,7 +179,7 @@ func (l *link) noteRefusal(r *refusal) {
 func (l *link) awaitOtherLogin(refused recovery.Login) {
 	time.AfterFunc(time.Second, func() {
 		if login, err := l.readLogin(); err == nil && login != refused {
-			l.trouble.resume()
+			l.backoff.resume()
 		} else if l.sources.Load() > 0 {
 			l.awaitOtherLogin(refused)
 		}

@@ -42,7 +42,7 @@ func requestNYSE(ctx context.Context, s *source, req *query) error {
 		channel, isKnown = learn(s, req, func(p moldcast.Piece) (recovery.NYSEChannel, bool) { return recovery.NYSEChannelOf(p.Msgs.Next()) })
 	}
 	if !isKnown {
-		s.trouble.fail(errNoNYSEChannel, freeBackoff)
+		s.backoff.fail(errNoNYSEChannel, freeBackoff)
 		return errUnsent
 	}
 	return s.link.request(ctx, req.Spare, func(c *connection) error {

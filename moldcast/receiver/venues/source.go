@@ -42,8 +42,8 @@ type source struct {
 
 	gaps, checks chan fill.Request
 	pending      pending
-	trouble      trouble // of this channel alone
-	learned      atomic.Pointer[lesson]
+	backoff      backoff // of this channel alone
+	learned      atomic.Pointer[learnedField]
 
 	requests, refused, malformed atomic.Uint64
 	unanswered                   atomic.Int64
@@ -92,7 +92,7 @@ func (s *source) Limits() gap.Limits {
 
 // Access implements gap.Quota.
 func (s *source) Access(spare bool) gap.Access {
-	if s.trouble.pauses() || s.link.trouble.pauses() {
+	if s.backoff.isPaused() || s.link.backoff.isPaused() {
 		return gap.Down
 	}
 	return s.link.quotaAccess(spare)
@@ -156,28 +156,28 @@ func (s *source) fetch(ctx context.Context, req fill.Request) ([]fill.Answer, ga
 			return nil, outcomeOf(err)
 		}
 	}
-	began, quiet := time.Now(), max(s.protocol.quiet, time.Duration(s.patience.Load()))
+	began, quiet := time.Now(), max(s.protocol.quiet, time.Duration(s.answerWait.Load()))
 	e.await(ctx, quiet)
 	answers, answeredAt := e.result()
 	if ctx.Err() == nil {
 		s.noteAnswered(!answeredAt.IsZero())
-		s.adaptPatience(quiet, began, answeredAt)
+		s.adaptAnswerWait(quiet, began, answeredAt)
 	}
 	return answers, gap.Failed
 }
 
-// adaptPatience lets the wait for an answer follow a slow server. Without an answer, answeredAt is zero.
-func (s *source) adaptPatience(waited time.Duration, began, answeredAt time.Time) {
+// adaptAnswerWait lets the wait for an answer follow a slow server. Without an answer, answeredAt is zero.
+func (s *source) adaptAnswerWait(waited time.Duration, began, answeredAt time.Time) {
 	const mostTimesLonger = 8
 	next := 2 * waited
 	if !answeredAt.IsZero() {
 		next = max(waited*7/8, 2*answeredAt.Sub(began))
 	}
-	s.patience.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
+	s.answerWait.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
 }
 
 func (s *source) send(ctx context.Context, req *query) error {
-	if s.trouble.pauses() {
+	if s.backoff.isPaused() {
 		return errUnsent
 	}
 	err := s.protocol.request(ctx, s, req)
@@ -188,11 +188,11 @@ func (s *source) send(ctx context.Context, req *query) error {
 		s.refused.Add(1)
 		s.lastRefusal.Store(r)
 		if r.about == aboutChannel {
-			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and reload or restart", r))
+			s.backoff.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and reload or restart", r))
 		}
 		// Old messages may be refused with good reason. CME refuses a wrong channel like a wrong range.
 		if r.about == aboutRange && !req.Spare && s.countUnanswered() {
-			s.trouble.fail(fmt.Errorf("it refuses each request (%w); check its address and options", r), freeBackoff)
+			s.backoff.fail(fmt.Errorf("it refuses each request (%w); check its address and options", r), freeBackoff)
 		}
 	}
 	return err
@@ -224,12 +224,12 @@ func (s *source) noteAnswered(answered bool) {
 	case answered:
 		s.unanswered.Store(0)
 		s.hasAnswered.Store(true)
-		s.trouble.succeed()
+		s.backoff.succeed()
 	case !s.countUnanswered():
 	case s.link == nil:
-		s.trouble.fail(errors.New("it does not answer; check its address, and that it serves this session"), freeBackoff)
+		s.backoff.fail(errors.New("it does not answer; check its address, and that it serves this session"), freeBackoff)
 	default:
-		s.trouble.fail(errors.New("it accepts requests, but no answer arrives; check answers= and interface="), usualBackoff)
+		s.backoff.fail(errors.New("it accepts requests, but no answer arrives; check answers= and interface="), usualBackoff)
 	}
 }
 
@@ -241,7 +241,7 @@ func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]fi
 		n, err := socket.ReadBatch(datagrams)
 		if err != nil {
 			if ctx.Err() == nil {
-				s.trouble.stop(fmt.Errorf("its answers cannot be received; start again: %w", err))
+				s.backoff.stop(fmt.Errorf("its answers cannot be received; start again: %w", err))
 			}
 			return
 		}
@@ -278,15 +278,15 @@ func (s *source) parse(d *mcast.Datagram, p *fill.Answer) bool {
 	return p.Kind == moldcast.Data && !isOfGroup
 }
 
-// A lesson is a field of the requests that a stored packet has shown.
-type lesson struct {
+// A learnedField is a field of the requests that a stored packet has shown.
+type learnedField struct {
 	from  fill.Sampler
 	value any
 }
 
 // learn reads a field from the recording of req. If that lacks it, the value of an earlier one counts.
 func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
-	var last lesson
+	var last learnedField
 	if learned := s.learned.Load(); learned != nil {
 		last = *learned
 	}
@@ -296,7 +296,7 @@ func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (v
 		}
 	}
 	if ok {
-		s.learned.Store(&lesson{req.Stored, value})
+		s.learned.Store(&learnedField{req.Stored, value})
 	} else {
 		value, ok = last.value.(T)
 	}
@@ -323,12 +323,12 @@ func (s *source) Status() receiver.VenueStatus {
 		st.LastRefusal = r.text
 	}
 	access := gap.Granted
-	final, err := s.trouble.report()
+	final, err := s.backoff.lastError()
 	if s.link != nil {
 		account := s.link.gate.current()
 		st.Quota = account.Left(now())
 		access = s.link.quotaAccess(false)
-		if linkFinal, linkErr := s.link.trouble.report(); linkErr != nil && !final {
+		if linkFinal, linkErr := s.link.backoff.lastError(); linkErr != nil && !final {
 			final, err = linkFinal, linkErr
 		}
 	}

@@ -93,7 +93,7 @@ type Pool struct {
 func (p *Pool) Next() Pool {
 	next := Pool{Dir: p.Dir, Dial: p.Dial, Listen: p.Listen, Now: p.Now}
 	for _, l := range append(slices.Collect(maps.Keys(p.logins)), p.earlier...) {
-		isRefused, _ := l.trouble.report()
+		isRefused, _ := l.backoff.lastError()
 		if l.sources.Load() > 0 && !isRefused && !slices.Contains(next.earlier, l) {
 			next.earlier = append(next.earlier, l)
 		}
@@ -110,7 +110,7 @@ type Server struct {
 	now       func() time.Time
 	link      *link // nil for a protocol on UDP
 
-	patience atomic.Int64 // replaces protocol.quiet if it is longer
+	answerWait atomic.Int64 // replaces protocol.quiet if it is longer
 
 	hasAnswered atomic.Bool // A repair opens one source after the other.
 }

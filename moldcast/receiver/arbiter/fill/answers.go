@@ -61,19 +61,19 @@ func rangeOf(answer []Answer) moldcast.Range {
 }
 
 // Deliver stores the missing messages of one answer.
-func (s *Filler) Deliver(answer []Answer) Receipt {
-	ch, first := s.channel, &answer[0]
+func (f *Filler) Deliver(answer []Answer) Receipt {
+	ch, first := f.channel, &answer[0]
 	for i := range answer {
 		if p := &answer[i]; p.IsShared(ch) {
-			p.First = s.router.Current.Number(p.First)
-		} else if p.repairer == nil || slices.Contains(s.repairers, p.repairer) { // The answer for a closed take would look like a restart.
-			s.router.NoteAnswer(p.Source, &p.Packet)
+			p.First = f.router.Current.Number(p.First)
+		} else if p.repairer == nil || slices.Contains(f.repairers, p.repairer) { // The answer for a closed take would look like a restart.
+			f.router.NoteAnswer(p.Source, &p.Packet)
 		}
 	}
 	receipt := Stop
-	for _, f := range slices.Backward(s.repairers) {
-		if receipt != Continue && f.mayReceive(first) {
-			if own := f.receive(answer); own != Stop {
+	for _, rp := range slices.Backward(f.repairers) {
+		if receipt != Continue && rp.mayReceive(first) {
+			if own := rp.receive(answer); own != Stop {
 				receipt = own
 			}
 		}
@@ -85,21 +85,21 @@ func (s *Filler) Deliver(answer []Answer) Receipt {
 }
 
 // mayReceive reports whether p can be meant for the take.
-func (f *repairer) mayReceive(p *Answer) bool {
-	source := f.channel.Gap.Sources[p.Source]
+func (rp *repairer) mayReceive(p *Answer) bool {
+	source := rp.channel.Gap.Sources[p.Source]
 	switch {
-	case p.repairer != nil && p.repairer != f:
+	case p.repairer != nil && p.repairer != rp:
 		return false
 	case source.IsBatch():
-		return f.router.AtVenue(f.take)
+		return rp.router.AtVenue(rp.take)
 	}
-	return f.take.Name == p.Session && f.channel.AnswersFor(p.Source, &p.Packet, f.take.Sender)
+	return rp.take.Name == p.Session && rp.channel.AnswersFor(p.Source, &p.Packet, rp.take.Sender)
 }
 
 // receive compares an answer with the stored messages, and stores it if it belongs to the take.
-func (f *repairer) receive(answer []Answer) Receipt {
-	t := f.take
-	ch, first := f.channel, &answer[0]
+func (rp *repairer) receive(answer []Answer) Receipt {
+	t := rp.take
+	ch, first := rp.channel, &answer[0]
 	whole := rangeOf(answer)
 	match := merge.Unknown
 	for i := range answer {
@@ -107,95 +107,95 @@ func (f *repairer) receive(answer []Answer) Receipt {
 	}
 	isFromServer := !ch.Gap.Sources[first.Source].IsStream() && !first.IsShared(ch)
 	if isFromServer || match == merge.Different {
-		f.respondedAt = ch.Now
+		rp.respondedAt = ch.Now
 	}
 	switch {
 	case match == merge.Pending:
 		return Repeat
 	case match == merge.Different:
 		// An open discontinuity or another take explains the difference.
-		isSurprise := len(f.router.Takes) == 1 && f.router.Probations == 0 && !t.Discontinuities.Touches(whole)
+		isSurprise := len(rp.router.Takes) == 1 && rp.router.Probations == 0 && !t.Discontinuities.Touches(whole)
 		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
 			ch.Counters.Conflicts++
 		}
 		return Stop
-	case match == merge.Unknown && !f.believes(first):
-		f.checkSource(first.Source, whole)
+	case match == merge.Unknown && !rp.trusts(first):
+		rp.checkSource(first.Source, whole)
 		return Stop
 	case ch.Gap.Sources[first.Source].IsStream() && !t.Writer.Room(first.First):
 		return Stop
 	}
 	if match == merge.Same {
-		f.repeatRefused(first.Source)
+		rp.repeatRefused(first.Source)
 	}
-	f.storeAnswer(answer, match)
+	rp.storeAnswer(answer, match)
 	return Continue
 }
 
 // checkSource requests the newest message after an answer was not believed. If that message is equal,
 // the refused range is requested again. A batch server is spared, because its requests cost quota.
-func (f *repairer) checkSource(source int, refused moldcast.Range) {
-	t := f.take
-	ch := f.channel
+func (rp *repairer) checkSource(source int, refused moldcast.Range) {
+	t := rp.take
+	ch := rp.channel
 	missing := t.Gaps.Missing(refused)
 	if !missing.Empty() && t.HasMessages() && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
 		t.Sources[source].NoteRefused(missing)
-		f.check(source, t.Head-1, t.Sender)
+		rp.check(source, t.Head-1, t.Sender)
 	}
 }
 
 // repeatRefused requests again what a source has sent before it was believed.
-func (f *repairer) repeatRefused(source int) {
-	t := f.take
+func (rp *repairer) repeatRefused(source int) {
+	t := rp.take
 	switch refused := t.Sources[source].Refused(); {
 	case refused.Empty():
-	case f.channel.Gap.Sources[source].IsStream():
-		t.Gaps.Hurry(f.channel.Now, refused)
+	case rp.channel.Gap.Sources[source].IsStream():
+		t.Gaps.Hurry(rp.channel.Now, refused)
 	default:
-		f.request(Request{Range: refused, Source: source, Check: true}, t.Sender)
+		rp.request(Request{Range: refused, Source: source, Check: true}, t.Sender)
 	}
 }
 
-// believes reports whether p may be stored behind a discontinuity, although it repeats no stored message.
-func (f *repairer) believes(p *Answer) bool {
-	t := f.take
-	ch, source := f.channel, &t.Sources[p.Source]
+// trusts reports whether p may be stored behind a discontinuity, although it repeats no stored message.
+func (rp *repairer) trusts(p *Answer) bool {
+	t := rp.take
+	ch, source := rp.channel, &t.Sources[p.Source]
 	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.ActiveAt())
 	switch {
 	case source.Continues(ch.Now, p.First):
 		return true
-	case source.Differs(), f.router.MayRestart(f.take):
+	case source.Differs(), rp.router.MayRestart(rp.take):
 		return false
 	case p.IsShared(ch):
 		return wouldSeeRestart && !t.Gaps.ExpectsAnswer(p.Range()) // Our own request gets the same messages with a proof.
-	case source.Holds(ch.Now, f.beliefLasts(p.Source)):
+	case source.WasAcceptedWithin(ch.Now, rp.trustLasts(p.Source)):
 		return true
-	case ch.Venue(), !f.router.Alone(f.take):
+	case ch.Venue(), !rp.router.Alone(rp.take):
 		return false // The peer of a venue's feed may have guessed the channel and the day.
 	case !t.HasMessages():
 		return true
 	}
 	// If the source has restarted, the lines show that while it ignores the checks.
-	holdsNone := source.Refuse(ch.Now)
+	holdsNone := source.NoteUncompared(ch.Now)
 	return holdsNone && wouldSeeRestart
 }
 
-// beliefLasts returns how long a source is believed after an equal answer. That is long
+// trustLasts returns how long a source is believed after an equal answer. That is long
 // enough for one more request, so that the source has hardly time to restart.
-func (f *repairer) beliefLasts(source int) time.Duration {
-	switch limits := f.channel.Gap.Sources[source]; {
+func (rp *repairer) trustLasts(source int) time.Duration {
+	switch limits := rp.channel.Gap.Sources[source]; {
 	case limits.IsBatch():
 		return gap.Forever // A check would cost quota.
 	case limits.IsStream():
 		return time.Second / 2 // The request needs a new connection and a login.
 	}
-	return f.channel.Gap.Pace.Retry(source, 1)
+	return rp.channel.Gap.Pace.Retry(source, 1)
 }
 
 // storeAnswer stores the missing messages of an answer. An answer reveals no others.
-func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
-	t := f.take
-	ch, first := f.channel, &answer[0]
+func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
+	t := rp.take
+	ch, first := rp.channel, &answer[0]
 	whole := rangeOf(answer)
 	var shown continuity.Shown
 	for i := range answer {
@@ -207,8 +207,8 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	if isBatch {
 		shown.Range = whole // Its answers arrive whole, so none continues another one.
 	}
-	if first.First < t.First && f.wanted.Contains(first.First) && !first.IsShared(ch) {
-		f.forClients = gap.ProbeLimiter{}
+	if first.First < t.First && rp.wanted.Contains(first.First) && !first.IsShared(ch) {
+		rp.forClients = gap.ProbeLimiter{}
 		t.ExtendDown(first.First, first.First, t.FirstStamp)
 	}
 	// A batch without a stored message may consist of the answers to other customers.
@@ -217,31 +217,31 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 		shown = continuity.Shown{}
 	}
 	t.Gaps.Answered(ch.Now, first.Source, whole)
-	f.proofs.Answered(ch.Now, first.Source, whole)
+	rp.proofs.Answered(ch.Now, first.Source, whole)
 	var stored uint64
 	for i := range answer {
-		stored += f.fillGaps(answer[i].AsRepair(), first.Source, func(missing moldcast.Range) {
+		stored += rp.fillGaps(answer[i].AsRepair(), first.Source, func(missing moldcast.Range) {
 			missing.Next = min(t.Gaps.HoleAround(missing).Next, whole.Next)
-			f.admit(missing, shown, nil)
+			rp.admit(missing, shown, nil)
 		})
 	}
 	if ch.Gap.Sources[first.Source].IsStream() {
 		ch.Counters.Streamed += stored
 	}
-	f.show(shown, first)
+	rp.show(shown, first)
 }
 
 // show passes a stored answer to the discontinuities.
-func (f *repairer) show(shown continuity.Shown, first *Answer) {
-	t := f.take
+func (rp *repairer) show(shown continuity.Shown, first *Answer) {
+	t := rp.take
 	shown.Range = shown.Intersect(t.Stored())
 	if missing := t.Gaps.Missing(shown.Range); !missing.Empty() {
 		return
 	}
-	if !f.proofs.Complete() {
+	if !rp.proofs.Complete() {
 		progress := continuity.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending boundary is progress too.
 		for _, boundaries := range progress.Boundaries() {
-			f.proofs.Fill(f.channel.Now, gap.Arrival{Range: boundaries, Source: first.Source})
+			rp.proofs.Fill(rp.channel.Now, gap.Arrival{Range: boundaries, Source: first.Source})
 		}
 	}
 	t.Discontinuities.Show(shown)
@@ -249,28 +249,28 @@ func (f *repairer) show(shown continuity.Shown, first *Answer) {
 
 // fillGaps stores the missing messages of a piece, and calls admit before each range of them.
 // The source is gap.Live if nobody has requested them.
-func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast.Range)) (stored uint64) {
+func (rp *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast.Range)) (stored uint64) {
 	for needless := rest.Range().Len(); ; {
-		missing := f.take.Gaps.Missing(rest.Range())
+		missing := rp.take.Gaps.Missing(rest.Range())
 		if missing.Empty() {
-			f.channel.Counters.Duplicates += needless
+			rp.channel.Counters.Duplicates += needless
 			return stored
 		}
 		admit(missing)
 		rest.Cut(int(missing.First - rest.First))
-		stored += uint64(f.take.StoreRepair(rest.Cut(int(missing.Len())), source))
+		stored += uint64(rp.take.StoreRepair(rest.Cut(int(missing.Len())), source))
 		needless -= missing.Len()
 	}
 }
 
 // admit precedes the storing of the new messages r, which no line has delivered. by is nil for an answer to us.
-func (f *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
-	t := f.take
+func (rp *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
+	t := rp.take
 	if !t.HasMessages() {
-		if f.channel.Overdue(t.ActiveAt()) {
-			t.Links.NoteReplaced()
+		if rp.channel.Overdue(t.ActiveAt()) {
+			t.Continuity.NoteReplaced()
 		}
-		t.Links.Unlink() // Their first message is then compared with the source.
+		t.Continuity.Unlink() // Their first message is then compared with the source.
 		return
 	}
 	hole := moldcast.Range{First: t.Head, Next: max(t.HighWaterMark, r.Next)}

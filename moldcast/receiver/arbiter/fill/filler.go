@@ -52,67 +52,67 @@ func NewFiller(ch *merge.Channel, router *takes.Router) *Filler {
 }
 
 // NewTake returns an empty take whose gaps s repairs.
-func (s *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.TakeWriter) *merge.Take {
-	f := &repairer{channel: s.channel, router: s.router, unit: unit, requests: &s.requests, resenders: map[resenderID]*resender{}}
-	f.take = merge.NewTake(s.channel, name, rec, f)
-	gaps := s.channel.Gap
+func (f *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.TakeWriter) *merge.Take {
+	rp := &repairer{channel: f.channel, router: f.router, unit: unit, requests: &f.requests, resenders: map[resenderID]*resender{}}
+	rp.take = merge.NewTake(f.channel, name, rec, rp)
+	gaps := f.channel.Gap
 	proofs := gap.Config{Sources: gaps.Sources, Threshold: gaps.Threshold, Pace: gaps.Pace, Seed: gaps.Seed, OldestFirst: true, Boundaries: true}
-	f.proofs = gap.New(proofs, prover{f}, new(gap.Counters))
-	s.repairers = append(s.repairers, f)
-	return f.take
+	rp.proofs = gap.New(proofs, prover{rp}, new(gap.Counters))
+	f.repairers = append(f.repairers, rp)
+	return rp.take
 }
 
 // of returns the repairer of an open take.
-func (s *Filler) of(t *merge.Take) *repairer {
-	return s.repairers[slices.IndexFunc(s.repairers, func(f *repairer) bool { return f.take == t })]
+func (f *Filler) of(t *merge.Take) *repairer {
+	return f.repairers[slices.IndexFunc(f.repairers, func(rp *repairer) bool { return rp.take == t })]
 }
 
 // Remove forgets a closed take.
-func (s *Filler) Remove(t *merge.Take) {
-	s.of(t).isClosed = true
-	s.repairers = slices.DeleteFunc(s.repairers, func(f *repairer) bool { return f.isClosed })
+func (f *Filler) Remove(t *merge.Take) {
+	f.of(t).isClosed = true
+	f.repairers = slices.DeleteFunc(f.repairers, func(rp *repairer) bool { return rp.isClosed })
 }
 
 // Poll stores the waiting packets whose take is known, and appends the requests that are due.
 // It also returns when to call it again.
-func (s *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
-	s.StoreAnswers(false)
-	s.StoreResent(false)
-	for _, c := range s.router.Checks() {
-		s.of(c.Take).check(c.Source, c.Seq, c.Sender)
+func (f *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
+	f.StoreAnswers(false)
+	f.StoreResent(false)
+	for _, c := range f.router.Checks() {
+		f.of(c.Take).check(c.Source, c.Seq, c.Sender)
 	}
 	next = moldcast.Never
-	for _, f := range s.repairers {
-		next = min(next, f.poll())
+	for _, rp := range f.repairers {
+		next = min(next, rp.poll())
 	}
-	requests = append(requests, s.requests...)
-	s.requests = s.requests[:0]
+	requests = append(requests, f.requests...)
+	f.requests = f.requests[:0]
 	return requests, next
 }
 
 // Busy reports whether gaps wait for their repair, or discontinuities for their proof.
-func (s *Filler) Busy() bool {
-	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return !f.take.IsDormant() && f.isBusy() })
+func (f *Filler) Busy() bool {
+	return slices.ContainsFunc(f.repairers, func(rp *repairer) bool { return !rp.take.IsDormant() && rp.isBusy() })
 }
 
 // IsIdle reports whether no packet waits, and no source may still supply a message or a proof.
-func (s *Filler) IsIdle() bool {
-	return s.FirstWaiting() == nil && !slices.ContainsFunc(s.repairers, func(f *repairer) bool {
-		return f.isBusy() || len(f.take.Sources) > 0 && !f.take.Gaps.Complete()
+func (f *Filler) IsIdle() bool {
+	return f.FirstWaiting() == nil && !slices.ContainsFunc(f.repairers, func(rp *repairer) bool {
+		return rp.isBusy() || len(rp.take.Sources) > 0 && !rp.take.Gaps.Complete()
 	})
 }
 
-func (f *repairer) isBusy() bool {
-	return f.take.Gaps.Busy(f.channel.Now) || f.proofs.Busy(f.channel.Now)
+func (rp *repairer) isBusy() bool {
+	return rp.take.Gaps.Busy(rp.channel.Now) || rp.proofs.Busy(rp.channel.Now)
 }
 
 // FirstWaiting returns the oldest answer of a file that waits for its take, or else such a resent packet, or nil.
-func (s *Filler) FirstWaiting() *merge.Packet {
+func (f *Filler) FirstWaiting() *merge.Packet {
 	switch {
-	case len(s.answers) > 0:
-		return &s.answers[0]
-	case len(s.resent.Packets) > 0:
-		return &s.resent.Packets[0].Packet
+	case len(f.answers) > 0:
+		return &f.answers[0]
+	case len(f.resent.Packets) > 0:
+		return &f.resent.Packets[0].Packet
 	}
 	return nil
 }

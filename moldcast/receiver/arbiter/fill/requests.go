@@ -64,28 +64,28 @@ func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
 
 // The following methods implement merge.Repairs.
 
-func (f *repairer) Room(first moldcast.Seq) bool         { return f.take.Writer.Room(first) }
-func (f *repairer) Stored() moldcast.Range               { return f.take.Stored() }
-func (f *repairer) OnItsWay(missing moldcast.Range) bool { return f.take.IsOnItsWay(missing) }
+func (rp *repairer) Room(first moldcast.Seq) bool         { return rp.take.Writer.Room(first) }
+func (rp *repairer) Stored() moldcast.Range               { return rp.take.Stored() }
+func (rp *repairer) OnItsWay(missing moldcast.Range) bool { return rp.take.IsOnItsWay(missing) }
 
-func (f *repairer) Usable(source int) bool {
-	if f.channel.Gap.Sources[source].IsBatch() {
-		return f.router.AtVenue(f.take)
+func (rp *repairer) Usable(source int) bool {
+	if rp.channel.Gap.Sources[source].IsBatch() {
+		return rp.router.AtVenue(rp.take)
 	}
 	// A source with another take would delay the retries to the others.
-	sources := f.take.Sources
-	return len(sources) == 1 || !sources[source].HasJustDiffered(f.channel.Now)
+	sources := rp.take.Sources
+	return len(sources) == 1 || !sources[source].HasJustDiffered(rp.channel.Now)
 }
 
-func (f *repairer) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
-	f.take.Writer.Lose(lost, reason)
+func (rp *repairer) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
+	rp.take.Writer.Lose(lost, reason)
 }
 
-func (f *repairer) Request(source int, missing moldcast.Range, spare bool) {
-	f.request(Request{Range: missing, Source: source, Spare: spare, schedule: f.take.Gaps}, f.take.Sender)
+func (rp *repairer) Request(source int, missing moldcast.Range, spare bool) {
+	rp.request(Request{Range: missing, Source: source, Spare: spare, schedule: rp.take.Gaps}, rp.take.Sender)
 }
 
-func (f *repairer) DiscontinuityEnded(r moldcast.Range) { f.proofs.Forget(continuity.Boundaries(r)) }
+func (rp *repairer) DiscontinuityEnded(r moldcast.Range) { rp.proofs.Forget(continuity.Boundaries(r)) }
 
 // A prover is the gap.Owner of the schedule of proofs.
 type prover struct{ *repairer }
@@ -101,14 +101,14 @@ func (p prover) Request(source int, r moldcast.Range, spare bool) {
 }
 
 // check requests the message q for a comparison.
-func (f *repairer) check(source int, q moldcast.Seq, snd *merge.Sender) {
-	f.request(Request{Range: moldcast.Only(q), Source: source, Check: true}, snd)
+func (rp *repairer) check(source int, q moldcast.Seq, snd *merge.Sender) {
+	rp.request(Request{Range: moldcast.Only(q), Source: source, Check: true}, snd)
 }
 
 // request completes req and queues it for Poll. snd may be nil.
-func (f *repairer) request(req Request, snd *merge.Sender) {
-	t := f.take
-	ch := f.channel
+func (rp *repairer) request(req Request, snd *merge.Sender) {
+	t := rp.take
+	ch := rp.channel
 	if ch.Gap.Sources[req.Source].AtSender {
 		if snd == nil {
 			return
@@ -116,41 +116,41 @@ func (f *repairer) request(req Request, snd *merge.Sender) {
 		req.Sender = snd.Addr
 	}
 	req.Session = t.Name
-	req.Unit = f.unit
-	req.repairer = f
+	req.Unit = rp.unit
+	req.repairer = rp
 	req.Stored, _ = t.Writer.(Sampler)
 	req.From, req.To = cmp.Or(t.FirstStamp, t.LastStamp), t.LastStamp
-	for _, receiver := range f.router.Takes { // An answer does not say for which take it is meant.
+	for _, receiver := range rp.router.Takes { // An answer does not say for which take it is meant.
 		receiver.Sources[req.Source].Requested(req.First)
 	}
-	*f.requests = append(*f.requests, req)
+	*rp.requests = append(*rp.requests, req)
 }
 
 // poll sends the requests of the take that are due, and returns when to call it again.
-func (f *repairer) poll() moldcast.Instant {
-	t := f.take
-	ch := f.channel
+func (rp *repairer) poll() moldcast.Instant {
+	t := rp.take
+	ch := rp.channel
 	// Requests stop after a long silence, because the sender may have reused the session name.
-	if t.IsDormant() || ch.Now.Sub(t.ActiveAt()) > CloseAfter && !f.isBusy() {
+	if t.IsDormant() || ch.Now.Sub(t.ActiveAt()) > CloseAfter && !rp.isBusy() {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
 		t.StoreRefused()
-		f.scheduleProofs()
+		rp.scheduleProofs()
 	}
-	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), f.proofs.Poll(ch.Now, t.HighWaterMark), f.pollRefused())
-	t.SettleFailovers(f.respondedAt)
+	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), rp.proofs.Poll(ch.Now, t.HighWaterMark), rp.pollRefused())
+	t.SettleFailovers(rp.respondedAt)
 	return next
 }
 
 // pollRefused repeats the refused requests that are due, and returns when the next one is.
-func (f *repairer) pollRefused() moldcast.Instant {
+func (rp *repairer) pollRefused() moldcast.Instant {
 	next := moldcast.Never
-	for i := range f.take.Sources {
-		isDue, at := f.take.Sources[i].PollRepeat(f.channel.Now)
+	for i := range rp.take.Sources {
+		isDue, at := rp.take.Sources[i].PollRepeat(rp.channel.Now)
 		next = min(next, at)
 		if isDue {
-			f.repeatRefused(i)
+			rp.repeatRefused(i)
 		}
 	}
 	return next
@@ -158,70 +158,70 @@ func (f *repairer) pollRefused() moldcast.Instant {
 
 // scheduleProofs requests what no answer has shown of a discontinuity. While the discontinuity has a hole,
 // the repair of that may still be the proof.
-func (f *repairer) scheduleProofs() {
-	t := f.take
+func (rp *repairer) scheduleProofs() {
+	t := rp.take
 	for _, open := range t.Discontinuities.Provable() {
 		missing := t.Gaps.Missing(open.Range)
-		requested := f.proofs.Missing(continuity.Boundaries(open.Range))
+		requested := rp.proofs.Missing(continuity.Boundaries(open.Range))
 		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty()
 		if !isDue {
 			continue
 		}
 		for _, boundaries := range t.Discontinuities.Unshown(open.Range.Intersect(t.Stored())) {
-			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: boundaries})
+			rp.proofs.AddOld(rp.channel.Now, moldcast.Hole{Range: boundaries})
 		}
-		if f.channel.Lines > 1 && t.IsAtFailover(&open) {
-			f.checkServers(open.Last())
+		if rp.channel.Lines > 1 && t.IsAtFailover(&open) {
+			rp.checkServers(open.Last())
 		}
 	}
 }
 
 // checkServers requests the first message after a failover. The server of another take may ignore the proof,
 // which begins below that message. It must not count as dead then; see merge.Take.SettleFailovers.
-func (f *repairer) checkServers(q moldcast.Seq) {
-	for source, limits := range f.channel.Gap.Sources {
+func (rp *repairer) checkServers(q moldcast.Seq) {
+	for source, limits := range rp.channel.Gap.Sources {
 		if !limits.IsStream() && !limits.IsBatch() {
-			f.check(source, q, f.take.Sender)
+			rp.check(source, q, rp.take.Sender)
 		}
 	}
 }
 
 // Want requests a missing range of the current take at once, because a client waits for it.
 // A range below the beginning is requested once, and extends the take if it is answered.
-func (s *Filler) Want(r moldcast.Range) {
-	t := s.router.Current
-	t.Gaps.Hurry(s.channel.Now, r)
+func (f *Filler) Want(r moldcast.Range) {
+	t := f.router.Current
+	t.Gaps.Hurry(f.channel.Now, r)
 	r = r.Intersect(moldcast.Range{First: t.Floor(), Next: t.First})
 	if r.Empty() {
 		return
 	}
-	f := s.of(t)
-	f.wanted = r.Span(f.wanted)
+	rp := f.of(t)
+	rp.wanted = r.Span(rp.wanted)
 	for source := range t.Sources {
-		if f.mayRequestBelow(source, r.First) {
-			f.requestBelow(source, r)
+		if rp.mayRequestBelow(source, r.First) {
+			rp.requestBelow(source, r)
 		}
 	}
 }
 
-func (f *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
-	ch, limits := f.channel, f.channel.Gap.Sources[source]
-	inWindow := limits.Window == 0 || uint64(f.take.HighWaterMark-q) <= limits.Window
-	isFree := !limits.IsBatch() || f.forClients.IsDue(ch.Now) && f.router.AtVenue(f.take) && limits.Access(true) == gap.Granted
+func (rp *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
+	ch, limits := rp.channel, rp.channel.Gap.Sources[source]
+	inWindow := limits.Window == 0 || uint64(rp.take.HighWaterMark-q) <= limits.Window
+	isFree := !limits.IsBatch() || rp.forClients.IsDue(ch.Now) && rp.router.AtVenue(rp.take) && limits.Access(true) == gap.Granted
 	return !limits.IsStream() && inWindow && isFree && ch.Gap.Pace.Allow(ch.Now)
 }
 
 // requestBelow passes on the request of a client. Those messages have no stored
 // neighbour, so a check precedes them.
-func (f *repairer) requestBelow(source int, r moldcast.Range) {
-	t := f.take
-	limits := f.channel.Gap.Sources[source]
+func (rp *repairer) requestBelow(source int, r moldcast.Range) {
+	t := rp.take
+	limits := rp.channel.Gap.Sources[source]
 	if limits.IsBatch() {
-		f.forClients.Count(f.channel.Now, source, maxClientPause)
+		rp.forClients.Count(rp.channel.Now, source, maxClientPause)
 	}
 	r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(limits.MaxMessages, moldcast.MaxCount)))
 	if t.HasMessages() {
-		f.request(Request{Range: moldcast.Only(t.Head - 1), Source: source, Check: true, Spare: true}, t.Sender)
+		rp.request(Request{Range: moldcast.Only(t.Head - 1), Source: source, Check: true, Spare: true}, t.Sender)
 	}
-	f.request(Request{Range: r, Source: source, Check: true, Spare: true}, t.Sender)
+	rp.request(Request{Range: r, Source: source, Check: true, Spare: true}, t.Sender)
 }

@@ -33,10 +33,10 @@ type resenderID struct {
 
 // QueueResent copies a packet that the venue has marked as resent. Only the next packet of a line shows
 // that the venue has not restarted, and it may also reveal the gap that p fills.
-func (s *Filler) QueueResent(p *merge.Packet) {
-	s.resent.Push(s.channel, p)
-	if s.resentAt == 0 {
-		s.resentAt = s.channel.Now
+func (f *Filler) QueueResent(p *merge.Packet) {
+	f.resent.Push(f.channel, p)
+	if f.resentAt == 0 {
+		f.resentAt = f.channel.Now
 	}
 }
 
@@ -47,33 +47,33 @@ func IgnoreResent(ch *merge.Channel, p *merge.Packet) {
 }
 
 // StoreResent handles the queued packets about which enough is known, or all if force is set.
-func (s *Filler) StoreResent(force bool) {
-	q := &s.resent
+func (f *Filler) StoreResent(force bool) {
+	q := &f.resent
 	for len(q.Packets) > 0 {
 		p := &q.Packets[0].Packet
-		final := force || s.channel.Now.Sub(s.resentAt) > 2*s.channel.Quiet() || q.Bytes > maxResentBytes
-		t := s.takeAt(p.Stamp)
+		final := force || f.channel.Now.Sub(f.resentAt) > 2*f.channel.Quiet() || q.Bytes > maxResentBytes
+		t := f.takeAt(p.Stamp)
 		switch {
-		case t != nil && (final || s.of(t).lastHeard() > p.Stamp && s.router.Probations == 0):
-			if !s.of(t).acceptResent(p, final) {
+		case t != nil && (final || f.of(t).lastReceived() > p.Stamp && f.router.Probations == 0):
+			if !f.of(t).acceptResent(p, final) {
 				return
 			}
 		case final:
-			IgnoreResent(s.channel, p)
+			IgnoreResent(f.channel, p)
 		default:
 			return
 		}
-		q.Pop(s.channel)
+		q.Pop(f.channel)
 		if !final {
-			s.resentAt = s.channel.Now
+			f.resentAt = f.channel.Now
 		}
 	}
-	s.resentAt = 0
+	f.resentAt = 0
 }
 
 // takeAt returns the take with messages that began last before a time, or nil.
-func (s *Filler) takeAt(at moldcast.Stamp) (found *merge.Take) {
-	for _, t := range s.router.Takes {
+func (f *Filler) takeAt(at moldcast.Stamp) (found *merge.Take) {
+	for _, t := range f.router.Takes {
 		if t.HasMessages() && t.History.From <= at && (found == nil || t.History.From >= found.History.From) {
 			found = t
 		}
@@ -81,29 +81,29 @@ func (s *Filler) takeAt(at moldcast.Stamp) (found *merge.Take) {
 	return found
 }
 
-func (f *repairer) lastHeard() moldcast.Stamp { return max(f.take.LastStamp, f.take.History.To) }
+func (rp *repairer) lastReceived() moldcast.Stamp { return max(rp.take.LastStamp, rp.take.History.To) }
 
 // isNearRestart reports whether a packet that was resent at a time may be of the previous or next take.
-func (f *repairer) isNearRestart(at moldcast.Stamp) bool {
-	isOver := f.lastHeard() <= at
-	isYoung := time.Duration(at-f.take.History.From) < f.channel.Heartbeat
-	if isOver && (f.router.MayRestart(f.take) || time.Duration(at-f.lastHeard()) >= continuity.NewDay) {
+func (rp *repairer) isNearRestart(at moldcast.Stamp) bool {
+	isOver := rp.lastReceived() <= at
+	isYoung := time.Duration(at-rp.take.History.From) < rp.channel.Heartbeat
+	if isOver && (rp.router.MayRestart(rp.take) || time.Duration(at-rp.lastReceived()) >= continuity.NewDay) {
 		return true
 	}
-	return slices.ContainsFunc(f.router.Takes, func(o *merge.Take) bool {
-		if o.History.From > f.take.History.From {
+	return slices.ContainsFunc(rp.router.Takes, func(o *merge.Take) bool {
+		if o.History.From > rp.take.History.From {
 			return isOver
 		}
-		return o != f.take && isYoung
+		return o != rp.take && isYoung
 	})
 }
 
 // acceptResent judges p. It returns false while the disk is being read, unless final is set.
-func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
-	t := f.take
-	ch, by := f.channel, f.resenderOf(p)
+func (rp *repairer) acceptResent(p *merge.Packet, final bool) bool {
+	t := rp.take
+	ch, by := rp.channel, rp.resenderOf(p)
 	ch.File = p.File
-	if f.isNearRestart(p.Stamp) {
+	if rp.isNearRestart(p.Stamp) {
 		IgnoreResent(ch, p)
 		return true
 	}
@@ -113,133 +113,133 @@ func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	case match == merge.Pending && !final:
 		return false
 	case match == merge.Different:
-		f.disputeResent(by, p)
+		rp.disputeResent(by, p)
 		return true
 	case match == merge.Same:
-		f.proveResender(by, p)
+		rp.proveResender(by, p)
 	}
-	if by.differs || f.beginsFarAbove(p) {
+	if by.differs || rp.beginsFarAbove(p) {
 		IgnoreResent(ch, p)
 		return true
 	}
 	ch.Counters.Packets++
 	if by.equal == 0 || t.End != 0 {
-		f.cutAtKnown(p)
+		rp.cutAtKnown(p)
 	}
 	if p.Msgs.Len() > 0 {
-		f.fillFrom(by, p, match)
+		rp.fillFrom(by, p, match)
 	}
 	return true
 }
 
 // proveResender notes that a resender has repeated a stored message. Only a message of the lines is a proof.
-func (f *repairer) proveResender(by *resender, p *merge.Packet) {
-	if p.Range().Overlaps(f.uncompared) {
+func (rp *repairer) proveResender(by *resender, p *merge.Packet) {
+	if p.Range().Overlaps(rp.uncompared) {
 		return
 	}
-	t := f.take
+	t := rp.take
 	by.differs = false
 	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
-	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.By == by && f.vouchesFor(by, open.Range) })
+	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.By == by && rp.isProvedFor(by, open.Range) })
 }
 
-// vouchesFor reports whether a resender has repeated a message of the take that r lies in.
-func (f *repairer) vouchesFor(by *resender, r moldcast.Range) bool {
-	return by.equal != 0 && !f.take.Discontinuities.Divides(r.Span(moldcast.Only(by.equal)))
+// isProvedFor reports whether a resender has repeated a message of the take that r lies in.
+func (rp *repairer) isProvedFor(by *resender, r moldcast.Range) bool {
+	return by.equal != 0 && !rp.take.Discontinuities.Divides(r.Span(moldcast.Only(by.equal)))
 }
 
 // admitResent precedes the storing of new messages that we have not requested. Such answers lack
 // the neighbours of our gap. So their sender must repeat a stored message at any other time.
-func (f *repairer) admitResent(by *resender, r moldcast.Range) {
+func (rp *repairer) admitResent(by *resender, r moldcast.Range) {
 	by.filled = by.filled.Span(r)
-	if f.vouchesFor(by, r) {
-		f.take.Discontinuities.NoteRepair(r)
+	if rp.isProvedFor(by, r) {
+		rp.take.Discontinuities.NoteRepair(r)
 		return
 	}
-	f.uncompared = f.uncompared.Span(r)
-	f.admit(r, continuity.Shown{}, by)
+	rp.uncompared = rp.uncompared.Span(r)
+	rp.admit(r, continuity.Shown{}, by)
 }
 
 // cutAtKnown removes the messages that no line has announced. Those of another channel
 // would take the place of the ones that the lines are about to deliver.
-func (f *repairer) cutAtKnown(p *merge.Packet) {
-	announced := p.Range().Intersect(moldcast.Range{Next: f.take.HighWaterMark}).Len()
-	f.channel.Counters.UnusedResent += p.Range().Len() - announced
+func (rp *repairer) cutAtKnown(p *merge.Packet) {
+	announced := p.Range().Intersect(moldcast.Range{Next: rp.take.HighWaterMark}).Len()
+	rp.channel.Counters.UnusedResent += p.Range().Len() - announced
 	p.Msgs, _ = p.Msgs.Split(int(announced))
 }
 
 // resenderOf finds or adds the sender of p. When the table is full, all senders need new evidence.
-func (f *repairer) resenderOf(p *merge.Packet) *resender {
+func (rp *repairer) resenderOf(p *merge.Packet) *resender {
 	id := resenderID{p.Line, p.Sender.Addr()}
-	if f.resenders[id] == nil {
-		if len(f.resenders) == maxResenders {
-			clear(f.resenders)
+	if rp.resenders[id] == nil {
+		if len(rp.resenders) == maxResenders {
+			clear(rp.resenders)
 		}
-		f.resenders[id] = new(resender)
+		rp.resenders[id] = new(resender)
 	}
-	return f.resenders[id]
+	return rp.resenders[id]
 }
 
 // disputeResent stops using a resender that contradicts the take, and doubts what it has supplied.
-func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
-	f.channel.Counters.Packets++
-	f.channel.Counters.Conflicts += uint64(p.Msgs.Len())
-	f.take.Writer.Refuse(p)
+func (rp *repairer) disputeResent(by *resender, p *merge.Packet) {
+	rp.channel.Counters.Packets++
+	rp.channel.Counters.Conflicts += uint64(p.Msgs.Len())
+	rp.take.Writer.Refuse(p)
 	by.differs = true
 	by.equal = 0
-	f.take.Discontinuities.Open(moldcast.Conflict, by.filled)
+	rp.take.Discontinuities.Open(moldcast.Conflict, by.filled)
 }
 
 // fillFrom stores the messages of p that the take lacks, also beyond its ends.
-func (f *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
-	t := f.take
-	linesAreSilent := t.End == 0 && time.Duration(p.Stamp-f.lastHeard()) > f.channel.Quiet()
+func (rp *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
+	t := rp.take
+	linesAreSilent := t.End == 0 && time.Duration(p.Stamp-rp.lastReceived()) > rp.channel.Quiet()
 	if linesAreSilent && match != merge.Same {
 		by = new(resender) // The venue may have restarted.
 	}
 	first := max(p.First, t.Floor(), t.Pruned)
 	t.ExtendDown(first, first, t.History.From)
 	t.SkipTo(p.Range().Next, p.Stamp)
-	f.fillGaps(p.AsRepair(), gap.Live, func(missing moldcast.Range) { f.admitResent(by, missing) })
+	rp.fillGaps(p.AsRepair(), gap.Live, func(missing moldcast.Range) { rp.admitResent(by, missing) })
 }
 
 // beginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.
-func (f *repairer) beginsFarAbove(p *merge.Packet) bool {
-	return p.Range().Next+merge.MaxBack < f.take.First
+func (rp *repairer) beginsFarAbove(p *merge.Packet) bool {
+	return p.Range().Next+merge.MaxBack < rp.take.First
 }
 
 // QueueAnswer copies the answer of a request server in a file. It waits until its take is known.
-func (s *Filler) QueueAnswer(p *merge.Packet) { s.answers = append(s.answers, p.Clone()) }
+func (f *Filler) QueueAnswer(p *merge.Packet) { f.answers = append(f.answers, p.Clone()) }
 
 // StoreAnswers stores the queued answers whose take is known, or all if force is
 // set. The file may not have shown their gaps, so all their messages count.
-func (s *Filler) StoreAnswers(force bool) {
+func (f *Filler) StoreAnswers(force bool) {
 	const maxAnswers = 1 << 16
-	force = force || len(s.answers) >= maxAnswers
-	for ; len(s.answers) > 0 && s.router.Loaded; s.answers = s.answers[1:] {
+	force = force || len(f.answers) >= maxAnswers
+	for ; len(f.answers) > 0 && f.router.Loaded; f.answers = f.answers[1:] {
 		if force {
-			s.router.DecideAll(true)
+			f.router.DecideAll(true)
 		}
-		p := &s.answers[0]
-		t := s.router.Nearest(p)
+		p := &f.answers[0]
+		t := f.router.Nearest(p)
 		p.First = t.Number(p.First)
 		switch {
-		case !force && (s.router.Probations > 0 || t == nil || t.Apart(p) > s.channel.Silence()):
+		case !force && (f.router.Probations > 0 || t == nil || t.TimeApart(p) > f.channel.Silence()):
 			return
-		case t == nil || !t.HasStarted() || t.Apart(p) >= continuity.NewDay:
-			s.router.Route(p)
+		case t == nil || !t.HasStarted() || t.TimeApart(p) >= continuity.NewDay:
+			f.router.Route(p)
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
 			t.Writer.Refuse(p)
 		default:
-			s.channel.File = p.File
-			s.of(t).noteAnswerOfFile(p)
-			storeAnswer(t, p.Piece())
+			f.channel.File = p.File
+			f.of(t).noteAnswerOfFile(p)
+			storeAnswerOfFile(t, p.Piece())
 		}
 	}
 }
 
-// storeAnswer stores the messages in gaps like any repair. The others are duplicates, or extend the take.
-func storeAnswer(t *merge.Take, rest *moldcast.Piece) {
+// storeAnswerOfFile stores the messages in gaps like any repair. The others are duplicates, or extend the take.
+func storeAnswerOfFile(t *merge.Take, rest *moldcast.Piece) {
 	if rest.First < t.First {
 		rest.Time = cmp.Or(t.History.From, rest.Time)
 	}
@@ -258,18 +258,18 @@ func storeAnswer(t *merge.Take, rest *moldcast.Piece) {
 
 // noteAnswerOfFile precedes the storing of a retransmission in a file. One that arrives
 // as promptly as a packet of a line needs no proof.
-func (f *repairer) noteAnswerOfFile(p *merge.Packet) {
-	t := f.take
+func (rp *repairer) noteAnswerOfFile(p *merge.Packet) {
+	t := rp.take
 	if t.Compare(p) == merge.Same {
-		f.proveResender(&f.fileServer, p)
+		rp.proveResender(&rp.fileServer, p)
 	}
 	supplied := moldcast.Range{First: t.FirstNew(p.Range()), Next: p.Range().Next}
-	onLine := p.OnLine()
+	onLine := p.ForContinuity()
 	switch {
 	case supplied.First == 0:
-	case t.Links.ReasonToDoubt(new(continuity.NewSender(p.Msgs.Len())), onLine) == "":
+	case t.Continuity.ReasonToDoubt(new(continuity.NewSender(p.Msgs.Len())), onLine) == "":
 		t.Discontinuities.NoteRepair(supplied)
 	default:
-		f.admitResent(&f.fileServer, supplied)
+		rp.admitResent(&rp.fileServer, supplied)
 	}
 }

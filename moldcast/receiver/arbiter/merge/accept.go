@@ -23,7 +23,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		same, different = t.Writer.CompareRecent(p.First, p.Msgs)
 	}
 	if different > 0 {
-		t.Dispute(snd, p)
+		t.RecordConflict(snd, p)
 		return false
 	}
 	if !t.HasStarted() {
@@ -49,8 +49,8 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 			t.replaceClaim(snd, p)
 		}
 	}
-	onLine := p.OnLine()
-	t.link(snd, p, onLine, same > 0)
+	onLine := p.ForContinuity()
+	t.checkContinuity(snd, p, onLine, same > 0)
 	if beginsAtFailover {
 		t.markFailover()
 	}
@@ -71,7 +71,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 }
 
 // noteTime adds p to the times of t.
-func (t *times) noteTime(ch *Channel, p *Packet) {
+func (t *arrivalTimes) noteTime(ch *Channel, p *Packet) {
 	if t.FirstStamp == 0 {
 		t.FirstStamp = p.Stamp
 	}
@@ -96,18 +96,18 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 		stored = t.Store(p.Piece(), gap.Live)
 	}
 	if t.Discontinuities.Reaches(snd.Continuity.LowestNear(p.First)) {
-		t.Links.ProveByLine(&snd.Continuity, onLine, stored > 0)
+		t.Continuity.ProveByLine(&snd.Continuity, onLine, stored > 0)
 	}
 	return stored
 }
 
-// link opens the discontinuity that p needs, if any. equal says that p repeats a stored message.
-func (t *Take) link(snd *Sender, p *Packet, onLine *continuity.Packet, equal bool) {
+// checkContinuity opens the discontinuity that p needs, if any. equal says that p repeats a stored message.
+func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet, equal bool) {
 	if t.channel.Feed.Counts == feed.CountsArrivals {
 		return // The numbers are our own.
 	}
 	t.noteSeqRegression(snd, p, equal)
-	if mayHaveRestarted := t.Links.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
+	if mayHaveRestarted := t.Continuity.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
 		t.Distrust()
 	}
 }
@@ -115,8 +115,8 @@ func (t *Take) link(snd *Sender, p *Packet, onLine *continuity.Packet, equal boo
 // advance notes that p continues the stream of snd.
 func (t *Take) advance(snd *Sender, p *Packet) {
 	ch, next := t.channel, p.Range().Next
-	if snd.Line < len(t.patience) {
-		t.patience[snd.Line] = patience{}
+	if snd.Line < len(t.lineWaits) {
+		t.lineWaits[snd.Line] = lineWait{}
 	}
 	snd.passed = snd.newest
 	snd.newest = p.First
@@ -136,21 +136,21 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	}
 }
 
-// Dispute counts a packet that contradicts stored messages. It may also hold new
+// RecordConflict counts a packet that contradicts stored messages. It may also hold new
 // messages of a standby, which are stored.
-func (t *Take) Dispute(snd *Sender, p *Packet) {
+func (t *Take) RecordConflict(snd *Sender, p *Packet) {
 	t.channel.File = p.File
 	snd.conflicts++
 	t.Writer.Refuse(p)
-	t.Links.NoteConflict(&snd.Continuity, p.Range())
+	t.Continuity.NoteConflict(&snd.Continuity, p.Range())
 	t.channel.Counters.Packets++
 	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
 	if p.Range().Next > t.Head {
 		rest := p.Piece()
 		rest.Cut(int(t.Head - p.First))
-		t.Discontinuities.Open(moldcast.Conflict, t.Links.RangeToNeighbour(t.Head))
+		t.Discontinuities.Open(moldcast.Conflict, t.Continuity.RangeToNeighbour(t.Head))
 		t.Store(rest, gap.Live)
-		t.Links.ContinueAt(p.Range().Next, p.Stamp)
+		t.Continuity.ContinueAt(p.Range().Next, p.Stamp)
 	}
 }
 

@@ -75,7 +75,7 @@ func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	if !t.HasMessages() {
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.HighWaterMark})
 		t.StartIgnoringFrom(p.First, p.Stamp)
-		t.Links.ContinueAt(p.First, p.Stamp)
+		t.Continuity.ContinueAt(p.First, p.Stamp)
 	}
 }
 
@@ -85,7 +85,7 @@ func (t *Take) withdraw(snd *Sender) {
 	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.HighWaterMark {
 		t.forgetAbove(snd, real)
 		t.HighWaterMark = real
-		t.Links.ContinueAt(t.Head, t.HeadStamp)
+		t.Continuity.ContinueAt(t.Head, t.HeadStamp)
 	}
 	t.claim = claim{}
 	t.End, t.Ended = 0, false
@@ -106,7 +106,7 @@ func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) {
 	skipped := moldcast.Range{First: t.HighWaterMark, Next: q}
 	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
-	t.Gaps.Prefer(skipped) // A restart is no late join.
+	t.Gaps.AllowFullQuota(skipped) // A restart is no late join.
 	t.claim = claim{by: snd, at: t.channel.Now, control: moldcast.ControlPacket{Next: q}, from: t.HighWaterMark}
 	t.HighWaterMark = q
 }
@@ -126,9 +126,9 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 	}
 }
 
-// Screen returns false if the heartbeat or end p must be ignored.
+// ScreenControl returns false if the heartbeat or end p must be ignored.
 // followsRestart says that p continues other messages than those of t, which still wait for their take.
-func (t *Take) Screen(snd *Sender, p *Packet, followsRestart bool) bool {
+func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	ch := t.channel
 	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
 	isStale := p.First != t.Head && (snd.report.outvoted || t.HasOvertaken(snd) || slices.Contains(t.staleSenders, site))

@@ -33,13 +33,13 @@ func (t *Take) Senders() []*Sender { return t.senders }
 // SendersOn returns the senders on a line that follow t, or did so before a pause. The result
 // is valid until the next call.
 func (t *Take) SendersOn(line int) []*Sender {
-	found := t.found[:0]
+	found := t.sendersOn[:0]
 	for _, snd := range t.senders {
 		if snd.Line == line && snd.BelongsTo(t) {
 			found = append(found, snd)
 		}
 	}
-	t.found = found
+	t.sendersOn = found
 	return found
 }
 
@@ -64,8 +64,8 @@ func (t *Take) noteSender(snd *Sender, stored bool) {
 	if snd.take != t {
 		return
 	}
-	t.Since = min(t.Since, snd.since) // Both get the seniority of the older one.
-	snd.since = t.Since
+	t.Seniority = min(t.Seniority, snd.seniority) // Both get the seniority of the older one.
+	snd.seniority = t.Seniority
 	stopped := old == nil || !t.FollowedBy(old)
 	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > continuity.ReorderWindow) {
 		t.Sender = snd

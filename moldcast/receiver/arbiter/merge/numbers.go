@@ -48,8 +48,8 @@ func (t *Take) BeginsAfterRollOver(p *Packet) bool {
 	return farAbove && !later
 }
 
-// Apart returns the time between a packet of a file and the packets of t.
-func (t *Take) Apart(p *Packet) time.Duration {
+// TimeApart returns the time between a packet of a file and the packets of t.
+func (t *Take) TimeApart(p *Packet) time.Duration {
 	before := time.Duration(t.History.From - p.Stamp)
 	switch {
 	case t.History.From == 0, !p.Timed() && p.First == t.HighWaterMark:

@@ -103,8 +103,8 @@ func (p *Packet) control(kind moldcast.Kind, next moldcast.Seq, datagram []byte)
 	return moldcast.ControlPacket{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
 }
 
-// OnLine returns p for the rule for lines.
-func (p *Packet) OnLine() *continuity.Packet {
+// ForContinuity returns p for the rule for lines.
+func (p *Packet) ForContinuity() *continuity.Packet {
 	return &continuity.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
 }
 

@@ -45,7 +45,7 @@ type Sender struct {
 	last     position // before its last pause
 	previous position // before its last restart
 
-	since     moldcast.Instant // its seniority; a lower instant is senior
+	seniority moldcast.Instant // its seniority; a lower instant is senior
 	hasSent   bool
 	conflicts int
 	reached   moldcast.Seq // the highest next number of its packets in its take
@@ -61,13 +61,13 @@ type Sender struct {
 func NewSender(now moldcast.Instant, p *Packet, isListed bool) *Sender {
 	snd := &Sender{Line: p.Line, Addr: p.Sender.Addr(), hasSent: isListed}
 	if !isListed {
-		snd.since = now
+		snd.seniority = now
 	}
 	return snd
 }
 
-// Stray returns a stand-in for packets below high that must not change the position of snd.
-func (snd *Sender) Stray(high moldcast.Seq) *Sender {
+// StandIn returns a stand-in for packets below high that must not change the position of snd.
+func (snd *Sender) StandIn(high moldcast.Seq) *Sender {
 	return &Sender{Line: snd.Line, Continuity: continuity.NewSender(snd.Continuity.Size()), position: position{high: high}}
 }
 

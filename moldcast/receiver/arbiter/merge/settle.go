@@ -14,14 +14,14 @@ import (
 // A skipped message may be out of order for this long, with one line or with several.
 const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
 
-// A patience counts the settle times that a take has waited for a line since its last packet.
+// A lineWait counts the settle times that a take has waited for a line since its last packet.
 // So a dead line delays the repairs only once, and a pause of this process counts only once.
-type patience struct {
+type lineWait struct {
 	rounds int
 	at     moldcast.Instant // of the newest round
 }
 
-func (p patience) lasts() bool { return p.rounds < gap.MaxSettleRounds }
+func (p lineWait) lasts() bool { return p.rounds < gap.MaxSettleRounds }
 
 // SettleTime is how long a skipped message may be out of order.
 func (t *Take) SettleTime() time.Duration {
@@ -34,7 +34,7 @@ func (t *Take) SettleTime() time.Duration {
 // expectsLine reports whether one of several lines may be about to follow t. At the start of a
 // unit and after each pause, the fastest line is alone for a moment.
 func (t *Take) expectsLine() bool {
-	for line, p := range t.patience {
+	for line, p := range t.lineWaits {
 		if p.lasts() && !t.FollowedOn(line) {
 			return true
 		}
@@ -44,17 +44,17 @@ func (t *Take) expectsLine() bool {
 
 // awaits reports whether a line has not reached the end of r yet, and is worth another settle time.
 func (t *Take) awaits(r moldcast.Range) (awaited bool) {
-	for line := range t.patience {
+	for line := range t.lineWaits {
 		hasPassed := slices.ContainsFunc(t.senders, func(snd *Sender) bool {
 			return snd.Line == line && t.FollowedBy(snd) && snd.hasReached(r.Next)
 		})
-		p := &t.patience[line]
+		p := &t.lineWaits[line]
 		if hasPassed || !p.lasts() {
 			continue
 		}
 		awaited = true
 		if now := t.channel.Now; now.Sub(p.at) >= settleLines {
-			*p = patience{p.rounds + 1, now}
+			*p = lineWait{p.rounds + 1, now}
 		}
 	}
 	return awaited
@@ -63,7 +63,7 @@ func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 // settle turns the ranges that all live senders have passed into gaps.
 func (t *Take) settle() {
 	// A line may reorder by more than two packets. That matters where a request costs quota.
-	waitsInFull := len(t.patience) > 0 && t.channel.Venue()
+	waitsInFull := len(t.lineWaits) > 0 && t.channel.Venue()
 	if waitsInFull || t.expectsLine() {
 		return
 	}
@@ -82,7 +82,7 @@ func (t *Take) addBelow(h moldcast.Hole) {
 		return
 	}
 	h.Skew = t.channel.Skew
-	if len(t.patience) == 0 || h.Range.Len() > MaxBack {
+	if len(t.lineWaits) == 0 || h.Range.Len() > MaxBack {
 		t.Gaps.AddOld(t.channel.Now, h)
 		return
 	}

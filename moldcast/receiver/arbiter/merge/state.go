@@ -19,8 +19,8 @@ func (r *role) IsUndecided() bool { return r.undecided }
 // SetUndecided sets the result of IsUndecided.
 func (r *role) SetUndecided(undecided bool) { r.undecided = undecided }
 
-// times says when the packets of a take have arrived. An instant of 0 means never.
-type times struct {
+// arrivalTimes says when the packets of a take have arrived. An instant of 0 means never.
+type arrivalTimes struct {
 	Began        moldcast.Instant // when it was created or loaded
 	active       moldcast.Instant // when a sender last continued it
 	lastAt       moldcast.Instant // of the packet with LastStamp
@@ -28,7 +28,7 @@ type times struct {
 	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
 	StoredAt     moldcast.Instant // when a line last delivered a new message
 	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
-	Since        moldcast.Instant // the seniority of its oldest sender
+	Seniority    moldcast.Instant // the seniority of its oldest sender
 
 	FirstStamp, LastStamp moldcast.Stamp // of its packets
 	IdleUntil             moldcast.Stamp // of the last stored packet that continues a loaded take; see continuity.IdleUntil
@@ -36,19 +36,19 @@ type times struct {
 }
 
 // IsDormant reports whether no sender has continued the take since it was loaded or created.
-func (t *times) IsDormant() bool { return t.active == 0 }
+func (t *arrivalTimes) IsDormant() bool { return t.active == 0 }
 
 // ActiveAt returns when a sender last continued the take.
-func (t *times) ActiveAt() moldcast.Instant { return t.active }
+func (t *arrivalTimes) ActiveAt() moldcast.Instant { return t.active }
 
 // EndSilence notes that a sender continues the take after a silence of all lines.
-func (t *times) EndSilence(now moldcast.Instant) { t.resumedAt = now }
+func (t *arrivalTimes) EndSilence(now moldcast.Instant) { t.resumedAt = now }
 
 // HasResumedSince reports whether such a silence has ended at or after an instant.
-func (t *times) HasResumedSince(at moldcast.Instant) bool { return t.resumedAt >= at }
+func (t *arrivalTimes) HasResumedSince(at moldcast.Instant) bool { return t.resumedAt >= at }
 
-// signs holds what heartbeats and ends have shown about a take.
-type signs struct {
+// controlEvidence holds what heartbeats and ends have shown about a take.
+type controlEvidence struct {
 	staleSenders      []moldcast.StaleSender   // that an earlier process has found
 	storedRegressions []moldcast.SeqRegression // that an earlier process has received
 
@@ -61,7 +61,7 @@ type signs struct {
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.
-func (s *signs) Recall(stale []moldcast.StaleSender, seqRegressions []moldcast.SeqRegression) {
+func (s *controlEvidence) Recall(stale []moldcast.StaleSender, seqRegressions []moldcast.SeqRegression) {
 	s.staleSenders = stale
 	s.storedRegressions = seqRegressions
 	for _, d := range seqRegressions {
@@ -70,4 +70,4 @@ func (s *signs) Recall(stale []moldcast.StaleSender, seqRegressions []moldcast.S
 }
 
 // HasRegressedAt reports whether a heartbeat or end has contradicted its own line while the take had this head.
-func (s *signs) HasRegressedAt(head moldcast.Seq) bool { return s.regressedHead == head }
+func (s *controlEvidence) HasRegressedAt(head moldcast.Seq) bool { return s.regressedHead == head }

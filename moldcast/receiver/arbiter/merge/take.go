@@ -13,8 +13,8 @@ import (
 // Take is an open recording. Only the owner of the arbiter may use it. Outside of this
 // package, its fields are only read.
 type Take struct {
-	continuity.Holdings
-	times
+	continuity.Extent
+	arrivalTimes
 	role
 	Name    moldcast.Session
 	Writer  TakeWriter
@@ -25,22 +25,22 @@ type Take struct {
 	Ended bool         // The end is confirmed.
 	claim claim
 
-	signs
+	controlEvidence
 
 	refused moldcast.Piece // see keepRefused
 
 	Discontinuities *continuity.Table
-	Links           *continuity.Lines
+	Continuity      *continuity.Lines
 	Sources         []continuity.Source // one for each source of repairs
 
-	Sender   *Sender    // receives the requests of --request-server source:PORT; may be nil
-	senders  []*Sender  // all that have followed it
-	found    []*Sender  // is reused by SendersOn
-	patience []patience // for each line, if there are several
+	Sender    *Sender    // receives the requests of --request-server source:PORT; may be nil
+	senders   []*Sender  // all that have followed it
+	sendersOn []*Sender  // is reused by SendersOn
+	lineWaits []lineWait // for each line, if there are several
 
-	channel *Channel
-	repairs Repairs
-	lines   *measure.Lines
+	channel   *Channel
+	repairs   Repairs
+	lineStats *measure.Lines
 }
 
 // Repairs fetches what a take lacks.
@@ -53,24 +53,24 @@ type Repairs interface {
 
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
 func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs) *Take {
-	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
+	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, arrivalTimes: arrivalTimes{Began: ch.Now, Seniority: moldcast.Never}}
 	t.seqRegressions = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
 		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports})
 	}
 	t.Discontinuities = continuity.New(t.reportDiscontinuity)
 	isEqual := func(first moldcast.Seq, m moldcast.Messages) bool { return t.compareAt(first, m) == Same }
-	t.Links = continuity.NewLines(t.Discontinuities, &t.Holdings, isEqual, ch.Quiet(), ch.Offline)
+	t.Continuity = continuity.NewLines(t.Discontinuities, &t.Extent, isEqual, ch.Quiet(), ch.Offline)
 	schedule := ch.Gap
 	if ch.Lines > 1 && ch.Feed.Covers != feed.CoversLine {
-		t.patience = make([]patience, ch.Lines)
+		t.lineWaits = make([]lineWait, ch.Lines)
 		schedule.Awaited = t.awaits
 	}
 	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.AddLineStats}
 	if ch.Feed.Covers == feed.CoversChannel {
 		measuring.Expected = ch.Lines
 	}
-	t.lines = measure.NewLines(measuring)
+	t.lineStats = measure.NewLines(measuring)
 	t.Gaps = gap.New(schedule, repairs, &ch.Counters.Counters)
 	return t
 }
@@ -91,7 +91,7 @@ func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 
 // Resume continues a stored take. For idleUntil, which may be 0, see continuity.IdleUntil.
 func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp) {
-	t.Since = 0
+	t.Seniority = 0
 	t.History = history
 	t.LowestStamp = history.From
 	t.Pruned = history.Pruned
@@ -113,7 +113,7 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	if t.Head == h.HighWaterMark { // Otherwise the heartbeats follow a hole.
 		t.IdleUntil = max(t.IdleUntil, idleUntil.Shift(-h.Skew))
 	}
-	t.Links.ContinueAt(t.Head, t.IdleUntil)
+	t.Continuity.ContinueAt(t.Head, t.IdleUntil)
 	for _, d := range h.Discontinuities {
 		t.Discontinuities.Load(d)
 	}
@@ -185,7 +185,7 @@ func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
 
 // SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
 func (t *Take) SkipsUnchecked(snd *Sender, p *Packet) bool {
-	return t.Links.SkipsUnchecked(&snd.Continuity, p.OnLine())
+	return t.Continuity.SkipsUnchecked(&snd.Continuity, p.ForContinuity())
 }
 
 // Review applies the rules that depend on silence.
@@ -194,14 +194,14 @@ func (t *Take) Review() {
 	if ch.Overdue(t.claim.at) {
 		t.ConfirmEnd()
 	}
-	t.lines.Age(ch.Now)
+	t.lineStats.Age(ch.Now)
 }
 
 // Close ends t. If the sender has continued with another take or session, next is that one, and else nil.
 // It returns the last measurements.
 func (t *Take) Close(next *Take) *measure.LineTotals {
 	t.ConfirmEnd()
-	t.lines.Close(t.End)
+	t.lineStats.Close(t.End)
 	stats := t.Stats()
 	t.Writer.Close(t, next)
 	return stats
@@ -209,10 +209,10 @@ func (t *Take) Close(next *Take) *measure.LineTotals {
 
 // Stats returns a copy of the measurements of t.
 func (t *Take) Stats() *measure.LineTotals {
-	return &measure.LineTotals{Lines: t.lines.Stats(), Repair: *t.Gaps.RepairTimes()}
+	return &measure.LineTotals{Lines: t.lineStats.Stats(), Repair: *t.Gaps.RepairTimes()}
 }
 
 func (t *Take) measure(p *Packet, stored int) {
 	sent := feed.SendTime(t.channel.Feed.Name, p.Msgs, p.Header)
-	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.storedTime(), Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
+	t.lineStats.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.storedTime(), Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
 }

@@ -23,7 +23,7 @@ func (pr *probation) onlyLaterControls() bool { return pr.data == 0 && pr.First 
 // nextDay reports whether a long silence lies between pr and its target.
 func (pr *probation) nextDay() bool {
 	if pr.channel.Offline {
-		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
+		return pr.target.TimeApart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
 	t := pr.target
 	first := pr.Packets[0].Stamp
@@ -50,11 +50,11 @@ func (pr *probation) conflicts() bool {
 // mayBeStandby reports whether a standby may have sent pr, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (pr *probation) mayBeStandby() bool {
-	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat
+	newest := continuity.Distance(pr.First, pr.expected) <= merge.MaxRepeat
 	running := !pr.target.Ended && !pr.target.IsDormant() && !pr.nextDay()
 
 	// A sender that has restarted during a pause soon reaches the head of a short take. Its messages must not be discarded.
-	isShort := pr.First < pr.from/2 || !pr.newAddress && pr.First <= merge.MaxBack
+	isShort := pr.First < pr.expected/2 || !pr.newAddress && pr.First <= merge.MaxBack
 	mayHaveRestarted := !pr.targetLive && isShort
 	return newest && running && !mayHaveRestarted
 }
@@ -90,7 +90,7 @@ func (pr *probation) endsTarget() bool {
 	// Files come in any order, and a reset that was sent before the take may be its own.
 	precedes := pr.Packets[0].Timed() && pr.Packets[0].Stamp < t.History.From
 	isLater := !precedes && (!ownReset || nextStart)
-	return (isLater || pr.conflicts()) && pr.sample(t) != merge.Same
+	return (isLater || pr.conflicts()) && pr.compareEnds(t) != merge.Same
 }
 
 // mayHideNewDay reports whether the target of pr is from an earlier day, and no message could show a restart.
@@ -115,7 +115,7 @@ func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
 	first := &pr.Packets[0].Packet
 	isOfOtherDay := !moldcast.SameDay(first.Stamp, t.HeadStamp)
 	if pr.channel.Offline { // A file may have any part of a take that lasts for days.
-		isOfOtherDay = first.Timed() && t.Apart(first) >= continuity.NewDay
+		isOfOtherDay = first.Timed() && t.TimeApart(first) >= continuity.NewDay
 	}
 	return isOfOtherDay && t.HasMessages() && pr.Next-1 <= moldcast.LongestAlike
 }
@@ -135,7 +135,7 @@ func (pr *probation) beginsBelow() bool {
 		return false
 	}
 	farBelow := pr.First == 1 && pr.data > 0 && t.Lowest > pr.Next+merge.MaxBack
-	return farBelow && (pr.known || !pr.channel.Recent(t.Began))
+	return farBelow && (pr.followsTarget || !pr.channel.Recent(t.Began))
 }
 
 // The conditions of judgePlace.
@@ -160,7 +160,7 @@ func (pr *probation) repeatsPrunedAfterPause() bool {
 
 // repeatsPruned reports whether pr begins among the pruned messages of its target, and has no message in common with it.
 func (pr *probation) repeatsPruned() bool {
-	return pr.First < pr.target.Floor() && pr.First < pr.from && pr.sharesNoMessage()
+	return pr.First < pr.target.Floor() && pr.First < pr.expected && pr.sharesNoMessage()
 }
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to pr.
@@ -207,15 +207,15 @@ func (pr *probation) skipsUnchecked() bool {
 
 // leadsOtherLines reports whether pr is on a line that has never delivered its target, and begins above the other lines.
 func (pr *probation) leadsOtherLines() bool {
-	return len(pr.target.SendersOn(pr.sender.Line)) == 0 && pr.First > pr.from && !pr.channel.Offline
+	return len(pr.target.SendersOn(pr.sender.Line)) == 0 && pr.First > pr.expected && !pr.channel.Offline
 }
 
 // onNewLine reports whether pr is on a line on which no sender follows its target.
-func (pr *probation) onNewLine() bool { return !pr.known && !pr.newAddress }
+func (pr *probation) onNewLine() bool { return !pr.followsTarget && !pr.newAddress }
 
 // afterCut reports whether pr only follows a short loss of the same socket's packets.
 func (pr *probation) afterCut() bool {
-	return pr.known && pr.targetLive && pr.port == pr.sender.Port() && pr.First > pr.from
+	return pr.followsTarget && pr.targetLive && pr.port == pr.sender.Port() && pr.First > pr.expected
 }
 
 // changesAddressInSilence reports whether pr follows a silence, before which another address had sent.
@@ -262,7 +262,7 @@ func (pr *probation) sharesNoMessage() bool { return pr.data > 0 && pr.same == 0
 
 // hasCaughtUp reports whether pr has reached the place from which it went back, without
 // a conflict. It was then only a repetition.
-func (pr *probation) hasCaughtUp() bool { return pr.Next >= pr.from }
+func (pr *probation) hasCaughtUp() bool { return pr.Next >= pr.expected }
 
 // connects reports whether pr fills a hole of its target, or leads up to its lowest message.
 // On the network, only a short probation can be that late.
@@ -290,5 +290,5 @@ func (pr *probation) isEarlierPart() bool {
 	first := pr.Packets[0]
 	older := pr.target.IsDormant() && first.Stamp <= pr.target.LastStamp
 	otherLineHasResumed := pr.target.HasResumedSince(pr.began) && first.Stamp <= pr.target.History.To
-	return older || pr.channel.Offline && (!first.Timed() || otherLineHasResumed || pr.sample(pr.target) == merge.Same)
+	return older || pr.channel.Offline && (!first.Timed() || otherLineHasResumed || pr.compareEnds(pr.target) == merge.Same)
 }

@@ -15,10 +15,10 @@ import (
 // addresses that have sent it, are senior to all others.
 
 // Elect changes the current take if another one replaces it.
-func (s *Router) Elect() {
-	for _, t := range slices.Backward(s.Takes) {
-		if old := s.Current; t != old && s.replaces(t, old) {
-			s.Current = t
+func (r *Router) Elect() {
+	for _, t := range slices.Backward(r.Takes) {
+		if old := r.Current; t != old && r.replaces(t, old) {
+			r.Current = t
 			t.SetCurrent(true)
 			old.SetCurrent(false)
 			return
@@ -27,14 +27,14 @@ func (s *Router) Elect() {
 }
 
 // replaces reports whether t becomes current in place of old.
-func (s *Router) replaces(t, old *merge.Take) bool {
+func (r *Router) replaces(t, old *merge.Take) bool {
 	hasOnlyControls := !t.HasMessages() && !announcesLaterDay(t, old)
-	if hasOnlyControls || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
+	if hasOnlyControls || slices.ContainsFunc(r.Takes, func(o *merge.Take) bool { return r.yieldsTo(t, o) }) {
 		return false
 	}
-	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
-	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
-	outlived := !s.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
+	otherSenderContinues := t.Seniority != old.Seniority && r.channel.Recent(t.StoredAt)
+	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || r.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
+	outlived := !r.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
 	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
 }
 
@@ -47,53 +47,53 @@ func announcesLaterDay(t, old *merge.Take) bool {
 
 // yieldsTo reports whether o is senior to t, and still receives messages. If both have
 // received messages at the same time, t is no successor, so heartbeats are enough.
-func (s *Router) yieldsTo(t, o *merge.Take) bool {
-	isAlive := s.channel.Recent(o.StoredAt) || s.channel.Recent(o.ActiveAt()) && o.HeadStamp > t.FirstStamp
-	return o.Since < t.Since && isAlive
+func (r *Router) yieldsTo(t, o *merge.Take) bool {
+	isAlive := r.channel.Recent(o.StoredAt) || r.channel.Recent(o.ActiveAt()) && o.HeadStamp > t.FirstStamp
+	return o.Seniority < t.Seniority && isAlive
 }
 
-func (s *Router) isUnused(t *merge.Take) bool {
-	return !t.IsCurrent() && !slices.ContainsFunc(s.senders, func(snd *sender) bool {
+func (r *Router) isUnused(t *merge.Take) bool {
+	return !t.IsCurrent() && !slices.ContainsFunc(r.senders, func(snd *sender) bool {
 		return t.FollowedBy(snd.Sender) || snd.probation != nil && snd.probation.target == t
 	})
 }
 
 // Awaited reports whether t must stay open although it is silent. That is so if it
 // waits for its first numbered packet, or if it holds the count of a raw feed.
-func (s *Router) Awaited(t *merge.Take) bool {
-	if s.channel.Feed.Counts == feed.CountsArrivals {
-		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.Take() == t })
+func (r *Router) Awaited(t *merge.Take) bool {
+	if r.channel.Feed.Counts == feed.CountsArrivals {
+		return slices.ContainsFunc(r.senders, func(snd *sender) bool { return snd.Take() == t })
 	}
-	return !t.HasStarted() && t.UnnumberedAt != 0 && t == s.Takes[len(s.Takes)-1]
+	return !t.HasStarted() && t.UnnumberedAt != 0 && t == r.Takes[len(r.Takes)-1]
 }
 
 // Alone reports whether t is the only take that answers could belong to.
-func (s *Router) Alone(t *merge.Take) bool {
-	return !t.IsDormant() && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
+func (r *Router) Alone(t *merge.Take) bool {
+	return !t.IsDormant() && len(r.Takes) == 1 && !slices.ContainsFunc(r.senders, isSuspect)
 }
 
 // MayRestart reports whether a sender of t seems to have restarted: a doubted probation
 // has gone back in t, or a newer take is being received.
-func (s *Router) MayRestart(t *merge.Take) bool {
-	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
+func (r *Router) MayRestart(t *merge.Take) bool {
+	return slices.ContainsFunc(r.senders, func(snd *sender) bool {
 		newer := snd.Take() != nil && snd.Take().Began > t.Began && snd.Take().FollowedBy(snd.Sender)
-		return newer || doubted(snd) && snd.probation.target == t && s.channel.GoesBack(snd.probation.First, snd.probation.from)
+		return newer || isSuspect(snd) && snd.probation.target == t && r.channel.GoesBack(snd.probation.First, snd.probation.expected)
 	})
 }
 
 // AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
-func (s *Router) AtVenue(t *merge.Take) bool {
+func (r *Router) AtVenue(t *merge.Take) bool {
 	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.HasStarted() }
-	inUse := t.Followers() > 0 || t.IsCurrent() && !slices.ContainsFunc(s.Takes, isNewer)
-	return t.HasMessages() && inUse && !s.MayRestart(t)
+	inUse := t.Followers() > 0 || t.IsCurrent() && !slices.ContainsFunc(r.Takes, isNewer)
+	return t.HasMessages() && inUse && !r.MayRestart(t)
 }
 
 // Contradicts reports whether a line carries other messages than a line that the current
 // take uses. Its packets then keep conflicting, or are recorded as another take.
-func (s *Router) Contradicts(line int) bool {
-	for _, snd := range s.senders {
-		live := snd.Line == line && s.channel.Recent(snd.ActiveAt())
-		if live && (snd.Conflicts() >= ConfirmPackets || s.runsBeside(snd.Take(), s.Current)) && usesOtherLine(s.Current, line) {
+func (r *Router) Contradicts(line int) bool {
+	for _, snd := range r.senders {
+		live := snd.Line == line && r.channel.Recent(snd.ActiveAt())
+		if live && (snd.Conflicts() >= ConfirmPackets || r.runsBeside(snd.Take(), r.Current)) && usesOtherLine(r.Current, line) {
 			return true
 		}
 	}
@@ -106,11 +106,11 @@ func usesOtherLine(t *merge.Take, line int) bool {
 }
 
 // runsBeside reports whether t and another take were both received for longer than a heartbeat interval.
-func (s *Router) runsBeside(t, o *merge.Take) bool {
-	return t != o && min(t.ActiveAt(), o.ActiveAt()).Sub(max(t.Began, o.Began)) > s.channel.Heartbeat
+func (r *Router) runsBeside(t, o *merge.Take) bool {
+	return t != o && min(t.ActiveAt(), o.ActiveAt()).Sub(max(t.Began, o.Began)) > r.channel.Heartbeat
 }
 
 // HasOtherSender reports whether another address on a line has sent a packet of this session.
-func (s *Router) HasOtherSender(line int, addr netip.Addr) bool {
-	return slices.ContainsFunc(s.senders, func(o *sender) bool { return o.Line == line && o.Addr != addr })
+func (r *Router) HasOtherSender(line int, addr netip.Addr) bool {
+	return slices.ContainsFunc(r.senders, func(o *sender) bool { return o.Line == line && o.Addr != addr })
 }

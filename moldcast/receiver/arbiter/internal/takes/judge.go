@@ -56,13 +56,13 @@ func (e evidence) waitOrReject() decision {
 	return wait
 }
 
-// alone also accepts a single packet that nothing contradicts.
-func (e evidence) alone() evidence {
+// orUnopposed also accepts a single packet that nothing contradicts.
+func (e evidence) orUnopposed() evidence {
 	e.confirmed = e.confirmed || e.unopposed
 	return e
 }
 
-func (pr *probation) weigh(force bool) (e evidence) {
+func (pr *probation) weighEvidence(force bool) (e evidence) {
 	e.forced = force
 	e.final = force || pr.channel.Now >= pr.due || pr.rivals >= ConfirmPackets || pr.isOutvoted()
 	e.unopposed = e.final && pr.rivals == 0 && pr.rivalAt.Sub(pr.began) < continuity.ReorderWindow
@@ -81,15 +81,15 @@ func (pr *probation) weigh(force bool) (e evidence) {
 // and leaves all other probations to judgePlace. For isEchoed, see Router.echoed.
 func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	t := pr.target
-	back := pr.channel.GoesBack(pr.First, pr.from)
+	back := pr.channel.GoesBack(pr.First, pr.expected)
 	restart := e
 	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
 	if pr.channel.Feed.Dated() && (back || pr.nextDay()) || pr.reset || isOwnRestart {
 		// No new name announces such a take, and nobody may send its packets again.
-		restart.confirmed = isEchoed || e.alone().confirmed || pr.continuesReset()
+		restart.confirmed = isEchoed || e.orUnopposed().confirmed || pr.continuesReset()
 	}
 	switch {
-	case pr.isOutvoted() && !pr.known:
+	case pr.isOutvoted() && !pr.followsTarget:
 		return pr.judgeOutvoted(e)
 	case pr.endsTarget():
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
@@ -98,10 +98,10 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	case t.BeginsAfterRollOver(&pr.Packets[0].Packet):
 		return "the file is from before a roll-over of the sequence numbers"
 	case pr.mayHideNewDay():
-		return restart.alone().ifConfirmed("the session was silent for 12 hours")
+		return restart.orUnopposed().ifConfirmed("the session was silent for 12 hours")
 	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
-	case pr.newAddress && !pr.takesOver() && !e.alone().confirmed && pr.sample(t) != merge.Same:
+	case pr.newAddress && !pr.takesOver() && !e.orUnopposed().confirmed && pr.compareEnds(t) != merge.Same:
 		return e.waitOrReject()
 	}
 	return pr.judgePlace(e)
@@ -129,7 +129,7 @@ func (pr *probation) judgePlace(e evidence) decision {
 	switch {
 	case pr.controlsBelowHead():
 		return e.waitOrReject() // Only messages can show their take.
-	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause(), pr.repeatsPrunedAfterPause():
+	case pr.channel.GoesBack(pr.First, pr.expected), pr.onlyFillsAfterPause(), pr.repeatsPrunedAfterPause():
 		return pr.judgeBack(e)
 	case pr.channel.Jumps(pr.First, pr.target.HighWaterMark) && !e.confirmed:
 		return e.waitOrReject()
@@ -148,7 +148,7 @@ func (pr *probation) judgePlace(e evidence) decision {
 // judgeOtherLine judges a line that begins above the messages of the other lines.
 // Usually it is only faster, and they soon deliver the same bytes.
 func (pr *probation) judgeOtherLine(e evidence) decision {
-	match := pr.sample(pr.target)
+	match := pr.compareEnds(pr.target)
 	if match == merge.Unknown {
 		if pr.Next <= pr.target.HighWaterMark {
 			return sameTake // The other lines have announced these messages, and lost them.
@@ -205,7 +205,7 @@ func (pr *probation) judgeAhead(e evidence) decision {
 	case pr.nextDay() && (pr.data > 0 || pr.First != pr.target.HighWaterMark):
 		return "the session was silent for 12 hours"
 	case pr.target.End != 0 && pr.First > pr.target.End+merge.MaxRepeat && !pr.onlyEnds():
-		return e.alone().ifConfirmed(followsEnd)
+		return e.orUnopposed().ifConfirmed(followsEnd)
 	case !pr.mayBeTestSender():
 	case !e.final:
 		return wait

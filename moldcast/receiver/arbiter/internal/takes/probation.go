@@ -19,20 +19,20 @@ const (
 type probation struct {
 	Queue
 	moldcast.Range // from its lowest to its highest number
-	tally
+	packetCounts
 	channel    *merge.Channel
 	target     *merge.Take // the take that it would continue; nil in a new session
 	sender     *sender
-	from       moldcast.Seq
+	expected   moldcast.Seq
 	port       uint16
 	began, due moldcast.Instant
 
-	known      bool // its sender follows target
-	newAddress bool // target has had only other senders on its line
-	newPort    bool // its sender used another port before a pause
-	targetLive bool // target was receiving packets when the probation began
-	reset      bool // see Router.resets
-	doubted    bool // see Router.doubt
+	followsTarget bool // its sender follows target
+	newAddress    bool // target has had only other senders on its line
+	newPort       bool // its sender used another port before a pause
+	targetLive    bool // target was receiving packets when the probation began
+	reset         bool // see Router.resets
+	isSuspect     bool // see Router.doubt
 
 	// A rival is a packet that continues target on the same line.
 	rivals  int // since the last packet of the probation
@@ -41,8 +41,8 @@ type probation struct {
 	probe probe
 }
 
-// A tally counts the packets of a probation by their comparison with its target.
-type tally struct {
+// A packetCounts counts the packets of a probation by their comparison with its target.
+type packetCounts struct {
 	compared, data, ends   int
 	same, different, fills int
 	agreeing               int  // equal packets since the last conflict
@@ -69,8 +69,8 @@ func (pr *probation) isContradictedBy(p *merge.Packet) bool {
 // After a pause its stream waits in a probation too, where it must not confirm damaged packets.
 func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
-	skipsToHead := snd.Near(p.First, pr.from, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
-	mayRestartAgain := pr.channel.GoesBack(p.First, pr.from) // The first numbers are near the head of a very short take too.
+	skipsToHead := snd.Near(p.First, pr.expected, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
+	mayRestartAgain := pr.channel.GoesBack(p.First, pr.expected) // The first numbers are near the head of a very short take too.
 	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !mayRestartAgain
 }
 
@@ -140,8 +140,8 @@ func (pr *probation) agree() {
 	}
 }
 
-// sample compares both ends of pr with a take.
-func (pr *probation) sample(t *merge.Take) (result merge.Match) {
+// compareEnds compares both ends of pr with a take.
+func (pr *probation) compareEnds(t *merge.Take) (result merge.Match) {
 	n := min(len(pr.Packets), ConfirmPackets)
 	for _, p := range slices.Concat(pr.Packets[:n], pr.Packets[max(n, len(pr.Packets)-n):]) {
 		result = max(result, t.Compare(&p.Packet))

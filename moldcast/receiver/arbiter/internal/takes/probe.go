@@ -59,7 +59,7 @@ func (pr *probation) probeSources(final bool) merge.Match {
 	if pr.First > pr.target.HighWaterMark && !pr.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksTarget) {
 		limit *= 3
 	}
-	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.target == merge.Pending })
+	reading := slices.ContainsFunc(p.sources, func(r probeResult) bool { return r.target == merge.Pending })
 	final = final || pr.channel.Now.Sub(pr.began) >= limit && p.rounds > 2 && !reading
 	match, open := pr.conclusion()
 	if final || !open {
@@ -71,14 +71,14 @@ func (pr *probation) probeSources(final bool) merge.Match {
 
 // conclusion returns what the answers show so far, and whether more could change it.
 func (pr *probation) conclusion() (match merge.Match, open bool) {
-	for _, s := range pr.probe.sources {
+	for _, r := range pr.probe.sources {
 		switch {
-		case s.target == merge.Same && (s.probation == merge.Same || pr.newest() == 0):
+		case r.target == merge.Same && (r.probation == merge.Same || pr.newest() == 0):
 			return merge.Same, false
-		case s.probation == merge.Different || s.lacksTarget():
-		case s.target == merge.Different && s.probation == merge.Same && pr.data > 0:
+		case r.probation == merge.Different || r.lacksTarget():
+		case r.target == merge.Different && r.probation == merge.Same && pr.data > 0:
 			return merge.Different, false
-		case s.target == merge.Different && !pr.afterCut():
+		case r.target == merge.Different && !pr.afterCut():
 			// This source may itself hold a third take, so the others come first.
 			match = merge.Different
 			open = open || pr.data > 0
@@ -169,22 +169,22 @@ func (r *probeResult) noteProbation() {
 }
 
 // Checks returns the requests of the probes that are due. They are valid until the next call.
-func (s *Router) Checks() []Check {
-	s.checks = s.checks[:0]
-	for _, snd := range s.senders {
-		pr, ch := snd.probation, s.channel
+func (r *Router) Checks() []Check {
+	r.checks = r.checks[:0]
+	for _, snd := range r.senders {
+		pr, ch := snd.probation, r.channel
 		if pr != nil && pr.probe.isAwaited && ch.Now >= pr.probe.due && ch.Gap.Pace.Allow(ch.Now) {
 			pr.probe.isAwaited = false
-			s.checks = pr.appendRound(s.checks)
+			r.checks = pr.appendRound(r.checks)
 		}
 	}
-	return s.checks
+	return r.checks
 }
 
 // NoteAnswer passes a packet of a source to the probes.
-func (s *Router) NoteAnswer(source int, p *merge.Packet) {
-	for _, snd := range s.senders {
-		if pr := snd.probation; pr != nil && pr.probe.sources != nil && s.channel.AnswersFor(source, p, snd.Sender) {
+func (r *Router) NoteAnswer(source int, p *merge.Packet) {
+	for _, snd := range r.senders {
+		if pr := snd.probation; pr != nil && pr.probe.sources != nil && r.channel.AnswersFor(source, p, snd.Sender) {
 			pr.noteAnswer(source, p)
 		}
 	}

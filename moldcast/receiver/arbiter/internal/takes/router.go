@@ -61,51 +61,51 @@ type sender struct {
 func NewRouter(ch *merge.Channel, host Host) *Router { return &Router{channel: ch, host: host} }
 
 // Begin sets the stored takes, the current one last, and the addresses that have sent that one.
-func (s *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
-	s.Takes = stored
-	s.storedSenders = senders
-	s.Loaded = true
+func (r *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
+	r.Takes = stored
+	r.storedSenders = senders
+	r.Loaded = true
 	if len(stored) > 0 {
-		s.Current = stored[len(stored)-1]
-		s.Current.RecallCurrent()
+		r.Current = stored[len(stored)-1]
+		r.Current.RecallCurrent()
 	}
 }
 
 // Remove forgets a closed take.
-func (s *Router) Remove(t *merge.Take) {
-	s.Takes = slices.DeleteFunc(s.Takes, func(o *merge.Take) bool { return o == t })
-	for _, snd := range s.senders {
+func (r *Router) Remove(t *merge.Take) {
+	r.Takes = slices.DeleteFunc(r.Takes, func(o *merge.Take) bool { return o == t })
+	for _, snd := range r.senders {
 		snd.Forget(t)
 	}
 }
 
 // Finish decides about all waiting packets, because no more arrive.
-func (s *Router) Finish() {
+func (r *Router) Finish() {
 	const restarts = 16 // A decision can begin another probation, if the sender has restarted twice.
 	for range restarts {
-		s.DecideAll(true)
+		r.DecideAll(true)
 	}
-	for _, snd := range s.senders {
+	for _, snd := range r.senders {
 		if snd.probation != nil {
-			snd.probation.Discard(s.channel)
-			s.endProbation(snd)
+			snd.probation.Discard(r.channel)
+			r.endProbation(snd)
 		}
 	}
 }
 
 // Route passes a packet to the take of its sender, or to a probation.
-func (s *Router) Route(p *merge.Packet) {
-	if s.channel.Feed.Counts == feed.CountsArrivals {
-		s.routeArrival(p)
+func (r *Router) Route(p *merge.Packet) {
+	if r.channel.Feed.Counts == feed.CountsArrivals {
+		r.routeArrival(p)
 		return
 	}
-	snd := s.senderOf(p)
+	snd := r.senderOf(p)
 	if snd == nil {
-		s.channel.Counters.WrongSession++
+		r.channel.Counters.WrongSession++
 		return
 	}
-	if s.channel.Feed.RollsOver {
-		p.First = s.targetOf(snd, p).Number(p.First)
+	if r.channel.Feed.RollsOver {
+		p.First = r.targetOf(snd, p).Number(p.First)
 	}
 	if snd.repeats(p) {
 		p.Kind = moldcast.Unsequenced
@@ -113,33 +113,33 @@ func (s *Router) Route(p *merge.Packet) {
 		p.Msgs = moldcast.Messages{}
 	}
 	if p.First == 0 {
-		s.routeUnnumbered(snd, p)
+		r.routeUnnumbered(snd, p)
 		return
 	}
 	snd.repeatable = p.Repeatable
-	s.routeNumbered(snd, p)
+	r.routeNumbered(snd, p)
 }
 
-func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
-	if !s.screen(snd, p) {
-		s.channel.Counters.Packets++
+func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
+	if !r.screen(snd, p) {
+		r.channel.Counters.Packets++
 		return
 	}
 	snd.Continuity.NoteSize(p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
-	if snd.Take() != nil && (!s.channel.Recent(snd.ActiveAt()) || s.channel.Paused(snd.stamp, p)) {
+	if snd.Take() != nil && (!r.channel.Recent(snd.ActiveAt()) || r.channel.Paused(snd.stamp, p)) {
 		snd.Pause()
 	}
 	snd.stamp = p.Stamp
 	if snd.Previous().Take() != nil && snd.probation == nil {
-		s.returnIfContinued(snd, p)
+		r.returnIfContinued(snd, p)
 	}
-	if snd.Take() != nil && !snd.probationClaims(p) && s.continues(snd, p) {
-		s.accept(snd.Take(), snd, p)
+	if snd.Take() != nil && !snd.probationClaims(p) && r.continues(snd, p) {
+		r.accept(snd.Take(), snd, p)
 		return
 	}
-	if s.recognize(snd, p) {
+	if r.routeIfImported(snd, p) {
 		return
 	}
 	if pr := snd.probation; pr != nil && pr.isBrokenBy(p) {
@@ -150,64 +150,64 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 			snd.Continuity.Interrupt()
 			snd.Continuity.Suspect(moldcast.Skipped)
 		}
-		s.decide(snd, true)
+		r.decide(snd, true)
 		if snd.probation != pr {
-			s.Route(p)
+			r.Route(p)
 			return
 		}
 	}
-	s.hold(snd, p)
-	s.decide(snd, false)
+	r.addToProbation(snd, p)
+	r.decide(snd, false)
 }
 
 // screen notes the number that p reports. It returns false if p is a heartbeat or an end that must be ignored.
-func (s *Router) screen(snd *sender, p *merge.Packet) bool {
-	snd.NoteReport(s.channel.Now, p)
+func (r *Router) screen(snd *sender, p *merge.Packet) bool {
+	snd.NoteReport(r.channel.Now, p)
 	if p.Kind == moldcast.Data {
 		return true
 	}
-	if t := s.targetOf(snd, p); t != nil {
+	if t := r.targetOf(snd, p); t != nil {
 		pr := snd.probation
 		followsRestart := pr != nil && p.First == pr.Next && (pr.conflicts() || pr.repeatsPruned())
-		return t.Screen(snd.Sender, p, followsRestart)
+		return t.ScreenControl(snd.Sender, p, followsRestart)
 	}
 	return !snd.IsOutvoted()
 }
 
 // targetOf returns the take that the packets of snd are compared with, or nil.
-func (s *Router) targetOf(snd *sender, p *merge.Packet) *merge.Take {
+func (r *Router) targetOf(snd *sender, p *merge.Packet) *merge.Take {
 	if snd.probation != nil {
 		return snd.probation.target
 	}
 	if t := snd.PresentOrLast().Take(); t != nil {
 		return t
 	}
-	return s.Nearest(p)
+	return r.Nearest(p)
 }
 
 // senderOf finds or adds the sender of p. It returns nil if the table is full.
-func (s *Router) senderOf(p *merge.Packet) *sender {
-	for _, snd := range s.senders {
+func (r *Router) senderOf(p *merge.Packet) *sender {
+	for _, snd := range r.senders {
 		if snd.Line == p.Line && snd.Addr == p.Sender.Addr() {
 			return snd
 		}
 	}
-	if len(s.senders) >= s.channel.Limits.Senders {
+	if len(r.senders) >= r.channel.Limits.Senders {
 		return nil
 	}
-	isListed := slices.Contains(s.storedSenders, p.Sender.Addr())
-	snd := &sender{channel: s.channel, Sender: merge.NewSender(s.channel.Now, p, isListed)}
-	s.senders = append(s.senders, snd)
+	isListed := slices.Contains(r.storedSenders, p.Sender.Addr())
+	snd := &sender{channel: r.channel, Sender: merge.NewSender(r.channel.Now, p, isListed)}
+	r.senders = append(r.senders, snd)
 	return snd
 }
 
 // returnIfContinued moves snd back to its previous take if p continues that one.
 // The packet is then late, or the restart was only a few damaged packets.
-func (s *Router) returnIfContinued(snd *sender, p *merge.Packet) {
+func (r *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 	old := snd.Previous()
 	q, samePort := old.Take().Number(p.First), old.Port() == snd.Port()
 	switch {
-	case !s.channel.Recent(old.ActiveAt()), samePort && snd.Near(snd.High(), old.High(), continuity.NearPackets):
+	case !r.channel.Recent(old.ActiveAt()), samePort && snd.Near(snd.High(), old.High(), continuity.NearPackets):
 		snd.ForgetPrevious() // The two takes cannot be distinguished any more.
 	case p.Sender.Port() != old.Port(), !snd.Near(q, old.High(), ConfirmPackets):
 	case samePort && (snd.Near(p.First, snd.High(), continuity.NearPackets) || continuity.Distance(p.First, snd.High()) < continuity.Distance(q, old.High())):
@@ -232,12 +232,12 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 }
 
 // continues reports whether p certainly belongs to the take of snd.
-func (s *Router) continues(snd *sender, p *merge.Packet) bool {
+func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	t := snd.Take()
 	switch {
-	case s.resets(snd, p):
+	case r.resets(snd, p):
 		return false
-	case s.channel.GoesBack(p.First, snd.High()):
+	case r.channel.GoesBack(p.First, snd.High()):
 		return snd.probation == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
@@ -248,7 +248,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 	case p.First > t.HighWaterMark && p.Sender.Port() != snd.Port(): // A restarted sender usually has another port.
 		return snd.Near(p.First, t.HighWaterMark, continuity.NearPackets)
 	}
-	return !s.channel.Jumps(p.First, t.HighWaterMark)
+	return !r.channel.Jumps(p.First, t.HighWaterMark)
 }
 
 // contradictsOlder reports whether snd goes back further than a standby, and has other bytes.
@@ -256,10 +256,10 @@ func (snd *sender) contradictsOlder(p *merge.Packet) bool {
 	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High() && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
-// hold adds p to the probation of snd, and begins one if necessary.
-func (s *Router) hold(snd *sender, p *merge.Packet) {
+// addToProbation adds p to the probation of snd, and begins one if necessary.
+func (r *Router) addToProbation(snd *sender, p *merge.Packet) {
 	if snd.probation == nil {
-		s.beginProbation(snd, p)
+		r.beginProbation(snd, p)
 	} else if p.First == snd.probation.Next {
 		snd.probation.consecutive = true
 	}
@@ -267,27 +267,27 @@ func (s *Router) hold(snd *sender, p *merge.Packet) {
 	pr.First = min(pr.First, p.First)
 	pr.Next = max(pr.Next, p.Range().Next)
 	pr.rivals = 0
-	pr.Queue.Push(s.channel, p)
+	pr.Queue.Push(r.channel, p)
 }
 
 // beginProbation gives snd an empty probation for p, and converts p to the numbers of its target.
-func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
+func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 	pr := &probation{
-		channel: s.channel, sender: snd, target: snd.Take(), known: snd.Take() != nil,
-		port: p.Sender.Port(), began: s.channel.Now, due: s.channel.Now.Add(2 * s.channel.Heartbeat), reset: s.resets(snd, p),
+		channel: r.channel, sender: snd, target: snd.Take(), followsTarget: snd.Take() != nil,
+		port: p.Sender.Port(), began: r.channel.Now, due: r.channel.Now.Add(2 * r.channel.Heartbeat), reset: r.resets(snd, p),
 	}
 	switch {
-	case pr.known:
-	case snd.Last().Take() != nil && p.First == snd.Last().High(), s.hasMissedOpening(snd, p):
+	case pr.followsTarget:
+	case snd.Last().Take() != nil && p.First == snd.Last().High(), r.hasMissedOpening(snd, p):
 		pr.target = snd.Last().Take()
 	default:
-		pr.target = s.Nearest(p)
+		pr.target = r.Nearest(p)
 	}
 	p.First = pr.target.Number(p.First)
 	pr.Range = p.Range()
 	if t := pr.target; t != nil {
-		pr.from = cmp.Or(snd.High(), t.Head)
-		pr.targetLive = s.channel.Recent(t.ActiveAt()) && !s.channel.Paused(t.LastStamp, p)
+		pr.expected = cmp.Or(snd.High(), t.Head)
+		pr.targetLive = r.channel.Recent(t.ActiveAt()) && !r.channel.Paused(t.LastStamp, p)
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		if !pr.targetLive {
@@ -296,53 +296,53 @@ func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
 		pr.continueRejected(snd.rejected)
 	}
 	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
-		pr.due = s.channel.Now.Add(2 * s.channel.Interval())
+		pr.due = r.channel.Now.Add(2 * r.channel.Interval())
 	}
-	if p.Reset && !s.beganWith(pr.target, p) {
-		s.announce(reset{pr.target, p.First, s.channel.Now})
+	if p.Reset && !r.beganWith(pr.target, p) {
+		r.announce(reset{pr.target, p.First, r.channel.Now})
 	}
 	snd.probation = pr
 	snd.rejected = nil
-	s.Probations++
+	r.Probations++
 }
 
 // hasMissedOpening reports whether snd has begun a take with heartbeats, and p follows a pause that has hidden its first messages.
 // A take without messages is not current yet, but p cannot continue the one that is.
-func (s *Router) hasMissedOpening(snd *sender, p *merge.Packet) bool {
+func (r *Router) hasMissedOpening(snd *sender, p *merge.Packet) bool {
 	t := snd.Last().Take()
-	isEmptySuccessor := t != nil && !t.HasMessages() && t.Began > s.Current.Began
-	return isEmptySuccessor && p.First < s.Current.Head && !s.channel.Offline
+	isEmptySuccessor := t != nil && !t.HasMessages() && t.Began > r.Current.Began
+	return isEmptySuccessor && p.First < r.Current.Head && !r.channel.Offline
 }
 
-func (s *Router) endProbation(snd *sender) []*waitingPacket {
+func (r *Router) endProbation(snd *sender) []*waitingPacket {
 	pr := snd.probation
 	snd.probation = nil
-	s.Probations--
-	return pr.PopAll(s.channel)
+	r.Probations--
+	return pr.PopAll(r.channel)
 }
 
 // accept passes a packet to a take.
-func (s *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
-	if continues := t.Accept(snd.Sender, p); continues && s.Probations > 0 {
-		s.noteRival(snd, p)
+func (r *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
+	if continues := t.Accept(snd.Sender, p); continues && r.Probations > 0 {
+		r.noteRival(snd, p)
 	}
 }
 
-func (s *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket) {
+func (r *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
 		p.Proved = p.match == merge.Same
 		if p.match == merge.Different {
-			t.Dispute(snd.Sender, &p.Packet)
+			t.RecordConflict(snd.Sender, &p.Packet)
 		} else {
-			s.accept(t, snd, &p.Packet)
+			r.accept(t, snd, &p.Packet)
 		}
 	}
 }
 
 // noteRival notes in each probation on a line that the established stream continues with p. An old
 // site may still send heartbeats, so those say nothing against the messages of another address.
-func (s *Router) noteRival(rival *sender, p *merge.Packet) {
-	for _, snd := range s.senders {
+func (r *Router) noteRival(rival *sender, p *merge.Packet) {
+	for _, snd := range r.senders {
 		pr := snd.probation
 		if pr == nil || snd.Line != rival.Line || pr.target != rival.Take() {
 			continue

@@ -24,34 +24,34 @@ type reset struct {
 }
 
 // announce notes a reset. A faster line may have lost it, and already be waiting in a probation.
-func (s *Router) announce(announced reset) {
-	s.reset = announced
-	for _, snd := range s.senders {
-		if pr := snd.probation; pr != nil && s.resets(snd, &pr.Packets[0].Packet) {
+func (r *Router) announce(announced reset) {
+	r.reset = announced
+	for _, snd := range r.senders {
+		if pr := snd.probation; pr != nil && r.resets(snd, &pr.Packets[0].Packet) {
 			pr.reset = true
 		}
 	}
 }
 
 // beganWith reports whether p is only a copy of the reset that has begun t, which may be nil.
-func (s *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
+func (r *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 	if t == nil {
 		return false
 	}
 	match := t.Compare(p)
-	return match == merge.Same || match != merge.Different && s.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
+	return match == merge.Same || match != merge.Different && r.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
 }
 
 // resets reports whether p is a reset, or follows one that only another line has delivered.
-func (s *Router) resets(snd *sender, p *merge.Packet) bool {
-	last := &s.reset
+func (r *Router) resets(snd *sender, p *merge.Packet) bool {
+	last := &r.reset
 	if p.First == snd.High() {
 		return false
 	}
 	if p.Reset {
 		return true
 	}
-	announced := last.target != nil && last.target == snd.Take() && s.channel.Recent(last.at)
+	announced := last.target != nil && last.target == snd.Take() && r.channel.Recent(last.at)
 	leavesOldNumbers := last.first > snd.High() || p.First < snd.High()
 	return announced && leavesOldNumbers && p.First >= last.first && snd.Near(p.First, last.first, ConfirmPackets)
 }
@@ -65,14 +65,14 @@ func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
 	return snd.channel.Jumps(q, t.HighWaterMark) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.HighWaterMark, continuity.NearPackets) && t.Followers() > 1
 }
 
-// echoed reports whether a slower line waits with the same first packet as pr. Only a
+// isOnSecondLine reports whether a slower line waits with the same first packet as pr. Only a
 // dated feed uses this, to store the beginning of a session at once.
-func (s *Router) echoed(pr *probation) bool {
+func (r *Router) isOnSecondLine(pr *probation) bool {
 	p := pr.Packets[0]
-	if !s.channel.Feed.Dated() || p.Kind != moldcast.Data || pr.same > 0 {
+	if !r.channel.Feed.Dated() || p.Kind != moldcast.Data || pr.same > 0 {
 		return false
 	}
-	return slices.ContainsFunc(s.senders, func(o *sender) bool {
+	return slices.ContainsFunc(r.senders, func(o *sender) bool {
 		if o.probation == nil || o.Line == pr.sender.Line {
 			return false
 		}
@@ -83,11 +83,11 @@ func (s *Router) echoed(pr *probation) bool {
 }
 
 // begunElsewhere returns the take that another line has begun with the first packet of pr, or nil.
-func (s *Router) begunElsewhere(pr *probation) *merge.Take {
-	if !s.channel.Feed.Dated() || pr.Packets[0].match == merge.Same {
+func (r *Router) begunElsewhere(pr *probation) *merge.Take {
+	if !r.channel.Feed.Dated() || pr.Packets[0].match == merge.Same {
 		return nil
 	}
-	for _, t := range slices.Backward(s.Takes) {
+	for _, t := range slices.Backward(r.Takes) {
 		if t == pr.target {
 			break
 		}
@@ -111,24 +111,24 @@ func (snd *sender) repeats(p *merge.Packet) bool {
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
 // is being received.
-func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
+func (r *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 	if snd.probation != nil {
-		snd.probation.Queue.Push(s.channel, p)
+		snd.probation.Queue.Push(r.channel, p)
 		return
 	}
-	t := s.targetOf(snd, p)
-	if n := len(s.Takes); n > 0 && !s.Takes[n-1].HasStarted() {
-		t = s.Takes[n-1]
+	t := r.targetOf(snd, p)
+	if n := len(r.Takes); n > 0 && !r.Takes[n-1].HasStarted() {
+		t = r.Takes[n-1]
 	}
 	if t == nil || beginsNextDay(t, p) {
-		if newest := s.newestNamed(s.channel.NameOf(p)); newest != nil {
+		if newest := r.newestNamed(r.channel.NameOf(p)); newest != nil {
 			t = newest
-		} else if created, _ := s.createTake(p, ""); created != nil {
+		} else if created, _ := r.createTake(p, ""); created != nil {
 			t = created
 		}
 	}
 	if t == nil {
-		s.channel.Drop(p)
+		r.channel.Drop(p)
 		return
 	}
 	t.AcceptUnnumbered(snd.Sender, p)
@@ -136,14 +136,14 @@ func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 
 // beginsNextDay reports whether p is reference data after the end of t. That may precede the first numbered message of a day.
 func beginsNextDay(t *merge.Take, p *merge.Packet) bool {
-	isImportedAgain := p.Timed() && t.Apart(p) == 0
+	isImportedAgain := p.Timed() && t.TimeApart(p) == 0
 	isOtherDay := p.Stamp/day != t.UnnumberedStamp/day
 	return t.Ended && p.Kind == moldcast.Unsequenced && isOtherDay && !isImportedAgain
 }
 
 // newestNamed returns the newest open take with a name, or nil.
-func (s *Router) newestNamed(name moldcast.Session) *merge.Take {
-	for _, t := range slices.Backward(s.Takes) {
+func (r *Router) newestNamed(name moldcast.Session) *merge.Take {
+	for _, t := range slices.Backward(r.Takes) {
 		if t.Name == name {
 			return t
 		}
@@ -153,26 +153,26 @@ func (s *Router) newestNamed(name moldcast.Session) *merge.Take {
 
 // routeArrival gives a datagram of a raw feed the next number. Such a feed cannot
 // show what was lost while moldtape was stopped. So a take begins at each start, and each day.
-func (s *Router) routeArrival(p *merge.Packet) {
+func (r *Router) routeArrival(p *merge.Packet) {
 	p.Sender = netip.AddrPort{} // All senders share the numbers.
-	snd := s.senderOf(p)
+	snd := r.senderOf(p)
 	if snd.Take() == nil || p.Stamp/day > snd.Take().FirstStamp/day {
-		t, first := s.takeOfArrival(p)
+		t, first := r.takeOfArrival(p)
 		if t == nil {
-			s.channel.Drop(p)
+			r.channel.Drop(p)
 			return
 		}
 		snd.Follow(t, first, 0)
 	}
 	p.First = snd.High()
-	s.accept(snd.Take(), snd, p)
+	r.accept(snd.Take(), snd, p)
 	snd.AdvanceTo(p.First + 1)
 }
 
 // takeOfArrival returns the take that an import continues or repeats with p, or else a new one,
 // and the number of p. The take is nil if none can be created.
-func (s *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
-	for _, t := range slices.Backward(s.Takes) {
+func (r *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
+	for _, t := range slices.Backward(r.Takes) {
 		if t.History.Place == nil {
 			continue
 		}
@@ -181,15 +181,15 @@ func (s *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
 		}
 	}
 	p.First = 1
-	t, _ := s.createTake(p, "")
+	t, _ := r.createTake(p, "")
 	return t, 1
 }
 
 // Dropped reports that this host has dropped so many datagrams of a raw line. Their
 // numbers are skipped, so that the recording has a hole. It returns false if the line has
 // no recording yet.
-func (s *Router) Dropped(line int, datagrams uint64) (noted bool) {
-	for _, snd := range s.senders {
+func (r *Router) Dropped(line int, datagrams uint64) (noted bool) {
+	for _, snd := range r.senders {
 		if snd.Line == line && snd.Take() != nil {
 			snd.AdvanceTo(snd.High() + moldcast.Seq(datagrams))
 			snd.Take().SkipTo(snd.High(), 0)

@@ -5,8 +5,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// Holdings says which messages a take has, and which it lacks. Only the take changes them.
-type Holdings struct {
+// Extent says which messages a take has, and which it lacks. Only the take changes them.
+type Extent struct {
 	First         moldcast.Seq // where the recording begins
 	floor         moldcast.Seq // nothing below is wanted
 	Pruned        moldcast.Seq // The messages below it were deleted, and are not stored again.
@@ -20,19 +20,19 @@ type Holdings struct {
 }
 
 // Floor returns the number below which nothing is wanted, or 0.
-func (h *Holdings) Floor() moldcast.Seq { return h.floor }
+func (h *Extent) Floor() moldcast.Seq { return h.floor }
 
 // RaiseFloor makes the messages below q unwanted.
-func (h *Holdings) RaiseFloor(q moldcast.Seq) { h.floor = max(h.floor, q) }
+func (h *Extent) RaiseFloor(q moldcast.Seq) { h.floor = max(h.floor, q) }
 
 // HasStarted reports whether the take has had a packet with a sequence number.
-func (h *Holdings) HasStarted() bool { return h.First != 0 }
+func (h *Extent) HasStarted() bool { return h.First != 0 }
 
 // HasMessages reports whether a message is stored.
-func (h *Holdings) HasMessages() bool { return h.Lowest != 0 }
+func (h *Extent) HasMessages() bool { return h.Lowest != 0 }
 
 // Stored returns the bounds of the stored messages, or the zero range.
-func (h *Holdings) Stored() moldcast.Range {
+func (h *Extent) Stored() moldcast.Range {
 	if !h.HasMessages() {
 		return moldcast.Range{}
 	}
@@ -40,7 +40,7 @@ func (h *Holdings) Stored() moldcast.Range {
 }
 
 // FirstNew returns the first message of r that the take would store, or 0.
-func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
+func (h *Extent) FirstNew(r moldcast.Range) moldcast.Seq {
 	r.First = max(r.First, h.floor, h.Pruned)
 	switch {
 	case r.Empty():
@@ -58,13 +58,13 @@ func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
 }
 
 // FitsHole reports whether all messages of r are missing between stored ones.
-func (h *Holdings) FitsHole(r moldcast.Range) bool {
+func (h *Extent) FitsHole(r moldcast.Range) bool {
 	missing := h.Gaps.Missing(r)
 	return r.First > h.Lowest && missing == r
 }
 
 // HoleAt returns the missing range around q, which must be missing and below the head.
-func (h *Holdings) HoleAt(q moldcast.Seq) moldcast.Hole {
+func (h *Extent) HoleAt(q moldcast.Seq) moldcast.Hole {
 	if q < h.Lowest {
 		return moldcast.Hole{Range: moldcast.Range{First: q, Next: h.Lowest}, After: h.LowestStamp}
 	}

@@ -25,16 +25,16 @@ const (
 	resting
 )
 
-// An origin is what the parts of one gap share.
-type origin struct {
-	first  moldcast.Seq
-	opened moldcast.Instant
-	left   uint64 // messages
-	old    bool   // it is from before the start
-	spare  bool   // see Quota
-	isGap  bool   // it has settled
+// An wholeGap is what the parts of one gap share.
+type wholeGap struct {
+	first   moldcast.Seq
+	opened  moldcast.Instant
+	missing uint64 // messages
+	old     bool   // it is from before the start
+	spare   bool   // see Quota
+	isGap   bool   // it has settled
 
-	counted bool // an earlier process has recorded it as lost
+	wasCountedLost bool // an earlier process has recorded it as lost
 
 	settle time.Duration
 	skew   moldcast.Stamp // see moldcast.Hole
@@ -44,7 +44,7 @@ type origin struct {
 // only between remove and insert.
 type part struct {
 	moldcast.Range
-	gap           *origin
+	gap           *wholeGap
 	before, after moldcast.Stamp // the times of its neighbours, or 0
 
 	state    state
@@ -65,11 +65,11 @@ type part struct {
 	search
 
 	// These are for batch servers.
-	batch     *batch // of the last request, or nil
-	batches   int    // tries since the last progress
-	nextBatch moldcast.Instant
-	fromStart bool // the next request includes the lower neighbour
-	alone     bool // it shares no request
+	batch      *batch // of the last request, or nil
+	batchTries int    // tries since the last progress
+	nextBatch  moldcast.Instant
+	fromStart  bool // the next request includes the lower neighbour
+	alone      bool // it shares no request
 }
 
 // The queue puts ranges that are likely to be answered before those that are not.
@@ -135,13 +135,13 @@ type Schedule struct {
 	preferredBatch int              // the batch server that last completed a request
 	servers        int              // the number of request servers
 	hasQuota       bool             // some source has one
-	hasOthers      bool             // some source is no batch server
+	hasNonBatch    bool             // some source is no batch server
 	head           moldcast.Seq     // of the last Poll
 	preferred      int              // the source that answered last
 	perAnswer      uint64           // messages in a full answer
 	nextRequest    moldcast.Instant // when the queue can move again
 	nextLost       moldcast.Instant // when a lost range may be requested again
-	revivedUntil   moldcast.Instant // see Busy
+	lateFillsUntil moldcast.Instant // see Busy
 }
 
 // New returns a Schedule in which nothing is missing.
@@ -162,7 +162,7 @@ func New(cfg Config, owner Owner, counters *Counters) *Schedule {
 			s.servers++
 		}
 		s.hasQuota = s.hasQuota || src.Quota != nil
-		s.hasOthers = s.hasOthers || !src.IsBatch()
+		s.hasNonBatch = s.hasNonBatch || !src.IsBatch()
 	}
 	s.preferredBatch = max(0, slices.IndexFunc(cfg.Sources, Limits.IsBatch))
 	return s
@@ -249,12 +249,12 @@ func (s *Schedule) split(q moldcast.Seq) {
 // becomes a gap after the time settle, or earlier through Settle.
 func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
 	// Without this, a full disk would open a gap for every packet.
-	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batches == 0 {
+	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batchTries == 0 {
 		s.remove(p)
 		p.Next, p.after = h.Range.Next, h.After
 		p.lacking = 0
 		p.deadline = 0
-		p.gap.left += h.Range.Len()
+		p.gap.missing += h.Range.Len()
 		s.insert(p)
 		return
 	}
@@ -270,21 +270,21 @@ func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
 	p.gap.spare = p.gap.old
-	p.gap.counted = h.Time != 0
+	p.gap.wasCountedLost = h.Time != 0
 	if h.Reason == moldcast.Unrecoverable {
-		p.batches = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
+		p.batchTries = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
 	}
 	s.becomeGap(now, p)
 	s.insert(p)
 }
 
-// Prefer lets a gap from before the start use the whole quota.
-func (s *Schedule) Prefer(r moldcast.Range) {
+// AllowFullQuota lets a gap from before the start use the whole quota.
+func (s *Schedule) AllowFullQuota(r moldcast.Range) {
 	s.each(r, func(p *part) { p.gap.spare = false })
 }
 
 func newPart(now moldcast.Instant, h moldcast.Hole) *part {
-	gap := &origin{first: h.Range.First, opened: now, left: h.Range.Len(), skew: h.Skew}
+	gap := &wholeGap{first: h.Range.First, opened: now, missing: h.Range.Len(), skew: h.Skew}
 	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
 }
 
@@ -337,7 +337,7 @@ func (s *Schedule) Forget(r moldcast.Range) {
 	s.split(r.First)
 	s.split(r.Next)
 	s.each(r, func(p *part) {
-		p.gap.left -= p.Len()
+		p.gap.missing -= p.Len()
 		p.Next = p.First
 	})
 }
@@ -367,7 +367,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		if a.Source != Live {
 			p.tries = 0
 			p.requests = 0
-			p.batches = 0
+			p.batchTries = 0
 			p.misses = 0
 			p.firstTimeout = 0
 		}
@@ -397,7 +397,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 
 func (s *Schedule) countFill(now moldcast.Instant, p *part, a Arrival) {
 	n := p.Intersect(a.Range).Len()
-	p.gap.left -= n
+	p.gap.missing -= n
 	if !p.gap.isGap {
 		s.counters.OutOfOrder += moldcast.Range{First: max(p.Next, s.overtaken), Next: a.Head}.Len()
 		s.overtaken = a.Head
@@ -406,9 +406,9 @@ func (s *Schedule) countFill(now moldcast.Instant, p *part, a Arrival) {
 	s.counters.MessagesRecovered += n
 	if p.lost {
 		s.counters.Stale += n
-		s.revivedUntil = now.Add(time.Second)
+		s.lateFillsUntil = now.Add(time.Second)
 	}
-	if p.gap.left == 0 {
+	if p.gap.missing == 0 {
 		s.counters.GapsRecovered++
 		s.repairTimes.Add(int64(now - p.gap.opened))
 	}

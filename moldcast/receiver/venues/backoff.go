@@ -39,8 +39,8 @@ const (
 	aboutLogon // CME does not say whether the login is wrong, or the server only busy.
 )
 
-// A trouble is the last failure of a link or a source. Any goroutine may use it.
-type trouble struct {
+// A backoff is the last failure of a link or a source. Any goroutine may use it.
+type backoff struct {
 	mu       sync.Mutex
 	err      error
 	final    bool
@@ -50,7 +50,7 @@ type trouble struct {
 }
 
 // fail begins a pause, which doubles with each failure of the same cost.
-func (t *trouble) fail(err error, longest time.Duration) {
+func (t *backoff) fail(err error, longest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.final || time.Now().Before(t.retryAt) {
@@ -65,28 +65,28 @@ func (t *trouble) fail(err error, longest time.Duration) {
 	t.failures++
 }
 
-func (t *trouble) prolong(d time.Duration) {
+func (t *backoff) prolong(d time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.retryAt = t.retryAt.Add(d)
 }
 
 // stop begins a pause that only resume ends.
-func (t *trouble) stop(err error) {
+func (t *backoff) stop(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = err
 	t.final = true
 }
 
-func (t *trouble) resume() {
+func (t *backoff) resume() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = nil
 	t.final = false
 }
 
-func (t *trouble) succeed() {
+func (t *backoff) succeed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.final {
@@ -96,14 +96,14 @@ func (t *trouble) succeed() {
 	}
 }
 
-func (t *trouble) pauses() bool {
+func (t *backoff) isPaused() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.final || time.Now().Before(t.retryAt)
 }
 
-// report returns the failure, or nil.
-func (t *trouble) report() (final bool, err error) {
+// lastError returns the failure, or nil.
+func (t *backoff) lastError() (final bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.final && time.Since(t.retryAt) > reportFor {
