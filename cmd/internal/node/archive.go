@@ -12,9 +12,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file serves the archive of a capture or of retransmit.
+// This file plans the servers that answer from a node's archive. A configuration may name servers at its top level, which
+// serve all channels, and below a channel, which serve only that one. Each becomes a part, which the node starts and
+// replaces on its own. An offer says which recordings a group of servers answers from.
 
-// archiveParts returns the servers of the top level, which answer as offered, then those of each channel, and the keeper of books.
+// archiveParts returns the servers of the top level, those of each channel, and the jobs that they need. At the top level,
+// requests are answered from shared, and recovery streams from streamed.
 func (n *node) archiveParts(c *config.Config, shared offer, streamed *retransmit.Catalog) ([]part, error) {
 	roles := c.ReceivedGroups()
 	parts, err := n.offerParts(c, roles, shared, streamed)
@@ -38,6 +41,7 @@ func (n *node) archiveParts(c *config.Config, shared offer, streamed *retransmit
 	return append(parts, newJob("follow", "", n.followIfNeeded)), nil
 }
 
+// keepBooks adds the job that stores checkpoints of order books, for the channels with the key books.
 func (n *node) keepBooks(s *Services) error {
 	opener := s.opener
 	wants := func(i store.Info) bool { return n.current.Load().KeepsBooksOf(i) }
@@ -45,6 +49,7 @@ func (n *node) keepBooks(s *Services) error {
 	return nil
 }
 
+// offerParts checks the keys of an offer, and returns its servers. They answer only after the archive is loaded.
 func (n *node) offerParts(c *config.Config, roles config.Roles, o offer, streamed *retransmit.Catalog) ([]part, error) {
 	if err := c.CheckServices(o.keys, roles); err != nil {
 		return nil, err
@@ -62,12 +67,12 @@ func (n *node) offerParts(c *config.Config, roles config.Roles, o offer, streame
 	return parts, nil
 }
 
-// awaitArchive lets the tasks that s has so far wait until the archive is loaded. Until
-// then, requests and logins wait in their socket, and the channels already receive.
+// awaitArchive makes the tasks that s has so far wait until the archive is loaded; otherwise they would reject sessions
+// that exist. Meanwhile requests and logins wait in their socket, and the channels already receive.
 func (n *node) awaitArchive(s *Services) {
 	for i, run := range s.Tasks {
 		s.Tasks[i] = func(ctx context.Context) error {
-			n.follow()
+			n.startFollower()
 			n.follower.WaitLoaded(ctx)
 			return run(ctx)
 		}
@@ -93,7 +98,8 @@ func (n *node) catalogOf(channels ...string) *retransmit.Catalog {
 	return catalog
 }
 
-// offerOf offers the recordings of a catalog. For session, see Selection.
+// offerOf offers the recordings of a catalog. session is SESSION[@TAKE] for a venue's protocol, or empty for the current
+// one.
 func (n *node) offerOf(keys config.Services, catalog *retransmit.Catalog, session string) offer {
 	o := offer{keys: keys, checkPort: atMostOne}
 	o.mold = retransmit.Config{Sessions: catalog, Cores: n.Archive.Workers()}

@@ -33,16 +33,20 @@ const (
 	serverGrace = 600 * time.Millisecond
 )
 
-// Capture is a node that records.
+// Capture is the node of "moldtape capture". Package capture records the channels. This type adds the archive, the servers,
+// the background jobs and the contact with systemd.
+//
+// The command calls OpenCapture, Start, Wait, Stopped and Close, in that order. A packet that is not received may be lost
+// for good, so the recording comes first: the lines open before the archive, and no failed server stops them.
 type Capture struct {
 	*node
 	storeOptions func(*config.Config) bucket.Options
-	kept         mcast.FDStore // may be nil
+	fdStore      mcast.FDStore // keeps the sockets during a restart; nil outside systemd
 	stopping     atomic.Bool
 
-	hasStarted bool          // The channels record.
-	omitted    config.Faults // see Config.Capture
-	earlier    Stopped       // of the channels that were replaced or removed
+	hasStarted bool          // The channels have begun to record.
+	omitted    config.Faults // the settings that are left out, because a file or an interface is missing
+	earlier    Stopped       // the summary of the channels that a reload has replaced or removed
 	err        error         // is set before ended is closed
 }
 
@@ -56,9 +60,9 @@ func OpenCapture(o Options, storeOptions func(*config.Config) bucket.Options) (*
 	}
 	n := &Capture{storeOptions: storeOptions}
 	if isManaged() {
-		n.kept = newFDStore(o.Log)
+		n.fdStore = newFDStore(o.Log)
 	}
-	configs, omitted, err := n.channelsOf(o.Config, o.Log)
+	configs, omitted, err := n.channelConfigs(o.Config, o.Log)
 	if err != nil {
 		return nil, err
 	}
@@ -81,16 +85,17 @@ func OpenCapture(o Options, storeOptions func(*config.Config) bucket.Options) (*
 		return nil, err
 	}
 	n.reportOmitted(omitted)
-	n.report(n.openParts(context.Background(), true))
+	n.reportFaults(n.openParts(context.Background(), true))
 	return n, nil
 }
 
-// channelsOf is Config.Capture with the settings of this process.
-func (n *Capture) channelsOf(c *config.Config, log *slog.Logger) ([]capture.Config, config.Faults, error) {
+// channelConfigs returns the configuration of each channel, and the settings that are left out. It adds the log and what a
+// restart under systemd needs.
+func (n *Capture) channelConfigs(c *config.Config, log *slog.Logger) ([]capture.Config, config.Faults, error) {
 	configs, omitted, err := c.Capture()
 	for i := range configs {
 		configs[i].Receiver.Log = log
-		configs[i].FDStore = n.kept
+		configs[i].FDStore = n.fdStore
 		if isManaged() { // The kernel must buffer the packets of a whole restart.
 			configs[i].RingSize = cmp.Or(configs[i].RingSize, mcast.KeptRingSize)
 		}
@@ -98,8 +103,9 @@ func (n *Capture) channelsOf(c *config.Config, log *slog.Logger) ([]capture.Conf
 	return configs, omitted, err
 }
 
+// reloadChannels implements role.
 func (n *Capture) reloadChannels(c *config.Config) error {
-	configs, omitted, err := n.channelsOf(c, n.Log)
+	configs, omitted, err := n.channelConfigs(c, n.Log)
 	if err != nil {
 		return err
 	}
@@ -109,17 +115,19 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 	}
 	bucket.Tune(n.Archive, c.WriterOptions(n.storeOptions(c)))
 	c.UseRequestRate()
-	n.earlier = n.earlier.with(stopped)
+	n.earlier = n.earlier.add(stopped)
 	n.reportOmitted(omitted)
 	return nil
 }
 
+// retryChannels implements role. It does nothing unless the set of missing files and interfaces has changed, or a line that
+// has not found its feed now has a route to another interface.
 func (n *Capture) retryChannels() {
 	mayOmitLess := len(n.omitted) > 0 && !slices.Equal(n.omitted, n.Config.Omitted())
 	if !mayOmitLess && !slices.ContainsFunc(n.recorder.Channels(), (*capture.Channel).IsRerouted) {
 		return
 	}
-	configs, omitted, err := n.channelsOf(n.Config, n.Log)
+	configs, omitted, err := n.channelConfigs(n.Config, n.Log)
 	var stopped []capture.Status
 	if err == nil {
 		stopped, err = n.recorder.Retry(configs)
@@ -127,10 +135,11 @@ func (n *Capture) retryChannels() {
 	if err != nil {
 		omitted = config.Faults{{Text: err.Error()}}
 	}
-	n.earlier = n.earlier.with(stopped)
+	n.earlier = n.earlier.add(stopped)
 	n.reportOmitted(omitted)
 }
 
+// reportOmitted shows the settings that are left out as problems in the status, and logs the new ones.
 func (n *Capture) reportOmitted(omitted config.Faults) {
 	var problems []health.Problem
 	for _, fault := range omitted {
@@ -147,7 +156,8 @@ func (n *Capture) reportOmitted(omitted config.Faults) {
 	n.problems.setAll("omitted", problems)
 }
 
-// channelJobs uses the addresses of the channels as settings, so a job is replaced together with its channel.
+// channelJobs implements role. The settings of these jobs are the pointers to their channels, so a job is replaced whenever
+// its channel is.
 func (n *Capture) channelJobs() (jobs []part) {
 	channels := n.recorder.Channels()
 	if n.hasStarted { // Each channel with new hours costs a sync of the disk, which must not delay the recording.
@@ -168,6 +178,7 @@ func (n *Capture) channelJobs() (jobs []part) {
 	return jobs
 }
 
+// plan implements role.
 func (n *Capture) plan(c *config.Config) ([]part, error) {
 	all, streamed := n.catalogOf(), n.catalogOf()
 	streamed.Channels = func() []string {
@@ -188,7 +199,8 @@ func (n *Capture) plan(c *config.Config) ([]part, error) {
 	return slices.Concat(n.schemaParts(c), jobs, servers, n.webParts(c, web)), nil
 }
 
-// retentionJob also runs without limits, to note that earlier ones have ended.
+// retentionJob returns the job that deletes old segments. It also runs without limits, to note that earlier ones have
+// ended.
 func (n *Capture) retentionJob(c *config.Config) part {
 	rules, _ := c.Retention()
 	return newJob("retention", settingsOf(rules), func(ctx context.Context) {
@@ -253,6 +265,8 @@ func (n *Capture) Wait() error {
 	return n.err
 }
 
+// run records until ctx is done. The servers have their own context, so that they keep answering until the channels have
+// stopped.
 func (n *Capture) run(ctx, hurry context.Context) error {
 	defer context.AfterFunc(ctx, func() { n.stopping.Store(true) })()
 	abandon := make(chan struct{})
@@ -264,7 +278,7 @@ func (n *Capture) run(ctx, hurry context.Context) error {
 	supervising.Go(func() {
 		n.startParts(serving) // The status does not wait for the disk.
 		n.hasStarted = true
-		n.report(n.openParts(recording, false))
+		n.reportFaults(n.openParts(recording, false))
 		n.supervise(recording, serving)
 	})
 	err := n.recorder.Wait()
@@ -318,7 +332,7 @@ type Stopped struct {
 // Stopped returns the summary after Wait. It does not use the disk.
 func (n *Capture) Stopped() Stopped {
 	channels, _ := n.recorder.Channels().Status(context.Background()) // It fails only if the context ends.
-	s := n.earlier.with(channels)
+	s := n.earlier.add(channels)
 	s.Upload = bucket.BacklogOf(n.Archive)
 	s.NeverOpened = n.recorder.Channels().NeverOpened()
 	if len(s.NeverOpened) > 0 && s.Verdict.Sound() {
@@ -327,8 +341,8 @@ func (n *Capture) Stopped() Stopped {
 	return s
 }
 
-// with returns the summary after further channels have stopped.
-func (earlier Stopped) with(channels []capture.Status) Stopped {
+// add returns the summary after further channels have stopped. A recording that both have counts with its later state.
+func (earlier Stopped) add(channels []capture.Status) Stopped {
 	s := Stopped{Event: "stopped", Counters: earlier.Counters, Channels: channels}
 	var sessions []capture.SessionStatus
 	for _, c := range s.Channels {

@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
+// "moldtape conformance" tests a user's feed handler in scenarios, such as a gap whose first answer is lost. Package
+// conformance may not import package retransmit, so this file opens the servers of a scenario for it.
+
 // ListenScenario opens the servers of a scenario, in the protocols of its feed.
 func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 	noLimits := &config.Config{Requests: config.Requests{RatePerClient: new(0.0)}}
@@ -37,6 +40,8 @@ func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 	return conformance.Servers{Requests: ready.Retransmit, Snapshots: strings.Join(ready.Snapshot, ""), Run: s.Run}, err
 }
 
+// scenarioRequestHook shows each request to the scenario, which may drop the answer. A snapshot counts as a request for all
+// messages that it includes.
 func scenarioRequestHook(s conformance.Service) retransmit.RequestHook {
 	return func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}

@@ -11,13 +11,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// backgroundImages builds the snapshots of a plant.
-// It leaves the checkpoints to books.Keep, which also deletes them.
+// backgroundImages builds the images for the snapshot servers of a node with a list of channels. An image is the state of
+// all order books at one message, and building one takes much CPU time. With hundreds of channels that could starve the
+// recording, so each build runs in a pool of limited size.
+//
+// It stores no checkpoints of the books. That is left to books.Keep, which also deletes them.
 type backgroundImages struct {
 	source   *books.Images
 	problems *problems
 
-	// A client does not wait for the preparation of other channels, nor for their loops.
+	// There are three pools, so that a client waits neither for the preparation of other channels nor for CME's snapshot
+	// loops.
 	forClients, forLoops, preparing books.Builders
 }
 
@@ -25,6 +29,7 @@ func newBackgroundImages(source *books.Images, p *problems) backgroundImages {
 	return backgroundImages{source, p, books.NewBuilders(2), books.NewBuilders(2), books.NewBuilders(1)}
 }
 
+// forLoops returns images whose method At uses the pool of the snapshot loops.
 func forLoops(images venue.Images) venue.Images {
 	if b, isBackground := images.(backgroundImages); isBackground {
 		b.forClients = b.forLoops

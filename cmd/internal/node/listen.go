@@ -22,7 +22,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Ready is the event that a command prints when its sockets are open.
+// This file opens the ports that may need protection: recovery streams and HTTP. It also has the event that lists all open
+// addresses. The servers of requests and snapshots are in services.go.
+
+// Ready is the event that a command prints when its sockets are open. Scripts wait for it, and learn from it which ports
+// were chosen.
 type Ready struct {
 	Event      string         `json:"event"`
 	Channels   []ReadyChannel `json:"channels,omitempty"`
@@ -143,6 +147,8 @@ func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
 	return s.listenHTTP(security, ready)
 }
 
+// listenHTTP opens the HTTP port. It refuses an address that other hosts can reach, unless passwords or the key allow
+// protect it.
 func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Port, error) {
 	c, log := s.config, s.log
 	l, err := s.listenTCP(c.HTTP)
@@ -172,7 +178,7 @@ func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Por
 	return port, nil
 }
 
-// CheckHost is Config.CheckHost with the protection of the HTTP port.
+// CheckHost returns the faults of Config.CheckHost, and adds those in the protection of the HTTP port.
 func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 	var ofHTTP error
 	switch security, err := httpd.ReadSecurity(c.HTTPConfig); {

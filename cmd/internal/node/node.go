@@ -1,5 +1,9 @@
-// Package node assembles the running process of "capture", "retransmit" and "publish"
-// from a configuration: the channels, the archive, and the servers around them.
+// Package node assembles a running process from a configuration. The commands "capture" and "retransmit" run a node: an
+// archive, the channels that record into it, and the servers around them. The commands "replay", "conformance" and
+// "publish" use only its servers.
+//
+// A node must keep recording whatever else fails. So everything but the channels is a part (parts.go), which opens, fails
+// and is replaced on its own. What cannot open appears as a problem in the status, and is tried again every two seconds.
 package node
 
 import (
@@ -32,45 +36,49 @@ type Options struct {
 	LogDropped func() uint64 // counts the log lines that were lost
 }
 
-// A role is what the two kinds of node differ in.
+// A role has the steps in which the two kinds of node, Capture and Server, differ.
 type role interface {
 	// plan returns the parts of a configuration. It changes nothing. An error means that the configuration is wrong.
 	plan(c *config.Config) ([]part, error)
 
-	// reloadChannels applies a configuration to all but the parts. An error leaves all as it was.
+	// reloadChannels applies a new configuration to the channels and the archive. After an error, nothing has changed.
 	reloadChannels(c *config.Config) error
 
-	// retryChannels gives the channels what the host has lacked so far.
+	// retryChannels applies the settings that were left out because a file or an interface was missing, if it exists now.
 	retryChannels()
 
 	// channelJobs returns the parts that depend on the running channels.
 	channelJobs() []part
 }
 
-// node is what both kinds of node have. Its sockets open first, and its tasks start later.
-// From then on, only the goroutine of supervise changes it. Tasks must use current instead of Config.
+// node is the core that Capture and Server share. It runs the parts, and applies reloads of the configuration.
+//
+// Its sockets open first, and its tasks start later. From then on, only the goroutine of supervise changes it, so it needs
+// no mutex. A reload replaces Config, so other goroutines must read the field current instead.
 type node struct {
 	Options
 	Archive *store.Archive
 
-	role     role
-	recorder *capture.Node // nil if the node only serves
-	follower *retransmit.Follower
-	isNeeded chan struct{} // is closed when a server needs the follower
-	follow   func()        // closes it once
-	shared   *shared
-	problems problems
-	current  atomic.Pointer[config.Config]
+	role           role
+	recorder       *capture.Node // nil if the node only serves
+	follower       *retransmit.Follower
+	followerNeeded chan struct{} // is closed when a server needs the follower
+	startFollower  func()        // closes followerNeeded; it may be called many times
+	shared         *shared
+	problems       problems
+	current        atomic.Pointer[config.Config]
 
-	planned, wanted []part // The latter include the jobs of the channels.
-	open            atomic.Pointer[[]*openPart]
-	faults          map[string]error // of the last adjust
-	running         sync.WaitGroup   // the parts
+	planned []part // the parts of the configuration
+	wanted  []part // planned, and the jobs of the running channels
+	open    atomic.Pointer[[]*openPart]
+	faults  map[string]error // of the last reconcile, by the ID of the part
+	running sync.WaitGroup   // the goroutines of the parts
 
 	reloads chan reload
 	ended   chan struct{}
 }
 
+// A reload passes a new configuration to the goroutine of supervise.
 type reload struct {
 	config *config.Config
 	result chan error
@@ -79,8 +87,8 @@ type reload struct {
 func newNode(o Options, archive *store.Archive, r role) *node {
 	n := &node{Options: o, Archive: archive, role: r, reloads: make(chan reload), ended: make(chan struct{})}
 	n.follower = retransmit.NewFollower(archive, o.Log)
-	n.isNeeded = make(chan struct{})
-	n.follow = sync.OnceFunc(func() { close(n.isNeeded) })
+	n.followerNeeded = make(chan struct{})
+	n.startFollower = sync.OnceFunc(func() { close(n.followerNeeded) })
 	n.current.Store(o.Config)
 	n.open.Store(new([]*openPart))
 	n.shared = newShared(nil)
@@ -88,7 +96,8 @@ func newNode(o Options, archive *store.Archive, r role) *node {
 	return n
 }
 
-// renewBooks forgets all order books. The parts that use them have Config.BookChanges among their settings.
+// renewBooks forgets all order books, because the keys that decode them have changed. The parts that use books have
+// Config.BookChanges among their settings, so they are replaced too.
 func (n *node) renewBooks() {
 	n.shared.opener = books.NewOpener(func(v *store.View) (books.Settings, error) { return n.current.Load().BookSettings(v) })
 	images := books.NewImages(n.shared.opener, n.Log)
@@ -99,16 +108,16 @@ func (n *node) renewBooks() {
 	}
 }
 
-// openParts makes the open parts match the planned ones; see adjust.
+// openParts makes the open parts match the planned ones and the jobs of the channels. It returns the errors by part.
 func (n *node) openParts(ctx context.Context, isReload bool) map[string]error {
 	n.wanted = append(n.role.channelJobs(), n.planned...)
-	return n.adjust(ctx, isReload)
+	return n.reconcile(ctx, isReload)
 }
 
-// followIfNeeded spares a node without servers the loading of its archive.
+// followIfNeeded runs the follower, which loads the archive, once a server needs it. A node without servers never loads it.
 func (n *node) followIfNeeded(ctx context.Context) {
 	select {
-	case <-n.isNeeded:
+	case <-n.followerNeeded:
 		n.follower.Run(ctx)
 	case <-ctx.Done():
 	}
@@ -126,7 +135,7 @@ func (n *node) supervise(ctx, serving context.Context) {
 			r.result <- n.reload(ctx, r.config)
 		case <-time.After(retryEvery):
 			n.role.retryChannels()
-			n.report(n.openParts(ctx, false))
+			n.reportFaults(n.openParts(ctx, false))
 		}
 	}
 }
@@ -146,6 +155,7 @@ func (n *node) Reload(c *config.Config) error {
 	}
 }
 
+// reload does all steps that can fail before it changes anything.
 func (n *node) reload(ctx context.Context, c *config.Config) error {
 	if err := c.Follow(n.Config); err != nil {
 		return err
@@ -154,7 +164,7 @@ func (n *node) reload(ctx context.Context, c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	if err := n.try(ctx, c, planned); err != nil {
+	if err := n.checkReplacements(ctx, c, planned); err != nil {
 		return err
 	}
 	if err := n.role.reloadChannels(c); err != nil {
@@ -166,7 +176,7 @@ func (n *node) reload(ctx context.Context, c *config.Config) error {
 	n.Config = c
 	n.current.Store(c)
 	n.planned = planned
-	n.report(n.openParts(ctx, true))
+	n.reportFaults(n.openParts(ctx, true))
 	n.problems.setAll("reload", nil)
 	return nil
 }
@@ -200,7 +210,7 @@ func (n *node) Ready() (ready Ready) {
 	return ready
 }
 
-// servers returns those of all open parts. The last one may be nil.
+// servers returns the servers of all open parts. ofBooks is nil if the node serves no live books.
 func (n *node) servers() (requests retransmit.Servers, streams retransmit.StreamServers, ofBooks *live.Server) {
 	for _, p := range n.parts() {
 		requests = append(requests, p.Servers...)

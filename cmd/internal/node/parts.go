@@ -11,8 +11,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// A node consists of channels and parts. A configuration gives a list of parts, and the node makes the running
-// ones match that list. A start, a reload and the retry of a part that has failed all use this one step.
+// A node consists of channels, which record, and of parts: its servers and background jobs. A configuration gives
+// the list of wanted parts, and reconcile makes the running ones match that list. The start, a reload and the retry
+// of a failed part all use this one step.
+//
+// If a reload changes only the address of the HTTP port, only that part has other settings. It is stopped and opened
+// again, while all other servers keep their clients.
 
 // stopGrace is how long a part that hangs may delay a reload.
 const stopGrace = 5 * time.Second
@@ -20,13 +24,15 @@ const stopGrace = 5 * time.Second
 // A part is one server or one job. It opens, fails and stops without the others.
 type part struct {
 	channel, name string      // They identify it. The channel is empty for a part of the whole node.
-	settings      string      // A running part is replaced if these change; see also Services.updates.
+	settings      string      // A running part is replaced if these change. Other keys reach it through Services.updates.
 	kind          health.Kind // of the problem if the part fails
 
-	// open adds sockets and tasks to s. For a server, it must change nothing else, because it may be a trial.
+	// open adds sockets and tasks to s. For a server it must change nothing else, because checkReplacements also calls it, and
+	// discards the result.
 	open func(s *Services) error
 }
 
+// settingsOf turns values into a text, so that the settings of two parts can be compared.
 func settingsOf(values ...any) string { return fmt.Sprintln(values...) }
 
 // newJob returns a part that has no socket, and cannot fail.
@@ -41,7 +47,7 @@ func (p part) isServer() bool { return p.kind == health.NotServing }
 
 func (p part) id() string { return p.channel + "/" + p.name }
 
-func (p part) explain(err error) error {
+func (p part) withChannel(err error) error {
 	if err == nil || p.channel == "" {
 		return err
 	}
@@ -78,27 +84,28 @@ func byID(parts []*openPart) map[string]*openPart {
 	return all
 }
 
-// try opens and closes each server that would replace one that works. So a typing error closes no port.
-func (n *node) try(ctx context.Context, c *config.Config, wanted []part) error {
+// checkReplacements opens and closes each server that a reload would put in place of a working one. If that fails, the
+// reload is rejected, so a typing error in the configuration cannot close a port.
+func (n *node) checkReplacements(ctx context.Context, c *config.Config, wanted []part) error {
 	running := byID(n.parts())
-	trial := n.shared.newServices(c, slog.New(slog.DiscardHandler), newResolver(ctx))
-	defer trial.Close()
+	probe := n.shared.newServices(c, slog.New(slog.DiscardHandler), newResolver(ctx))
+	defer probe.Close()
 	for _, p := range running {
-		trial.held = append(trial.held, p.named...)
+		probe.inUse = append(probe.inUse, p.named...)
 	}
 	for _, p := range wanted {
 		if old := running[p.id()]; old != nil && p.isServer() && old.settings != p.settings {
-			if err := p.open(trial); err != nil {
-				return p.explain(err)
+			if err := p.open(probe); err != nil {
+				return p.withChannel(err)
 			}
 		}
 	}
 	return nil
 }
 
-// adjust stops the parts that have failed, have changed or are not wanted, and opens those that are missing.
+// reconcile stops the parts that have failed, have changed or are not wanted, and opens those that are missing.
 // It updates the others if isReload is set, or if their last update has failed. It returns the errors by part.
-func (n *node) adjust(ctx context.Context, isReload bool) map[string]error {
+func (n *node) reconcile(ctx context.Context, isReload bool) map[string]error {
 	obsolete, kept := byID(n.parts()), map[string]*openPart{}
 	faults := map[string]error{}
 	for _, p := range n.wanted {
@@ -109,7 +116,7 @@ func (n *node) adjust(ctx context.Context, isReload bool) map[string]error {
 		kept[p.id()] = old
 		delete(obsolete, p.id())
 		if isReload || n.faults[p.id()] != nil {
-			faults[p.id()] = p.explain(old.update(n.Config))
+			faults[p.id()] = p.withChannel(old.update(n.Config))
 		}
 	}
 	n.stopParts(obsolete)
@@ -132,11 +139,12 @@ func (n *node) openPart(p part, names *resolver) (*openPart, error) {
 	s := n.shared.newServices(n.Config, n.Log, names)
 	if err := p.open(s); err != nil {
 		s.Close()
-		return nil, p.explain(err)
+		return nil, p.withChannel(err)
 	}
 	return &openPart{part: p, Services: s, ended: make(chan struct{})}, nil
 }
 
+// stopParts stops parts and waits for them. After stopGrace, it closes the sockets of those that hang.
 func (n *node) stopParts(parts map[string]*openPart) {
 	for _, p := range parts {
 		p.stop()
@@ -152,8 +160,8 @@ func (n *node) stopParts(parts map[string]*openPart) {
 	}
 }
 
-// report shows the errors of adjust in the status, and logs those that have begun or ended.
-func (n *node) report(faults map[string]error) {
+// reportFaults shows the errors of reconcile in the status, and logs those that have begun or ended.
+func (n *node) reportFaults(faults map[string]error) {
 	var problems []health.Problem
 	for _, p := range n.wanted {
 		err, earlier := faults[p.id()], n.faults[p.id()]
@@ -183,7 +191,7 @@ func (n *node) startParts(ctx context.Context) {
 			defer close(p.ended)
 			p.err = p.Run(running)
 			if p.err != nil {
-				n.Log.Error("a server has stopped, and is opened again", "part", p.name, "err", p.explain(p.err))
+				n.Log.Error("a server has stopped, and is opened again", "part", p.name, "err", p.withChannel(p.err))
 			}
 		})
 	}

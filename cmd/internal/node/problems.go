@@ -9,30 +9,34 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 )
 
-// problems are those of a node that no rule of a channel can find. Any goroutine may use them.
+// problems collects the faults of a node that no single channel can detect, such as a server that cannot open or a failed
+// reload. The status lists them. Each reporter uses its own subject as the key, so that it replaces only its own problems.
+// Any goroutine may use it.
 type problems struct{ bySubject sync.Map }
 
-// An entry has the problems of one subject. They end when its context is done.
-type entry struct {
+// subjectProblems are the problems of one subject. They end when the context while is done.
+type subjectProblems struct {
 	while context.Context
 	all   []health.Problem
 }
 
-// set replaces the problem of a subject. It ends with a nil error, or with ctx, because a part that has stopped cannot withdraw it.
+// set replaces the problem of a subject, and a nil error removes it. The problem also ends with ctx, because a part that
+// has stopped can no longer remove it.
 func (p *problems) set(ctx context.Context, subject string, kind health.Kind, err error) {
 	if err == nil {
 		p.bySubject.Delete(subject)
 	} else {
-		p.bySubject.Store(subject, entry{ctx, []health.Problem{{Kind: kind, Text: err.Error()}}})
+		p.bySubject.Store(subject, subjectProblems{ctx, []health.Problem{{Kind: kind, Text: err.Error()}}})
 	}
 }
 
 // setAll replaces the problems of a subject.
 func (p *problems) setAll(subject string, all []health.Problem) {
-	p.bySubject.Store(subject, entry{context.Background(), all})
+	p.bySubject.Store(subject, subjectProblems{context.Background(), all})
 }
 
-// causeOf returns the Cause of a key's problem. The missing interface may be "". Its lines report the same cause.
+// causeOf returns the cause by which the status groups problems. That is the key, or the missing interface if there is one,
+// because the lines on that interface report the same cause.
 func causeOf(key, missingInterface string) string {
 	if missingInterface != "" {
 		return "interface " + missingInterface
@@ -42,7 +46,7 @@ func causeOf(key, missingInterface string) string {
 
 func (p *problems) list() (all []health.Problem) {
 	for _, value := range p.bySubject.Range {
-		if e := value.(entry); e.while.Err() == nil {
+		if e := value.(subjectProblems); e.while.Err() == nil {
 			all = append(all, e.all...)
 		}
 	}

@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
+// A replay can answer requests and serve snapshots as the venue would, so that a feed handler under test can recover. This
+// file connects the servers to the player. They serve only what has been played so far. Unlike the parts of a node, they
+// all start and stop together.
+
 // OpenReplay binds the servers of a replay, in the protocols of its packets, and enters them in ready.
 // It returns when they can give a snapshot of the first position.
 func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Ready) (*Services, error) {
@@ -38,7 +42,7 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 			ready.Channels = append(ready.Channels, bound)
 		}
 	}
-	for _, r := range s.imaged {
+	for _, r := range s.snapshotted {
 		err := s.images.Prepare(ctx, r.View, r.Served.Position())
 		if err != nil && !errors.Is(err, book.ErrNoSchema) { // The loop reports that.
 			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
@@ -47,6 +51,7 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 	return s, nil
 }
 
+// openReplayed binds the servers of one channel. Their hook reports each request to the player.
 func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ ReadyChannel, err error) {
 	o := offer{keys: keys, mold: retransmit.Config{Sessions: replaySessions{served}}, checkPort: exactlyOne}
 	o.venue.Recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
@@ -65,7 +70,8 @@ func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ R
 	return s.serve(o)
 }
 
-// exactlyOne is an offer.checkPort.
+// exactlyOne is the offer.checkPort of a replay. Its recordings are known at the start, so a snapshot port without one is a
+// mistake.
 func exactlyOne(port config.SnapshotPort, served []venue.Recording) error {
 	if len(served) == 0 {
 		return fmt.Errorf("no replayed recording fits %v; check UNIT@, which is only for Cboe, and do not convert the feed with --as", port)

@@ -17,13 +17,14 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Server is a node that only serves: an archive, or the live books of another node.
+// Server is the node of "moldtape retransmit". It records nothing, and serves an archive that another process may write.
+// With the key relay, it instead passes on the live books of another node.
 type Server struct {
 	*node
 	selection Selection
 }
 
-// Selection says what the servers of the top level serve.
+// A Selection has the flags that say what the servers at the top level of the configuration serve.
 type Selection struct {
 	Channels []string // empty for all
 	Feed     string   // the protocol of requests; empty for MoldUDP64
@@ -51,7 +52,7 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 			return nil, err
 		}
 	}
-	n.report(faults)
+	n.reportFaults(faults)
 	if archive != nil {
 		n.logServing()
 	}
@@ -71,6 +72,7 @@ func (n *Server) reloadChannels(*config.Config) error { return nil }
 func (n *Server) retryChannels()                      {}
 func (n *Server) channelJobs() []part                 { return nil }
 
+// plan implements role.
 func (n *Server) plan(c *config.Config) ([]part, error) {
 	if c.Relay != "" {
 		return n.planRelay(c)

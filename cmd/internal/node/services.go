@@ -24,8 +24,12 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
-// Services are servers that start and stop together: all of a replay, or one part of a node. The commands capture,
-// retransmit, replay and conformance differ only in what they offer. The sockets are open until Close.
+// Services are servers that start and stop together: all those of a replay, or one part of a node. The commands capture,
+// retransmit, replay and conformance all open their request and snapshot servers here. They differ only in their offer,
+// which says where the messages come from.
+//
+// Opening a server binds its sockets and adds its Tasks, but starts nothing, so a wrong address fails before any work
+// begins. Run then runs the tasks. The sockets are open until Close.
 type Services struct {
 	sockets
 	*shared
@@ -35,13 +39,13 @@ type Services struct {
 	// updates apply the settings that can change while a server runs, such as who may use it.
 	updates []func(*config.Config) error
 
-	config *config.Config
-	log    *slog.Logger
-	ready  Ready
-	tap    tap
-	send   mcast.SendConfig  // lacks the group and the interface
-	roles  config.Roles      // only for the method serve
-	imaged []venue.Recording // those whose books were served at the start
+	config      *config.Config
+	log         *slog.Logger
+	ready       Ready
+	tap         tap
+	send        mcast.SendConfig  // for sending to groups; dial adds the group and the interface
+	roles       config.Roles      // what each multicast group is used for, so that none is used twice; only for the method serve
+	snapshotted []venue.Recording // the recordings with a snapshot service; a replay prepares their books
 
 	streams retransmit.StreamServers
 	live    *live.Server // may be nil
@@ -54,7 +58,7 @@ type shared struct {
 	images venue.Images
 	rounds *venue.Rounds
 
-	// These are for ShareWork. They may have stopped.
+	// Later servers share the limits on disk reads of these first ones, even after they have stopped.
 	firstMold   *retransmit.Server
 	firstStream *retransmit.StreamServer
 }
@@ -74,11 +78,11 @@ func newServices(c *config.Config, log *slog.Logger) *Services {
 	return s
 }
 
-// An offer is what the servers of one channel serve.
+// An offer is what the servers of one channel, or of the top level, serve: their keys, and the source of their messages.
 type offer struct {
 	keys config.Services
 
-	// These name the source of the messages. The method complete adds the settings.
+	// These name the source of the messages. The method withSettings fills in the rest.
 	mold  retransmit.Config
 	venue venue.Config
 
@@ -100,12 +104,13 @@ func (s *Services) serve(o offer) (ReadyChannel, error) {
 	return s.ready.asChannel(o.keys.Channel), nil
 }
 
-// parts returns the servers of requests and snapshots. The keys must have passed Config.CheckServices.
+// parts returns the servers of requests and snapshots. The settings of each part list the keys whose change must replace it
+// at a reload. The keys must have passed Config.CheckServices.
 func (o offer) parts(c *config.Config) (parts []part) {
 	keys, options := o.keys, o.keys.Requests.Options()
 	add := func(name string, open func(*Services, offer) error, settings ...any) {
 		p := part{channel: keys.Channel, name: name, kind: health.NotServing, settings: settingsOf(keys.Feed, settings)}
-		p.open = func(s *Services) error { return open(s, s.complete(o)) }
+		p.open = func(s *Services) error { return open(s, s.withSettings(o)) }
 		parts = append(parts, p)
 	}
 	var sending, refreshing string
@@ -133,12 +138,12 @@ func (o offer) parts(c *config.Config) (parts []part) {
 	return parts
 }
 
-// sendsRefreshes reports whether the request server sends the snapshots.
+// sendsRefreshes reports whether the request server also sends the snapshots, as NYSE's does.
 func (o offer) sendsRefreshes() bool {
 	return o.keys.SnapshotGroup.Snapshots.IsValid() && recovery.SnapshotServiceOf(o.keys.Feed) == recovery.SnapshotRefresh
 }
 
-func (s *Services) complete(o offer) offer {
+func (s *Services) withSettings(o offer) offer {
 	o.venue.Feed = o.keys.Feed
 	o.venue.Options = o.keys.Requests.Options()
 	o.venue.Images = s.images
@@ -190,6 +195,7 @@ type server interface {
 	Run(context.Context) error
 }
 
+// add enters a server, and returns its address.
 func (s *Services) add(x server) (addr string) {
 	s.Servers = append(s.Servers, x)
 	s.Tasks = append(s.Tasks, x.Run)
@@ -231,7 +237,7 @@ func (s *Services) openRequests(o offer) error {
 		if err != nil {
 			return err
 		}
-		s.imaged = append(s.imaged, o.venue.Recordings()...)
+		s.snapshotted = append(s.snapshotted, o.venue.Recordings()...)
 		refresh = s.tap.Socket(socket, group)
 	}
 	server, err := s.listenRequests(o, refresh)
@@ -286,6 +292,8 @@ func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retr
 	return server, nil
 }
 
+// openSnapshots opens one port of GLIMPSE or of a spin server. Without a login file of its own, it uses that of the request
+// server.
 func (s *Services) openSnapshots(o offer, port config.SnapshotPort) error {
 	cfg := o.venue
 	cfg.Recordings = func() []venue.Recording {
@@ -308,7 +316,7 @@ func (s *Services) openSnapshots(o offer, port config.SnapshotPort) error {
 	if err != nil {
 		return s.config.Wrong(o.keys.Path+"snapshot_listen", err)
 	}
-	s.imaged = append(s.imaged, served...)
+	s.snapshotted = append(s.snapshotted, served...)
 	l, err := s.listenTCP(port.Service.Address())
 	if err != nil {
 		return fmt.Errorf("cannot serve snapshots on %s: %w", port.Service.Address(), err)
@@ -318,7 +326,7 @@ func (s *Services) openSnapshots(o offer, port config.SnapshotPort) error {
 	return nil
 }
 
-// atMostOne is an offer.checkPort.
+// atMostOne is the offer.checkPort of a node that only serves.
 func atMostOne(_ config.SnapshotPort, served []venue.Recording) error {
 	if len(served) > 1 {
 		return fmt.Errorf("one port cannot serve both %v and %v; want UNIT@HOST:PORT for each unit, or a port for each channel", served[0].View.Ref(), served[1].View.Ref())
@@ -326,16 +334,18 @@ func atMostOne(_ config.SnapshotPort, served []venue.Recording) error {
 	return nil
 }
 
-// anyNumber is an offer.checkPort. The port then serves the first recording, unless a login names another.
+// anyNumber is an offer.checkPort that accepts everything. The port then serves the first recording, unless a login names
+// another.
 func anyNumber(config.SnapshotPort, []venue.Recording) error { return nil }
 
+// openLoop opens the groups of CME's snapshot loop.
 func (s *Services) openLoop(o offer) error {
 	groups := o.keys.SnapshotGroup
 	socket, err := s.dial(o, groups.Snapshots)
 	if err != nil {
 		return err
 	}
-	s.imaged = append(s.imaged, o.venue.Recordings()...)
+	s.snapshotted = append(s.snapshotted, o.venue.Recordings()...)
 	loop := &venue.Loop{Recordings: o.venue.Recordings, Images: forLoops(s.images), Rounds: s.rounds, Snapshots: socket, Log: s.log}
 	if number := o.venue.Options.Channel; number != nil {
 		loop.Channel = *number

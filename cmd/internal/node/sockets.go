@@ -32,15 +32,16 @@ func (r *resolver) lookUp(host string) error {
 	return r.results[host]
 }
 
-// sockets opens and owns those of the servers.
+// sockets opens the sockets of servers, and remembers them, so that all can be closed if a later one fails.
 type sockets struct {
 	host     mcast.Host
 	open     []io.Closer
-	named    []config.Address
+	named    []config.Address // the addresses as they are configured
 	resolver *resolver
 
-	// held is set in the trial of a reload. The running node has these addresses, and will free them.
-	held []config.Address
+	// inUse is set while a reload checks that its new servers can open. It has the addresses that the running servers still
+	// occupy, and will free.
+	inUse []config.Address
 }
 
 // Close closes all sockets. Their servers may have done that already.
@@ -50,11 +51,12 @@ func (s *sockets) Close() {
 	}
 }
 
-// bindable returns the address to bind.
+// bindable returns the address to bind, and checks that its host name resolves. For an address in inUse, it selects a free
+// port instead, so that the check of a reload does not fail on the node's own socket.
 func (s *sockets) bindable(addr config.Address) (config.Address, error) {
 	host, port, _ := net.SplitHostPort(string(addr)) // The configuration has checked it.
 	s.named = append(s.named, addr)
-	if slices.ContainsFunc(s.held, addr.Overlaps) {
+	if slices.ContainsFunc(s.inUse, addr.Overlaps) {
 		port = "0"
 	}
 	return config.Address(net.JoinHostPort(host, port)), s.resolver.lookUp(host)
@@ -89,7 +91,7 @@ func (s *sockets) listenTCP(addr config.Address) (net.Listener, error) {
 	return l, err
 }
 
-// A tap sees the traffic of servers, as conformance.Tap does.
+// A tap wraps the sockets of servers to see their traffic. Only a conformance scenario has one, which is a conformance.Tap.
 type tap interface {
 	Listener(net.Listener) net.Listener
 	Socket(s mcast.Socket, group netip.AddrPort) mcast.Socket

@@ -66,8 +66,8 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// fdStore implements mcast.FDStore. It passes each change to the file descriptor
-// store of the unit, which holds the sockets for a restart.
+// fdStore implements mcast.FDStore. It passes the sockets of the lines to systemd, which keeps them open while the process
+// restarts. The kernel buffers the packets meanwhile, so a short restart loses nothing.
 type fdStore struct {
 	log *slog.Logger
 

@@ -14,11 +14,14 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file makes the HTTP port a part of the node. Package httpd has the pages. The code here gives them the node's
+// status, and keeps the port and its WebSocket clients open across a reload.
+
 // A site is what the HTTP port of a node shows.
 type site struct {
 	pages    httpd.Config    // Its Describe returns only the role and the channels.
 	books    func(*Services) // sets Services.live; may be nil
-	settings string          // of the books
+	settings string          // a change of these replaces the port, as in part.settings
 }
 
 // liveBooksOf returns a site.books for the recordings of a catalog.
@@ -79,7 +82,8 @@ func (n *node) serveSite(s *Services, port *httpd.Port, w site) {
 	s.updates = append(s.updates, func(c *config.Config) error { return port.Access().Review(c.Allow) })
 }
 
-// pages is the handler of a node. It follows the configuration, while the port and its book clients stay.
+// pages is the HTTP handler of a node. Some keys, such as the time zone, change only what the pages show. When a reload
+// changes those, pages builds a new handler, while the port and the clients of live books stay connected.
 type pages struct {
 	config  httpd.Config
 	current *atomic.Pointer[config.Config]
