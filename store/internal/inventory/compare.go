@@ -2,22 +2,25 @@ package inventory
 
 import (
 	"cmp"
-	"maps"
-	"slices"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file compares the three sources that know a segment: the audit log, its description and its file. A directory or a
+// bucket (the place) collects what it has as Evidence, and calls Compare for each recording. The rules are in classify.
+//
+// The sources are written and read one after another, so they also differ briefly during a seal, an upload or a prune. A new
+// difference is therefore only a suspect. It becomes a fault if the caller reads everything again, and it is still there.
+
 // A State says what readers make of a segment.
 type State int
 
 // The states of a segment.
 const (
-	Present    State = iota // it is read
+	Present    State = iota // its messages are served
 	Unrecorded              // the audit log does not vouch for it, so every other copy of its messages is preferred
 	Missing                 // its file or its seal is lost, so its messages are holes
 	Pruned                  // it was deleted on purpose
@@ -34,7 +37,7 @@ type Evidence struct {
 	SealFile    string        // the object with the description, if the place has one
 	Tag         string        // makes the IDs of faults differ from those of an earlier file of this name
 
-	// IsLossKnown says that a repair has dealt with the loss of a description, without adding another.
+	// IsLossKnown says that the description is lost, and that a repair has dealt with that without adding another one.
 	IsLossKnown bool
 
 	HasFile       bool
@@ -46,8 +49,8 @@ type Evidence struct {
 // Input is all that is known about one recording in one place.
 type Input struct {
 	Ref      disk.Ref
-	Terms    Terms
-	Recorded Recorded
+	Terms    Terms    // Files or Objects
+	Recorded Recorded // what the audit log says about the recording
 	Settled  Settled
 	Evidence []Evidence // by number, for each segment that is logged, described or present
 
@@ -77,12 +80,12 @@ type Segment struct {
 type Comparison struct {
 	Segments []Segment // by number
 	Faults   []verdict.Fault
-	Notes    []verdict.Fault // the faults that have ended
-	Awaited  []uint64        // the numbers of the segments in that state
+	Notes    []verdict.Fault // the faults that a repair or a person has settled
+	Awaited  []uint64        // the numbers of the segments with the State Awaited
 	Suspects Suspects
 	IsUnsure bool // a difference is new, so the caller should read everything again, and compare again
 
-	LostTimes ledger.Times // when the recording began in journals that were deleted
+	LostTimes ledger.Times // when the recording was logged as a part of journals that were then deleted
 }
 
 // Compare compares the audit log, the descriptions and the files of one recording.
@@ -105,7 +108,8 @@ func Compare(in Input) Comparison {
 	return c
 }
 
-// classify has the rules. The hash is that in the audit log, or "". The kind is "" if all agree.
+// classify returns the state of a segment, and the kind of its fault, which is "" if all sources agree. The argument logged is
+// its hash in the audit log, or "". The first rule that applies counts.
 func classify(e Evidence, logged string) (State, verdict.Kind) {
 	switch {
 	case e.IsRemoved && e.IsPruneLogged:
@@ -138,7 +142,8 @@ func classifyUndescribed(e Evidence, logged string) (State, verdict.Kind) {
 	return Missing, OnlyLogged
 }
 
-// whileUnsure returns the state of a segment whose difference may be a step of an operation.
+// whileUnsure returns the state of a segment whose difference is new. It assumes that an operation is in progress, so that
+// readers see no hole during an ordinary seal or prune.
 func whileUnsure(e Evidence) State {
 	switch {
 	case e.IsRemoved:
@@ -149,7 +154,8 @@ func whileUnsure(e Evidence) State {
 	return Present
 }
 
-// segmentOf takes the best description and the best hash. The state is not set.
+// segmentOf describes a segment. It prefers the hash in the audit log, and falls back on the log's summary if the description
+// is lost. It does not set the state.
 func (in Input) segmentOf(e Evidence) Segment {
 	logged, isLogged := in.Recorded.Segments[e.Number]
 	s := Segment{Info: e.Description, File: e.File, Hash: logged.SHA256, IsUnlisted: true}
@@ -175,7 +181,8 @@ func (in Input) faultOf(kind verdict.Kind, e Evidence, info *segment.Info) verdi
 	return f
 }
 
-// report notes a difference, and reports whether it is certain.
+// report adds a difference as a note if it is settled, as a suspect if it is new, and else as a fault. It returns false only
+// for a new one.
 func (c *Comparison) report(in Input, f verdict.Fault) (isCertain bool) {
 	f.Session = in.Ref.String()
 	if f.ID != "" && in.Settled.Has(f.ID) {
@@ -190,85 +197,4 @@ func (c *Comparison) report(in Input, f verdict.Fault) (isCertain bool) {
 	}
 	c.Faults = append(c.Faults, f)
 	return true
-}
-
-// A Folder is what only a directory knows of a recording, besides its segments.
-type Folder struct {
-	IsDeleted  bool // it has neither a directory nor a part of a journal
-	HasRuns    bool // a journal has a part of it
-	HasActions bool // its manifest shows a hold or a snapshot
-
-	Captures []ledger.CaptureInfo // of its parts in journals
-
-	isHeld         bool
-	mayLackJournal bool
-	lostJournals   map[uint64]moldcast.Stamp // since when each had a part of it
-}
-
-// FolderOf returns what the log adds to the Folder of a recording. The journals are those that exist.
-func (l *Log) FolderOf(name string, journals []uint64) Folder {
-	f := Folder{isHeld: l.Holds[name] != nil, mayLackJournal: l.MayLackJournals, lostJournals: map[uint64]moldcast.Stamp{}}
-	for number, recordings := range l.open {
-		if slices.Contains(journals, number) {
-			continue
-		}
-		f.mayLackJournal = true
-		if i := slices.IndexFunc(recordings, func(o opened) bool { return o.session == name }); i >= 0 {
-			f.lostJournals[number] = moldcast.StampOf(recordings[i].since)
-		}
-	}
-	return f
-}
-
-// lastPacketOf returns the latest time in some segments, or 0.
-func lastPacketOf(segments []Segment) (last moldcast.Stamp) {
-	for _, s := range segments {
-		last = max(last, s.Info.Bounds.To, s.Info.Controls.To)
-	}
-	return last
-}
-
-// reopenedAfter returns when a capture first opened the recording after a time, or 0. A recording has one writer, so the earlier one had stopped.
-func (f Folder) reopenedAfter(segments []Segment, at moldcast.Stamp) moldcast.Stamp {
-	var captures []ledger.CaptureInfo
-	for _, s := range segments {
-		captures = append(captures, s.Info.Captures...)
-	}
-	for _, c := range append(captures, f.Captures...) {
-		if c.Started.After(at.Time()) {
-			return moldcast.StampOf(c.Began)
-		}
-	}
-	return 0
-}
-
-// AddFolder continues a comparison with the journals and the directory of the recording.
-func (c *Comparison) AddFolder(in Input, f Folder) {
-	name := in.Ref.String()
-	for _, number := range slices.Sorted(maps.Keys(f.lostJournals)) {
-		earlier, isSealed := slices.BinarySearchFunc(c.Segments, number, func(s Segment, n uint64) int { return cmp.Compare(s.Info.Number, n) })
-		if !isSealed {
-			c.LostTimes.Add(f.lostJournals[number])
-			fault := Files.faultAbout(DeletedJournal, disk.JournalName(number), name)
-			fault.Since = min(lastPacketOf(c.Segments[:earlier]), f.lostJournals[number])
-			fault.Until = f.reopenedAfter(c.Segments[earlier:], f.lostJournals[number])
-			c.report(in, fault)
-		}
-	}
-	if f.HasActions && !in.Recorded.HasActions {
-		c.report(in, Files.faultAbout(ActionsNotLogged, disk.AuditFile, name))
-	}
-	hasDifferences := len(c.Suspects) > 0
-	switch {
-	case !f.IsDeleted:
-		// After a full disk, the log may not name the recordings of a journal.
-		isEmpty := len(in.Evidence) == 0 && !f.HasRuns
-		if isEmpty && f.mayLackJournal && !hasDifferences {
-			c.report(in, Files.Fault(NoFiles, in.Ref.Dir()))
-		}
-	case f.isHeld:
-		c.report(in, Files.Fault(DeletedOnHold, in.Ref.Dir()))
-	case hasDifferences:
-		c.report(in, Files.Fault(Deleted, in.Ref.Dir()))
-	}
 }

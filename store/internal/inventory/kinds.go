@@ -8,6 +8,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file lists the differences that can be found between the audit log and the files of an archive. For each kind, it has
+// the sentence that users read, the remedy that a repair may apply, and the text from which the ID of the fault is hashed.
+
 // The kinds of faults that Compare finds in a segment.
 const (
 	NotLogged      verdict.Kind = "not logged"       // the audit log lacks it
@@ -46,7 +49,7 @@ func ShowsLostEntries(f verdict.Fault) bool {
 	return false
 }
 
-// Terms say how the faults of one kind of place are shown and ended.
+// Terms say how each kind of fault is worded and ended. A directory uses Files, and a bucket uses Objects.
 type Terms map[verdict.Kind]term
 
 type term struct {
@@ -54,17 +57,18 @@ type term struct {
 	remedy   verdict.Remedy
 	isOfSeal bool // the fault names Evidence.SealFile
 
-	// label identifies the kind in audit logs, so it must never change. Version 1.0 has hashed
-	// its sentences, and the labels repeat them. A kind has no label if its repair adds the
-	// missing line, because the fault must count again if that line is lost again.
+	// label is hashed into the ID of the fault. Audit logs store the IDs of settled faults, so a label must never change.
+	// Version 1.0 has hashed its sentences, which is why the labels repeat them.
+	//
+	// A kind has no label if its repair adds the missing line, because the fault must count again if that line is lost again.
 	label string
 }
 
 // byContent stands for the remedy that WithRemedyFor chooses.
 const byContent verdict.Remedy = -1
 
-// Files are the terms of a directory. A missing file is no fault of the comparison there. Its
-// messages are holes, and a verification reports it.
+// Files are the terms of a directory. They lack MissingFile: readers report the messages of a missing file as holes, and a
+// verification reports the file.
 var Files = Terms{
 	NotLogged:    {problem: "the audit log does not have this segment, so nothing shows that it was recorded here", remedy: verdict.CompareAll},
 	OtherHash:    {problem: "the manifest and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly},
@@ -103,7 +107,7 @@ var Files = Terms{
 	},
 }
 
-// Objects are the terms of an object store. Nothing is ever added to a log there.
+// Objects are the terms of an object store. A repair cannot add a missing line to a log there, so each kind has a label.
 var Objects = Terms{
 	NotLogged: {
 		problem: "the audit log does not have this segment, so nothing shows that it was recorded here", remedy: verdict.CompareAll,
@@ -145,7 +149,8 @@ func (t Terms) faultAbout(kind verdict.Kind, file, subject string) verdict.Fault
 	return t.fault(kind, file, subject, "")
 }
 
-// fault adds a tag to the ID. It distinguishes files that have had the same name.
+// fault builds a fault. The subject replaces %s in its texts. The tag becomes part of the ID, and distinguishes files that
+// have had the same name.
 func (t Terms) fault(kind verdict.Kind, file, subject, tag string) verdict.Fault {
 	term := t[kind]
 	f := verdict.Fault{Kind: kind, File: file, Problem: strings.ReplaceAll(term.problem, "%s", subject), Remedy: term.remedy}
@@ -158,7 +163,7 @@ func (t Terms) fault(kind verdict.Kind, file, subject, tag string) verdict.Fault
 // ChangeID identifies the fault of a segment whose file has another hash. A lost file has the hash "".
 func ChangeID(want, found string) string { return history.HashOf([]byte(want + found)) }
 
-// WithRemedyFor returns f with what can prove that a lost or changed segment costs nothing.
+// WithRemedyFor returns f with the remedy that can prove that a lost or changed segment has cost no message.
 func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
 	switch {
 	case s.Controls.Unsequenced > 0: // No source has these packets under a number.

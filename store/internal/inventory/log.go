@@ -1,9 +1,13 @@
-// Package inventory compares what an audit log has recorded with the descriptions of the
-// segments, and with the files that are present. It serves each kind of place in which
-// segments lie. It is pure: it does no I/O, and has no lock and no clock.
+// Package inventory notices that a file of an archive was deleted, replaced or added. A checksum cannot show that, so three
+// sources are compared for each segment:
 //
-// [Log] sums up the entries of an audit log. [Compare] gives each segment a [State], and each
-// fault a kind.
+//   - the audit log, which has recorded the hash of each segment at its seal, and each prune;
+//   - the description of the segment, which is a line of the manifest in a directory, and a seal object in a bucket;
+//   - the file itself.
+//
+// [Log] sums up the entries of an audit log. [Compare] gives each segment a [State], and each difference a kind of fault. A
+// directory and a bucket share these rules; the comments call either one a place. The package is pure: it does no I/O, and has
+// no lock and no clock.
 package inventory
 
 import (
@@ -24,27 +28,30 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// A Log says which files should exist, according to one audit log. It belongs to one goroutine.
+// A Log says which files should exist, according to one audit log. A reader passes each entry to Apply, in order.
+//
+// A journal is logged when it is opened, with the recordings in it, and again when it is sealed into segments. So a journal
+// that is neither sealed nor present was deleted, and the Log knows whose messages it held. A Log belongs to one goroutine.
 type Log struct {
 	Recordings map[string]*Recorded // by name
 	Holds      history.Holds
 	Settled    Settled
-	Targets    map[string]bool // the URLs of all AuditUploaded entries
-	IsPatch    bool            // see AuditPatch
+	Targets    map[string]bool // the URLs to which segments were uploaded
+	IsPatch    bool            // the log belongs to one repair of a bucket, and not to a node
 
 	// MayLackJournals says that journals may have existed of which the log does not know.
 	MayLackJournals bool
 
-	mentioned map[disk.Ref]bool // see TakeNamed
-	prev      string            // of the last entry; that hash stands for all lines before it
-	lastNamed map[string]string // likewise, of the last entry that names each recording
+	mentioned  map[disk.Ref]bool // the names since the last TakeNamed; false for an invalid one
+	prev       string            // AuditEntry.Prev of the last entry; that hash stands for all lines before it
+	lastHashOf map[string]string // for each recording, prev of the last entry that names it
 
-	hasBeginning bool
-	began        int64               // the position of the first entry
-	lastSeal     int64               // the position of the last seal, or of the creation
-	named        moldcast.Set        // the numbers of journals
-	open         map[uint64][]opened // the recordings of each journal that is not sealed
-	isDamaged    map[string]bool     // the files of the AuditDamage entries
+	hasBeginning  bool                // the first entry is that of the archive's creation
+	firstPosition int64               // of the first entry
+	lastSeal      int64               // the position of the last seal, or of the creation
+	knownJournals moldcast.Set        // the numbers of the journals that were opened, sealed or skipped
+	unsealed      map[uint64][]opened // the recordings of each journal that is not sealed
+	isDamaged     map[string]bool     // the files of the AuditDamage entries
 }
 
 // opened says since when a journal has a part of a recording.
@@ -53,7 +60,7 @@ type opened struct {
 	since   time.Time
 }
 
-// Recorded is what a Log has of one recording.
+// Recorded is what a Log knows about one recording.
 type Recorded struct {
 	Segments   map[uint64]Sealed // by number
 	Pruned     map[uint64]bool
@@ -63,10 +70,11 @@ type Recorded struct {
 	// Times are those of its messages. A segment without any extends them to its seal, because its heartbeats may show a loss.
 	Times ledger.Times
 
-	// Since is the position of the first entry that has it in a journal, or 0.
-	Since        int64
-	firstJournal uint64
-	newAfter     int64 // it did not exist yet at this position
+	// Since is the position of the first entry that lists the recording in a journal, or 0.
+	Since int64
+
+	firstJournal uint64 // the number of that journal
+	newAfter     int64  // the position of the last seal before Since; the recording did not exist yet
 
 	uploaded map[upload]bool
 	ref      disk.Ref
@@ -84,8 +92,8 @@ type Sealed struct {
 	Time time.Time
 }
 
-// Settled maps the ID of each fault that has ended to the recordings for which it has ended.
-// The name "" stands for all recordings.
+// Settled lists the faults that a repair has proved harmless, or a person has accepted. It maps the ID of each one to the
+// recordings for which it has ended. The name "" stands for all recordings.
 type Settled map[string][]string
 
 // Has reports whether anybody has ended a fault.
@@ -100,7 +108,7 @@ func (s Settled) HasFor(id, name string) bool {
 func NewLog() *Log {
 	return &Log{
 		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
-		began: math.MaxInt64, open: map[uint64][]opened{}, lastNamed: map[string]string{}, mentioned: map[disk.Ref]bool{},
+		firstPosition: math.MaxInt64, unsealed: map[uint64][]opened{}, lastHashOf: map[string]string{}, mentioned: map[disk.Ref]bool{},
 		isDamaged: map[string]bool{},
 	}
 }
@@ -108,8 +116,8 @@ func NewLog() *Log {
 // Apply adds the next entry. Its position is a number that does not shrink along the log,
 // such as an offset or a time.
 func (l *Log) Apply(e history.AuditEntry, position int64) {
-	if l.began == math.MaxInt64 {
-		l.began = position
+	if l.firstPosition == math.MaxInt64 {
+		l.firstPosition = position
 		l.hasBeginning = e.BeginsLog()
 	}
 	l.prev = e.Prev
@@ -121,13 +129,13 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		l.MayLackJournals = l.MayLackJournals || e.File == disk.IdentityFile // That file counts the journals.
 		l.isDamaged[e.File] = true
 	case history.AuditOpened:
-		l.name(number, number)
-		l.open[number] = slices.Clip(l.open[number]) // An entry without recordings counts, too.
+		l.addKnownJournals(number, number)
+		l.unsealed[number] = slices.Clip(l.unsealed[number]) // An entry without recordings counts, too.
 	case history.AuditSealed:
-		l.name(number, number)
-		delete(l.open, number)
+		l.addKnownJournals(number, number)
+		delete(l.unsealed, number)
 	case history.AuditSkipped:
-		l.name(1, number)
+		l.addKnownJournals(1, number)
 	case history.AuditUploaded:
 		l.Targets[e.File] = true
 	case history.AuditPatch:
@@ -149,11 +157,12 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 	}
 }
 
+// applyListed applies one element of e.Recordings. The number is that of e.File.
 func (l *Log) applyListed(e *history.AuditEntry, number uint64, listed history.Listed, position int64) {
 	r := l.mention(listed.Session, position)
 	switch e.Event {
 	case history.AuditOpened:
-		l.open[number] = append(l.open[number], opened{listed.Session, e.Time})
+		l.unsealed[number] = append(l.unsealed[number], opened{listed.Session, e.Time})
 	case history.AuditUploaded:
 		r.uploaded[upload{listed.Number, e.File}] = true
 		r.uploaded[upload{listed.Number, ""}] = true
@@ -170,8 +179,8 @@ func (l *Log) applyListed(e *history.AuditEntry, number uint64, listed history.L
 	}
 }
 
-func (l *Log) name(first, last uint64) {
-	l.named.Add(moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last) + 1})
+func (l *Log) addKnownJournals(first, last uint64) {
+	l.knownJournals.Add(moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last) + 1})
 }
 
 // mention notes that an entry names a recording. The name may be "" or invalid.
@@ -183,7 +192,7 @@ func (l *Log) mention(name string, position int64) *Recorded {
 		l.Recordings[name] = r
 	}
 	l.mentioned[r.ref] = r.isValid
-	l.lastNamed[name] = l.prev
+	l.lastHashOf[name] = l.prev
 	r.Positions = append(r.Positions, position)
 	return r
 }
@@ -206,10 +215,10 @@ func (l *Log) TakeNamed() []disk.Ref {
 
 // StateOf returns a text that changes whenever the log says something new about a recording. The journals are those that exist.
 func (l *Log) StateOf(name string, journals []uint64) string {
-	return fmt.Sprint(l.lastNamed[name], len(l.FolderOf(name, journals).lostJournals))
+	return fmt.Sprint(l.lastHashOf[name], len(l.FolderOf(name, journals).lostJournals))
 }
 
-// Of returns what the log has of a recording now. Later entries do not change its segments.
+// Of returns what the log knows about a recording now. Its Segments and Pruned are copies, which later entries do not change.
 func (l *Log) Of(name string) (r Recorded) {
 	if known := l.Recordings[name]; known != nil {
 		r = *known
@@ -222,8 +231,8 @@ func (l *Log) Of(name string) (r Recorded) {
 // IsUploaded reports whether a segment was uploaded to a URL, or for "" to any.
 func (r *Recorded) IsUploaded(number uint64, url string) bool { return r.uploaded[upload{number, url}] }
 
-// LastJournal returns the highest number that the log names, or 0.
-func (l *Log) LastJournal() uint64 { return uint64(ledger.LastOf(l.named.Bounds())) }
+// LastJournal returns the highest number of a journal that the log names, or 0.
+func (l *Log) LastJournal() uint64 { return uint64(ledger.LastOf(l.knownJournals.Bounds())) }
 
 // numberOf returns the number of a journal or a segment, or 0.
 func numberOf(file string) uint64 {
@@ -242,7 +251,7 @@ type Gap struct {
 // Gaps returns the breaks of a log, and a lost beginning. Break.At is the position of each break.
 func (l *Log) Gaps(breaks []history.Break) (gaps []Gap) {
 	if !l.hasBeginning {
-		gaps = append(gaps, Gap{Files.Fault(LostBeginning, disk.AuditFile), l.began})
+		gaps = append(gaps, Gap{Files.Fault(LostBeginning, disk.AuditFile), l.firstPosition})
 	}
 	for _, b := range breaks {
 		f := verdict.Fault{Kind: BrokenLine, File: disk.AuditFile, Problem: b.String(), ID: b.ID, Remedy: verdict.AcceptOnly}
@@ -258,11 +267,11 @@ func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
 	return r.newAfter <= g.Position || hasEarlierSegment
 }
 
-// UnknownJournals returns a fault for the journals up to last that the log does not name, and
-// that are not among the existing ones. Nobody knows whose messages they held. Settled ones are left out.
+// UnknownJournals returns faults for the journals from 1 to last that neither exist nor appear in the log. Journals are
+// numbered without gaps, so these are lost, and nobody knows whose messages they held. Settled faults are left out.
 func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
-	known := l.named.Clone()
-	for number, recordings := range l.open {
+	known := l.knownJournals.Clone()
+	for number, recordings := range l.unsealed {
 		if len(recordings) == 0 && l.isDamaged[disk.JournalName(number)] { // A crash may have come before the entry with its recordings.
 			known.Remove(moldcast.Only(moldcast.Seq(number)))
 		}

@@ -2,18 +2,26 @@ package judge
 
 import "slices"
 
-// This file has the rest of rule 2: a confirmed reset or change of session links two takes.
+// This file has the second half of rule 2: a confirmed change proves the time between two takes (two runs of the sender's
+// numbers). After a reset or a change of session the numbers begin again, so they cannot show that nothing lies between:
+//
+//	old take    ... 98 99 heartbeat(next is 100)
+//	next take                                     1 2 3 ...
+//
+// The heartbeat confirms that 99 was the last message. If message 1 follows promptly, while a capture is receiving, then
+// nothing was lost at the change.
 
-// addChanges finds each two takes between which no message can lie. It gets d itself, or the result
-// of seenBy. It tries all pairs, because a wrong clock may have put the takes into a wrong order.
-func (d *day) addChanges(seen *day) {
-	for i, old := range seen.takes {
-		for j, next := range seen.takes {
+// addChanges finds each pair of takes between which no message can lie, and adds the time between them to the proved time. It
+// reads the times from timed, which is d itself or the result of withOnlyClock. It tries all pairs, because a wrong clock may
+// have put the takes into a wrong order.
+func (d *day) addChanges(timed *day) {
+	for i, old := range timed.takes {
+		for j, next := range timed.takes {
 			change, isConfirmed := changeBetween(old, next)
 			if !isConfirmed || i == j {
 				continue
 			}
-			if wasReceiving := d.IsImported || !d.receiving.Lacks(change) || !seen.receiving.Lacks(change); wasReceiving {
+			if wasReceiving := d.IsImported || !d.receiving.Lacks(change) || !timed.receiving.Lacks(change); wasReceiving {
 				d.proved.Add(change)
 				d.takes[i].successors = append(d.takes[i].successors, d.takes[j])
 			}
@@ -34,16 +42,18 @@ func changeBetween(old, next *take) (change Times, isConfirmed bool) {
 	return change, next.lowest == 1 && isPrompt
 }
 
-// linkTakes lets each change close a side of its two takes. But a change leads from one take to one other.
-// If two takes claim the same side of it, one of them may be stored twice, and that change closes nothing.
+// linkTakes lets each confirmed change prove the end of the old take and the beginning of the next one.
+//
+// A real change leads from one take to exactly one other. If two concurrent takes claim the same side of a change, one of them
+// may be stored twice, so that change proves neither.
 func (d *day) linkTakes() {
-	rivals := map[*take][]*take{}
+	concurrent := map[*take][]*take{}
 	for _, t := range d.ordered {
-		rivals[t] = only(d.ordered, t.runsBeside)
+		concurrent[t] = only(d.ordered, t.isConcurrentWith)
 	}
 	for _, old := range d.ordered {
 		for _, next := range old.successors {
-			if slices.ContainsFunc(rivals[next], old.precedes) || slices.ContainsFunc(rivals[old], next.follows) {
+			if slices.ContainsFunc(concurrent[next], old.precedes) || slices.ContainsFunc(concurrent[old], next.follows) {
 				continue
 			}
 			old.hasNext = true
@@ -57,8 +67,9 @@ func (d *day) linkTakes() {
 func (t *take) precedes(next *take) bool { return slices.Contains(t.successors, next) }
 func (t *take) follows(old *take) bool   { return old.precedes(t) }
 
-// runsBeside reports whether two takes have messages at the same time. A wrong clock can feign that, but then changes lead from one to the other.
-func (t *take) runsBeside(o *take) bool {
+// isConcurrentWith reports whether two takes have messages at the same time. A wrong clock can make successive takes overlap
+// too, so takes that are linked by changes do not count.
+func (t *take) isConcurrentWith(o *take) bool {
 	overlaps := t.messages.From < o.messages.To && o.messages.From < t.messages.To
 	return overlaps && !t.leadsTo(o) && !o.leadsTo(t)
 }

@@ -10,9 +10,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has rule 6: the hours must be proved by the given times, and also after all of them are converted to our clock.
-// Each node of a bucket has its own clock, and each of these is ours in turn. So is the clock of each source that
-// has measured another one, because a copy must not be better than its source.
+// This file has rule 6: a verdict must not depend on which of two clocks is right.
+//
+// A repair copies packets with the times of another site. If that site's clock is 37 s ahead, its packet of 16:00:10 was
+// really sent before a close at 16:00, and does not prove the last seconds. So the date is judged with the times as they are
+// given, and again after all of them are converted to our clock. The worst result counts.
+//
+// In a bucket, each node has its own clock, and each of these serves as ours in turn. So does the clock of each source that
+// has measured the offset of another one, because a copy must not get a better verdict than its source.
 
 // byAllClocks returns the worst result, because nothing shows which of two clocks is right.
 func byAllClocks(f Facts) Result {
@@ -25,11 +30,13 @@ func byAllClocks(f Facts) Result {
 			result.ClockAhead = c.largest()
 		}
 	}
+	// Time that is unproved only after a conversion is blamed on the offset.
 	for i, u := range result.Unproved {
 		if !slices.Contains(given.Unproved, u) {
 			result.Unproved[i].Cause = ClockOffset
 		}
 	}
+	// A clock without a measured offset cannot be converted. Report it if the verdict depends on it.
 	uncompared := f.uncomparedClocks()
 	if len(uncompared) > 0 && byGivenTimes(f.without(uncompared...)).Verdict.IsWorseThan(result.Verdict) {
 		result.Trusted = uncompared
@@ -45,7 +52,7 @@ func Significant(offsets []Offset) []Offset {
 // A conversion says how far each clock is ahead of that of one node.
 type conversion map[Clock]time.Duration
 
-// largest returns the offset that is furthest from 0, and of two such the positive one.
+// largest returns the offset that is furthest from 0. In a tie, it prefers the positive one.
 func (c conversion) largest() (ahead time.Duration) {
 	for _, a := range c {
 		if cmp.Or(cmp.Compare(a.Abs(), ahead.Abs()), cmp.Compare(a, ahead)) > 0 {
@@ -55,8 +62,8 @@ func (c conversion) largest() (ahead time.Duration) {
 	return ahead
 }
 
-// conversions returns two for each node. A clock may have drifted or stepped between its measurements.
-// Its lowest offset is then the worst for the open, and its highest one for the close.
+// conversions returns two conversions for each node that has measured a significant offset. A clock may have drifted or
+// stepped between the measurements. Its lowest offset is then the worst case for the open, and its highest one for the close.
 func (f Facts) conversions() (all []conversion) {
 	var nodes []string
 	for _, o := range Significant(f.Offsets) {
@@ -68,7 +75,8 @@ func (f Facts) conversions() (all []conversion) {
 	return all
 }
 
-// conversionTo is measuredFrom with the significant offsets. A time without a site name may be that of any other clock.
+// conversionTo returns the significant offsets of the other sites' clocks from that of a node. Where there are several
+// measurements, choose picks one. A time without a site name may come from any of these clocks, so choose picks among all.
 func (f Facts) conversionTo(node string, choose func([]time.Duration) time.Duration) conversion {
 	c := f.measuredFrom(node, choose)
 	maps.DeleteFunc(c, func(clock Clock, _ time.Duration) bool { return clock == Clock{Node: node} || clock.Owner == Venue })
@@ -128,12 +136,14 @@ func (f Facts) convertedBy(c conversion) Facts {
 	return f
 }
 
+// convert moves a period from a clock to that of the node. An end at Forever does not overflow.
 func (c conversion) convert(t Times, clock Clock) Times {
 	ahead := moldcast.Stamp(c[clock])
 	return Times{From: t.From - ahead, To: min(t.To, Forever+min(ahead, 0)) - ahead}
 }
 
-// uncomparedClocks returns those that have timed a packet, and were never compared with ours. The clock of a single node needs no comparison.
+// uncomparedClocks returns the clocks that have timed a packet, and were never compared with ours. Our own clock needs no
+// comparison, unless several nodes have recorded.
 func (f Facts) uncomparedClocks() []Clock {
 	ours := f.clocksOf(Packet.isOurs)
 	isCompared := map[Clock]bool{}
@@ -148,7 +158,7 @@ func (f Facts) uncomparedClocks() []Clock {
 	return only(f.clocks(), func(c Clock) bool { return !isCompared[c] || c.Owner == Peer && f.HasUncomparedPeer })
 }
 
-// clocks returns those that have timed a packet.
+// clocks returns each clock that has timed a packet.
 func (f Facts) clocks() []Clock { return f.clocksOf(func(Packet) bool { return true }) }
 
 func (f Facts) clocksOf(counts func(Packet) bool) (clocks []Clock) {
@@ -162,7 +172,7 @@ func (f Facts) clocksOf(counts func(Packet) bool) (clocks []Clock) {
 	return clocks
 }
 
-// without returns the facts without all that some clocks have timed.
+// without returns the facts without everything that these clocks have timed.
 func (f Facts) without(clocks ...Clock) Facts {
 	return f.timedBy(func(c Clock) bool { return !slices.Contains(clocks, c) })
 }

@@ -7,21 +7,28 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// This file turns a period into numbers. The rules 1 and 2 both need that.
+// This file turns a period into sequence numbers, for the rules 1 and 2. A lost message has no time, so the packets around the
+// period decide which numbers may have been sent within it:
+//
+//	                      open               close
+//	packets     1 2 3 4    |    7 8 9 ...  90  |    95 96
+//	seqs                5 ........................ 94
+//
+// The messages 5 and 6 may have been sent on either side of the open, so they count as within the hours.
 
-// An enclosure says how the packets of a take lie around a period.
+// An enclosure says how the packets of a take (one run of the sender's numbers) lie around a period.
 type enclosure struct {
-	seqs moldcast.Range // may have been sent within the period
+	seqs moldcast.Range // the messages that may have been sent within the period
 
-	hasStart, hasEnd bool // a packet, or the bound of the session, closes that side
+	hasStart, hasEnd bool // a packet beyond that side, or the bound of the session, limits seqs there
 	isOutside        bool // the unbounded side of the period lies beyond all packets
 
-	hasPacket  bool // within the period
-	isActive   bool // one of those is no End of Session
-	hasMessage bool // one of those has messages
+	hasPacket  bool // a packet lies within the period
+	isActive   bool // such a packet is no End of Session
+	hasMessage bool // such a packet has messages
 }
 
-// enclose returns the zero value for the zero period.
+// enclose places the packets of t around a period. It returns the zero value for the zero period.
 func (t *take) enclose(period Times) (e enclosure) {
 	if period == (Times{}) {
 		return e
@@ -56,7 +63,8 @@ func (t *take) enclose(period Times) (e enclosure) {
 	return e
 }
 
-// checkSides uses the bounds of the session. Nothing precedes message 1 or follows an end, whatever their times are.
+// checkSides corrects hasStart and hasEnd. It distrusts a side that rests on one outlying time, and closes an unbounded side
+// of the period with the bounds of the session. Nothing precedes message 1 or follows an end, whatever their times are.
 func (t *take) checkSides(e *enclosure, period Times) {
 	var times []moldcast.Stamp
 	for _, p := range t.Packets {
@@ -64,8 +72,9 @@ func (t *take) checkSides(e *enclosure, period Times) {
 	}
 	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
 
-	// A single packet far from all others closes no side, because its time may be wrong. Converted
-	// times need no second check, and they would fail it, because Packets is dense only at the given borders.
+	// A single packet far from all others closes no side, because its time may be wrong. Converted times have passed this
+	// check before their conversion. They would fail it now, because Take.Packets is a sample that is dense only at the given
+	// borders.
 	last := len(times) - 1
 	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= LongestPause)
 	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= LongestPause)

@@ -9,6 +9,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file has the input and the output of Day. Package verify collects the Facts from an archive, and the tests read them
+// from the timelines in testdata. Each time names the Clock that has measured it, because the clocks of two sites may differ.
+
 // Times is a period. It includes From, and excludes To.
 type Times = ledger.Times
 
@@ -40,24 +43,27 @@ type Facts struct {
 	// IsExpected says that the configuration of that date names the channel or the unit.
 	IsExpected bool
 
-	// Lines are those of the configuration, if the feed has units and no key names them.
-	Lines           []Line
+	// Lines are the configured lines. They are set only if the feed has units, and the configuration does not list those.
+	Lines []Line
+
 	HasVanishedUnit bool // a unit of an earlier date has no recording on this one
 
-	Takes []Take // each one that has a message, a loss or another packet on the date
+	Takes []Take // each recording that has a message, a loss or another packet on the date
 
 	Processes []uptime.Process // of our capture; in a bucket, those of all nodes
-	IsRunning bool             // the last one records the channel now
+	IsRunning bool             // the last of these processes still records the channel
 	Watched   []Period         // the times in which a capture was running at a source, and those within imported files
 	Restarts  []Restart        // of the captures at the sources
 
 	IsImported   bool            // all takes are from files
-	BetweenFiles []uptime.Outage // of whoever has written these files
+	BetweenFiles []uptime.Outage // the times between the imported files
 
 	Offsets           []Offset // all that were measured
 	HasUncomparedPeer bool     // a source without a site name has supplied times, and none of the offsets is its own
 
-	hidden []Unproved // see hiddenOutages; they are found once, from the given times
+	// hidden is the result of day.hiddenOutages. It is found once, from the given times, and stays the same in each
+	// conversion.
+	hidden []Unproved
 }
 
 // A Period is a time that one clock has measured.
@@ -79,7 +85,7 @@ type Line struct {
 	HasDelivered bool // a packet of any unit
 }
 
-// A Take has the facts of one recording.
+// A Take has the facts of one recording, which is one run of a sender's numbers.
 type Take struct {
 	Contents
 
@@ -99,8 +105,8 @@ type Take struct {
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
 	Repeated []Period
 
-	// Estimated has the messages before and after those that the date selects, if a repair has supplied the nearest one of that side.
-	// Its time may be an estimate, so the border of the date may be wrong.
+	// Estimated has the messages before and after those that the date selects. A side is listed only if a repair has supplied
+	// the message at that border. The time of that message may be an estimate, so the border may be wrong.
 	Estimated []moldcast.Range
 
 	// IsStoredTwice says that another take of the date has one of its messages too, and does not only begin alike.
@@ -120,12 +126,12 @@ type Contents struct {
 	Pruned []moldcast.Range
 
 	IsUnreadable bool   // it has a fault that Faults cannot describe
-	LostPackets  uint64 // without numbers
+	LostPackets  uint64 // counts lost packets that have no sequence numbers
 	IsRaw        bool   // the feed has no numbers, so a loss on the network does not show
 	IsUnsynced   bool   // some of it is not durable or not uploaded yet
 }
 
-// A Packet is an observation: these numbers were current at this time.
+// A Packet is an observation, together with its clock and its origin. It shows which numbers were current at its time.
 type Packet struct {
 	ledger.Observation
 	Clock     Clock
@@ -154,10 +160,10 @@ const (
 	Venue              // the time within a fetched message
 )
 
-// An Offset is the time of a clock minus that of a node, for a message that both have timed.
+// An Offset says how far a clock is ahead of that of a node. It is measured on a message that both have timed.
 type Offset struct {
 	Clock Clock
-	Base  string // that node
+	Base  string // the node
 	Ahead time.Duration
 }
 

@@ -1,5 +1,10 @@
-// Package judge gives one channel or unit its verdict on one date. It is pure: package verify
-// reads the [Facts], and every command shows the [Result]. These are all the rules:
+// Package judge decides whether a channel, or one unit of a feed, was recorded completely on one date.
+//
+// Sequence numbers show what is missing within a take, which is one run of a sender's numbers. They cannot show that a
+// whole take is missing, or the beginning or the end of one. So a date is complete only if timed packets also account
+// for all of its trading hours. Such time is called proved.
+//
+// The package is pure: package verify reads the [Facts], and every command shows the [Result]. These are all the rules:
 //
 //  1. A known loss, damage or open doubt fails its date, at any time of day. What the user
 //     chose not to record outside the hours is no loss. See losses.go.
@@ -25,7 +30,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// These are the tolerances of the rules, together with Silence, Significant and uptime.Brief.
+// These are the tolerances of the rules. The only others are Silence, Significant and uptime.Brief.
 const (
 	// LongestPause exceeds the heartbeat interval of each feed. A packet that is further
 	// from all others may have a wrong time, and confirms no change of take.
@@ -40,7 +45,8 @@ func Silence(heartbeat time.Duration) moldcast.Stamp {
 	return moldcast.Stamp(3 * cmp.Or(heartbeat, time.Second))
 }
 
-// Day returns the verdict. It does not change the facts.
+// Day returns the verdict of a date. If two sets of hours may have applied, the worse result counts. It does not change the
+// facts.
 func Day(f Facts) Result {
 	result := byAllClocks(f)
 	if f.OtherHours == (Times{}) {
@@ -53,13 +59,15 @@ func Day(f Facts) Result {
 	return result
 }
 
-// byGivenTimes applies the rules 1 to 5. It takes each time as right.
+// byGivenTimes applies the rules 1 to 5. It trusts each time; byAllClocks calls it once for each way in which the clocks may
+// be wrong.
 func byGivenTimes(f Facts) Result {
 	if f.Kind == DateWithoutHours {
 		return withoutHours(f)
 	}
 
-	// Rule 5. Nobody misses a channel that is added after the close, or a unit that the venue has retired.
+	// Rule 5: the hours need no proof if the channel is neither expected nor recorded within them. For example, it was added
+	// after the close, or the venue has retired the unit.
 	isDue := f.IsExpected || f.reachesHours()
 	if !isDue {
 		f.Hours, f.Usual = Times{}, Times{}
@@ -93,7 +101,8 @@ func byGivenTimes(f Facts) Result {
 	return r
 }
 
-// withoutHours is rule 4. Each session must be whole, but nothing says how many there were.
+// withoutHours is rule 4. Each session must be whole, but without trading hours nothing says how many there were. So an outage
+// between two sessions may hide a third one.
 func withoutHours(f Facts) (r Result) {
 	d := prove(f)
 	var sessions Times
@@ -104,7 +113,7 @@ func withoutHours(f Facts) (r Result) {
 			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever}, Overdue: d.overdueOf(t),
 		}
 		r.add(whole.Judge(t.Contents))
-		sessions.Add(t.seen.From, t.active.To)
+		sessions.Add(t.received.From, t.active.To)
 	}
 	for _, gap := range d.proved.Missing(sessions) {
 		r.Unproved = append(r.Unproved, d.withCauses(d.outagesIn(gap))...)
@@ -123,9 +132,10 @@ func withoutHours(f Facts) (r Result) {
 	return r
 }
 
-// checkLines is rule 5 for the units that nobody has named. A line without a packet may belong to such a unit.
+// checkLines is rule 5 for a feed whose units the configuration does not name. A line that has never delivered a packet may
+// carry a unit that is missing altogether.
 func (r *Result) checkLines(f Facts) {
-	areCopies := len(f.Lines) <= 2 && !f.HasVanishedUnit // A and B, which have the same units
+	areCopies := len(f.Lines) <= 2 && !f.HasVanishedUnit // Two lines are usually A and B, which carry the same units.
 	for _, line := range f.Lines {
 		if !areCopies && !line.IsStandby && !line.HasDelivered {
 			r.UnusedLines = append(r.UnusedLines, line.Name)
@@ -145,6 +155,7 @@ func (r *Result) add(p Part) {
 	}
 }
 
+// limitTo makes the verdict no better than best.
 func (r *Result) limitTo(best verdict.Verdict) {
 	r.Verdict = verdict.Worst(cmp.Or(r.Verdict, best), best)
 }

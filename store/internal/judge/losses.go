@@ -13,6 +13,10 @@ import (
 
 // This file has rule 1: a known loss fails its date, at any time of day.
 //
+// A take (one run of the sender's numbers) may span several dates, and its holes and doubts have numbers but no times. So
+// scopeOf first uses the times of the packets to find the numbers that concern the date. Scope.Judge then counts the losses
+// among them. Only what the user chose not to record is excused, such as an orderly stop after the close:
+//
 //	time      midnight      open           close     stop             start
 //	numbers   ...|...........|...............|.........|................|...
 //	DateSeqs     [======================================================]   up to the first packet of a later date
@@ -26,15 +30,15 @@ type Scope struct {
 
 	Date      Times
 	DateSeqs  moldcast.Range   // may have been sent on the date
-	HoursSeqs moldcast.Range   // may have been sent within the hours; without any, they are DateSeqs
+	HoursSeqs moldcast.Range   // may have been sent within the hours; DateSeqs if the date has none
 	Skipped   []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
-	Overdue   moldcast.Range   // a hole among them counts even while it is requested
+	Overdue   moldcast.Range   // a hole among them counts as lost even while it is still requested
 
 	HasStart, HasEnd bool // a packet or a confirmed change of take closes that side of the hours
 	IsOutside        bool // the unbounded side of a period lies beyond all packets
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
 	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
-	MissesBeginning  bool // see day.missesBeginning
+	MissesBeginning  bool // the take began above message 1, although a capture was already running
 
 	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
 }
@@ -51,7 +55,7 @@ type Part struct {
 // Judge applies rule 1 to the contents of a take.
 func (s Scope) Judge(c Contents) Part {
 	p := Part{Scope: s, Contents: c}
-	p.Holes, p.Excused = s.divide(c.Holes)
+	p.Holes, p.Excused = s.divideHoles(c.Holes)
 	p.Doubts = only(c.Doubts, s.isDoubtedBy)
 	p.Faults = only(c.Faults, s.isTouchedBy)
 	e := verdict.Evidence{
@@ -73,8 +77,9 @@ func (s Scope) Judge(c Contents) Part {
 	return p
 }
 
-// divide returns the parts of some holes that may lie on the date.
-func (s Scope) divide(holes []moldcast.Hole) (lost, excused []moldcast.Hole) {
+// divideHoles returns the parts of some holes that may lie on the date. A part is excused if the user chose not to record it.
+// Damage is never excused.
+func (s Scope) divideHoles(holes []moldcast.Hole) (lost, excused []moldcast.Hole) {
 	skipped := moldcast.SetOf(s.Skipped)
 	for _, h := range holes {
 		for rest := h.Range.Intersect(s.DateSeqs); !rest.Empty(); rest.First = h.Range.Next {
@@ -90,11 +95,13 @@ func (s Scope) divide(holes []moldcast.Hole) (lost, excused []moldcast.Hole) {
 	return lost, excused
 }
 
-// isTouchedBy includes the two messages that enclose the date, because the verdict rests on them.
+// isTouchedBy reports whether a fault concerns the date. That includes the two messages that enclose the date, because the
+// verdict rests on them.
 func (s Scope) isTouchedBy(f verdict.Fault) bool {
 	return f.Touches(s.DateSeqs.Widen()) && f.Since <= s.Date.To && s.Date.From < cmp.Or(f.Until, Forever)
 }
 
+// isDoubtedBy reports whether a doubt (a possible restart, or a loss of unknown size) concerns the date.
 func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 	isAcross := func(skipped moldcast.Range) bool { return skipped.Widen().Includes(d.Range) }
 	switch {
@@ -120,7 +127,7 @@ func (d *day) scopeOf(t *take) Scope {
 	usual := t.enclose(d.Usual)
 	s := Scope{
 		AlwaysCounts: t.isPresent() || t.closesASide, NeedsNoProof: !d.hasHours(),
-		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
+		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.skippedByChoice(t, usual), HasStart: true, HasEnd: true,
 	}
 	s.MissesBeginning = d.missesBeginning(t)
 	s.Overdue = d.overdueOf(t)
@@ -140,8 +147,9 @@ func (d *day) scopeOf(t *take) Scope {
 	return s
 }
 
-// overdueOf returns the numbers of the date once that is over, and before that those of the hours once these are over.
-// A request may last for days, and the date must not pass meanwhile.
+// overdueOf returns the numbers whose holes count as lost although they are still requested. After the close, these are the
+// numbers of the hours, and after the end of the date all of its numbers. A request may last for days, and the date must not
+// pass its check meanwhile.
 func (d *day) overdueOf(t *take) moldcast.Range {
 	switch {
 	case d.Now >= d.Date.To:
@@ -152,10 +160,11 @@ func (d *day) overdueOf(t *take) moldcast.Range {
 	return moldcast.Range{}
 }
 
-// missesBeginning reports whether a take has appeared above message 1 although a capture was already receiving. Nobody has chosen such
-// a late join. It leaves the date intact and no worse, because some venues reset to a number above 1.
+// missesBeginning reports whether a take has appeared above message 1 although a capture was already receiving. Nobody has
+// chosen such a late join, so the date is at best intact. It is no worse than that, because some venues reset to a number
+// above 1.
 func (d *day) missesBeginning(t *take) bool {
-	joined := t.seen.From
+	joined := t.received.From
 	isLateJoin := t.Seqs.First > 1 && t.messages != Times{} && len(t.Pruned) == 0
 	if !isLateJoin || d.IsImported || d.Kind == PeriodAlone || joined < d.Date.From {
 		return false
@@ -169,9 +178,10 @@ func (d *day) missesBeginning(t *take) bool {
 	return !d.watched.Lacks(Times{From: since, To: joined})
 }
 
-// chosen returns the numbers that the user chose not to record. None of them may lie within the usual hours, so a holiday excuses nothing.
-func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
-	reachesHours := t.InHours || t.seen.From < d.Usual.To && d.Usual.From <= t.seen.To
+// skippedByChoice returns the numbers that the user chose not to record, by a late start or an orderly stop. None of them may
+// lie within the usual hours, so a holiday excuses nothing.
+func (d *day) skippedByChoice(t *take, usual enclosure) (all []moldcast.Range) {
+	reachesHours := t.InHours || t.received.From < d.Usual.To && d.Usual.From <= t.received.To
 	for _, stop := range d.Stops() {
 		skipped, between, isChosen := t.skippedBy(stop)
 		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From
@@ -187,7 +197,8 @@ func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
 	return all
 }
 
-// Stops returns the times near a date with hours in which we did not record. That before the first process begins at 0.
+// Stops returns the periods in which we did not record, on the date or within an hour of it. The one before the first process
+// begins at 0. Only a date with hours has stops.
 func (f Facts) Stops() []uptime.Outage {
 	const margin = moldcast.Stamp(time.Hour) // The packets next to a stop may be of another date.
 	return only(append(uptime.Outages(f.Processes), f.BetweenFiles...), func(stop uptime.Outage) bool {

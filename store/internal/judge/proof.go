@@ -9,8 +9,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has rule 2: which time is proved. The numbers of two packets of one take show all that
-// was sent between them. A take that is over shows less, because another one may run beside it.
+// This file has rule 2: which time is proved, so that no message can have been sent in it unnoticed.
+//
+// A take is one run of a sender's numbers. Two of its packets prove the time between them even across an outage, because their
+// numbers show all that was sent. A take that is over shows less, because another one may have run beside it. So an outage
+// between two repetitions of its end stays unproved:
 //
 //	take S    1 2 3 [ outage ] 7 8 end end [ outage ] end end
 //	take T                                                    1 2 3
@@ -19,11 +22,11 @@ import (
 // A day is Facts with what their packets prove.
 type day struct {
 	Facts
-	takes     []*take // in the order of Facts.Takes
-	ordered   []*take // those with packets, by the time of the first one
-	proved    ledger.TimeSet
-	watched   ledger.TimeSet
-	receiving ledger.TimeSet // is watched without the times in which the lines are known to be cut
+	takes     []*take        // in the order of Facts.Takes
+	ordered   []*take        // the takes with packets, by the time of their first packet
+	proved    ledger.TimeSet // no message can have been sent unnoticed
+	watched   ledger.TimeSet // a capture was running, here or at a source
+	receiving ledger.TimeSet // watched, without the times in which the lines are known to be cut
 }
 
 func (d *day) hasHours() bool { return d.Hours != Times{} }
@@ -31,14 +34,15 @@ func (d *day) hasHours() bool { return d.Hours != Times{} }
 // A take is a Take with a summary of its packets.
 type take struct {
 	Take
-	hours enclosure
+	hours enclosure // how its packets lie around the trading hours
 
-	seen      Times // the first and the last packet
-	active    Times // likewise, without the ends
-	messages  Times // likewise, of the packets with messages
-	confirmed Times // likewise, of the heartbeats and ends that follow all messages
+	// Each of these has the earliest and the latest time of some of its packets.
+	received  Times // all packets
+	active    Times // all but the Ends of Session
+	messages  Times // the packets with messages
+	confirmed Times // the heartbeats and ends that follow all messages, and so confirm the last number
 
-	lowest moldcast.Seq   // that a line has delivered or announced, at any site
+	lowest moldcast.Seq   // the lowest number that a line has delivered or announced, at any site
 	began  moldcast.Stamp // the time of message 1, or 0; after a clock was set back, later packets have lower times
 
 	successors []*take // a confirmed change leads to each of them
@@ -54,7 +58,8 @@ func (t *take) isPresent() bool {
 	return t.InHours || t.hours.hasPacket || isEnclosed
 }
 
-// isRecorded is isPresent, but what an old session may repeat is not enough: ends, or heartbeats only around the hours.
+// isRecorded reports whether the take shows that the date was recorded at all. It is stricter than isPresent, because an old
+// session may still repeat its end within the hours, or its heartbeats around them.
 func (t *take) isRecorded() bool {
 	return t.hours.isActive || t.isPresent() && !t.hours.seqs.Intersect(t.Seqs).Empty()
 }
@@ -68,14 +73,14 @@ func prove(f Facts) *day {
 	// The pause between two takes is exact only if one clock has timed both sides. So each clock is also tried alone.
 	d.addChanges(d)
 	for _, clock := range f.clocks() {
-		d.addChanges(d.seenBy(clock))
+		d.addChanges(d.withOnlyClock(clock))
 	}
 	d.linkTakes()
 	return d
 }
 
-// seenBy is proveTakes with the times of one clock.
-func (d *day) seenBy(clock Clock) *day {
+// withOnlyClock returns what each take proves by itself if only the times of one clock count.
+func (d *day) withOnlyClock(clock Clock) *day {
 	return proveTakes(d.timedBy(func(c Clock) bool { return c == clock }))
 }
 
@@ -86,12 +91,12 @@ func proveTakes(f Facts) *day {
 		d.takes = append(d.takes, summarize(t, f.Hours))
 	}
 	d.ordered = only(d.takes, func(t *take) bool { return len(t.Packets) > 0 })
-	slices.SortStableFunc(d.ordered, func(a, b *take) int { return cmp.Compare(a.seen.From, b.seen.From) })
+	slices.SortStableFunc(d.ordered, func(a, b *take) int { return cmp.Compare(a.received.From, b.received.From) })
 	watched := f.watchedTimes()
 	d.watched.Add(watched...)
 	d.receiving.Add(watched...)
 	for _, t := range d.ordered {
-		d.addTake(t)
+		d.addProvedTime(t)
 	}
 	return d
 }
@@ -110,6 +115,7 @@ func (f Facts) watchedTimes() []Times {
 	return times
 }
 
+// summarize sorts the packets of a take by time, drops those that prove nothing, and sums up the others.
 func summarize(facts Take, hours Times) *take {
 	t := &take{Take: facts, lowest: ledger.MaxSeq}
 	t.Packets = slices.SortedStableFunc(slices.Values(t.Packets), func(a, b Packet) int { return cmp.Compare(a.Time, b.Time) })
@@ -125,7 +131,7 @@ func summarize(facts Take, hours Times) *take {
 		return p.Next < reached[p.isOurs()] // This is the heartbeat of an old site, or of a slow line.
 	})
 	for _, p := range t.Packets {
-		t.seen.Add(p.Time)
+		t.received.Add(p.Time)
 		if !p.IsEnd {
 			t.active.Add(p.Time)
 		}
@@ -146,22 +152,23 @@ func summarize(facts Take, hours Times) *take {
 	return t
 }
 
-// addTake adds the time between the packets of a take.
-func (d *day) addTake(t *take) {
-	active, until := t.active, t.seen.To+1
+// addProvedTime adds the time that one take proves: all of it while the take was active, and after that only the time in which
+// a capture was receiving.
+func (d *day) addProvedTime(t *take) {
+	active, until := t.active, t.received.To+1
 	for _, next := range d.ordered {
-		// If its heartbeats go on beside the next take, they never showed that there was none.
+		// If the heartbeats of t go on beside the next take, they did not show that no other take was running.
 		isReplaced := next.succeeds(t) && t.outlasts(next)
 		if isReplaced && !d.wasAloneAfterClose(t, next) {
 			t.isReplaced = true
 			active.To = t.messages.To
-			until = min(until, next.seen.From)
+			until = min(until, next.received.From)
 		}
 	}
 	d.proved.Add(Times{From: active.From, To: active.To + 1})
 
-	// A take that is over shows only that the lines were working. So each repetition is needed.
-	over := Times{From: max(active.To, t.seen.From), To: until}
+	// A take that is over shows only that the lines were working. Where its repeated ends pause, the lines count as cut.
+	over := Times{From: max(active.To, t.received.From), To: until}
 	if d.IsImported { // An import does not store the repetitions of an end.
 		d.proved.Add(over)
 		return
@@ -175,13 +182,13 @@ func (d *day) addTake(t *take) {
 	for _, other := range d.ordered {
 		repeated.Add(Times{From: other.messages.From - uptime.Brief, To: other.messages.To})
 	}
-	d.receiving.Remove(repeated.Missing(Times{From: over.From, To: t.seen.To})...)
+	d.receiving.Remove(repeated.Missing(Times{From: over.From, To: t.received.To})...)
 	var outages ledger.TimeSet
 	outages.Add(d.outagesIn(over)...)
 	d.proved.Add(outages.Missing(over)...)
 }
 
-// succeeds reports whether t has later messages than another take, or has announced message 1 after those.
+// succeeds reports whether t comes after the old take: it has later messages, or has announced message 1 after the old one's.
 func (t *take) succeeds(old *take) bool {
 	return t.beginsAfter(old) || t.messages.To > old.messages.To && !t.givesWayTo(old)
 }
@@ -195,7 +202,7 @@ func (t *take) givesWayTo(next *take) bool {
 
 // beginsAfter reports whether t has announced or sent message 1 after the messages of another take.
 func (t *take) beginsAfter(old *take) bool {
-	return t != old && t.lowest == 1 && old.Seqs.Next > 1 && t.seen.From > old.messages.To
+	return t != old && t.lowest == 1 && old.Seqs.Next > 1 && t.received.From > old.messages.To
 }
 
 // outlasts reports whether t was still received well after another take had begun. It compares
@@ -210,7 +217,7 @@ func (t *take) outlasts(next *take) bool {
 // wasAloneAfterClose reports whether t was received after the close, and the next take has begun well after that.
 // The hours were proved by then, and a session of the evening does not take that back.
 func (d *day) wasAloneAfterClose(t, next *take) bool {
-	isBetween := func(p Packet) bool { return d.Hours.To <= p.Time && p.Time+t.silence() < next.seen.From }
+	isBetween := func(p Packet) bool { return d.Hours.To <= p.Time && p.Time+t.silence() < next.received.From }
 	return d.hasHours() && next.lowest == 1 && slices.ContainsFunc(t.Packets, isBetween)
 }
 

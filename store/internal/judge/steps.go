@@ -8,18 +8,24 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has the rest of rule 6. If a clock has stepped, ours or another one, then two takes may seem to cover the outage between them.
-// But the numbers of the files still show which packets came before a restart, and which after it.
+// This file has the second half of rule 6: the times prove nothing about an outage if a clock has stepped, ours or another
+// one. Here the capture is down while the venue sends the session T. Its clock is then set back, so the sessions S and U seem
+// to cover all the time:
 //
 //	true time    S S S end   [ down, while T is sent ]   U U U
 //	the clock    S S S end
 //	                 U U U
+//
+// The numbers of the files do not depend on a clock. They still show which packets came before a restart of the capture, and
+// which after it.
 
-// hiddenOutages returns the outages of the date that may hide a session, although the times may not show that.
+// hiddenOutages returns the outages that may hide a session of the date, although the times do not show them. A restart is
+// harmless if one take has run on both sides of it, if it lies outside the hours, or if another site has covered it.
 func (d *day) hiddenOutages() (all []Unproved) {
 	for _, stored := range d.allRestarts() {
 		r := d.restartOf(stored)
-		highest := max(r.stopped, stored.Started) // that the clock has shown before the first packet of the next process
+		// This is the highest time that the clock has shown before the first packet of the next process.
+		highest := max(r.stopped, stored.Started)
 		var outage Unproved
 		switch {
 		case highest > r.started+uptime.Brief:
@@ -36,7 +42,7 @@ func (d *day) hiddenOutages() (all []Unproved) {
 	return all
 }
 
-// allRestarts returns ours, and those of each source that has timed a packet of the date.
+// allRestarts returns the restarts of our capture, and those of each source that has timed a packet of the date.
 func (f Facts) allRestarts() (all []Restart) {
 	for node, r := range uptime.Restarts(f.Processes) {
 		all = append(all, Restart{r, Clock{Node: node}})
@@ -61,6 +67,7 @@ type restart struct {
 	isBridged           bool // one take has run on both sides, so its numbers show all that was sent
 }
 
+// restartOf sorts the packets of the restarted capture into those before and after the restart, by the numbers of their files.
 func (d *day) restartOf(stored Restart) restart {
 	r := restart{clock: stored.Clock, stopped: stored.Stopped, started: stored.Started, wasSynchronized: stored.WasSynchronized}
 	for _, t := range d.ordered {
@@ -107,7 +114,7 @@ func (d *day) isConcernedBy(r restart) bool {
 	if d.Kind == DateWithoutHours {
 		return r.hasBefore && r.hasAfter
 	}
-	judged := d.judged()
+	judged := d.judgedHours()
 	isWithin := func(at moldcast.Stamp) bool { return judged.From <= at && at < judged.To }
 	isStartWrong := r.wasSynchronized && r.started < r.stopped
 	return isWithin(r.stopped) || isWithin(r.started) && !isStartWrong
@@ -126,14 +133,14 @@ func (d *day) isCoveredElsewhere(r restart) bool {
 	var outage Times
 	outage.Add(r.stopped+moldcast.Stamp(slices.Min(offsets)), r.started+moldcast.Stamp(slices.Max(offsets)))
 	outage.To++
-	if judged := d.judged(); d.Kind != DateWithoutHours && outage.From < judged.To && judged.From < outage.To {
+	if judged := d.judgedHours(); d.Kind != DateWithoutHours && outage.From < judged.To && judged.From < outage.To {
 		outage = Times{From: max(outage.From, judged.From), To: min(outage.To, judged.To)}
 	}
 	others := prove(d.timedBy(func(c Clock) bool {
 		mayBeThatSource := c.Owner == Peer && !d.isOurCapture(r.clock)
 		return c != r.clock && !mayBeThatSource
 	}))
-	for _, t := range others.seenBy(Clock{}).ordered { // The restart of a source does not spoil what we have proved ourselves.
+	for _, t := range others.withOnlyClock(Clock{}).ordered { // The restart of a source does not spoil what we have proved ourselves.
 		others.receiving.Add(t.messages)
 	}
 	spans := func(t *take) bool { return t.active.From <= outage.From && outage.To <= t.active.To && !t.isReplaced }

@@ -9,16 +9,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// This file has rule 3: time within the hours that is not proved.
+// This file has rule 3: what follows if some time within the trading hours is not proved, because no packets account for it
+// (proof.go). Usually the date is then unverified, and the report names the time and its cause, such as a capture that was
+// down. The date stays intact if the venue had a reason to be silent, such as before message 1 or after an End of Session.
 
-// limitOf returns the best verdict that a take can have.
+// limitOf returns the best verdict that a take (one run of the sender's numbers) can have, given the unproved time.
 func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
 	switch {
 	case !t.isPresent():
 		return verdict.Complete
 	case len(unproved) > 0:
 		return verdict.Unverified
-	case d.proved.Lacks(d.judged()), d.Kind == DateWithHours && d.Now < d.Hours.To:
+	case d.proved.Lacks(d.judgedHours()), d.Kind == DateWithHours && d.Now < d.Hours.To:
 		return verdict.Intact
 	}
 	return verdict.Complete
@@ -30,26 +32,26 @@ func (t *take) mayBeMisdated() bool {
 	return slices.ContainsFunc(t.Estimated, t.hours.seqs.Overlaps)
 }
 
-// judged returns the hours up to now. An unbounded side of a period ends with the packets.
-func (d *day) judged() Times {
-	var seen Times
+// judgedHours returns the hours up to now. An unbounded side of a period ends with the packets.
+func (d *day) judgedHours() Times {
+	var received Times
 	for _, t := range only(d.ordered, (*take).isPresent) {
-		seen.Include(t.seen)
+		received.Include(t.received)
 	}
-	judged := Times{From: cmp.Or(d.Hours.From, seen.From, Forever), To: min(d.Hours.To, d.Now)}
+	judged := Times{From: cmp.Or(d.Hours.From, received.From, Forever), To: min(d.Hours.To, d.Now)}
 	if d.Hours.To == Forever {
-		judged.To = seen.To
+		judged.To = received.To
 	}
 	return judged
 }
 
 // unprovedHours returns the times that make the date unverified.
 func (d *day) unprovedHours() (all []Unproved) {
-	judged := d.judged()
+	judged := d.judgedHours()
 	for _, gap := range d.proved.Missing(Times{To: Forever}) {
 		part := Times{From: max(gap.From, judged.From), To: min(gap.To, judged.To)}
 		if part.From < part.To {
-			all = append(all, d.withCauses(d.unexplained(gap, part))...)
+			all = append(all, d.withCauses(d.unexcusedParts(gap, part))...)
 		}
 	}
 	if d.IsImported { // A file may begin and end anywhere, and its units a little apart from each other.
@@ -58,10 +60,11 @@ func (d *day) unprovedHours() (all []Unproved) {
 	return all
 }
 
-// unexplained takes a gap in the proved time, and its part within the hours. It leaves out what keeps the date intact.
-func (d *day) unexplained(gap, part Times) []Times {
-	before, after := d.around(gap)
-	beginsSession := after.Seqs.First == 1 && after.seen.From <= d.judged().To+after.silence()
+// unexcusedParts takes a gap in the proved time, and the part of that gap within the hours. It returns the pieces of the part
+// that make the date unverified, and leaves out those that keep it intact.
+func (d *day) unexcusedParts(gap, part Times) []Times {
+	before, after := d.takesAround(gap)
+	beginsSession := after.Seqs.First == 1 && after.received.From <= d.judgedHours().To+after.silence()
 	isPruned := slices.ContainsFunc(d.Takes, func(t Take) bool { return t.InHours && len(t.Pruned) > 0 })
 
 	// The last packets before a stop may not be stored. So an earlier take may have reached the hours, unless it was overdue at the open.
@@ -81,11 +84,12 @@ func (d *day) unexplained(gap, part Times) []Times {
 	return []Times{part}
 }
 
-// around returns the take that was current before a gap, and the first take that begins after it. A missing one is empty.
-func (d *day) around(gap Times) (before, after *take) {
+// takesAround returns the take that was current before a gap, and the first take that begins after it. Where there is none, it
+// returns an empty take.
+func (d *day) takesAround(gap Times) (before, after *take) {
 	before = new(take)
 	for _, t := range d.ordered {
-		if t.seen.From >= gap.To {
+		if t.received.From >= gap.To {
 			return before, t
 		}
 		if len(before.Packets) == 0 || t.succeeds(before) {
@@ -106,9 +110,9 @@ func (d *day) withCauses(periods []Times) (all []Unproved) {
 		for _, t := range outages {
 			all = append(all, Unproved{t, down})
 		}
-		before, _ := d.around(period)
+		before, _ := d.takesAround(period)
 		for _, t := range d.watched.Within(period) {
-			// A stop always comes a little after the last packet, which is not worth a sentence.
+			// A stop always comes a little after the last packet, and that moment is not worth reporting.
 			if len(outages) == 0 || t.To-t.From > before.silence() {
 				all = append(all, Unproved{t, d.causeOfSilence(t.From)})
 			}
@@ -118,6 +122,7 @@ func (d *day) withCauses(periods []Times) (all []Unproved) {
 	return all
 }
 
+// causeOfSilence returns DiskFull if a packet was refused in the unproved time that begins at since, and else Silent.
 func (d *day) causeOfSilence(since moldcast.Stamp) Cause {
 	isDuring := func(r ledger.Observation) bool {
 		return r.Time >= since && len(d.proved.Within(Times{From: since, To: r.Time})) == 0

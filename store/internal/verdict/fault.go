@@ -7,7 +7,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Fault is damage in one file, or a difference from the inventory.
+// A Fault is damage in one file of an archive, or a difference between the files and what the audit log has recorded. It makes
+// its recording incomplete until a repair ends it or a person accepts it.
+//
+// A verification stores the faults that it finds by reading in the manifest. Only the fields with JSON names are stored.
 type Fault struct {
 	Session  string       `json:"session,omitempty"`   // empty if the file is shared
 	File     string       `json:"file"`                // relative to the archive
@@ -18,16 +21,16 @@ type Fault struct {
 	// Unreadable says that these messages of the file fail their checksum.
 	Unreadable bool `json:"unreadable,omitempty"`
 
-	// The fault can affect only the packets between these times. 0 is no limit. They are not stored.
+	// The fault can affect only the packets between these times. 0 means no limit.
 	Since, Until moldcast.Stamp `json:"-"`
 
-	// The rest is for a repair. It is not stored.
+	// A repair uses these fields to end the fault.
 	Kind   Kind   `json:"-"`
 	Remedy Remedy `json:"-"`
 	ID     string `json:"-"` // identifies the fault in the audit log
 }
 
-// A Kind names a sort of fault, whatever its sentence says. Package inventory lists the kinds.
+// A Kind names a sort of fault, so that no code depends on the wording of Fault.Problem. Package inventory lists the kinds.
 type Kind string
 
 // A Remedy says what ends a fault if its file stays as it is. A person can accept each
@@ -37,10 +40,10 @@ type Remedy int
 // The remedies.
 const (
 	NoRemedy     Remedy = iota // The file or its messages must be replaced.
-	Harmless                   // Other files show that it costs nothing.
+	Harmless                   // Other files show that no message is lost.
 	CompareRange               // A source has the same messages in its range.
 	CompareAll                 // An archive has the same messages, up to the same End of Session.
-	AcceptOnly                 // Nothing can prove that it costs nothing.
+	AcceptOnly                 // Nothing can prove that no message is lost.
 )
 
 // At returns f with the affected messages. An empty range means that they are not known.
