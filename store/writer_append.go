@@ -235,10 +235,10 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 		count := r.count()
 		entry = journal.SlotRun{
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
-			First: l.Origin(), Durable: l.FirstUnsettled(), HighWaterMark: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
+			Origin: l.Origin(), Durable: l.FirstUnsettled(), AnnouncedNext: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
 		if rec := h.recording; unwritten && rec != nil {
-			entry.First = moldcast.MinNonZero(entry.First, rec.refused.First)
+			entry.Origin = moldcast.MinNonZero(entry.Origin, rec.refused.First)
 			entry.Refused = max(l.HighWaterMark(), rec.refused.Next, 1)
 			entry.Unsequenced += rec.unenteredControls
 		}

@@ -16,14 +16,17 @@ const (
 	// bounds the memory of a block of tiny packets.
 	packetSize = 32
 
-	format = 2
+	format = 2 // the first byte of a block, unless it is formatParts
 )
 
 // ErrInvalid is wrapped by every error of [Decoder.Decode].
 var ErrInvalid = errors.New("invalid block")
 
-// A Builder collects packets and compresses them, block after block. One
-// goroutine owns it.
+// A Builder collects packets and compresses them, block after block. One goroutine owns it.
+//
+// It has two codecs. Columns store the bytes at each offset of similar messages together, as the Plan says, and suit most
+// feeds. Rows are the plain messages in zstd. The Builder always tries columns, sometimes tries rows too, and keeps the
+// smaller result.
 type Builder struct {
 	plan    Plan
 	tape    tape
@@ -34,21 +37,21 @@ type Builder struct {
 	keys    []uint64
 	out     columnWriter
 
-	lastTrial         *rowsTrial // shared with the siblings
-	asColumns, asRows []byte     // the compressed block; empty until it is known
+	lastComparison    *codecComparison // shared with the siblings
+	asColumns, asRows []byte           // the compressed block; empty until it is known
 }
 
 // NewBuilder returns an empty Builder. Any plan can store any packets. It only
 // decides how small the blocks are.
 func NewBuilder(plan Plan) *Builder {
-	return &Builder{plan: plan, packets: packetWriter{clock: plan.clock}, out: newColumnWriter(), lastTrial: new(rowsTrial)}
+	return &Builder{plan: plan, packets: packetWriter{clock: plan.clock}, out: newColumnWriter(), lastComparison: new(codecComparison)}
 }
 
-// Sibling returns an empty Builder for further blocks of the same series. One goroutine
-// owns all siblings. If it finishes the blocks in order, they equal those of one Builder.
+// Sibling returns an empty Builder for further blocks of the same segment, so that several blocks can be compressed at once.
+// One goroutine owns all siblings. If it finishes the blocks in order, they equal those of one Builder.
 func (b *Builder) Sibling() *Builder {
 	s := NewBuilder(b.plan)
-	s.lastTrial = b.lastTrial
+	s.lastComparison = b.lastComparison
 	return s
 }
 
@@ -69,16 +72,16 @@ func (b *Builder) Size() int {
 // Prepare returns a function that does the slow part of Finish in advance. Any goroutine may
 // run it. The owner waits for its end, and then calls Finish.
 func (b *Builder) Prepare() func() {
-	expected := *b.lastTrial // Earlier blocks may still change it.
+	expected := *b.lastComparison // Earlier blocks may still change it.
 	return func() { b.compress(expected) }
 }
 
 // Finish appends the compressed block to dst and empties the Builder.
 func (b *Builder) Finish(dst []byte) []byte {
-	b.lastTrial.age++
-	triesRows := b.compress(*b.lastTrial)
+	b.lastComparison.age++
+	triesRows := b.compress(*b.lastComparison)
 	if triesRows {
-		*b.lastTrial = rowsTrial{columns: b.ratio(b.asColumns), rows: b.ratio(b.asRows)}
+		*b.lastComparison = codecComparison{columns: b.ratio(b.asColumns), rows: b.ratio(b.asRows)}
 	}
 	if triesRows && len(b.asRows) <= len(b.asColumns) {
 		dst = append(dst, b.asRows...)
@@ -92,8 +95,8 @@ func (b *Builder) Finish(dst []byte) []byte {
 	return dst
 }
 
-// compress fills asColumns, and also asRows if the last trial is outdated. It repeats no work.
-func (b *Builder) compress(last rowsTrial) (triesRows bool) {
+// compress fills asColumns, and also asRows if the last comparison is outdated. It skips what an earlier call has done.
+func (b *Builder) compress(last codecComparison) (triesRows bool) {
 	if len(b.asColumns) == 0 {
 		b.asColumns = b.encode(b.asColumns, b.plan.shapes)
 	}
@@ -108,16 +111,16 @@ func (b *Builder) ratio(compressed []byte) float64 {
 	return float64(len(compressed)) / float64(b.Size())
 }
 
-// A rowsTrial is the result of compressing one block both ways. Rows take twice as
-// long as columns, so they are not tried for every block.
-type rowsTrial struct {
-	columns, rows float64 // stored bytes per byte of Size; 0 before the first trial
+// A codecComparison is the result of compressing one block both ways. Rows take twice as long as columns, so they are not
+// tried for every block.
+type codecComparison struct {
+	columns, rows float64 // stored bytes per byte of Size; 0 before the first comparison
 	age           int     // in blocks
 }
 
 // outdated reports whether rows should be tried for a block with this result in
 // columns: if rows might win, if the feed has changed, and from time to time.
-func (t rowsTrial) outdated(columns float64) bool {
+func (t codecComparison) outdated(columns float64) bool {
 	return columns > 0.8*t.rows || columns < 0.75*t.columns || t.age >= 64
 }
 
@@ -176,7 +179,7 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	}
 	limit = max(0, min(limit, MaxSize))
 	d.in.err = nil
-	in := input{data, &d.in.fault}
+	in := input{data, &d.in.firstError}
 	readMessages := d.readMessages
 	if f := in.byte(); f == formatParts {
 		readMessages = d.readParts

@@ -7,8 +7,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A clock is the timestamp in the messages of a feed. It predicts arrival times.
-// Only its lowest four bytes are read, which suits timestamps of any width.
+// A clock is the timestamp within the messages of a feed. The arrival time of each packet must be stored, but it advances
+// almost like the venue's timestamp. So only the error of that prediction is stored, which needs fewer bits.
+//
+// The codec knows no message types, so findClock tries each offset, unit and byte order. Only the lowest four bytes are read,
+// which suits timestamps of any width.
 type clock struct {
 	tick      uint64 // ns per count, or 0 if the feed has no clock
 	offset    uint8  // in the message

@@ -12,10 +12,13 @@ import (
 // only for invalid options.
 var decompressor, _ = zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(8*MaxSize))
 
-// A columnReader reads what a columnWriter wrote. After a fault, columns have
-// any content.
+// A columnReader decodes the columns of a block, in the order in which a columnWriter wrote them. A column has one byte for
+// each message or packet. Its mode comes from the script, and its bytes from the script, the pool or the coded section.
+//
+// The input is untrusted, so each size is checked before memory is allocated. After an error, the columns have any content,
+// and the Decoder discards them.
 type columnReader struct {
-	fault
+	firstError
 	script, pool, coded input
 
 	huffman  huff0.Scratch
@@ -39,8 +42,8 @@ func (r *columnReader) open(in input, h header) {
 		}
 		r.sections[i] = buf[:copy(buf, section)]
 	}
-	r.script = input{r.sections[0], &r.fault}
-	r.pool = input{r.sections[1], &r.fault}
+	r.script = input{r.sections[0], &r.firstError}
+	r.pool = input{r.sections[1], &r.firstError}
 	r.coded = in
 }
 
@@ -51,7 +54,7 @@ func (r *columnReader) close() {
 	}
 }
 
-// numbers fills values.
+// numbers fills values from one column for each of their bytes, the highest first.
 func (r *columnReader) numbers(values []uint64) {
 	clear(values)
 	r.digits = resized(r.digits, 2*len(values))
@@ -69,6 +72,7 @@ func (r *columnReader) numbers(values []uint64) {
 	}
 }
 
+// splitColumn fills a column that was stored in two parts: the rows in which by is 0, and then the others.
 func (r *columnReader) splitColumn(column, by []byte) {
 	r.scratch = resized(r.scratch, len(column))
 	sorted, zeros := r.scratch, bytes.Count(by, []byte{0})
@@ -82,7 +86,7 @@ func (r *columnReader) splitColumn(column, by []byte) {
 	}
 }
 
-// column fills a column.
+// column reads the mode of the next column, and fills it.
 func (r *columnReader) column(column []byte) {
 	if len(column) == 0 || r.err != nil {
 		return

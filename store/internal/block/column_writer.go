@@ -11,6 +11,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
+// This file is the last stage of compression. It gets columns: one byte for each message or packet, usually the difference to
+// a prediction. Most columns are constant or nearly all 0, and a few are random, so each gets the cheapest of several modes.
+
 // The ways to store a column.
 const (
 	modeZero     = iota // all bytes are 0
@@ -105,8 +108,8 @@ func (w *columnWriter) numbers(values []uint64) {
 	}
 }
 
-// splitColumn writes two columns: the bytes of the rows in which by is 0, and
-// then the others.
+// splitColumn writes two columns: the bytes of the rows in which by is 0, and then the others. The parts often differ much.
+// For example, the low byte of a number is small if its high byte is 0, and random otherwise.
 func (w *columnWriter) splitColumn(column, by []byte) {
 	w.scratch = resized(w.scratch, len(column))
 	sorted, zeros := w.scratch, bytes.Count(by, []byte{0})
@@ -126,7 +129,7 @@ type splitter struct{ zero, other int }
 // next returns the position of a row. It has no branch, because the processor
 // cannot predict the values of the splitting column.
 func (s splitter) next(by byte) (int, splitter) {
-	isOther := (int(by) + 0xFF) >> 8
+	isOther := (int(by) + 0xFF) >> 8 // 1 unless by is 0
 	return s.zero + (s.other-s.zero)*isOther, splitter{s.zero + 1 - isOther, s.other + isOther}
 }
 

@@ -11,6 +11,14 @@
 // nothing, the whole block is stored as rows. A message of CME is a whole packet, so it
 // is first cut into parts, which then take the place of the messages (parts.go).
 //
+// For example, the time and the price of three orders are stored as these differences:
+//
+//	            as sent                      stored
+//	type  time  instrument  price      time  price
+//	A     1000  X           500        1000  500
+//	A     1002  Y           71         +2    71
+//	A     1003  X           501        +1    +1
+//
 // Read plan.go first, then messages.go, packets.go, headers.go and column_writer.go.
 //
 // A block needs neither the plan nor another block, so damage stays within it. It has no

@@ -2,6 +2,10 @@ package block
 
 import "math"
 
+// This file estimates how small a column of bytes would become, without compressing it. Learn compares thousands of ways to
+// predict a column, and the writer skips columns that are random. The estimate is Shannon's entropy: n bytes whose values have
+// the counts c need n·log₂(n) - Σ c·log₂(c) bits.
+
 // A histogram counts how often each byte value occurs.
 type histogram [256]uint32
 
@@ -40,6 +44,7 @@ func nLogN(n uint32) uint32 {
 
 func computeNLogN(n uint32) uint32 { return uint32(math.Round(float64(n) * math.Log2(float64(n)))) }
 
+// smallNLogN saves the logarithm for the most frequent counts.
 var smallNLogN = func() (table [1024]uint32) {
 	for n := 1; n < len(table); n++ {
 		table[n] = computeNLogN(uint32(n))

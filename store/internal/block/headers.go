@@ -2,6 +2,10 @@ package block
 
 import "github.com/moldtape/moldtape/moldcast"
 
+// This file stores the fields of a venue's packet header that a replay needs: the send time, the stream offset and the flags.
+// MoldUDP64 has none, but feeds such as IEX do. Each field is predicted from the previous header, and only the error is
+// stored, which is usually 0 or small.
+
 // The numbers that describe the header of a packet.
 const (
 	fieldSent   = iota // its send time, minus the predicted one
@@ -20,15 +24,16 @@ type headerWriter struct {
 	fields      [headerFields][]uint64
 }
 
-// following predicts the header after that of p. A feed that has no offsets stays at 0.
-func following(p *moldcast.Piece) moldcast.Header {
+// predictNextHeader predicts the header after that of p. A feed that has no offsets stays at 0.
+func predictNextHeader(p *moldcast.Piece) moldcast.Header {
 	if p.Header.Offset == 0 {
 		return p.Header
 	}
 	return p.Header.After(len(p.Msgs.Framed()))
 }
 
-// add returns the ns since the previous send time.
+// add collects the header of p. The argument byClock is the elapsed time according to the timestamp in its messages. It
+// returns the ns since the previous send time.
 func (w *headerWriter) add(p *moldcast.Piece, byClock int64) int64 {
 	h := p.Header
 	if len(w.steps) == 0 {
@@ -38,7 +43,7 @@ func (w *headerWriter) add(p *moldcast.Piece, byClock int64) int64 {
 	w.steps = append(w.steps, step{elapsed, byClock})
 	f[fieldOffset] = append(f[fieldOffset], zigzag(int64(h.Offset-w.last.Offset)))
 	f[fieldFlags] = append(f[fieldFlags], uint64(h.Flags^w.last.Flags))
-	w.last = following(p)
+	w.last = predictNextHeader(p)
 	return elapsed
 }
 
@@ -49,6 +54,8 @@ func (w *headerWriter) reset() {
 	}
 }
 
+// write stores the first header, and a list of numbers for each field. With useClock, the timestamps in the messages predict
+// the send times.
 func (w *headerWriter) write(out *columnWriter, useClock bool) {
 	if len(w.steps) == 0 {
 		return
@@ -77,6 +84,7 @@ type headerReader struct {
 	fields [headerFields][]uint64
 }
 
+// open reads the numbers of all headers. The origins of the packets say how many there are.
 func (r *headerReader) open(in *columnReader, origins []uint64) {
 	count := 0
 	for _, origin := range origins {
@@ -102,6 +110,6 @@ func (r *headerReader) next(p *moldcast.Piece, byClock int64) int64 {
 		Offset: r.last.Offset + uint64(unzigzag(f[fieldOffset][i])),
 		Flags:  r.last.Flags ^ uint32(f[fieldFlags][i]),
 	}
-	r.last, r.row = following(p), i+1
+	r.last, r.row = predictNextHeader(p), i+1
 	return elapsed
 }

@@ -146,8 +146,8 @@ func TestHostileSizes(t *testing.T) {
 // The stream is valid FSE for two bytes, with a table of 2^15 entries.
 func TestHostileCodeTable(t *testing.T) {
 	var r columnReader
-	r.script = input{[]byte{modeFSE}, &r.fault}
-	r.coded = input{[]byte{8, 0x0a, 0x5e, 0xfe, 0xff, 0xdc, 0x9b, 0x3c, 0x4a}, &r.fault}
+	r.script = input{[]byte{modeFSE}, &r.firstError}
+	r.coded = input{[]byte{8, 0x0a, 0x5e, 0xfe, 0xff, 0xdc, 0x9b, 0x3c, 0x4a}, &r.firstError}
 	if r.column(make([]byte, 2)); r.err == nil {
 		t.Error("the decoder builds a large table for a tiny column")
 	}

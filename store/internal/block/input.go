@@ -5,11 +5,14 @@ import (
 	"fmt"
 )
 
-// fault keeps the first error in a block. Later reads return values within their
-// limits, so the decoder checks the error only between its steps.
-type fault struct{ err error }
+// This file reads the fields of a compressed block. The bytes may be damaged or hostile, so no read may panic, and each number
+// that becomes a size or an index is checked against a limit.
 
-func (f *fault) fail(format string, args ...any) {
+// firstError keeps the first error in a block. Later reads return values within their
+// limits, so the decoder checks the error only between its steps.
+type firstError struct{ err error }
+
+func (f *firstError) fail(format string, args ...any) {
 	if f.err == nil {
 		f.err = fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, args...))
 	}
@@ -18,7 +21,7 @@ func (f *fault) fail(format string, args ...any) {
 // input reads fields from untrusted bytes.
 type input struct {
 	rest []byte
-	*fault
+	*firstError
 }
 
 // take returns the next n bytes, or nil if there are fewer.

@@ -9,6 +9,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file chooses how the messages of a feed are predicted, from a sample and without knowing their types. Messages with the
+// same length and first byte form a shape, and each byte of a shape is stored as a column. Learn decides, in this order:
+//
+//  1. which shapes are frequent enough to get columns;
+//  2. which bytes of each shape are its key, usually the instrument (learn_keys.go);
+//  3. for each column, the reference (the earlier message that predicts it best), and whether another column should split it.
+//
+// The choices differ for each group: the messages of a shape whose key is new, known, or the same as before.
+
 // SampleBlocks is the number of blocks that make a good sample for [Learn].
 const SampleBlocks = 16
 
@@ -173,12 +182,11 @@ func bestReference(excerpts []excerpt, offset int) (best reference, least int) {
 	return best, least
 }
 
-// An excerpt has some members of one group in one block. Its estimates are for
-// the whole group.
+// An excerpt is a sample of the messages of one group in one block. Its estimates are scaled to the whole group.
 type excerpt struct {
 	buf     []byte
 	members []member
-	height  int // of the group
+	height  int // the number of messages in the whole group
 }
 
 func newExcerpt(block *tape, members []member, limit int) excerpt {
@@ -190,6 +198,7 @@ func (e *excerpt) difference(row, offset int, r reference) byte {
 	return e.buf[int(m.body)+offset] - e.buf[int(m.links[r])+offset]
 }
 
+// columnBits estimates the size of the column at an offset, if r predicts it.
 func (e *excerpt) columnBits(offset int, r reference) int {
 	var h histogram
 	for row := range e.members {
@@ -201,6 +210,8 @@ func (e *excerpt) columnBits(offset int, r reference) int {
 	return min(e.bits(&h), 8*e.height)
 }
 
+// splitBits estimates the size of the column at an offset, if it is stored in two parts: the rows in which the column by is 0,
+// and the others.
 func (e *excerpt) splitBits(rules []rule, offset, by int) int {
 	var parts [2]histogram
 	for row := range e.members {

@@ -2,6 +2,13 @@ package block
 
 import "slices"
 
+// This file finds the key of each shape (the messages with one length and first byte). The key is the field that says what a
+// message is about, usually the instrument. It matters because a price is close to the last price of the same instrument, and
+// not to that in the previous message.
+//
+// The codec knows no message types, and cannot afford a full estimate for each offset. So a cheap score selects a few
+// candidates, and only their compressed sizes are estimated.
+
 const (
 	// Keys and clocks are searched in the first searchWidth bytes of a message.
 	searchWidth = 48
@@ -12,9 +19,8 @@ const (
 	keyMembers  = 128  // messages of a group that an estimate reads
 )
 
-// nominations is the number of keys of each width that a shape proposes. The first
-// shape has the most bytes.
-var nominations = [keyShapes]int{5, 1, 1, 1, 1, 1}
+// candidatesPerShape is the number of keys of each width that a shape proposes. The first shape has the most bytes.
+var candidatesPerShape = [keyShapes]int{5, 1, 1, 1, 1, 1}
 
 // keySearch estimates the size of some blocks with different keys.
 type keySearch struct {
@@ -23,8 +29,8 @@ type keySearch struct {
 	sorter *sorter
 }
 
-// A trial is a key with the estimated bits that it leads to.
-type trial struct {
+// A keyEstimate is a key with the estimated bits that it leads to.
+type keyEstimate struct {
 	key     key
 	total   int
 	byShape [keyShapes]int
@@ -38,17 +44,17 @@ func chooseKeys(shapes []shapePlan, sample []tape, sorter *sorter, interrupted f
 	for b := range s.blocks {
 		s.blocks[b].count = min(s.blocks[b].count, keyMessages)
 	}
-	trials, err := s.tryKeys(s.candidates(), interrupted)
+	estimates, err := s.tryKeys(s.candidates(), interrupted)
 	if err != nil {
 		return err
 	}
-	common := slices.MinFunc(trials, func(a, b trial) int { return a.total - b.total }).key
+	common := slices.MinFunc(estimates, func(a, b keyEstimate) int { return a.total - b.total }).key
 	setKeys(shapes, common)
 	markRarelySame(shapes, s.blocks, sorter)
 
 	least := s.measure().total
 	for i := range s.shapes {
-		own := slices.MinFunc(trials, func(a, b trial) int { return a.byShape[i] - b.byShape[i] }).key
+		own := slices.MinFunc(estimates, func(a, b keyEstimate) int { return a.byShape[i] - b.byShape[i] }).key
 		if own == common {
 			continue
 		}
@@ -75,7 +81,7 @@ func (s *keySearch) candidates() []key {
 			e, end := excerpt{buf: s.blocks[b].buf, members: s.sorter.groups[i][keySame]}, min(p.width(), searchWidth)
 			for w, width := range widths {
 				for offset := 0; offset+width <= end; offset++ {
-					scores[i][w][offset] += e.promise(key{offset, width}, end)
+					scores[i][w][offset] += e.estimateGain(key{offset, width}, end)
 				}
 			}
 		}
@@ -86,7 +92,7 @@ func (s *keySearch) candidates() []key {
 			// Keys with equal scores usually differ only in constant bytes.
 			ranking := slices.Compact(slices.Sorted(slices.Values(byOffset[:])))
 			slices.Reverse(ranking)
-			for _, score := range ranking[:min(len(ranking), nominations[i])] {
+			for _, score := range ranking[:min(len(ranking), candidatesPerShape[i])] {
 				k := key{slices.Index(byOffset[:], score), widths[w]}
 				if score > ranking[0]/2 && score > 0 && !slices.Contains(keys, k) {
 					keys = append(keys, k)
@@ -97,10 +103,10 @@ func (s *keySearch) candidates() []key {
 	return keys
 }
 
-// promise estimates the gain of a key. It counts the bytes that match the last member
+// estimateGain estimates the gain of a key. It counts the bytes that match the last member
 // with that key, minus those that match the previous member. It reads only the
 // first end bytes of some members.
-func (e *excerpt) promise(k key, end int) (score int) {
+func (e *excerpt) estimateGain(k key, end int) (score int) {
 	const slotBits, every = 12, 8
 	var lastOf [1 << slotBits]uint32
 	var gains [searchWidth]int
@@ -124,7 +130,7 @@ func (e *excerpt) promise(k key, end int) (score int) {
 }
 
 // tryKeys gives each key in turn to all shapes.
-func (s *keySearch) tryKeys(keys []key, interrupted func() error) (trials []trial, err error) {
+func (s *keySearch) tryKeys(keys []key, interrupted func() error) (estimates []keyEstimate, err error) {
 	for _, k := range keys {
 		if err := interrupted(); err != nil {
 			return nil, err
@@ -132,9 +138,9 @@ func (s *keySearch) tryKeys(keys []key, interrupted func() error) (trials []tria
 		setKeys(s.shapes, k)
 		t := s.measure()
 		t.key = k
-		trials = append(trials, t)
+		estimates = append(estimates, t)
 	}
-	return trials, nil
+	return estimates, nil
 }
 
 // setKeys gives k to all shapes that are wide enough, and the empty key to the others.
@@ -163,9 +169,9 @@ func markRarelySame(shapes []shapePlan, blocks []tape, s *sorter) {
 }
 
 // measure estimates the size of the blocks with the current keys.
-func (s *keySearch) measure() (t trial) {
+func (s *keySearch) measure() (t keyEstimate) {
 	for b := range s.blocks {
-		for i, size := range s.estimate(b) {
+		for i, size := range s.estimateBlock(b) {
 			t.byShape[i] += size
 			t.total += size
 		}
@@ -173,8 +179,8 @@ func (s *keySearch) measure() (t trial) {
 	return t
 }
 
-// estimate returns the bits of each shape in block b.
-func (s *keySearch) estimate(b int) (sizes [keyShapes]int) {
+// estimateBlock returns the bits of each shape in block b.
+func (s *keySearch) estimateBlock(b int) (sizes [keyShapes]int) {
 	s.sorter.sort(&s.blocks[b], s.shapes)
 	for i, p := range s.shapes {
 		var states histogram

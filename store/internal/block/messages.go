@@ -6,6 +6,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file writes and reads the messages of a block, in these steps:
+//
+//  1. The sorter puts each message into a group, by its shape (length and first byte) and by whether its key is new. A message
+//     of a rare shape remains a row, and is stored as it is.
+//  2. From each byte, the byte of an earlier message is subtracted, as the rules of the Plan say.
+//  3. The differences of a group are transposed, and stored as one column for each offset.
+//
+// The block includes the shapes and the rules, so the Decoder reverses these steps without the Plan.
+
 // writeMessages writes the shapes, the group of each message, the rows,
 // and the columns of each group.
 func (b *Builder) writeMessages(t *tape, shapes []shapePlan) {
@@ -39,6 +48,7 @@ func (b *Builder) writeKeys(members []member) {
 	b.out.numbers(b.keys)
 }
 
+// writeBodies writes the rules of one group, and then a column of differences for each byte of its shape.
 func (b *Builder) writeBodies(t *tape, members []member, rules []rule) {
 	w, m := &b.out, &b.matrix
 	predictors := appendPredictors(nil, rules)
@@ -130,6 +140,7 @@ func (d *Decoder) readShapes() int {
 	return shapes
 }
 
+// readGroup reads the keys, the rules and the columns of one group, and turns the columns into rows of differences.
 func (d *Decoder) readGroup(g *groupReader) {
 	r, m := &d.in, &d.matrix
 	if g.state == keyKnown {

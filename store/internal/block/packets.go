@@ -7,6 +7,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file stores how the messages of a block were divided into packets, and when and on which line each packet arrived. A
+// replay needs that to send the same packets at the same pace.
+//
+// Each packet becomes five numbers, which are usually 0 or small. Its time is the most costly one, so it is predicted: from
+// the timestamp in its last message (the clock), or from the send time in the venue's header.
+
 // The numbers that describe a packet.
 const (
 	fieldGap    = iota // its first sequence, minus the end of the previous packet
@@ -20,8 +26,8 @@ const (
 // packetWriter collects everything about packets except their messages.
 type packetWriter struct {
 	clock       clock
-	reading     uint32
-	first, next moldcast.Seq
+	reading     uint32         // of the clock, in the last packet
+	first, next moldcast.Seq   // the bounds of the messages so far
 	start, time moldcast.Stamp // of the first and the last packet
 	steps       []step         // predicted by the clock
 	fields      [packetFields][]uint64
@@ -71,10 +77,11 @@ const microsecond = 1000
 
 // The options of a block's times.
 const (
-	optionCoarse = 1 << iota
-	optionBySent
+	optionCoarse = 1 << iota // all steps are whole microseconds, and are stored in that unit
+	optionBySent             // the send times predict the times of the packets that have a header
 )
 
+// write chooses the prediction of the times that saves the most bits, and stores the numbers of all packets.
 func (w *packetWriter) write(out *columnWriter) {
 	coarse := !slices.ContainsFunc(w.steps, func(s step) bool { return s.actual%microsecond != 0 })
 	// The clock of the plan does not suit times that were interpolated during a long repair.
@@ -163,7 +170,7 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 	}
 }
 
-// zigzag maps 0, -1, 1, -2, … to 0, 1, 2, 3, …
+// zigzag maps 0, -1, 1, -2, … to 0, 1, 2, 3, …, so that a small negative number has few bits too.
 func zigzag(n int64) uint64   { return uint64(n<<1 ^ n>>63) }
 func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 

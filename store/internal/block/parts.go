@@ -6,9 +6,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A stored message of CME is a whole packet. It begins with a counter and has any number of
-// SBE messages, each with any number of entries. So it has no useful shape, but its parts
-// have. The decoder only joins parts, so a wrong guess about SBE costs space and nothing else.
+// This file makes the messages of CME fit the codec, which gains only on messages of the same length and type (a shape).
+//
+// A stored message of CME is a whole packet. It begins with a counter and has any number of SBE messages, each with any number
+// of entries. So it has no useful shape, but its parts have, and they are compressed in its place:
+//
+//	| packet header | SBE header, time, root block | entry | entry | SBE header, time, root block | entry |
+//	  rolePacket      roleTimed                      roleEntry       roleTimed                      roleEntry
+//
+// The decoder only joins parts (parts_reader.go), so a wrong guess about SBE costs space and nothing else.
 
 var le = binary.LittleEndian
 
@@ -83,8 +89,8 @@ func sampleOfParts(sample [][]moldcast.Piece) (parts [][]moldcast.Piece) {
 	return parts
 }
 
-// A cutter divides messages into parts. It stores sequences and times as differences, with the highest
-// byte first. That byte then splits the column of the next one.
+// A cutter divides messages into parts. It stores sequences and times as differences, with the highest byte first, because a
+// column can be split only by an earlier one.
 type cutter struct {
 	parts    tape
 	framed   []byte // the parts of one message

@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file decodes a block of CME packets. The encoder has cut each packet into parts, such as its header and its entries,
+// because only those resemble each other (parts.go). Here they are decoded like messages, and then joined again.
+
 // readParts is readMessages for a block of formatParts.
 func (d *Decoder) readParts(h header, buf []byte) []byte {
 	var parts header
@@ -30,7 +33,8 @@ func (d *Decoder) readParts(h header, buf []byte) []byte {
 	return j.framed
 }
 
-// A joiner is the inverse of a cutter.
+// A joiner is the inverse of a cutter. It appends the parts to each other, and turns the stored differences back into
+// sequences and times.
 type joiner struct {
 	framed   []byte
 	count    int

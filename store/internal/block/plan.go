@@ -2,8 +2,11 @@ package block
 
 import "github.com/moldtape/moldtape/moldcast"
 
-// A Plan says how the messages of a feed are best predicted. [Learn] makes one.
-// The zero Plan stores all messages as rows.
+// A Plan says how the messages of a feed are best predicted. A block stores only the differences to these predictions, so a
+// good plan makes it small, and a bad one is still correct. [Learn] makes one for each segment.
+//
+// For each frequent shape of message, the Plan names a key, and has a rule for each byte. Those bytes are stored in columns.
+// The messages of other shapes are stored whole, as rows. The zero Plan stores all messages as rows.
 type Plan struct {
 	shapes  []shapePlan
 	clock   clock

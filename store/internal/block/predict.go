@@ -7,6 +7,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file predicts each byte of a message from the byte at the same offset in an earlier message, its reference. The encoder
+// stores the difference, which is mostly 0, and the decoder adds it back. A message has four references: the previous message,
+// and the last one with its shape (length and type), with its key (the instrument), and with both.
+//
+// This is the inner loop of the codec, so it handles eight bytes at once, and has no branch for each byte.
+
+// padding is the room before and after the messages of a tape. It lets a whole window be read at any body.
 const padding = maxLength + wordSize
 
 // A tape holds the messages of a block, framed as on the wire:

@@ -17,7 +17,12 @@ type member struct {
 	links links
 }
 
-// A sorter distributes the messages of a block to groups.
+// A sorter is the first step of compressing a block: it distributes the messages to groups, which are then stored column by
+// column. The messages of a group have the same shape (length and first byte), and their key (usually the instrument) has the
+// same state: new, known, or as in the previous message. Such messages are predicted by the same rules.
+//
+// The sorter also links each message to the earlier ones that may predict it. A message whose shape the Plan lacks remains a
+// row.
 type sorter struct {
 	groups  [maxShapes][keyStates][]member
 	groupOf []byte // the group number of each message

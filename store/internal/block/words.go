@@ -2,6 +2,9 @@ package block
 
 import "encoding/binary"
 
+// This file has the byte arithmetic of the codec: it subtracts predictions from messages, and transposes the differences, so
+// that the bytes at one offset of all messages form a column.
+
 // The format is defined on single bytes. For speed, the code handles eight of
 // them at once in a word, with the first byte in the lowest bits.
 const (

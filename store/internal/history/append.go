@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file appends to a manifest or to the audit log. Each line has the hash of the line before it, and several processes may
+// append. So a writer keeps no state: it locks the file, finds the last whole line, and writes after that.
+
 // Line encodes an entry, without a newline. The argument prev is HashOf the line
 // before it, or "" for the first line.
 func Line(prev string, entry any) ([]byte, error) {
@@ -49,11 +52,12 @@ func edit(d disk.Dir, name string, change func(vfs.File) error) error {
 	return change(f)
 }
 
+// appendTo writes an entry after the last whole line of an open log.
 func appendTo(f vfs.File, d disk.Dir, name string, entry any) error {
 	last, err := readLastLine(f)
 	switch {
 	case err != nil:
-	case last.end == 0:
+	case last.end == 0: // The file may be new, so its name must become durable too.
 		err = d.SyncParents(name)
 	case last.hasLostNewline:
 		_, err = f.WriteAt([]byte{'\n'}, last.end-1)
@@ -106,7 +110,8 @@ type lastLine struct {
 	hasLostNewline bool
 }
 
-// readLastLine fails if one of the last lines declares a newer format.
+// readLastLine reads ever longer ends of the file, until it has a whole line. It fails if one of the lines that it has read
+// declares a newer format, to which this version must not append.
 func readLastLine(f vfs.File) (lastLine, error) {
 	info, err := f.Stat()
 	if err != nil {

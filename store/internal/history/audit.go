@@ -16,6 +16,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file has the entries of the audit log, the one file in which an archive records all that was done to it. The log is
+// also the inventory: it has the hash of each segment, so that a deleted or replaced file is noticed. Entries are never
+// changed. A later entry ends the effect of an earlier one, as a release ends a hold.
+
 // MaxReason is the longest reason in an audit entry, in bytes.
 const MaxReason = 4096
 
@@ -36,7 +40,7 @@ const (
 	AuditImport          AuditEvent = "import"          // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"       // a capture could not rule out a restart of the sender
 	AuditHours           AuditEvent = "hours"           // the trading hours of a channel have changed
-	AuditHoursCorrected  AuditEvent = "hours_corrected" // a person has changed those of a date
+	AuditHoursCorrected  AuditEvent = "hours_corrected" // a person has changed the trading hours of a date
 	AuditSchema          AuditEvent = "schema"          // a venue's description of its messages is stored
 	AuditStatement       AuditEvent = "statement"       // a statement was signed
 	AuditNewChain        AuditEvent = "new_chain"       // a person has given up the earlier statements
@@ -49,7 +53,7 @@ const (
 	AuditHoldDate    AuditEvent = "hold_date" // FirstDate of Channel is on hold, with the recordings that it gains later
 	AuditReleaseDate AuditEvent = "release_date"
 	AuditLimits      AuditEvent = "limits"      // a node applies these Limits from now on
-	AuditLimitsWait  AuditEvent = "limits_wait" // it lets them wait, because they would delete much
+	AuditLimitsWait  AuditEvent = "limits_wait" // a node delays these Limits, because they would delete much
 )
 
 // Limits are those of a node's retention. Zero means no limit.
@@ -75,7 +79,7 @@ const (
 	AuditCreated AuditEvent = "created" // the first line of a log; it has no file
 	AuditOpened  AuditEvent = "opened"  // the journal exists, and holds something of these recordings
 	AuditSealed  AuditEvent = "sealed"  // it has become these segments
-	AuditSkipped AuditEvent = "skipped" // no unnamed journal up to this one was created here
+	AuditSkipped AuditEvent = "skipped" // the numbers up to this one were not used here, unless the log names them
 )
 
 // These events say which segments have a copy in another place.
@@ -97,7 +101,8 @@ func (e AuditEvent) IsDecision() bool {
 	return e.ChangesHours() || slices.Contains([]AuditEvent{AuditHold, AuditRelease, AuditHoldDate, AuditReleaseDate, AuditLimits, AuditLimitsWait}, e)
 }
 
-// AuditEntry is one line of the audit log.
+// An AuditEntry is one line of the audit log. Its Event decides which of the other fields are set; cmd/manual/15-format.md
+// lists them.
 type AuditEntry struct {
 	Prev     string       `json:"prev,omitempty"` // SHA-256 of the line before, without its newline
 	Time     time.Time    `json:"time"`
@@ -122,19 +127,20 @@ type AuditEntry struct {
 	Schema    []byte          `json:"schema,omitempty"` // that file in gzip
 
 	From   moldcast.Stamp `json:"from,omitempty"`  // the beginning of a held date, for channels without hours
-	Until  moldcast.Stamp `json:"until,omitempty"` // that of the next date
+	Until  moldcast.Stamp `json:"until,omitempty"` // the beginning of the next date
 	Limits Limits         `json:"limits,omitzero"`
 
 	Log string `json:"-"` // in a bucket, the ID of the archive whose log has the entry
 
-	// Recordings must stay the last member; see WithoutRecordings.
+	// Recordings must stay the last member, because WithoutRecordings cuts the line there.
 	Recordings []Listed `json:"recordings,omitempty"`
 }
 
 // BeginsLog reports whether e is the first entry of an archive.
 func (e AuditEntry) BeginsLog() bool { return e.Event == AuditCreated }
 
-// BeginsSameLog recognizes an archive that has changed its ID, by its host and the nanosecond of its creation.
+// BeginsSameLog reports whether e and o are the first entry of one archive. It compares the host and the nanosecond of the
+// creation, so it also recognizes an archive that has changed its ID.
 func (e AuditEntry) BeginsSameLog(o AuditEntry) bool {
 	return e.BeginsLog() && e.Time.Equal(o.Time) && e.Node == o.Node
 }
@@ -145,14 +151,14 @@ func (e AuditEntry) RestoresLog() bool { return e.Event == AuditDamage && e.File
 // Settles reports whether e ends a fault. Its SHA256 is then the ID of that fault.
 func (e AuditEntry) Settles() bool { return e.Event == AuditAcknowledged || e.Event == AuditAccepted }
 
-// Hold says why nothing of a recording may be removed.
+// A Hold is a legal hold. It says why nothing of a recording may be removed.
 type Hold struct {
 	Reason string    `json:"reason"`
 	By     string    `json:"by,omitempty"`
 	Time   time.Time `json:"time"`
 }
 
-// BreaksOf returns the breaks of an audit log, which its entries may acknowledge.
+// BreaksOf returns the breaks of the audit log that c has read. It marks those that one of the entries has acknowledged.
 func (c *Chain) BreaksOf(entries []AuditEntry) []Break {
 	for _, e := range entries {
 		if e.Settles() {
@@ -193,9 +199,10 @@ func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int6
 	return nil
 }
 
-// A Follower reads the new lines of the audit log. The zero value has read none.
+// A Follower reads the lines that are appended to the audit log, so that a process reads a long log only once. The zero value
+// has read none.
 type Follower struct {
-	Shorten func(line []byte) []byte // see Chain
+	Shorten func(line []byte) []byte // as Chain.Shorten
 	chain   Chain
 }
 

@@ -1,9 +1,14 @@
-// Package history reads and appends the two kinds of hash-chained logs: the manifest
-// of each recording, and the audit log.
+// Package history reads and appends the two kinds of logs in an archive. Each recording has a manifest, which describes its
+// segments. The one audit log records every action and the hash of every segment.
 //
-// Each line is a JSON object. Its first member is the SHA-256 of the line before, which
-// shows removed lines. Its last member is its own CRC-32C, which shows the line that is
-// damaged. A chain cannot show that whole lines were removed from its end.
+// Both are evidence, so a change must show. Each line is a JSON object that is chained to the line before it:
+//
+//	{"prev":"","time":...,"crc":"1f0c33aa"}
+//	{"prev":"SHA-256 of line 1","time":...,"crc":"9b2e04d7"}
+//
+// The hash shows that a line was removed or replaced, and the line's own CRC-32C shows which line is damaged. A reader notes
+// such a Break and continues, so one bad line does not cost the others. A chain cannot show that whole lines were removed from
+// its end.
 package history
 
 import (
@@ -51,8 +56,8 @@ func Intact(line []byte) bool {
 	return n > 0 && string(line[n:]) == fmt.Sprintf(crcFormat, record.Checksum(line[:n]))
 }
 
-// wholeLine returns a line without its newline. The bytes after the last newline of a file are
-// an unfinished append, unless only the newline is damaged.
+// wholeLine returns a line without its newline. The bytes after the last newline of a file are an unfinished append, and no
+// whole line. The exception is an intact line with one more byte, which is its damaged newline.
 func wholeLine(b []byte) (line []byte, isWhole bool) {
 	line = b[:len(b)-1]
 	return line, b[len(line)] == '\n' || Intact(line)
@@ -61,24 +66,24 @@ func wholeLine(b []byte) (line []byte, isWhole bool) {
 // HashOf returns the SHA-256 of b in hexadecimal.
 func HashOf(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 
-// Chain is the position of a reader in the audit log or in a manifest. A copy continues
-// independently of the original.
+// A Chain is the state of a reader in the audit log or in a manifest: how far it has read, and which breaks it has found. The
+// zero value is at the beginning. A copy continues independently of the original.
 type Chain struct {
-	Start  int64 // of the last line that was read, which is the one that Follow visits
+	Start  int64 // the offset of the last line that was read; during a visit, that of the visited line
 	Offset int64 // after that line
 	Breaks []Break
 
 	// Newer is set while the line at Offset declares a newer format. No reader passes that line.
 	Newer error
 
-	// Shorten, if set, returns the part of an intact line that is decoded.
+	// Shorten, if set, returns the part of an intact line that is decoded. A reader uses it to skip long members.
 	Shorten func(line []byte) []byte
 
 	lines     int
 	prev      string // hash of the last line
-	isDamaged bool   // the last line is, so its written hash is unknown
+	isDamaged bool   // the last line is damaged, so the hash that the next line should have is unknown
 
-	lacksNewline bool // of the last line; that is no break, because the next Append mends it
+	lacksNewline bool // the last line's newline is damaged; that is no break, because the next Append replaces it
 }
 
 // Position describes the last line that a Chain has read.
@@ -98,7 +103,8 @@ func Read[E any](d disk.Dir, name string, c *Chain) (entries []E, err error) {
 	return entries, err
 }
 
-// Follow is Read for a long log. It holds only a part of the file in memory.
+// Follow visits the intact entries that were appended since the last call. Unlike Read, it holds only a part of the file in
+// memory.
 func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 	size, err := d.Size(name)
 	if err != nil || size == c.Offset {
@@ -127,7 +133,7 @@ func Parse[E any](data []byte, c *Chain) (entries []E) {
 }
 
 func visitLines[E any](log *io.SectionReader, c *Chain, visit func(E)) error {
-	c.Breaks = slices.Clip(c.Breaks)
+	c.Breaks = slices.Clip(c.Breaks) // A copy of the chain may share the array.
 	lines := Lines(log)
 	for lines.Scan() {
 		if len(c.Breaks) >= maxBreaks {

@@ -8,10 +8,13 @@ import (
 	"io"
 )
 
+// This file has the limits on the lines of a manifest or of the audit log. A line can have many megabytes, such as that of a
+// segment with very many holes. A damaged file may have no newline at all, and must not exhaust the memory of its reader.
+
 // MaxLine bounds a line with its newline, for the writer and the reader.
 const MaxLine = 256 << 20
 
-// maxBreaks bounds the memory for a file that is no log.
+// maxBreaks bounds the list of damaged lines, in case the file is not a log at all.
 const maxBreaks = 10_000
 
 var (
@@ -19,9 +22,9 @@ var (
 	errManyBreaks = errors.New("too many lines are damaged; rebuild the archive from a backup with `moldtape restore`")
 )
 
-// padded returns the members of a line as version 1.0 can read them. That version refuses any
-// beginning and end of a line that has 4 MiB, and fewer than one quote in 100 bytes. So a long
-// line gets enough empty strings at both ends, which adds 3 percent.
+// padded returns the members of a line in a form that version 1.0 can read. That version refuses the beginning or the end of a
+// line if it has 4 MiB and fewer than one quote in 100 bytes. So a long line gets lists of empty strings at both ends, which
+// mean nothing and add 3 percent.
 func padded(members []byte) []byte {
 	const longLine, bytesPerString = 4<<20 - 1024, 190
 	if len(members) < longLine {

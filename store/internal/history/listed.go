@@ -9,13 +9,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Listed is a recording in an entry about a journal. After the seal it describes a segment.
+// Listed is one recording in an entry of the audit log. One journal holds many recordings, so the entries about its opening,
+// its seal and the upload of its segments each have a list.
+//
+// From the seal on, it sums up the recording's segment. The hash shows whether that file was replaced. The bounds still show
+// which messages are missing if both the file and its line in the manifest are lost.
 type Listed struct {
-	Session     string            `json:"session"`
-	Number      uint64            `json:"number,omitempty"` // only for AuditUploaded
+	Session     string            `json:"session"`          // the name of the recording
+	Number      uint64            `json:"number,omitempty"` // of the segment; only for AuditUploaded
 	SHA256      string            `json:"sha256,omitempty"`
 	Bounds      ledger.TimedRange `json:"bounds,omitzero"`
-	Unsequenced uint64            `json:"unsequenced,omitempty"`
+	Unsequenced uint64            `json:"unsequenced,omitempty"` // counts its packets without numbers
 }
 
 // ListedOf describes a segment.
@@ -23,7 +27,7 @@ func ListedOf(s *segment.Info) Listed {
 	return Listed{Session: s.Recording, SHA256: s.SHA256, Bounds: s.Bounds, Unsequenced: s.Controls.Unsequenced}
 }
 
-// Lost returns what l says about a segment whose seal is lost.
+// Lost returns a stand-in for the description of a segment whose own description is lost.
 func (l Listed) Lost(number uint64, sealed time.Time) *segment.Info {
 	s := &segment.Info{SHA256: l.SHA256}
 	s.Recording = l.Session

@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file has the manifest of a recording: the log in its folder that lists its segments, with their uploads and removals,
+// and its hold and snapshots. A reader learns all about a recording from it without opening a segment.
+
 // Entry is one line of a manifest. One member besides Time is set.
 type Entry struct {
 	Time            time.Time     `json:"time"`
@@ -25,7 +28,7 @@ type Entry struct {
 	Released        bool          `json:"released,omitempty"`
 	Snapshot        *Snapshot     `json:"snapshot,omitempty"`
 	SnapshotRemoved moldcast.Seq  `json:"snapshot_removed,omitempty"`
-	Acknowledged    string        `json:"acknowledged,omitempty"` // identifies damage
+	Acknowledged    string        `json:"acknowledged,omitempty"` // the Break.ID of a line that a repair has dealt with
 	Uploaded        *Upload       `json:"uploaded,omitempty"`
 	Found           *Found        `json:"found,omitempty"`
 }
@@ -78,7 +81,8 @@ func ManifestBreaks(d disk.Dir, name string) ([]Break, error) {
 	return c.Breaks, err
 }
 
-// A Manifest is the sum of the lines of that file. It is never changed. The zero value has no lines.
+// A Manifest is the state that results from the lines of a manifest file. It is never changed, so readers share it without a
+// lock, and Continue returns a new one. The zero value has no lines.
 type Manifest struct {
 	Segments  map[uint64]*segment.Info // also the removed ones; a later line about a segment has another pointer
 	Removed   map[uint64]bool
@@ -102,6 +106,7 @@ func (m *Manifest) Continue(d disk.Dir, name string) (*Manifest, error) {
 	next.Removed = copyOf(m.Removed)
 	next.Uploads = copyOf(m.Uploads)
 	next.Snapshots = copyOf(m.Snapshots)
+	// A lossy feed has huge lists of holes. They are cut out of each line, and decoded afterwards as far as they are needed.
 	var cut []byte
 	holes := map[*segment.Info][]byte{}
 	next.chain.Shorten = func(line []byte) (rest []byte) {
@@ -183,12 +188,13 @@ func (m *Manifest) IsBroken() bool {
 // IsMended reports whether the file has damaged lines, and repairs have dealt with all of them.
 func (m *Manifest) IsMended() bool { return len(m.chain.Breaks) > 0 && !m.IsBroken() }
 
-// MayHaveLostLines reports whether the file has got a break, or has become shorter, since an earlier state.
+// MayHaveLostLines reports whether the file has gained a break, or has become shorter, since an earlier state.
 func (m *Manifest) MayHaveLostLines(earlier *Manifest) bool {
 	return len(m.chain.Breaks) != len(earlier.chain.Breaks) || m.chain.Offset < earlier.chain.Offset
 }
 
-// ChangesTo returns the lines that give m the state of another manifest, without findings. They cannot end a removal.
+// ChangesTo returns the lines that a restore appends to m to give it the state of another manifest. They clear the found
+// faults. No line can undo the removal of a segment.
 func (m *Manifest) ChangesTo(wanted *Manifest) (lines []Entry) {
 	for _, number := range slices.Sorted(maps.Keys(wanted.Segments)) {
 		s, upload := wanted.Segments[number], wanted.Uploads[number]

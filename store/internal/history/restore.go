@@ -12,6 +12,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file replaces damaged lines of a log with their bytes from a copy, such as a backup. The log cannot simply be replaced,
+// because it may have grown since the copy was made. The hash chain proves that the copied lines are the original ones:
+//
+//	log     | line 7 | damaged bytes   | line 10 |
+//	copy    | line 7 | line 8 | line 9 |
+//
+// Line 8 must have the hash of line 7, and line 10 that of line 9.
+
 // A Copy is a file that may hold the bytes of a log from Offset up to End.
 type Copy struct {
 	Name        string
@@ -40,27 +48,26 @@ func (r Restored) Entries() []AuditEntry {
 	return append(entries, AuditEntry{Event: AuditAcknowledged, File: disk.AuditFile, Reason: reason, SHA256: r.BreakID})
 }
 
-// A stretch is a run of damaged lines.
-type stretch struct {
+// damagedLines are consecutive damaged lines of a log, with their intact neighbors.
+type damagedLines struct {
 	at      int64
 	damaged []byte
 	mended  []byte // the same bytes, overwritten by the copies so far
-	before  string // hash of the intact line before it
-	last    string // hash of its last line
-	next    []byte // the intact line after it, or nil
+	before  string // the hash of the intact line before them
+	last    string // the hash of the last damaged line, as it is now
+	next    []byte // the intact line after them, or nil
 }
 
-// Restore replaces the damaged lines of a log. A disk keeps the offsets of what it damages,
-// so the lines lie at the same offsets in a copy. They count only if they close the chain.
-// The copies are not listed unless the log is damaged.
+// Restore replaces the damaged lines of a log. Damage on a disk does not move bytes, so the lines lie at the same offsets in a
+// copy. They are written only if they close the chain. Restore calls copies only if the log is damaged.
 func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err error) {
-	stretches, err := findDamage(d, name)
-	if len(stretches) == 0 {
+	parts, err := findDamage(d, name)
+	if len(parts) == 0 {
 		return nil, err
 	}
 	for _, c := range copies() {
-		var open []stretch
-		for _, s := range stretches {
+		var open []damagedLines
+		for _, s := range parts {
 			s.readFrom(c)
 			breakID, fits := s.check()
 			if !fits {
@@ -72,13 +79,14 @@ func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err
 			}
 			all = append(all, Restored{s.at, int64(len(s.mended)), c.Name, breakID})
 		}
-		stretches = open
+		parts = open
 	}
 	return all, nil
 }
 
-// findDamage also returns what seems to be an unfinished append, because a zeroed last sector looks the same.
-func findDamage(d disk.Dir, name string) (stretches []stretch, err error) {
+// findDamage returns the damaged parts of a log. That includes what seems to be an unfinished append, because a zeroed last
+// sector looks the same.
+func findDamage(d disk.Dir, name string) (parts []damagedLines, err error) {
 	size, err := d.Size(name)
 	if size == 0 {
 		return nil, err
@@ -88,7 +96,7 @@ func findDamage(d disk.Dir, name string) (stretches []stretch, err error) {
 		return nil, err
 	}
 	defer f.Close()
-	var s stretch
+	var s damagedLines
 	var intact []byte // the line before s
 	room := MaxLine
 	lines := Lines(io.NewSectionReader(f, 0, size))
@@ -100,28 +108,29 @@ func findDamage(d disk.Dir, name string) (stretches []stretch, err error) {
 			room -= len(lines.Bytes())
 			continue
 		}
-		stretches = s.addTo(stretches, intact, line)
+		parts = s.addTo(parts, intact, line)
 		intact = append(intact[:0], line...)
-		s = stretch{at: s.at + int64(len(s.damaged)+len(lines.Bytes()))}
+		s = damagedLines{at: s.at + int64(len(s.damaged)+len(lines.Bytes()))}
 	}
-	return s.addTo(stretches, intact, nil), lines.Err()
+	return s.addTo(parts, intact, nil), lines.Err()
 }
 
-// addTo adds s with its neighbours, of which one may be nil. Without both, the log of any archive would fit.
-func (s stretch) addTo(stretches []stretch, before, next []byte) []stretch {
+// addTo adds s to a list, with the intact lines before and after it. It needs at least one of those, because otherwise the log
+// of any archive would fit.
+func (s damagedLines) addTo(parts []damagedLines, before, next []byte) []damagedLines {
 	if s.damaged == nil || before == nil && next == nil {
-		return stretches
+		return parts
 	}
 	if before != nil {
 		s.before = HashOf(before)
 	}
 	s.next = slices.Clone(next)
 	s.mended = slices.Clone(s.damaged)
-	return append(stretches, s)
+	return append(parts, s)
 }
 
-// readFrom takes the bytes that a copy has. A copy that cannot be read is only of no use.
-func (s stretch) readFrom(c Copy) {
+// readFrom overwrites s.mended with the bytes that a copy has. It ignores errors, because check rejects wrong bytes.
+func (s damagedLines) readFrom(c Copy) {
 	from := max(s.at, c.Offset)
 	to := min(s.at+int64(len(s.mended)), c.End)
 	if from >= to {
@@ -135,8 +144,9 @@ func (s stretch) readFrom(c Copy) {
 	_, _ = f.ReadAt(s.mended[from-s.at:to-s.at], from-c.Offset)
 }
 
-// check reports whether the mended bytes are whole lines that link the neighbours.
-func (s stretch) check() (breakID string, fits bool) {
+// check reports whether the mended bytes are whole lines that link the neighbors. The next line may instead have the hash of
+// the damaged one, because it was appended later. check then returns the ID of the break that this leaves.
+func (s damagedLines) check() (breakID string, fits bool) {
 	c := Chain{prev: s.before}
 	Parse[struct{}](s.mended, &c)
 	if len(c.Breaks) > 0 || c.Offset != int64(len(s.mended)) {
@@ -150,7 +160,8 @@ func (s stretch) check() (breakID string, fits bool) {
 
 var errChanged = errors.New("the end of the log has changed meanwhile; run the repair again")
 
-func (s stretch) write(f vfs.File) error {
+// write stores the mended bytes, unless an append has overwritten the damaged ones meanwhile.
+func (s damagedLines) write(f vfs.File) error {
 	now, _ := io.ReadAll(io.NewSectionReader(f, s.at, int64(len(s.damaged))))
 	if !bytes.Equal(now, s.damaged) {
 		return errChanged

@@ -16,20 +16,27 @@ var (
 	ErrClosed   = errors.New("the archive or recording is closed")
 )
 
-// A Gate bounds the bytes that wait in memory for the journal, and knows why nothing is
-// accepted. It is safe for concurrent use.
+// A Gate decides whether a recording may accept another packet. Packets wait in memory until the writer has appended them to
+// the journal, so a slow disk would let that memory grow without bound. The Gate counts those bytes, and refuses packets
+//
+//   - while the bytes exceed a limit, with ErrBusy;
+//   - between Refuse(err) and Refuse(nil), such as while the disk is full;
+//   - for good after Fail.
+//
+// A capture must never wait for the disk, so it gets the error and records the loss. An import waits for room instead. A Gate
+// is safe for concurrent use, and Admit takes no lock unless it waits.
 type Gate struct {
 	limit atomic.Int64
-	waits bool // Admit waits for room
+	waits bool // Admit waits for room instead of returning ErrBusy
 	clock func() time.Time
 
-	waiting atomic.Int64
+	waiting atomic.Int64 // bytes that are appended and not written
 	refusal background.LastFailure
 	failed  chan struct{}
 
-	mu   sync.Mutex
-	room sync.Cond // waiting has fallen, or refusal has changed
-	err  error     // final
+	mu       sync.Mutex
+	room     sync.Cond // waiting has fallen, or refusal has changed
+	finalErr error     // set once, by Fail
 }
 
 // NewGate admits up to limit bytes. With waits set, Admit waits instead of returning ErrBusy.
@@ -84,18 +91,18 @@ func (g *Gate) Refusal() *background.Failure { return g.refusal.Load() }
 func (g *Gate) Refuse(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.err == nil {
+	if g.finalErr == nil {
 		g.refusal.Set(err, g.clock())
 		g.room.Broadcast()
 	}
 }
 
-// Fail is Refuse for good. Only the first call counts.
+// Fail makes Admit return err for good. Only the first call counts.
 func (g *Gate) Fail(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.err == nil {
-		g.err = err
+	if g.finalErr == nil {
+		g.finalErr = err
 		g.refusal.Set(err, g.clock())
 		g.room.Broadcast()
 		close(g.failed)
@@ -109,7 +116,7 @@ func (g *Gate) Failed() <-chan struct{} { return g.failed }
 func (g *Gate) Err() error {
 	select {
 	case <-g.failed:
-		return g.err
+		return g.finalErr
 	default:
 		return nil
 	}

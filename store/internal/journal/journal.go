@@ -1,12 +1,15 @@
-// Package journal writes and scans one journal: the file to which a process appends
-// all that it receives, on all channels. It consists of two slots of 128 KiB, and then
-// of records. Package record checks their checksums.
+// Package journal writes and scans one journal: the file to which a process appends all that it receives, on all channels. A
+// journal is fast to write and safe against crashes. Later it is sealed: rewritten as compressed segments, and deleted.
 //
-// A run is the part of a journal that belongs to one recording. The slots assign each
-// run to its recording, and say what the last sync covered. So a reader can distinguish
-// damage from an unfinished write. cmd/manual/15-format.md gives the bytes.
+//	| slot 0 | slot 1 | record | record | record | ... | record | unfinished write
+//	0        128 KiB  256 KiB                          ^ Slot.Length
 //
-// The writer holds the disk.Lock of its journal. A journal without a lock was left behind.
+// A run is the part of a journal that belongs to one recording. Each record names its run, and has a checksum (package
+// record). The two slots are the header of the file. They assign each run to its recording, and say how far the last sync has
+// reached. So a reader can tell damage, which lies below that length, from a write that a crash has interrupted.
+// cmd/manual/15-format.md gives the bytes.
+//
+// The writer holds the disk.Lock of its journal. A journal without a lock was left behind by a process that has stopped.
 package journal
 
 import (
@@ -31,7 +34,7 @@ type Journal struct {
 	Number uint64
 
 	dir     disk.Dir
-	claimed atomic.Bool
+	claimed atomic.Bool // the journal is finished, and this process holds its lock
 	lock    atomic.Pointer[disk.Lock]
 
 	mu     sync.Mutex // held while the slots are read
@@ -78,6 +81,7 @@ func (j *Journal) ReadHeader() (newErr error) {
 	return j.header.Err
 }
 
+// readHeader keeps the newest slot that it has ever read, even if both slots are damaged now.
 func (j *Journal) readHeader(f vfs.File) error {
 	h := &j.header
 	h.Growing = !j.claimed.Load() && j.dir.Claimed(j.Name())
@@ -103,7 +107,7 @@ func (j *Journal) readHeader(f vfs.File) error {
 	return nil
 }
 
-// Claim takes the lock of a journal that was left behind. It returns disk.ErrLocked if
+// Claim takes the lock of a journal that was left behind, so that this process may seal it. It returns disk.ErrLocked if
 // another process still writes or seals the journal, or has removed it.
 func (j *Journal) Claim() error {
 	j.mu.Lock()
@@ -132,8 +136,8 @@ func (j *Journal) Close() {
 	j.lock.Load().Release()
 }
 
-// Remove deletes a sealed journal durably. It calls removed as soon as the name is gone,
-// which must close the Journal. With gently, the space is freed as by disk.Shrink.
+// Remove deletes a sealed journal durably. As soon as the name is deleted, it calls removed, which must close the Journal.
+// With gently, it frees the space in small steps (disk.Shrink), so that other writes to the disk are not delayed.
 func (j *Journal) Remove(ctx context.Context, why disk.Reason, gently bool, removed func()) error {
 	var large vfs.File // keeps the space of the file after its name is removed
 	if gently {

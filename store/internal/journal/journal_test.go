@@ -22,7 +22,7 @@ var (
 	name = disk.JournalName(1)
 	day  = Must(moldcast.ParseSession("DAY1"))
 	runs = []journal.SlotRun{
-		{Ref: disk.Ref{Channel: "a", Session: day, Take: 1}, Stored: Between(2, 3), Messages: 4, First: 5, Durable: 6, HighWaterMark: 7, End: 8, Doubts: 10, Refused: 11},
+		{Ref: disk.Ref{Channel: "a", Session: day, Take: 1}, Stored: Between(2, 3), Messages: 4, Origin: 5, Durable: 6, AnnouncedNext: 7, End: 8, Doubts: 10, Refused: 11},
 		{Ref: disk.Ref{Channel: "bc", Session: day, Take: 2}, Unsequenced: 9},
 	}
 

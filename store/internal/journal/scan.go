@@ -13,8 +13,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// Check reports whether a journal may contain a record whose checksum is right, and
-// decodes its notes. A record that fails is of a later version, or of a faulty program.
+// Check reports whether a record with a right checksum is also valid in a journal, and decodes its notes. An invalid one was
+// written by a later version, or by a faulty program.
 func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:
@@ -29,22 +29,30 @@ func Check(r record.Record) (ledger.Notes, bool) {
 	return ledger.Notes{}, false
 }
 
-// A Scanner reads each record of a journal once, while the journal may still grow.
-// It belongs to one goroutine.
+// A Scanner reads each record of a journal once, while another process may still append to it.
+//
+// Its problem is what invalid bytes mean. The header says how much of the file was synced. Invalid bytes below that length are
+// damage, which the Scanner reports and skips. Above it, they are a write that is still in progress, or that a crash has
+// interrupted, and nothing durable is lost:
+//
+//	| record | damage | record | record | unfinished write | record? |
+//	                                    ^ Header.Length
+//
+// A Scanner belongs to one goroutine.
 type Scanner struct {
 	// Damage lists the synced bytes that are no valid records. Invalid bytes after the
 	// synced length are an unfinished write, and no damage.
 	Damage []record.Span
 
-	journal *Journal
-	scanned int64 // offset after the last record or damage
-	sectors disk.SectorReader
-	others  map[uint16][]record.Span // by run; see noteOther
+	journal      *Journal
+	scanned      int64 // offset after the last record or damage
+	sectors      disk.SectorReader
+	maybeUnknown map[uint16][]record.Span // by run, the records that EachUnknown must examine
 }
 
 // NewScanner begins at the first record.
 func NewScanner(j *Journal) *Scanner {
-	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}, others: map[uint16][]record.Span{}}
+	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}, maybeUnknown: map[uint16][]record.Span{}}
 }
 
 // CheckSectors fails if the disk could not read some sectors. It may still return them later,
@@ -68,15 +76,17 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 		hasRun := int(r.Run) < len(h.Runs)
 		followsUnfinished := at > max(s.scanned, h.Length)
 		if h.Growing && at >= h.Length && (followsUnfinished || !hasRun) {
-			return false // The next slot explains it.
+			return false // The writer is ahead of h. Continue here with its next header.
 		}
 		if followsUnfinished && s.hasUnwritten(max(s.scanned, h.Length), at) {
-			return false // No sync has covered the rest, and the lost part may have held a doubt about it.
+			// A power failure has lost a part of this write. No sync has covered the records after it, and the lost part may
+			// have held a doubt about them, so they are ignored.
+			return false
 		}
 		if hasRun {
-			s.skipTo(min(at, h.Length))
+			s.markDamagedUpTo(min(at, h.Length))
 			s.scanned = at + r.Size()
-			s.noteOther(at, r)
+			s.noteMaybeUnknown(at, r)
 			visitErr = visit(at, r)
 		}
 		return visitErr == nil
@@ -84,7 +94,7 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 	if err := cmp.Or(visitErr, err); err != nil {
 		return err
 	}
-	s.skipTo(h.Length)
+	s.markDamagedUpTo(h.Length)
 	return nil
 }
 
@@ -114,15 +124,16 @@ func (s *Scanner) fileSize() (size int64, err error) {
 	return size, err
 }
 
-// skipTo notes the bytes between the last record and end as damaged.
-func (s *Scanner) skipTo(end int64) {
+// markDamagedUpTo notes the bytes between the last record and end as damaged, if there are any.
+func (s *Scanner) markDamagedUpTo(end int64) {
 	if s.scanned < end {
 		s.Damage = append(s.Damage, record.Span{At: s.scanned, End: end})
 		s.scanned = end
 	}
 }
 
-// Count counts what a slot counts for a run.
+// A Count has the two totals that the header stores for each run. A reader counts the intact records in the same way, and the
+// difference is what damage has destroyed.
 type Count struct {
 	Messages    uint64
 	Unsequenced uint64 // packets that are stored, or recorded as refused

@@ -25,16 +25,20 @@ const (
 	hasUnsequenced = 1 << 7 // set in the length of the channel name
 )
 
-// A Slot says what the last finished sync of a journal covered. A journal has
-// two slots. The writer never changes the one that was synced last.
+// A Slot is the header of a journal. It says what the last finished sync has covered, and lists the runs: the parts of the
+// journal that belong to one recording each.
+//
+// The header changes after every sync, and a crash could tear that write. So a journal has two slots, and the writer never
+// overwrites the one that was synced last. A reader uses the intact slot with the higher serial.
 type Slot struct {
 	Magic  record.Magic
 	serial uint64 // the slot with the higher serial is newer
-	Length int64  // of the file
+	Length int64  // the synced bytes of the file
 	Runs   []SlotRun
 }
 
-// SlotRun assigns a run to its recording.
+// A SlotRun assigns a run to its recording. It also repeats the most important facts of that recording. If records are
+// damaged, or a full disk has kept them from being written, these facts still show what is lost.
 type SlotRun struct {
 	Ref      disk.Ref
 	Stored   moldcast.Range // bounds of the synced messages of the run
@@ -42,8 +46,9 @@ type SlotRun struct {
 
 	Unsequenced uint64 // packets of the run that are synced, or recorded as refused
 
-	First, Durable, HighWaterMark, End moldcast.Seq // of the recording
-	Doubts                             uint64       // of the recording, without the proved ones
+	// These describe the whole recording. They have the meanings of ledger.Ledger, where Durable is FirstUnsettled.
+	Origin, Durable, AnnouncedNext, End moldcast.Seq
+	Doubts                              uint64 // counts those that are not proved
 
 	// Refused is 0 unless the disk is full. It is then one past the highest message that
 	// the recording knows, and the entry also counts what no record holds.
@@ -54,24 +59,25 @@ type SlotRun struct {
 func (r *SlotRun) numbers() [9]*moldcast.Seq {
 	return [...]*moldcast.Seq{
 		&r.Stored.First, &r.Stored.Next, (*moldcast.Seq)(&r.Messages),
-		&r.First, &r.Durable, &r.HighWaterMark, &r.End, (*moldcast.Seq)(&r.Doubts), &r.Refused,
+		&r.Origin, &r.Durable, &r.AnnouncedNext, &r.End, (*moldcast.Seq)(&r.Doubts), &r.Refused,
 	}
 }
 
-// Restore adds to a ledger what the entry knows, because records are damaged or unwritten.
-// The flag isNewer says that the entry is newer than the last intact record of facts.
+// Restore adds the facts of the entry to a ledger, for a run whose records are damaged or unwritten. The flag isNewer says
+// that the entry is newer than the last intact record of facts.
 func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
-	l.Merge(ledger.Facts{WantedFrom: r.First, AnnouncedNext: max(r.HighWaterMark, r.Refused), End: r.End, Refused: r.Refused})
-	if !isNewer || r.First == 0 { // The entry of a new run has no bounds yet.
+	l.Merge(ledger.Facts{WantedFrom: r.Origin, AnnouncedNext: max(r.AnnouncedNext, r.Refused), End: r.End, Refused: r.Refused})
+	if !isNewer || r.Origin == 0 { // The entry of a new run has no bounds yet.
 		return
 	}
-	// An end hides what is missing after it.
+	// An End of Session hides what is missing after it, so its withdrawal must not get lost.
 	if endWasWithdrawn := r.End < l.End; endWasWithdrawn {
 		l.End = r.End
 		l.Revision++ // Otherwise an earlier copy would bring the end back.
 	}
+	// The record of a doubt is lost. Its place is unknown, so the whole recording is in doubt.
 	if r.Doubts > l.Doubts.Unproved() {
-		all := moldcast.Range{First: r.First, Next: max(l.HighWaterMark(), r.Stored.Next, r.First+1)}
+		all := moldcast.Range{First: r.Origin, Next: max(l.HighWaterMark(), r.Stored.Next, r.Origin+1)}
 		l.Doubts = l.Doubts.With(moldcast.Doubt{Reason: moldcast.Several, Range: all})
 	}
 }
@@ -105,8 +111,8 @@ func (s Slot) encode(scratch []byte) []byte {
 	return b
 }
 
-// decodeSlot omits the runs unless the serial is above known. A reader checks the slots once for each
-// recording, so the time for decoding would grow with the square of their number.
+// decodeSlot omits the runs unless the serial is above known, the newest one that the caller has already decoded. A reader
+// checks the slots once for each recording, so the time for decoding would otherwise grow with the square of their number.
 func decodeSlot(b []byte, known uint64) (s Slot, ok bool) {
 	if len(b) < slotHeader || record.Checksum(b[4:]) != be.Uint32(b) {
 		return s, false
@@ -138,8 +144,8 @@ func decodeSlot(b []byte, known uint64) (s Slot, ok bool) {
 	return s, true
 }
 
-// readSlots returns the newest intact slot of a journal and the number of
-// intact slots. For known, see decodeSlot.
+// readSlots returns the newest intact slot of a journal and the number of intact slots. The slot lacks its runs unless its
+// serial is above known. A read error counts only if no slot is intact.
 func readSlots(f io.ReaderAt, known uint64) (newest Slot, intact int, failure error) {
 	for _, at := range []int64{0, SlotSize} {
 		b := make([]byte, slotHeader)

@@ -8,14 +8,19 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// A Tail uses the ring of a recording as the write buffer of the journal. A
-// record lies within one page of the ring, so a damaged record costs at most
-// 16 KiB or one packet. It has no lock. The zero value is an empty tail.
+// A Tail holds the newest packets of a recording in memory. It serves two purposes with one copy: readers get recent messages
+// from it without touching the disk, and it is the write buffer of the journal.
+//
+// Add stores a packet in a ring of pages, in the encoding of a record's body. The writer calls Take, writes those records
+// straight from the pages, and calls Release. Until then the pages are pinned, so the ring grows instead of overwriting them.
+// A record lies within one page, so a damaged record costs at most 16 KiB or one packet.
+//
+// A Tail has no lock. The zero value is empty, and accepts no packets.
 type Tail struct {
 	ring      *moldcast.Ring  // nil unless the recording is open for writing
-	open      record.Record   // still grows
+	open      record.Record   // the record to which Add appends
 	unwritten []record.Record // closed, and not yet taken by the writer
-	taken     uint64          // the position of the ring at the last take
+	taken     uint64          // the position of the ring at the last Take
 }
 
 // sparePages is shared by all tails. A tail grows during each slow sync. New memory would
@@ -32,7 +37,7 @@ func NewTail() Tail {
 // Add copies a packet and returns the bytes that it adds to the journal.
 func (t *Tail) Add(p *moldcast.Piece) (size int64) {
 	page, offset := t.ring.Store(p)
-	if offset == 0 || t.open.Next != p.First {
+	if offset == 0 || t.open.Next != p.First { // A record has consecutive messages within one page.
 		t.closeRecord()
 		size = record.HeaderSize
 	}
@@ -66,7 +71,8 @@ func (t *Tail) Take(dst []record.Record) []record.Record {
 	return dst
 }
 
-// Release notes that the taken records are written, and sets a new size limit.
+// Release notes that the taken records are written, so that their pages may be reused. It also sets the size limit of the
+// ring.
 func (t *Tail) Release(limit int) {
 	if t.ring != nil {
 		t.ring.Pin(t.taken, limit, &sparePages)

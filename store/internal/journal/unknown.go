@@ -6,17 +6,21 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// noteOther remembers a record that may have an addition of a later version.
-func (s *Scanner) noteOther(at int64, r record.Record) {
+// This file keeps a seal from destroying what a later version of moldtape has written. After a downgrade, a journal may have a
+// new kind of record, or notes with a new JSON member. The seal rewrites what it understands and then deletes the journal, so
+// it must copy such records into the segment unchanged.
+
+// noteMaybeUnknown remembers where a record lies that may have an addition of a later version.
+func (s *Scanner) noteMaybeUnknown(at int64, r record.Record) {
 	if r.Kind == record.KindNotes || !r.Kind.IsKnown() {
-		s.others[r.Run] = append(s.others[r.Run], record.Span{At: at, End: at + r.Size()})
+		s.maybeUnknown[r.Run] = append(s.maybeUnknown[r.Run], record.Span{At: at, End: at + r.Size()})
 	}
 }
 
-// EachUnknown visits the scanned records of a run that this version could not write again. A
-// seal copies them, because it would otherwise destroy what a later version has added.
+// EachUnknown visits the scanned records of a run (one recording's part of the journal) that this version could not write
+// again.
 func (s *Scanner) EachUnknown(run int, visit func(record.Record) error) error {
-	for _, span := range s.others[uint16(run)] {
+	for _, span := range s.maybeUnknown[uint16(run)] {
 		encoded := make([]byte, span.End-span.At)
 		if _, err := s.journal.ReadAt(encoded, span.At); err != nil {
 			return err
@@ -32,7 +36,7 @@ func (s *Scanner) EachUnknown(run int, visit func(record.Record) error) error {
 	return nil
 }
 
-// isUnderstood finds an unknown member at any depth, because the encoding then lacks it.
+// isUnderstood decodes a record and encodes it again. An unknown JSON member at any depth is then missing from the result.
 func isUnderstood(r record.Record) bool {
 	notes, ok := Check(r)
 	return ok && bytes.Equal(record.OfNotes(notes).Body, r.Body)

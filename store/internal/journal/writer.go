@@ -12,8 +12,14 @@ import (
 // tempName is the name of a journal until it is locked and has valid slots.
 const tempName = disk.JournalDir + "/next" + disk.TempSuffix
 
-// A Writer appends to a new journal. It belongs to one goroutine, but others may read
-// its Journal.
+// A Writer appends to a new journal. Its caller repeats these steps:
+//
+//  1. Write appends records.
+//  2. Sync makes them durable.
+//  3. WriteSlot stores the new synced length in the header, which the next Sync makes durable in turn.
+//
+// So the header never claims bytes that are not on disk. The header has two slots, which change roles at each Sync, so a crash
+// during WriteSlot leaves the other one intact. A Writer belongs to one goroutine, but others may read its Journal.
 type Writer struct {
 	Journal *Journal
 
@@ -22,13 +28,14 @@ type Writer struct {
 
 	file         vfs.File
 	size         int64
-	slotAt       int64 // offset of the slot that may be overwritten
-	slotData     []byte
+	slotAt       int64  // offset of the slot that may be overwritten
+	slotData     []byte // memory for encoding
 	slotUnsynced bool
 }
 
-// Create begins a journal under a temporary name. Until Publish, the caller must keep
-// other writers from calling Create.
+// Create begins a journal under a temporary name, so that no reader finds it without valid slots. Until Publish, the caller
+// must keep other writers from calling Create. On a full disk, it uses the file of PrepareSpare, so that the header can still
+// record which messages were refused.
 func Create(d disk.Dir, number uint64) (*Writer, error) {
 	f, err := createWithSlots(d)
 	if disk.IsFull(err) && d.Rename(disk.SpareFile, tempName) == nil {
@@ -57,7 +64,7 @@ func createWithSlots(d disk.Dir) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Other errors mean that the file system cannot do this, or they return with the first write.
+	// Any other error means that the file system cannot preallocate, or it will occur again at the first write.
 	if err := f.Preallocate(0, FirstRecord); disk.IsFull(err) {
 		f.Close()
 		return nil, err

@@ -5,11 +5,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// An Answer collects consecutive messages up to a count and a size.
+// An Answer collects the messages for one reply to a retransmission request. The request names a first message and a count,
+// and the reply must fit into one datagram.
+//
+// A reader sets First and Next to that message, sets the limits, and passes the stored packets to Add in order until it
+// returns false. The messages are consecutive, so the Answer ends before a hole.
 type Answer struct {
 	Framed      []byte       // the messages are appended to it
-	First, Next moldcast.Seq // of those that it has
-	Count, Size int          // what is left of the limits
+	First, Next moldcast.Seq // the range of the collected messages
+	Count, Size int          // how many more messages and bytes may be added
 }
 
 // Add appends what fits of p from Next on, and reports whether the following packet may
@@ -25,13 +29,13 @@ func (a *Answer) Add(p moldcast.Piece) bool {
 			n = max(n, 1)
 		}
 		msgs, _ = msgs.Split(n)
-		a.Count = n
+		a.Count = n // Nothing may follow a packet that was cut.
 	}
 	a.Framed = append(a.Framed, msgs.Framed()...)
 	a.Next += moldcast.Seq(msgs.Len())
 	a.Count -= msgs.Len()
 	a.Size -= len(msgs.Framed())
-	if a.Size < moldcast.LengthSize {
+	if a.Size < moldcast.LengthSize { // Not even an empty message fits.
 		a.Count = 0
 	}
 	return a.Count > 0

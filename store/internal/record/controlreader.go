@@ -7,11 +7,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A ControlReader reads the control packets of a run or a segment, and skips damaged ones.
+// A ControlReader reads the control packets of one recording in a journal or a segment, and skips damaged ones.
+//
+// Control packets, such as heartbeats, use no sequence numbers, so a lost one leaves no hole. But unsequenced packets carry
+// data, and their loss must show. The reader therefore begins with the number that the file should hold, and counts down.
 type ControlReader struct {
 	File        *File    // may be nil if there are no extents
-	Extents     []Extent // that are not read yet
-	Unsequenced uint64   // the packets that these should hold
+	Extents     []Extent // the parts of the file that are not read yet
+	Unsequenced uint64   // the unsequenced packets that are expected and not found yet
 
 	// AtEnd receives the number of unsequenced packets that were not found.
 	AtEnd func(damaged uint64)
@@ -34,7 +37,7 @@ func (r *ControlReader) Next() (controls []moldcast.ControlPacket, err error) {
 	return controls, err
 }
 
-// Each calls visit for each extent.
+// Each calls visit with the intact control packets of each remaining extent.
 func (r *ControlReader) Each(visit func([]moldcast.ControlPacket) error) error {
 	for {
 		controls, err := r.Next()

@@ -8,6 +8,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file encodes control packets: heartbeats, Ends of Session and unsequenced data, which use no sequence numbers. They are
+// stored so that a replay can send them again, and because their times show that the feed was received while it was idle.
+//
+//	u8 kind and flags | u8 line | u64 next sequence | i64 time | only with hasDatagram: u16 size, the datagram
+
 const (
 	controlHeader = 18
 

@@ -15,8 +15,10 @@ import (
 // ErrStale makes a reader look up a message again, because its file was closed.
 var ErrStale = errors.New("the file was closed during the read")
 
-// File is an open journal or segment. One goroutine may close it while
-// others read it.
+// A File is an open journal or segment, from which records are read.
+//
+// One goroutine may close it while others read it, such as when a journal is deleted after its seal. Those readers get
+// ErrStale, and find the messages in the file that has replaced it.
 type File struct {
 	Magic Magic
 	mu    sync.RWMutex
@@ -59,8 +61,8 @@ func (r *File) Close() {
 	}
 }
 
-// read returns the bytes of an extent. Bytes beyond the end of the file are 0.
-// It reuses buf, which may be nil.
+// read returns the bytes of an extent, and reuses buf, which may be nil. Bytes beyond the end of the file are 0, so the
+// records that a truncation has cut fail their checksum like any other damage.
 func (r *File) read(e Extent, buf []byte) ([]byte, error) {
 	buf = slices.Grow(buf[:0], int(e.Size))[:e.Size]
 	rest := buf

@@ -20,8 +20,8 @@ const extentSize = 64 << 10
 // journal records with consecutive messages.
 type Extent struct {
 	ledger.TimedRange
-	spans []Span
-	Size  int64 // of all spans
+	spans []Span // where its records lie in the file
+	Size  int64  // of all spans
 }
 
 // add appends a record of the file to e.
@@ -38,7 +38,11 @@ func (e *Extent) add(t ledger.TimedRange, s Span) {
 // Clone returns a copy that stays valid while e grows.
 func (e *Extent) Clone() Extent { return Extent{e.TimedRange, slices.Clone(e.spans), e.Size} }
 
-// Index finds the records of one recording in one file.
+// An Index finds the records of one recording in one journal or segment, by sequence. It lives only in memory.
+//
+// A journal has very many small records, and those of other recordings lie between them. So the Index joins records with
+// consecutive messages into extents of up to 64 KiB. Repaired messages arrive out of order, so the extents are kept in a
+// B-tree.
 type Index struct {
 	extents        *btree.BTreeG[indexEntry] // they do not overlap
 	newest         *Extent                   // the one that may still grow, or nil
@@ -93,7 +97,8 @@ func (x *Index) Seek(q moldcast.Seq) (found *Extent) {
 	return found
 }
 
-// Remove takes a range out of the index, so that it can be stored again.
+// Remove takes a range out of the index, so that it can be stored again. An extent that reaches beyond the range keeps its
+// bytes, and only gets a smaller range.
 func (x *Index) Remove(r moldcast.Range) {
 	x.newest = nil
 	for e := x.Seek(r.First); e != nil && e.First < r.Next; e = x.Seek(r.First) {

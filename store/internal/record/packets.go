@@ -10,6 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/block"
 )
 
+// This file gets the packets out of a record, and has helpers for lists of them. A moldcast.Piece is one stored packet: some
+// consecutive messages with their time. Whatever cannot be decoded is left out without an error. The caller finds it with
+// Unreadable, and reports it as damaged.
+
 // Packets yields the packets of a record of KindPackets, beginning with the one that
 // contains from. It does not check the lengths of their messages.
 func (r Record) Packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {

@@ -1,5 +1,8 @@
-// Package record encodes, checks and indexes records. A record is the unit that has a
-// checksum, in journals, segments and snapshots. One that fails its check is never used.
+// Package record encodes, checks and indexes records. A record is the unit that has a checksum, in journals, segments and
+// snapshots. One that fails its check is never used.
+//
+// Each record can be found and understood alone: it begins with the Magic of its file, and its header has the range and the
+// times of its messages. So damage costs only the records that it touches, and a scan continues with the next intact one.
 // cmd/manual/15-format.md gives the bytes.
 package record
 
@@ -19,12 +22,13 @@ import (
 // A Record is a decoded record.
 type Record struct {
 	Kind Kind
-	Run  uint16 // index in the slot of the journal
+	Run  uint16 // in a journal, the index of its recording in the file's header
 	Raw  uint32 // bytes of its messages, with their length fields
 	ledger.TimedRange
 	Body []byte
 
-	// Inexact counts its packets that are neither exact nor repaired. It is not encoded.
+	// Inexact counts its packets whose time is not from a network card or a switch, without the repaired ones. It is not
+	// encoded.
 	Inexact uint32
 }
 
@@ -72,7 +76,7 @@ func (r Record) Size() int64 { return HeaderSize + int64(len(r.Body)) }
 func (r Record) AppendTo(dst []byte, m Magic) []byte {
 	start := len(dst)
 	dst = be.AppendUint32(dst, uint32(m))
-	dst = be.AppendUint32(dst, 0)
+	dst = be.AppendUint32(dst, 0) // the checksum, which is set last
 	dst = be.AppendUint32(dst, uint32(len(r.Body)))
 	dst = append(dst, byte(r.Kind))
 	dst = be.AppendUint16(dst, r.Run)
@@ -140,7 +144,8 @@ func Scan(f io.ReaderAt, m Magic, part Span, visit func(at int64, r Record) bool
 		if err != nil && err != io.EOF {
 			return err
 		}
-		// A record that the window cuts off begins in the second half.
+		// The window holds two records of the largest size. So one that it cuts off begins in the second half, which is read
+		// again.
 		advance := int64(MaxSize)
 		for at, r := range All(window[:n], m) {
 			if !visit(base+at, r) {

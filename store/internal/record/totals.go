@@ -5,11 +5,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Totals count the messages and control packets of a run or segment.
+// Totals count the messages and control packets that one journal or segment has of a recording. A segment's totals are stored
+// in its seal and in the manifest, so that a recording can be described without reading its packets.
 type Totals struct {
 	Bounds   ledger.TimedRange `json:"bounds"`
 	Messages uint64            `json:"messages"`
-	Raw      uint64            `json:"bytes_raw"`
+	Raw      uint64            `json:"bytes_raw"` // bytes of the messages, with their length fields
 	Controls ControlTotals     `json:"marks,omitzero"`
 }
 
@@ -20,7 +21,7 @@ func (t *Totals) Count(r ledger.TimedRange, raw uint64) {
 	t.Raw += raw
 }
 
-// ControlTotals describe the control packets of a run or segment.
+// ControlTotals sum up control packets, which use no sequence numbers: heartbeats, Ends of Session and unsequenced data.
 type ControlTotals struct {
 	Unsequenced uint64 `json:"unsequenced,omitempty"`
 
@@ -30,7 +31,7 @@ type ControlTotals struct {
 	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
 	Announced        ledger.Announcement `json:"announced,omitzero"`
 
-	// Last is the time of the latest one of a line. A capture was still running then.
+	// Last is the time of the latest control packet that a line has delivered. A capture was still running then.
 	Last moldcast.Stamp `json:"last,omitempty"`
 }
 

@@ -10,13 +10,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// A Comparer proves that a new segment holds what its journal holds. It is given the
-// packets and control packets of the journal, in the order in which the Writer got them.
+// A Comparer proves that a new segment holds what its journal holds. The journal is deleted after the seal, so a fault of the
+// codec or of the disk would otherwise lose messages for good.
+//
+// The sealer passes the packets and control packets of the journal once more, in the order in which the Writer got them. The
+// Comparer reads the segment back alongside.
 type Comparer struct {
 	table    *Table
 	reader   Reader
-	pieces   []moldcast.Piece         // read ahead
-	controls []moldcast.ControlPacket // likewise
+	pieces   []moldcast.Piece         // read from the segment, and not compared yet
+	controls []moldcast.ControlPacket // read from the segment, and not compared yet
 	extents  []record.Extent          // of the control packets that are not read yet
 }
 

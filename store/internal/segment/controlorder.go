@@ -7,16 +7,27 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file decides in which order the files of a recording are read for their control packets, such as heartbeats. Those have
+// no sequence numbers of their own, so only this order can return them as they arrived.
+//
+// In a bucket, several nodes may have recorded the same packets. The node with the lowest rank is preferred, and each further
+// one adds only what arrived before or after:
+//
+//	rank 0             [-----------]
+//	rank 1        [---------------------]
+//	read from       1        0        1
+
 // A ControlFile is a segment or a journal whose control packets are read.
 type ControlFile struct {
-	Rank   int // of its node
+	Rank   int // of the node that has recorded it; 0 is preferred
 	Number uint64
 	Seal   *Summary       // nil for a journal
 	Until  moldcast.Stamp // if it is set, only the control packets before this time are read
 }
 
-// InOrderOfControls sorts files by rank, and then by the arrival of their control packets. A node may have
-// begun before those of lower rank. Its files then also come first, up to that time.
+// InOrderOfControls sorts files by rank, and then by the arrival of their control packets. If a node has begun before those of
+// lower rank, its early files are listed twice: first with Until set to the time at which those began, and again in their
+// place.
 func InOrderOfControls(files []ControlFile) []ControlFile {
 	slices.SortFunc(files, func(a, b ControlFile) int {
 		byNumber := cmp.Compare(a.Number, b.Number)
@@ -29,9 +40,9 @@ func InOrderOfControls(files []ControlFile) []ControlFile {
 			files[i], files[i-1] = files[i-1], files[i]
 		}
 	}
-	var earlier []ControlFile
+	var earlier []ControlFile // the second entries, which come first in the result
 	var began, lowerRanksBegan moldcast.Stamp
-	at := 0 // in earlier, where each rank precedes the lower ones
+	at := 0 // where the next one is inserted; each rank precedes the lower ones there
 	for i, f := range files {
 		if i > 0 && f.Rank != files[i-1].Rank {
 			lowerRanksBegan = began

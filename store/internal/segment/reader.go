@@ -6,18 +6,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// A Reader decodes blocks. While its caller reads the blocks of a table in order, it
-// decodes the following ones on other cores. It belongs to one goroutine.
+// A Reader decodes the compressed blocks of a segment. Decoding is the slow part of a long read. So while its caller reads the
+// blocks of a table in order, the Reader decodes the following ones on other cores. It belongs to one goroutine.
 //
-// Reading ahead has no effect but speed. A block that fails is read again when the caller
-// wants it, so faults show in the same order with any number of workers.
+// Reading ahead has no effect but speed. A block that fails is read again when the caller wants it, so faults show in the same
+// order with any number of workers.
 type Reader struct {
-	Workers int  // see ordered.Queue
+	Workers int  // how many blocks may be decoded at once, as in ordered.Queue
 	Reuse   bool // the caller needs a block only until it reads another
 
 	current decoded
 	ahead   ordered.Queue[decoded] // the blocks that follow current
-	planned moldcast.Seq           // the end of the last of them
+	planned moldcast.Seq           // the end of the last block in ahead
 	depth   int                    // how many blocks to read ahead
 	spare   []*record.Scratch
 }
@@ -44,8 +44,8 @@ func (r *Reader) Pieces(t *Table, e *record.Extent) (_ []moldcast.Piece, err err
 	return r.current.pieces, err
 }
 
-// Borrowed reports whether the memory of the last block will be reused. That of a block
-// out of order is not, so that a cache can serve a caller who alternates between tables.
+// Borrowed reports whether the memory of the last block will be reused, so that the caller must not keep it. A block that was
+// read out of order is never borrowed, so that a cache can serve a caller who alternates between tables.
 func (r *Reader) Borrowed() bool { return r.current.memory != nil }
 
 // restart abandons what was read ahead.
@@ -61,7 +61,8 @@ func (r *Reader) advance() {
 	if r.Borrowed() {
 		r.spare = append(r.spare, r.current.memory)
 	}
-	// A slow caller, such as one of the many tracks of a replay, gets little memory.
+	// Read further ahead only if the caller would have to wait. A slow one, such as one of the many tracks of a replay, thus
+	// gets little memory.
 	if !r.ahead.Ready() {
 		r.depth++
 	}

@@ -1,8 +1,10 @@
-// Package segment writes and reads one segment: a sealed, immutable Pebble table with
-// what one journal held of one recording. cmd/manual/15-format.md gives the bytes.
+// Package segment writes and reads one segment: an immutable Pebble table with what one journal held of one recording. Its
+// values are, in this order:
 //
-// The headers of the records repeat the index, and the seal repeats the line in the
-// manifest. So a segment with a damaged structure can still be read.
+//	blocks of compressed messages | control packets | records of a later version | index | seal
+//
+// The seal is the description of the segment. The headers of the records repeat the index, and the manifest of the recording
+// repeats the seal. So a segment with a damaged structure can still be read. cmd/manual/15-format.md gives the bytes.
 package segment
 
 import (
@@ -41,8 +43,8 @@ type indexRow struct {
 type Summary struct {
 	Recording   string       `json:"recording"`
 	Number      uint64       `json:"number"`  // of its journal
-	Journal     record.Magic `json:"journal"` // the magic of its journal
-	Magic       record.Magic `json:"magic"`   // of its records; in the place of another segment, none of them is valid
+	Journal     record.Magic `json:"journal"` // the magic of that journal, which tells it from another with its number
+	Magic       record.Magic `json:"magic"`   // of its records; if another segment replaces the file, no record is valid
 	Sealed      time.Time    `json:"sealed"`
 	Node        string       `json:"node,omitempty"`
 	Blocks      int          `json:"blocks"`
@@ -52,8 +54,9 @@ type Summary struct {
 	ledger.Notes
 }
 
-// ControlsPrecede reports whether s has control packets with a datagram, and all arrived before the control packets
-// of o. The sequences must agree, because a clock may have been set back. Both may be nil.
+// ControlsPrecede reports whether the control packets of s should be read before those of o, because all of them arrived
+// earlier. The sequences must agree with the times, because a clock may have been set back. It is false if either summary is
+// nil, or if s has no control packet with a datagram.
 func (s *Summary) ControlsPrecede(o *Summary) bool {
 	if s == nil || o == nil || s.Controls.To == 0 {
 		return false
@@ -62,7 +65,7 @@ func (s *Summary) ControlsPrecede(o *Summary) bool {
 	return hasNoControls || s.Controls.To < o.Controls.From && s.LastControl <= o.LastControl
 }
 
-// Info describes the file of a segment.
+// Info is a Summary with the size and the hash of the finished file, which the file cannot hold itself.
 type Info struct {
 	Summary
 	Size   int64  `json:"bytes_disk"`
@@ -114,7 +117,7 @@ func (l *rangeList) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// Seal is the last value of a segment.
+// A Seal is the last value of a segment. It adds the traffic statistics to the Summary; the manifest lacks those.
 type Seal struct {
 	Summary
 	traffic.Counts

@@ -16,10 +16,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// Table is an open segment.
+// A Table is a segment that is open for reading. The file is a Pebble table, in which each value is one record with a
+// checksum.
 //
-// Pebble's index says where each value lies. The value is then read directly
-// and checked as a record, so journals and segments share one way of reading.
+// Pebble is used only to learn where each value lies. The value is then read directly and checked as a record, so journals and
+// segments share one way of reading, and damage to Pebble's own structures costs no message.
 type Table struct {
 	*record.File
 	record.Index
@@ -48,6 +49,8 @@ func Open(open disk.Opener, m record.Magic) (*Table, error) {
 	return t, nil
 }
 
+// readIndex builds the index without reading any record. Each value has a Pebble block of its own, so row i of the stored
+// index describes Pebble's data block i.
 func (t *Table) readIndex(r *sstable.Reader) error {
 	layout, err := r.Layout()
 	if err != nil {
@@ -61,7 +64,7 @@ func (t *Table) readIndex(r *sstable.Reader) error {
 	if _, err := binary.Decode(value, be, rows); err != nil {
 		return err
 	}
-	if len(layout.Data) < len(rows)+2 { // A later version may add keys after the seal.
+	if len(layout.Data) < len(rows)+2 { // The index and the seal follow. A later version may add more.
 		return fmt.Errorf("the table has %d values, want %d", len(layout.Data), len(rows)+2)
 	}
 	for i, row := range rows {
@@ -133,6 +136,7 @@ func valueOf(r *sstable.Reader, key byte) ([]byte, error) {
 	return slices.Clone(value), err
 }
 
+// scanIndex builds the index from the intact records of the whole file, and skips unreadable sectors.
 func (t *Table) scanIndex(f vfs.File) error {
 	t.Index = record.NewIndex()
 	wholeFile := record.Span{End: math.MaxInt64}

@@ -19,8 +19,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-// Writer writes a segment: packets in sequence order, then control packets. It compresses blocks on
-// several cores. Their number has no effect on the file.
+// A Writer writes a segment, the compressed and immutable form of what one journal held of one recording.
+//
+// Pebble needs its keys in ascending order. So the sealer must call AddPieces in sequence order, then AddControls, AddUnknown,
+// AddSeal and Close. The Writer compresses blocks on several cores, and writes them in order, so the number of cores has no
+// effect on the file.
 type Writer struct {
 	out       *sstable.Writer
 	Seal      Seal
@@ -30,8 +33,8 @@ type Writer struct {
 	value     []byte
 	packer    record.ControlPacker
 
-	current openBlock
-	full    ordered.Queue[openBlock]
+	current openBlock                // receives the next packets
+	full    ordered.Queue[openBlock] // are being compressed
 	spare   []*block.Builder
 }
 
@@ -45,7 +48,7 @@ type openBlock struct {
 type Encoding struct {
 	Plan      block.Plan
 	BlockSize int // uncompressed bytes
-	Workers   int // see ordered.Queue
+	Workers   int // how many blocks may be compressed at once, as in ordered.Queue
 }
 
 // NewWriter begins a segment. The caller must call Close, which closes f.
@@ -192,13 +195,15 @@ type Extents struct {
 	Count int
 }
 
-// Learn makes the codec's plan from stretches of about blockSize bytes, which lie evenly
-// across the extents of a journal. It goes by extents, because sequences may jump.
+// Learn makes the plan for compressing a recording, from a sample of its packets in a journal. The sample consists of
+// stretches of about blockSize bytes, which are spread evenly over the extents. It goes by extents, because sequences may
+// jump.
 func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize int) (block.Plan, error) {
 	var sample [][]moldcast.Piece
 	var passed int // extents so far
 	var wanted int // bytes that the last stretch lacks
-	// A plant has hundreds of small segments in each journal. To learn from all their blocks would take longer than to compress them.
+	// A site with many channels has hundreds of small segments for each journal. To learn from all their blocks would take
+	// longer than to compress them.
 	const fewestStretches, extentsPerStretch = 5, 16
 	stretches := min(max(extents.Count/extentsPerStretch, fewestStretches), block.SampleBlocks)
 	for e := range extents.All {
