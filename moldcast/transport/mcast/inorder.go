@@ -184,7 +184,13 @@ func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
 		w.buffers[n][1] = iovec(batch[n])
 		w.headers[n].hdr.Iovlen = 2
 	}
-	return s.sendUntilError(f.socket.fd, w.headers[:n], false)
+	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], false)
+	if errors.Is(err, unix.EMSGSIZE) {
+		// The MTU was lowered after Dial. From now on, the UDP socket sends datagrams of this size, and the kernel fragments them.
+		s.mtu = ipHeader + udpHeader + len(batch[n]) - 1
+		err = nil
+	}
+	return n, err
 }
 
 // JoinedHere reports whether a socket of this host has joined group on an interface.

@@ -152,6 +152,17 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 			t.Fatalf("datagram %d: %d bytes from %v, want %d from %v", i, len(d.Data), d.Src, len(batch[i]), packet.LocalAddr())
 		}
 	}
+	// The MTU shrinks while the socket is open.
+	ip(t, "link set va mtu 1000")
+	ip(t, "link set vb mtu 1000")
+	if n := must[int](t)(packet.Send(batch[:4])); n != 4 {
+		t.Errorf("%d of 4 sent with a smaller MTU", n)
+	}
+	for i, d := range read(t, in, 4, 16384) {
+		if !bytes.Equal(d.Data, batch[i]) {
+			t.Fatalf("datagram %d: %d bytes, want %d", i, len(d.Data), len(batch[i]))
+		}
+	}
 	if JoinedHere("va", group.Addr()) || !JoinedHere("vb", group.Addr()) {
 		t.Error("who is a member is not known")
 	}
