@@ -213,10 +213,16 @@ func TestAChangedSealIsAFault(t *testing.T) {
 	newNode(plainURL + "/p").uploadDays(Day1)
 	original := objectsBelow(s, "p")
 	key := original.with(".seal")[2]
-	seal := parseSeal(original[key])
-	seal.SHA256 = history.HashOf(nil)
-	s.Put(s3test.Plain, key, history.WithChecksum(Must(json.Marshal(seal))))
-	Equal(t, "named", namesSegment(verified(t, plainURL+"/p"), key), true)
+	for name, change := range map[string]func(*sealObject){
+		"hash":  func(seal *sealObject) { seal.SHA256 = history.HashOf(nil) },
+		"facts": func(seal *sealObject) { seal.Facts.Revision++ },
+	} {
+		seal := parseSeal(original[key])
+		change(seal)
+		s.Put(s3test.Plain, key, history.WithChecksum(Must(json.Marshal(seal))))
+		Equal(t, name+": named", namesSegment(verified(t, plainURL+"/p"), key), true)
+		forget(s)
+	}
 }
 
 // A reader looks at the bucket after each write of a node. That is also what a kill leaves.

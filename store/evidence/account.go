@@ -111,7 +111,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	x.stated.Stored = append(x.stated.Stored, stored...)
 	state := stateOf(x.view, x.stated)
 	if x.view != nil && state.hasChanged(x.stated.State, stored) {
-		if err := x.checkFiles(ctx, files); err != nil {
+		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
 			return err
 		}
 		state = stateOf(x.view, x.stated)
@@ -175,13 +175,23 @@ func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.
 	return stored, files, nil
 }
 
-// checkFiles keeps a changed file from getting a good verdict.
-func (x *subject) checkFiles(ctx context.Context, read []*store.File) error {
-	decoded := map[string]store.File{}
+// checkFiles keeps a changed file from getting a good verdict. It always checks the segments that were read for this statement.
+// If the verdict has improved, it also reads the seals of the others, because an edited manifest could hide an earlier doubt.
+func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.Verdict) error {
+	isRead := map[string]bool{}
 	for _, f := range read {
-		decoded[f.Name] = *f
+		isRead[f.Name] = true
 	}
-	return verify.Quick(ctx, x.view, slices.Collect(maps.Values(decoded)))
+	hasImproved := isBetter(now, verdictIn(x.stated.State))
+	var decoded, others []store.File
+	for f := range x.view.Files() {
+		if isRead[f.Name] {
+			decoded = append(decoded, f)
+		} else if hasImproved && f.State != store.InJournal {
+			others = append(others, f)
+		}
+	}
+	return verify.Quick(ctx, x.view, decoded, others)
 }
 
 // originOf says which command has written a segment.

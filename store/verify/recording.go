@@ -10,8 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -133,7 +135,27 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
 		fault.ID = inventory.ChangeID(want, found.SHA256)
 		k.add(fault, k.sealed.Settled.Has(fault.ID))
+	default:
+		return k.checkDescription(f)
 	}
+	return nil
+}
+
+// checkDescription compares what the manifest or the bucket says about an unchanged segment with the seal inside it.
+// The hash of the segment covers only that seal, so an edited description could hide a doubt.
+// In a bucket, the seal comes from the cache, because the end of the object has just been read.
+func (k *check) checkDescription(f store.File) error {
+	sealed, err := segment.ReadSummary(f.Open)
+	if errors.Is(err, store.ErrUnavailable) {
+		return err
+	}
+	if err != nil || f.IsCopyOf(&sealed) { // After an error, the segment was pruned meanwhile, or its damage was accepted.
+		return nil
+	}
+	fault := k.fault(f.Name, "its description was changed, and differs from the seal inside it")
+	fault.Remedy = verdict.AcceptOnly
+	fault.ID = history.HashOf(slices.Concat(f.Encode(), sealed.Encode()))
+	k.add(fault, k.sealed.Settled.Has(fault.ID))
 	return nil
 }
 

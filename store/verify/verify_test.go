@@ -1,6 +1,7 @@
 package verify_test
 
 import (
+	"encoding/json"
 	"errors"
 	"net/netip"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -32,6 +34,22 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 		d.Flip(file, 8*101)
 		EqualText(t, "verdict after another change of "+file, d.Verify().Verdict, "incomplete")
 	}
+}
+
+func TestManifestLineWithAValidChecksumCannotHideADoubt(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	r := Must(a.Record(Day1))
+	Fill(r, 1, 101)
+	r.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: Between(50, 52)})
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
+	Equal(t, "verdict", d.Verify().Verdict, "unverified")
+	manifest := Day1.File(disk.ManifestFile)
+	var entry history.Entry
+	Check(json.Unmarshal(d.Read(manifest), &entry))
+	entry.Sealed.Facts.Doubts = nil
+	d.Write(manifest, append(Must(history.Line("", entry)), '\n'))
+	Equal(t, "verdict after the edit", d.Verify().Verdict, "incomplete")
 }
 
 func TestAConflictCountsForEveryPeriod(t *testing.T) {
