@@ -19,9 +19,16 @@ type nodeLog struct {
 	breaks  []store.Break
 	chain   history.Chain
 	newest  int64 // the latest time at which the store has received one of the pieces
+
+	confirmed map[destination]int64 // when the store received the first entry that confirms an upload
 }
 
-func newNodeLog(node string) *nodeLog { return &nodeLog{Log: inventory.NewLog(), node: node} }
+// A destination is a recording of a node, and the URL of that node in a bucket. A log also names the node's earlier buckets.
+type destination struct{ recording, url string }
+
+func newNodeLog(node string) *nodeLog {
+	return &nodeLog{Log: inventory.NewLog(), node: node, confirmed: map[destination]int64{}}
+}
 
 // add appends a piece.
 func (l *nodeLog) add(piece span, content []byte) {
@@ -32,6 +39,9 @@ func (l *nodeLog) add(piece span, content []byte) {
 		e.Log = l.node
 		l.entries = append(l.entries, e)
 		l.Apply(e, piece.object.Stored)
+		if e.Event == history.AuditUploaded {
+			l.addConfirmation(e, piece.object.Stored)
+		}
 	}
 	for _, b := range l.chain.Breaks[breaks:] {
 		l.addBreak(b, piece)
@@ -39,6 +49,15 @@ func (l *nodeLog) add(piece span, content []byte) {
 	// A piece has whole lines, and at least one. So it never ends with an unfinished append.
 	if l.chain.Offset-offset != max(piece.object.Size, 1) {
 		l.addBreak(store.Break{Line: l.chain.Position().Line + 1, Problem: "is damaged"}, piece)
+	}
+}
+
+func (l *nodeLog) addConfirmation(e store.AuditEntry, stored int64) {
+	for _, listed := range e.Recordings {
+		to := destination{listed.Session, e.File}
+		if first := l.confirmed[to]; first == 0 || stored < first { // An earlier piece may have been uploaded again.
+			l.confirmed[to] = stored
+		}
 	}
 }
 

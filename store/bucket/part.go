@@ -28,7 +28,7 @@ type part struct {
 
 	inventory.Comparison
 	segments []listedSegment // for each of Comparison.Segments
-	stored   int64           // when the store received its first seal or audit entry
+	stored   int64           // when readers could first see the part, by the store's clock; see compareParts
 }
 
 // listedSegment is a segment with its objects.
@@ -38,9 +38,10 @@ type listedSegment struct {
 	versions []s3.Object // oldest first; none if it is missing or pruned
 }
 
-// findObjects completes a part after its comparison.
-func (p *part) findObjects(l listing, seals map[s3.Object]*sealObject) {
-	p.stored = cmp.Or(p.recorded.Since, math.MaxInt64)
+// findObjects completes a part after its comparison. confirmed is the time at which the store received
+// the first audit entry about its upload, or 0. That time remains if the seals are lost or uploaded again.
+func (p *part) findObjects(l listing, seals map[s3.Object]*sealObject, confirmed int64) {
+	p.stored = cmp.Or(confirmed, math.MaxInt64)
 	for _, s := range p.Segments {
 		listed := listedSegment{Segment: s, versions: l[s.File]}
 		if versions := l[sibling(s.File, sealSuffix)]; !s.Info.IsLost() {
@@ -94,16 +95,32 @@ func (p *part) hasObject() bool {
 	return slices.ContainsFunc(p.segments, func(s listedSegment) bool { return s.versions != nil })
 }
 
-// compareParts decides which part gets a name, and whose copy of a message is used. The earlier upload wins.
+// compareParts gives the parts of a session their rank. The first one gets the name, and readers prefer its copy of a message.
+//
+// The first upload wins, because its name may already be in use, such as for a hold. Object lock cannot protect a name against
+// added objects. So the store's clock decides, which no uploader can set. Many stores give only whole seconds, though.
+// Within one second, the earlier seal wins, unless only the other one is recent. So back-dating a seal further is no advantage.
 func compareParts(a, b *part) int {
-	bySeal := a.firstSealed().Compare(b.firstSealed())
-	return cmp.Or(cmp.Compare(a.stored, b.stored), bySeal)
+	switch {
+	case a.stored != b.stored:
+		return cmp.Compare(a.stored, b.stored)
+	case a.hasRecentSeal() == b.hasRecentSeal():
+		return a.firstSealed().Compare(b.firstSealed())
+	case a.hasRecentSeal():
+		return -1
+	}
+	return 1
 }
 
-// firstSealed returns the time of the earliest seal.
+// firstSealed returns the time in the earliest seal, which the node's own clock has given.
 func (p *part) firstSealed() time.Time {
 	bySealed := func(a, b listedSegment) int { return a.Info.Sealed.Compare(b.Info.Sealed) }
 	return slices.MinFunc(p.segments, bySealed).Info.Sealed
+}
+
+// hasRecentSeal reports whether the part was sealed at most a minute before the store received it.
+func (p *part) hasRecentSeal() bool {
+	return time.Unix(0, p.stored).Sub(p.firstSealed()) <= time.Minute
 }
 
 // patches returns the directories of the parts whose holes this one fills, if any.

@@ -49,7 +49,7 @@ func (c *catalog) compare(l listing, parts map[string]*part, previous *survey) *
 			in.Suspects = before.Suspects
 		}
 		p.Comparison = inventory.Compare(in)
-		p.findObjects(l, c.seals)
+		p.findObjects(l, c.seals, log.confirmed[destination{p.ref.String(), c.bucket.URL(p.node)}])
 		s.add(p)
 	}
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
@@ -97,12 +97,20 @@ func (c *catalog) evidenceOfObjects(p *part, l listing) (list []inventory.Eviden
 			e.Description = c.seals[seals[0]].describing(p, key)
 		}
 		e.IsUnderway = e.IsUnderway && !c.client.opts.UploadsHaveEnded
-		if hasNumber(list, e.Number) { // Only one of two segments with a number can be the recorded one.
+		// Of two segments with one number, the one in the audit log counts, or else the first. The other is an unknown file.
+		if p.hasOtherLoggedKey(k.number, key) || hasNumber(list, e.Number) {
 			e = inventory.Evidence{File: key, Tag: e.Tag}
 		}
 		list = append(list, e)
 	}
 	return list
+}
+
+// hasOtherLoggedKey reports whether the segment that the audit log has under a number is in the bucket with another key.
+func (p *part) hasOtherLoggedKey(number uint64, key string) bool {
+	logged, isLogged := p.recorded.Segments[number]
+	loggedKey := segmentKey(p.dir, number, logged.Bounds)
+	return isLogged && loggedKey != key && slices.Contains(p.keys, loggedKey)
 }
 
 func hasNumber(list []inventory.Evidence, number uint64) bool {
