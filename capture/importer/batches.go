@@ -10,8 +10,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// This file decides which files are read together. The arbiter must see the lines of a session side
-// by side, and each line only once. So a file that repeats a period of a line begins another batch.
+// This file decides which capture files are read together, as one batch. The arbiter must see the lines of a session side by
+// side, as on the network. But it must see each line only once, because numbers that go back look like a restart. So a file
+// that repeats a period of a line begins another batch:
+//
+//	a1.pcap     line A   09:00-10:00    batch 1
+//	b.pcap      line B   09:00-11:00    batch 1, merged with line A by time
+//	a2.pcap     line A   10:00-11:00    batch 1
+//	copy.pcap   line A   10:30-10:45    batch 2
 
 // maxOpen bounds the files of a batch that run side by side. Each needs 700 KiB and its decompressor.
 const maxOpen = 256
@@ -19,17 +25,18 @@ const maxOpen = 256
 // A period is the times of the first and the last datagram.
 type period struct{ from, to moldcast.Stamp }
 
-// follows allows equal times on both sides of a cut, because a clock may count only microseconds.
+// follows reports whether s comes after o. It allows equal times where a capture was cut into files, because a clock may count
+// only microseconds.
 func (s period) follows(o period) bool { return s.from >= o.to && s != o }
 
 // A batch is files that are imported like one merged file. A file without times or frames is alone.
 type batch struct {
 	files      []*file
-	showsLines bool                     // each frame has a time of its own
-	days       map[moldcast.Stamp]bool  // of all files
-	lines      map[*capfile.Flow]period // in the last file that has each
-	running    []*file                  // when the last file begins
-	to         moldcast.Stamp
+	showsLines bool                     // the files show what each line has delivered, and when
+	days       map[moldcast.Stamp]bool  // the UTC midnights of all files
+	lines      map[*capfile.Flow]period // the period of each line in the last file that has it
+	running    []*file                  // the files that have not ended when the last one begins
+	to         moldcast.Stamp           // the time of the last datagram
 }
 
 func (b *batch) add(f *file) {
@@ -53,9 +60,9 @@ func (b *batch) endsBefore(f *file) bool {
 	return slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return f.lines[line].to > b.lines[line].to })
 }
 
-// batchesOf divides files, and keeps their order as far as possible.
+// batchesOf divides files into batches, and keeps their order as far as possible.
 func (s *streams) batchesOf(files []*file) (batches []*batch) {
-	newest := slices.Repeat([]*batch{{}}, len(s.families))
+	newest := slices.Repeat([]*batch{{}}, len(s.families)) // for each family, the batch that a further file may continue
 	for _, f := range files {
 		family := s.families.find(f.family)
 		previous := newest[family]

@@ -15,13 +15,15 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file imports beside a capture, which owns its recordings. Their sessions go to a temporary
-// archive. That is then the source of a repair, which passes the difference through the capture's socket.
+// This file handles the import of a session that a running capture is writing. A recording has only one writer. So the packets
+// of that session go to a temporary archive. At the end, that archive is the source of a repair, which passes the difference
+// to the capture through its socket.
 
 // ErrTakenOver means that a capture has started, and needs a recording of the import. Importing the files again adds the rest.
 var ErrTakenOver = errors.New("a capture has taken the recording over; run the import again")
 
-// keyOf names the takes between which a capture decides.
+// keyOf returns an ID that is equal for all takes that the same packet could continue. In a dated feed (one without session
+// names, whose takes are named after their dates) these are all takes of the unit.
 func (c *channel) keyOf(id arbiter.ID) arbiter.ID {
 	if c.feed.Dated() {
 		id.Session = moldcast.Session{}
@@ -96,8 +98,10 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 	}
 }
 
-// distrustExport is the rule of mayBeOwnExport for a list. Such a file proves only the doubts in which it has new messages.
-// Its times may be our own estimates.
+// distrustExport weakens theirs, the description of t, if the files may be an export of the live recording. An export repeats
+// both sides of each doubt of that recording, and so would seem to settle it. So theirs gets each of those doubts, unless it
+// has new messages within it; mayBeOwnExport is the same rule. It also loses its evidence of times, because those may be our
+// own estimates.
 func (t *take) distrustExport(theirs *listing.Recording) {
 	c := t.channel
 	if !c.im.hasExport() {

@@ -14,31 +14,39 @@ import (
 )
 
 const (
-	pollEvery   = 25 * time.Millisecond
+	pollEvery   = 25 * time.Millisecond  // of the channel's clock, between two calls of Arbiter.Poll
 	untimedStep = 100 * time.Microsecond // between the packets of a file without times
 	maxStep     = 24 * time.Hour         // keeps damaged times from overflowing the clock
-	maxRewind   = time.Minute            // A line that goes further back in time begins another file.
+	maxRewind   = time.Minute            // If a line goes further back in time, another file begins there, as after `cat`.
 )
 
-// A channel receives the packets of one channel.
+// A channel passes the packets of one channel to its arbiter, and stands in for the clock of a live capture.
+//
+// The arbiter needs a clock that never goes back, but the times in files may do anything. So now only advances, by the amount
+// by which each packet exceeds the highest time so far:
+//
+//	time of the packet    10:00:00   10:00:02   10:00:01   10:00:03
+//	now                   0 s        2 s        2 s        3 s
+//
+// When a batch of files ends, or a line goes far back, the arbiter decides about all that waits, and the times begin anew.
 type channel struct {
 	im       *importer
 	name     string
 	feed     feed.Properties
 	arbiter  *arbiter.Arbiter
-	groups   []string // of the lines
+	groups   []string // the address of each line, by its number
 	controls knownControls
-	captured map[arbiter.ID]*store.View // see divert
+	captured map[arbiter.ID]*store.View // the recordings that a running capture writes; see divert
 
-	isUnwanted bool // see repeatFor
+	isUnwanted bool // its packets are skipped; see repeatFor
 
 	now, nextPoll moldcast.Instant
 
 	// These describe the current batch.
 	latest, previous moldcast.Stamp // the highest time, and that of the last packet
-	offered          moldcast.Stamp // of the last packet, even if the file has no times
+	offered          moldcast.Stamp // the time of the last packet, even if that is invented
 	lastOnLine       [moldcast.AnswerLine]position
-	waiting          []*merge.Packet // see outlier.go
+	waiting          []*merge.Packet // packets whose time may be wrong; see outlier.go
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.
@@ -58,7 +66,8 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 // file returns the file of the packet that the arbiter is storing. That packet may have waited while others were read.
 func (c *channel) file() *file { return c.im.files[c.arbiter.File()] }
 
-// lineIn finds or adds a group. Groups beyond the highest line share its number.
+// lineIn returns the number of a group in groups, and adds the group if it is new. If no number is left, further groups share
+// the last one.
 func lineIn(groups *[]string, group string) uint8 {
 	if i := slices.Index(*groups, group); i >= 0 {
 		return uint8(i)

@@ -12,6 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
+// A BinaryFILE has no packet times, and ndjson may lack them. But each stored message needs one, for seeking and for the pace
+// of a replay. This file invents them: from the timestamps in ITCH messages, from a fixed rate, or else from the modification
+// time of the file.
+
 // A clock returns the time for a message that has none in its file.
 type clock func(data []byte) moldcast.Stamp
 
@@ -49,7 +53,8 @@ func (im *importer) itchClock(f *file) clock {
 	return im.day.timeOf
 }
 
-// An itchDay gives dates to the messages of one or more files. They may continue after midnight.
+// An itchDay turns ITCH timestamps, which count from midnight in New York, into full times. The messages of one or more files
+// may continue past the next midnight.
 type itchDay struct {
 	midnight         moldcast.Stamp
 	calendar         fields.Calendar
@@ -63,7 +68,8 @@ func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 		return last // A message without a timestamp gets that of its predecessor.
 	}
 	d.calendar.Learn(timeOfDay, d.midnight+moldcast.Stamp(timeOfDay))
-	// The file has no packet times. The earlier of two messages stands in, because one may be wrong.
+	// The calendar chooses the date by a nearby time. One message may have a wrong timestamp, so the earlier of the last two
+	// serves as that.
 	t := d.calendar.At(timeOfDay, moldcast.MinNonZero(last, d.beforeLast))
 	if mayFollowMidnight := time.Duration(last-t) > 22*time.Hour; mayFollowMidnight {
 		t = d.calendar.At(timeOfDay, last)

@@ -11,7 +11,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// A dry run reads the files like an import, but counts each packet instead of offering it to the arbiter.
+// This file is the dry run. It reads the files like an import, but counts each packet instead of offering it to the arbiter,
+// and so reports what the files hold. It also checks a framing that the user has described with keys (a spec).
 
 // Content is what the files hold of one session, or of one UTC day in a feed without session names.
 type Content struct {
@@ -31,11 +32,12 @@ type Content struct {
 
 	// These show whether the spec of a feed finds the numbers.
 	isOfSpec  bool
-	next      map[int]moldcast.Seq // of each line
+	next      map[int]moldcast.Seq // the expected number on each line
 	jumps     uint64               // packets that do not continue their line
 	firstJump jump
 }
 
+// A jump is a packet that does not have the expected number of its line.
 type jump struct {
 	frame     int64
 	got, want moldcast.Seq
@@ -77,7 +79,8 @@ func (c *channel) count(p *merge.Packet) {
 	x.next[p.Line] = p.Range().Next
 }
 
-// noteFit says whether the numbers that a spec has found continue each other. A wrong field often parses without an error.
+// noteFit reports whether the numbers that a spec has found continue each other. A spec that reads the wrong field often
+// parses without an error, so only its numbers reveal the mistake.
 func (r *Report) noteFit(x *Content) {
 	name := x.Channel + "/" + x.Session
 	where := fmt.Sprintf("%d of %d packets do not continue the numbers of their line; the first is frame %d, with %d in place of %d",

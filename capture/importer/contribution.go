@@ -12,18 +12,22 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// An contribution is what one file has added to a take.
+// A file may be wrong, so a recording must show which of its messages were imported, from where and by whom. This file stores
+// that provenance. It also keeps a file from ending a doubt that it cannot rule out.
+
+// A contribution is what one file has added to a take. It is stored twice: marked as unfinished with the first new message,
+// and in full when the file has ended.
 type contribution struct {
 	file  *file // nil before the first change
 	batch *batch
 	fill  store.Fill
 
-	controls store.Times // see take.storeControl
+	controls store.Times // when its control packets lie, if they join those of a capture; see take.storeControl
 }
 
 func (o *contribution) hasControls() bool { return o.controls.From != 0 }
 
-// addition is the latest packet with a message that a take never had.
+// An addition is a packet with a message that the take never had before the import.
 type addition struct {
 	file   *file
 	packet moldcast.Range
@@ -83,9 +87,9 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 	}
 }
 
-// mayBeOwnExport reports whether the current file may be an export of t, which repeats both
-// sides of any discontinuity. It is not one if it has added a message in r that t never had.
-// The files of the batch that has created t count as one.
+// mayBeOwnExport reports whether the current file may be an export of t. An export repeats both sides of any discontinuity (a
+// possible restart), so it would seem to rule that out. The file is no export if it has added a message in r that t never had.
+// The files of the batch that has created t count as one file.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 	current := t.channel.file()
 	hasAdded := (t.created || t.lastAddition.file == current) && !t.lastAddition.packet.Intersect(r).Empty()
@@ -146,14 +150,16 @@ func (t *take) storeContribution(o *contribution) {
 	}
 }
 
-// A fileClock compares the times of a file with those that a take had before the import.
+// A fileClock measures how far the times of a file differ from those that the take had before the import. The verdict of a
+// date needs that offset to use the times of the file.
 type fileClock struct {
-	offset  *moldcast.Stamp // or nil
+	offset  *moldcast.Stamp // the file's time of a message minus ours, or nil
 	highest moldcast.Seq    // Up to here, a packet is the late copy of a slower line.
-	due     moldcast.Stamp
+	due     moldcast.Stamp  // the time in the file for the next measurement
 }
 
-// compareClock takes a duplicate. It reads at most one stored packet for each second of the file.
+// compareClock measures the offset with a packet that the take has already. It reads at most one stored packet for each second
+// of the file.
 func (t *take) compareClock(p *moldcast.Piece) {
 	if !t.ownTimes.Contains(p.First) {
 		return
@@ -171,7 +177,7 @@ func (t *take) compareClock(p *moldcast.Piece) {
 	t.clocks[f] = clock
 }
 
-// expectedLines returns store.Fill.Lines.
+// expectedLines returns the configured lines for store.Fill.Lines. It is empty unless the feed has units.
 func (c *channel) expectedLines() string {
 	if c.feed.Covers != feed.CoversUnit {
 		return ""

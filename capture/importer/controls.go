@@ -9,20 +9,24 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// Importing a file again must add nothing. For messages, the sequence number ensures that. But control packets (heartbeats,
+// ends and unsequenced packets) have no number of their own. So this file recognizes them by a hash, and counts them: if the
+// recording has two equal ones, only the third one in a file is stored.
+
 // maxControls bounds the control packets of a channel that a repeated import recognizes.
 const maxControls = 1 << 23
 
 // knownControls counts the stored control packets of a channel by their hash.
 type knownControls struct {
 	counts   map[uint64]controlCount
-	unread   []*take // Their stored control packets are not counted yet.
-	overflow bool
+	unread   []*take // the takes whose stored control packets are not counted yet
+	overflow bool    // maxControls was reached, and the report has a note
 }
 
 // A controlCount counts equal control packets. A line may deliver several with the same time.
 type controlCount struct {
 	stored, seen int32
-	file         int32 // in which they were seen
+	file         int32 // to which seen applies
 }
 
 var controlSeed = maphash.MakeSeed()
@@ -87,13 +91,15 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	c.setCount(hash, n)
 }
 
-// hasMissed reports whether the capture was down at a repetition of the end. That packet then helps to link the next session.
+// hasMissed reports whether the capture of t was down when this repetition of its End of Session was sent. The packet is then
+// worth storing, because it helps a verdict to link the next session.
 func (t *take) hasMissed(end moldcast.ControlPacket) bool {
 	return t.isOfCapture && !t.channel.file().lacksTimes && t.watched.Lacks(store.Times{From: end.Stamp, To: end.Stamp + 1})
 }
 
-// storeControl marks the control packets that join those of a capture. They would otherwise pass for
-// packets of its lines, and an earlier time in a later file would look like a clock that was set back.
+// storeControl stores m. In a recording of a live capture, it also marks the control packets of this file as imported. They
+// would otherwise pass for packets of the capture's lines, and an earlier time in a later file would look like a clock that
+// was set back.
 func (t *take) storeControl(m moldcast.ControlPacket) {
 	if t.isOfCapture {
 		if !t.contribution.hasControls() {
@@ -104,6 +110,7 @@ func (t *take) storeControl(m moldcast.ControlPacket) {
 	t.Recording.AddControl(m)
 }
 
+// countControls adds the stored control packets of t to the counts of its channel.
 func (t *take) countControls() error {
 	for cursor, groups := t.View().Controls(0), t.View().Groups(); ; {
 		m, err := cursor.Next()

@@ -18,7 +18,8 @@ import (
 // maxNoted bounds the senders and the units that are remembered of one stream.
 const maxNoted = 256
 
-// A Plant is what capture files show of the feeds on a network.
+// A Plant is what capture files show of the feeds on a network: their groups, senders and units. Discover returns it, so that
+// a user can get a configuration from a sample of the traffic.
 type Plant struct {
 	Channels []FoundChannel // by feed and group
 	Unknown  []string       // what may be a feed and was not read, with the reasons
@@ -130,7 +131,8 @@ func (im *importer) foundChannel(flows capfile.Channel) FoundChannel {
 	return c
 }
 
-// mayPair returns the group of another single line that the packets neither join with a single line nor tell apart from it.
+// mayPair returns the group of another channel that may be the second line of flows, or the zero value. Both must have only
+// one line, and the packets must show neither that they belong together nor that they differ.
 func mayPair(flows capfile.Channel, all []capfile.Channel) (group netip.AddrPort) {
 	if len(flows) > 1 || flows[0].Feed.Properties().Counts == feed.CountsArrivals {
 		return group

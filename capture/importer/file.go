@@ -20,14 +20,15 @@ import (
 // writer, which then flushes its buffer.
 const drainTime = 500 * time.Millisecond
 
-// A file is an input that can be read more than once. It is open only while it is read, unless it is a pipe.
+// A file is one input. An import reads a capture file at least twice (see streams.go), so a pipe is first copied to a
+// temporary file. Any other file is open only while it is read, because a folder may have thousands.
 type file struct {
 	File
-	number    int32    // the position on the command line; it identifies the file in both readings
+	number    int32    // its index in importer.files; each packet carries it
 	spooled   *os.File // the copy of a pipe, or nil
 	size      int64
 	modified  time.Time
-	firstTime moldcast.Stamp          // of any datagram of a capture file, or 0
+	firstTime moldcast.Stamp          // of the first datagram of a capture file that has a time, or 0
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
@@ -35,14 +36,14 @@ type file struct {
 	flows  []*capfile.Flow
 	lines  map[*capfile.Flow]period
 	period period // of all lines
-	line   uint8  // the highest one
-	family int
+	line   uint8  // the highest number of its lines
+	family int    // an index into streams.families
 
 	damage error // ended the first pass early; the second pass reports it
 
 	inFolder    bool // no argument names it
 	interrupted bool // it is a pipe that a cancellation may have cut
-	mayBeExport bool // it does not show who has sent its messages
+	mayBeExport bool // moldtape may have written it; see take.mayBeOwnExport
 	lacksTimes  bool // a message or a frame has no time
 
 	hasWrongLine bool // a line in it has a wrong clock

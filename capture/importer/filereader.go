@@ -13,7 +13,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// A fileReader reads the datagrams of a capture file. The first call of read opens the file.
+// A fileReader reads the datagrams of one capture file, in both passes. The second pass merges many files by time: each has a
+// fileReader in a queue, and the one with the earliest packet is next. The first call of read opens the file, so only the
+// files whose periods overlap are open together.
 type fileReader struct {
 	im     *importer
 	file   *file
@@ -22,8 +24,8 @@ type fileReader struct {
 	count  int
 	packet capfile.Packet // the last one that was read
 
-	flow *capfile.Flow  // of packet, if that waits to be imported
-	due  moldcast.Stamp // when it is the turn of this source
+	flow *capfile.Flow  // the stream of packet; nil if that is not to be imported
+	due  moldcast.Stamp // its place in the queue: the time of packet, or at first the beginning of the file
 }
 
 func (s *fileReader) open() (err error) {
@@ -75,7 +77,7 @@ func (s *fileReader) close() {
 	*s = fileReader{}
 }
 
-// compare orders sources by their turn. At equal times, the lower line is first, and then the earlier file.
+// compare orders the queue. At equal times, the lower line is first, and then the earlier file.
 func (s *fileReader) compare(o *fileReader) int {
 	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.period.from, o.file.period.from))
 }
@@ -94,7 +96,7 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 	}
 }
 
-// importCaptures is the second pass. It merges capture files by time, and opens each only for its own period.
+// importCaptures is the second pass for one batch of capture files. It merges them by time.
 func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
 	c := batchReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
 	var queue []*fileReader

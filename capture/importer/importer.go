@@ -1,9 +1,16 @@
-// Package importer stores the messages of pcap, pcapng, BinaryFILE and ndjson files in an archive.
+// Package importer stores the messages of pcap, pcapng, BinaryFILE and ndjson files in an archive. The first two are capture
+// files, which hold datagrams with their addresses and times. The others are message files.
 //
-// Each channel has an arbiter, as in a live capture, and the times in the file are its
-// clock. Every message is stored, found to be stored already, or reported as a fault.
-// A group of marked retransmissions only fills gaps, and a note counts its other messages.
-// Capture files are merged by time (batches.go). Importing a file again adds nothing.
+// Each channel has an arbiter, as in a live capture, and the times in the files are its clock. So an import merges lines and
+// notices restarts by the same rules. It runs in these steps:
+//
+//	find the files     inputs.go
+//	first pass         Which flows are feeds, and which are lines of one channel?   streams.go, names.go
+//	second pass        files ─► merged by time ─► channel ─► arbiter ─► take        batches.go, filereader.go, take.go
+//	finish             makes the recordings durable, and reports                    result.go, report.go
+//
+// Every message is stored, found to be stored already, or reported as a fault. Importing a file again adds nothing. A group of
+// marked retransmissions only fills gaps, and a note counts its other messages.
 package importer
 
 import (
@@ -80,33 +87,38 @@ type UsageError string
 
 func (e UsageError) Error() string { return string(e) }
 
-// importer is the state of one import.
+// An importer is the state of one import. One goroutine owns it.
+//
+// Bad content must not keep the rest from being imported, so it becomes a fault in the report. A failure of the archive ends
+// the import. It often occurs in a call from the arbiter that cannot return an error, so fail keeps it in err, and the reading
+// loops check that.
 type importer struct {
 	Config
 	report Report
 
 	files       []*file         // by their numbers
-	folders     map[string]bool // the real paths of those that were listed
+	folders     map[string]bool // the real paths of the folders that were listed
 	unreadable  []string        // the inputs that were left out, with the reasons
 	batch       *batch          // the files that are being read
-	done, total uint64          // bytes
-	isRead      bool            // all files, without an error
-	streams     *streams
+	done, total uint64          // bytes, for Config.Progress; a capture file counts once for each pass
+	isRead      bool            // all files were read without an error
+	streams     *streams        // the result of the first pass
 	sorter      sorter
-	guessed     map[netip.AddrPort]feed.Framing        // see guessFeeds
-	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
-	misplaced   map[netip.AddrPort]bool                // the lines that are read last
+	guessed     map[netip.AddrPort]feed.Framing        // the feeds that guessFeeds has assumed
+	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines; see correctClocks
+	misplaced   map[netip.AddrPort]bool                // those of these lines that are read last; see secondPass
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
 
+	// These continue from one message file to the next.
 	nextSeq  moldcast.Seq // for the next message without a number
 	messages int64        // read from message files so far
 	day      itchDay      // of the last file with ITCH times
 
-	temporary       *store.Archive // see divert
+	temporary       *store.Archive // for the sessions that a capture is writing, or nil; see beside.go
 	removeTemporary func()
 
-	archive     *store.Archive
+	archive     *store.Archive // nil until there is something to import
 	channels    []*channel
 	takes       []*take        // in the order in which they were opened
 	takeNotices rate.Sometimes // A plant has hundreds of new takes, and the Report lists them all.
@@ -167,6 +179,7 @@ func (im *importer) close() {
 	im.removeTemporary()
 }
 
+// openFiles finds the files and their formats, and checks that the Config fits them.
 func (im *importer) openFiles(ctx context.Context, names []string) error {
 	if err := im.findFiles(ctx, names); err != nil {
 		return err
@@ -177,7 +190,7 @@ func (im *importer) openFiles(ctx context.Context, names []string) error {
 		im.report.Files = append(im.report.Files, &f.File)
 		im.total += uint64(f.size)
 		if f.Format.HasFrames() {
-			im.total += uint64(f.size) // The survey reads it, too.
+			im.total += uint64(f.size) // The first pass reads it, too.
 			captures++
 		}
 	}
@@ -203,6 +216,7 @@ func (im *importer) readToEnd(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// readFiles runs both passes.
 func (im *importer) readFiles(ctx context.Context) (err error) {
 	im.streams, err = im.firstPass(ctx)
 	if err != nil {
@@ -214,7 +228,7 @@ func (im *importer) readFiles(ctx context.Context) (err error) {
 	return im.secondPass(ctx)
 }
 
-// secondPass follows the survey.
+// secondPass reads the files again, and passes their packets to the channels that the first pass has chosen.
 func (im *importer) secondPass(ctx context.Context) error {
 	files, streams := slices.Clone(im.files), im.streams
 	streams.readsMisplaced = false
@@ -257,7 +271,8 @@ func (im *importer) importFiles(ctx context.Context, files []*file, streams *str
 	return nil
 }
 
-// reportUnusedResent adds a note, or a fault if the files have nothing else.
+// reportUnusedResent reports the retransmitted messages that have filled no gap. That is a fault only if the files have
+// nothing else.
 func (im *importer) reportUnusedResent() {
 	const text = "channel %s: %d resent messages cannot be matched to a recording, and were not stored; import the lines first, or keep the group with --filter G:P --feed raw"
 	for _, c := range im.channels {

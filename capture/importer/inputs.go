@@ -16,7 +16,8 @@ import (
 // This file finds the files that the arguments name. A vendor's folder, or a pattern of the
 // shell, also has checksums, manifests and empty files. They are skipped with a note.
 
-// findFiles sets im.files.
+// findFiles sets im.files. An unreadable input is only a fault, unless nothing else is left, or the messages of the later
+// files would get wrong numbers without it.
 func (im *importer) findFiles(ctx context.Context, names []string) error {
 	for _, name := range names {
 		if err := im.addArgument(ctx, name); err != nil {
@@ -108,7 +109,7 @@ func (im *importer) addFolder(path, parent string) error {
 	return err
 }
 
-// setFormat leaves the format empty if f is to be skipped.
+// setFormat chooses the format of f. It leaves it empty if f is to be skipped.
 func (im *importer) setFormat(f *file) error {
 	isAlone := len(im.files) == 1
 	head, err := f.head()
@@ -131,7 +132,8 @@ func (im *importer) setFormat(f *file) error {
 	return nil
 }
 
-// skipOtherFiles also skips the message files in a folder of capture files, such as the logs of an archive.
+// skipOtherFiles removes the files without a format. If there are capture files, it also removes the message files that only a
+// folder has supplied, such as the logs of an archive.
 func (im *importer) skipOtherFiles() {
 	hasCaptures := slices.ContainsFunc(im.files, func(f *file) bool { return f.Format.HasFrames() })
 	im.files = slices.DeleteFunc(im.files, func(f *file) bool {

@@ -13,7 +13,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A knownRecording shows which groups are the lines of a channel that is named after a group.
+// Without --channel, a channel is named after its lowest group. But files may come one line at a time: line A today, and line
+// B of the same session tomorrow. Both must end up in one channel. So this file compares the streams of the files with the
+// recordings in the archive, and finds the channel that they continue.
+
+// A knownRecording is a stored recording in a channel that is named after a group, as far as the comparison needs it.
 type knownRecording struct {
 	capfile.Recording
 	ref      store.Ref
@@ -119,7 +123,7 @@ func (k knownRecording) likenessTo(flows capfile.Channel, s *streams) likeness {
 	case hasGroup:
 		return sameLines
 	case slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool { return f.Feed != nil && k.hasLine(f) }):
-		return unrelated // Its own lines are in the files, and the survey has compared them.
+		return unrelated // Its own lines are in the files, and the first pass has compared them.
 	}
 	// In a dated feed, a session can run for days under the name of its first one.
 	mayContinue := hasName || props.Dated() && k.isNear(flows[0], s)

@@ -10,9 +10,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// No flow that may be a feed is left out silently. If it could not be examined, that is a
-// fault, because messages may be lost. If it was examined and fits no feed, that is a note.
-// Either way it is in Report.Unread, so the files are not complete.
+// A capture file has many flows (the datagrams to one address and port), and only those that parse as a feed, the streams, are
+// imported. This file reports the others, without the noise of NTP, mDNS and the like.
+//
+// No flow that may be a feed is left out silently. If it could not be examined, that is a fault, because messages may be lost.
+// If it was examined and fits no feed, that is a note. Either way it is in Report.Unread, so the import is not complete.
 
 // minTraffic is the number of packets from which unicast or an undecoded protocol is more than noise.
 const minTraffic = 10
@@ -82,7 +84,8 @@ func isService(dst netip.AddrPort) bool {
 	return hasPort || 0 < dst.Port() && dst.Port() < 1024
 }
 
-// reportLeftOut reports the flows that are no streams. The files all have a stream, too.
+// reportLeftOut reports the flows that are no streams. It gets only the files that also have a stream, because requireStream
+// has reported the others.
 func (im *importer) reportLeftOut(files []fileScan, s *streams) {
 	var unknown []*capfile.Flow
 	var unknownNames, unicastNames []string

@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file imports message files: BinaryFILE and ndjson. They hold single messages, but the arbiter takes packets. So a
+// packer combines the messages into MoldUDP64 packets, and supplies the numbers and times that the file lacks.
+
 // packMTU limits the packets that are built from a BinaryFILE, which has no packet boundaries.
 const packMTU = 1500
 
@@ -111,7 +114,8 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 	}
 }
 
-// readFailed reports a fault at m. It returns an error of the file system if the import must end.
+// readFailed reports a fault at m, and returns nil so that the other files are still imported. But it returns an error of the
+// file system if the next file would continue the numbers of this one.
 func (im *importer) readFailed(f *file, m *message, err error) error {
 	if errors.As(err, new(*fs.PathError)) && im.continuesNumbering(f) {
 		return err

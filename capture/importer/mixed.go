@@ -14,8 +14,11 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file splits an older recording that mixes two takes. The files are imported again into a
-// temporary archive, where only their own packets decide. That is then the source of a repair.
+// If a capture was down while the sender restarted, its recording may mix two takes: the beginning of one run of numbers, and
+// the end of the next. A file that covers the restart can reveal that, and this file then splits the recording.
+//
+// In the real archive, the mix has already attracted packets of both takes. So the files are imported again into a temporary
+// archive, where only their own packets decide. That is then the source of a repair, which does the split.
 
 // mayBeMixed reports whether t is older than the import, and the files have another take of its session at the same time.
 func (t *take) mayBeMixed() bool {
@@ -28,12 +31,13 @@ func (t *take) overlaps(o *take) bool {
 	return max(a.FirstTime, b.FirstTime) < min(a.LastTime, b.LastTime)
 }
 
-// key is equal for the takes between which a capture decides.
+// key is equal for the takes that the same packet could continue.
 func (t *take) key() store.Ref {
 	return store.Ref{Channel: t.Ref().Channel, Session: t.channel.keyOf(arbiter.ID{Session: t.Ref().Session}).Session}
 }
 
-// splitMixed runs when all takes are closed. An export of ours would only repeat the mix.
+// splitMixed runs when all takes are closed. It does nothing if a file may be an export of ours, which would only repeat the
+// mix.
 func (im *importer) splitMixed(ctx context.Context) error {
 	mixed := slices.DeleteFunc(slices.Clone(im.takes), func(t *take) bool { return !t.mayBeMixed() })
 	if len(mixed) == 0 || im.hasExport() {
@@ -75,7 +79,8 @@ func (im *importer) splitMixed(ctx context.Context) error {
 	return nil
 }
 
-// repeatFor returns a silent import of the same files into the channels of some takes. It takes the streams over.
+// repeatFor returns a second importer for the same files, which logs nothing and skips all channels but those of the takes. It
+// reuses the result of the first pass, so im must read no more.
 func (im *importer) repeatFor(takes []*take) *importer {
 	again := newImporter(im.Config)
 	again.Log = slog.New(slog.DiscardHandler)

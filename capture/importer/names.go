@@ -11,9 +11,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// The name of a channel never depends on the order of packets. Without --channel, the configuration
-// names its lines. Other streams continue the channel in which the archive has their lines (known.go).
-// A new channel is named after its lowest group. If two channels may be lines of one, a note says so.
+// This file gives each stream (a flow of datagrams that parses as a feed) the name of its channel. The name never depends on
+// the order of the packets. The first of these that applies is used:
+//
+//   1. --channel, unless that would mix two sequences in one channel
+//   2. the channel of the configuration that has the stream as a line
+//   3. the channel in which the archive has the stream's lines already (known.go)
+//   4. the lowest group of its lines, such as 239.1.1.1:26400
+//
+// If two channels may be lines of one, a note says so.
 
 // rankOf puts live streams first, because an idle, looping or resending one must not take the name of --channel.
 func rankOf(flows capfile.Channel) int {
@@ -134,7 +140,7 @@ func (im *importer) defaultNames(channels []capfile.Channel, s *streams) ([]stri
 	return names, nil
 }
 
-// closest returns the highest relation of flows to other channels, and the group of that channel.
+// closest returns the strongest relation of flows to one of the other channels, and the lowest group of that channel.
 func closest(flows capfile.Channel, others []capfile.Channel) (relation capfile.Relation, group netip.AddrPort) {
 	for _, c := range others {
 		if r := c.Relation(flows...); r > relation {
@@ -145,9 +151,10 @@ func closest(flows capfile.Channel, others []capfile.Channel) (relation capfile.
 	return relation, group
 }
 
+// sameSession begins several notes.
 const sameSession = "%v and %v have the same session name but "
 
-// toMerge is the way to merge any two groups.
+// toMerge ends a note with the advice that works for any two groups.
 const toMerge = "if they are lines of one channel, list them as its lines in a file for --config"
 
 // noteSeparate adds a note if the last channel is kept apart from an earlier one with the
@@ -173,8 +180,9 @@ func (im *importer) noteSeparate(channels []capfile.Channel, names []string) {
 	}
 }
 
-// runApart reports whether a and b are plainly two channels of a dated feed, which all have the same session
-// names. Lines in one period would have equal messages, or complement each other.
+// runApart reports whether a and b are plainly two channels of a feed without session names. There all channels get the same
+// names, so a common name means nothing. Two lines of one channel that run at the same time would have equal messages, or
+// complement each other.
 func runApart(a, b capfile.Channel) bool {
 	relation := a.Relation(b...)
 	areUnlinked := relation == capfile.Disjoint || relation == capfile.Interleaved

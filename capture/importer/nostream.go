@@ -10,8 +10,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// requireStream reports whether a flow of a file is a stream. If none is, it adds a fault,
-// unless the file is only an idle one among others.
+// An import that silently stores nothing would look like a success. So a capture file without a stream (a flow of datagrams
+// that parses as a feed) is a fault. This file words that fault: what the file holds instead, and which flag may import it.
+
+// requireStream reports whether a file has a stream. If not, it adds a fault. An idle file is only listed as skipped, provided
+// that other files have streams.
 func (im *importer) requireStream(scan fileScan, s *streams) bool {
 	var refused []*capfile.Flow
 	var reasons []string
@@ -31,7 +34,7 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 		im.report.Skipped = append(im.report.Skipped, name)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
-	case scan.file.damage != nil:
+	case scan.file.damage != nil: // The second pass reports the damage.
 	case len(scan.destinations) > 0 && len(im.Filter) > 0:
 		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
 	default:
@@ -47,7 +50,8 @@ func (im *importer) isIdle(scan fileScan, refused []*capfile.Flow) bool {
 	return !mayBeFeed && !undecoded && scan.file.damage == nil && scan.headerFault == capfile.Whole
 }
 
-// explainRefusal returns what the flows are not, and the flags that may import them.
+// explainRefusal returns two parts of a message about flows that are no streams: what was not found, such as "no stream of a
+// known feed", and the flags that may import them.
 func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string) {
 	fits := fitsOf(refused)
 	switch {

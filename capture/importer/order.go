@@ -25,7 +25,7 @@ func (d *datagram) precedes(o *datagram) bool {
 	return d.Stamp < o.Stamp && d.flow != o.flow && time.Duration(o.Stamp-d.Stamp) <= maxSkew
 }
 
-// A sorter is a ring of datagrams. It reuses their memory.
+// A sorter is a ring of datagrams that an insertion sort keeps in order. It reuses their memory.
 type sorter struct {
 	ring       [sortWindow]datagram
 	first, end uint

@@ -10,13 +10,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// A silence of continuity.NewDay begins a new take, but one wrong time must neither split a day
-// nor join two. So a packet that is so far from its predecessor waits for its followers, and
-// moldcast.JudgeTime compares it with its neighbours. The arbiter judges an outlier by the time
-// of a neighbour, but its own time is stored.
+// This file defends against single wrong times in a capture file. A silence of continuity.NewDay (12 hours) begins a new take,
+// so one such time could split a day, or join two:
 //
-// The first and the last packet of a batch have neighbours on one side only. They belong to
-// the day of those neighbours if the sequence numbers of their line continue.
+//	message   41         42               43
+//	time      09:30:00   1970-01-01       09:30:01       42 is an outlier, and stays in the take
+//
+// So a packet that is so far from its predecessor waits for its followers, and moldcast.JudgeTime compares it with both sides.
+// The arbiter sees an outlier with the time of a neighbour, but its own time is stored.
+//
+// The first and the last packet of a batch of files have neighbours on one side only. They belong to the day of those
+// neighbours if the sequence numbers of their line continue.
 
 const (
 	maxWaiting = 16  // packets; enough to include the next one of the same line
@@ -56,7 +60,7 @@ func (c *channel) add(p *merge.Packet) error {
 	return c.im.err
 }
 
-// isSuspicious is also true for the first packet of a batch.
+// isSuspicious reports whether p is far in time from the previous packet. That includes the first packet of a batch.
 func (c *channel) isSuspicious(p *merge.Packet) bool {
 	return !p.Origin.Untimed && (c.previous == 0 || !moldcast.SameDay(c.previous, p.Stamp))
 }
@@ -68,6 +72,7 @@ func (c *channel) releaseAll() {
 	}
 }
 
+// releaseFirst offers the oldest waiting packet, with a corrected time if it is an outlier.
 func (c *channel) releaseFirst() {
 	p := c.waiting[0]
 	c.waiting = c.waiting[1:]

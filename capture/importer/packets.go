@@ -10,14 +10,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A batchReader passes the datagrams of one batch to their channels.
+// A batchReader is the middle of the second pass. It takes the datagrams of one batch of capture files from the sorter, parses
+// each with the framing of its stream, and passes it to its channel. A datagram that cannot be parsed becomes a fault with its
+// position in the file, and the import continues.
 type batchReader struct {
 	im      *importer
 	streams *streams
 
-	flow    *capfile.Flow // of the current packet
-	target  target        // of flow
-	out     merge.Packet
+	flow    *capfile.Flow    // of the current packet
+	target  target           // of flow
+	out     merge.Packet     // is reused for each packet
 	session moldcast.Session // of the last accepted packet
 }
 
@@ -54,7 +56,8 @@ func (c *batchReader) reject(p *capfile.Packet, reason string) error {
 	return nil
 }
 
-// addMerged imports the packets that receive offload has merged. It rejects any other payload with cause.
+// addMerged handles a payload that cannot be parsed. Receive offload (GRO) on the capturing host may have joined several
+// packets into one datagram, so it tries to split it. If that fails, it reports cause.
 func (c *batchReader) addMerged(p *capfile.Packet, cause error) error {
 	parts := capfile.Split(c.flow.Feed, p.Payload, &c.out.Packet)
 	if parts == nil {
@@ -73,6 +76,7 @@ func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	file := c.im.files[p.File]
 	err := c.flow.Feed.Parse(payload, &out.Packet)
+	// In such a feed, each line has its own numbers, and so its own recording.
 	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
 		out.Unit = uint32(to.line) + 1
 	}
@@ -109,7 +113,7 @@ func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: cmp.Or(p.Arrival, out.Stamp), Line: to.line, IsExact: p.IsExact}
 	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
 	if out.Resent && out.Reset {
-		return nil // It is the group's own.
+		return nil // It resets the retransmission group, and not the feed.
 	}
 	isAnswer := to.line == moldcast.AnswerLine || out.Resent
 	if isAnswer && !c.im.DryRun {

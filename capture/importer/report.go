@@ -16,7 +16,8 @@ const (
 	maxOfKind = 10  // notes; in a plant, one kind would otherwise displace all others
 )
 
-// Report is the result of `import --json`.
+// Report is the result of an import, and the output of `import --json`. A fault is something that could not be imported. A
+// note is an assumption or an oddity. Both lists are bounded, because a damaged file may cause one for each packet.
 type Report struct {
 	Verdict     store.Verdict `json:"verdict,omitempty"` // of Sessions, but at best intact with Unread; a dry run has none
 	Files       []*File       `json:"files"`
@@ -42,7 +43,8 @@ type Report struct {
 	kinds map[string]noteKind
 }
 
-// A noteKind counts similar notes, and has the last one that is listed.
+// A noteKind counts the notes of one kind. It has the index and the text of the last listed one, which gets the number of the
+// others appended.
 type noteKind struct {
 	count, index int
 	text         string
@@ -171,6 +173,7 @@ func (r *Report) addVerdicts(a *store.Archive) {
 	}
 }
 
+// addFlows lists the streams and the refused flows that the first pass has found.
 func (r *Report) addFlows(s *streams) {
 	for _, f := range s.Flows() {
 		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}

@@ -31,6 +31,7 @@ type Result struct {
 	lost []moldcast.Range // what NotStored counts
 }
 
+// describe sets the fields that describe the whole recording, as opposed to the counters of this import.
 func (r *Result) describe(v *store.View) {
 	info := v.Info()
 	r.Ref = v.Ref()
@@ -52,6 +53,7 @@ func (t *take) finish() error {
 	}
 	r := &t.result
 	r.describe(t.View())
+	// Only now is it certain that no further file fills a gap. One without a time is not stored as a hole yet.
 	for _, h := range r.HoleList {
 		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
 			t.AddHole(h)
@@ -65,7 +67,8 @@ func (t *take) finish() error {
 	return nil
 }
 
-// dropUnsynced removes from the result what a failed disk may not have stored.
+// dropUnsynced removes from the result what a failed disk may not have stored, so that the report claims only durable
+// messages.
 func (r *Result) dropUnsynced(held, unsynced []moldcast.Range) {
 	r.lost = unsynced
 	if len(unsynced) == 0 {

@@ -10,15 +10,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// These bound what is remembered of one file.
+// These bound the memory for one file, which may hold any traffic.
 const maxDestinations, maxDays = 1 << 14, 1 << 12
 
-// A fileScan is what the first pass found in one file.
+// A fileScan is what the first pass (streams.go) has found in one capture file. The Survey judges the flows of all files
+// together. But the second pass also needs to know which file has which flow at which times, to order and merge the files. And
+// a file without any feed needs an explanation.
 type fileScan struct {
 	file         *file
-	destinations map[netip.AddrPort]*period
+	destinations map[netip.AddrPort]*period   // when each flow begins and ends in this file
 	portless     map[netip.Addr]capfile.Fault // multicast addresses of datagrams whose UDP header is missing
-	headerFault  capfile.Fault                // of a frame whose UDP header could not be read
+	headerFault  capfile.Fault                // of the last frame whose UDP header could not be read
 }
 
 func (scan fileScan) has(dst netip.AddrPort) bool {
@@ -26,6 +28,8 @@ func (scan fileScan) has(dst netip.AddrPort) bool {
 	return found
 }
 
+// scanFile adds each datagram of f to the Survey, and notes the times of f. Damage only ends the scan of this file, and the
+// second pass reports it.
 func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan, error) {
 	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]capfile.Fault{}}
 	type destination struct {
@@ -73,7 +77,7 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 	return scan, ctx.Err()
 }
 
-// periodOf finds or adds the period of the destination of p. A full table does not keep it.
+// periodOf finds or adds the period of the destination of p. If the table is full, the result is not kept.
 func (scan *fileScan) periodOf(p *capfile.Packet) *period {
 	times := scan.destinations[p.Dst]
 	if times == nil {

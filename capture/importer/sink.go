@@ -20,7 +20,12 @@ import (
 // for a take that is still running. The names between are those of stray takes.
 const maxEarlier = 8
 
-// A sink opens the takes of a channel. They stay open until the import ends.
+// A sink is the arbiter.Sink of an imported channel. The arbiter calls Load for the first packet of a session, and Create to
+// begin a take (one run of the session's numbers).
+//
+// A live capture continues only the current take. But a file may be old, or imported for the second time. So Load returns
+// every stored take that the packets may continue or repeat, and the arbiter chooses among them. The takes stay open until the
+// import ends.
 type sink struct{ *channel }
 
 func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
@@ -36,8 +41,9 @@ func (s sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.name, unit), s.feed.Feed(unit)
 }
 
-// takes lists the recordings that the current batch may continue or repeat, oldest first.
-// In a dated feed, they began on a day of the batch, or were still running shortly before it.
+// takes lists the recordings that the current batch of files may continue or repeat, oldest first. Usually these are the takes
+// of the session. A dated feed has no session names, so its takes are named after the day on which they began. There they are
+// the takes that began on a day of the batch, or were still running shortly before it.
 func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.channelAndFeed(id.Unit)
 	a := s.archiveOf(id)
@@ -89,6 +95,8 @@ func (s sink) storeSchemas() error {
 	return s.im.archive.StoreSchemas(s.name, s.feed.Feed(0).Venue().Name, schemas)
 }
 
+// load opens the takes for Load, with the current one last. If a running capture writes one of them, it diverts the session to
+// the temporary archive, and returns none.
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	im := s.im
 	if err := im.openArchive(); err != nil {
@@ -195,6 +203,7 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 	}
 }
 
+// newTake wraps an opened recording, and remembers its state before the import.
 func (s sink) newTake(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: rec.View().Archive()}, channel: s.channel, contribution: new(contribution)}
 	rec.GiveWay(func() { t.isTakenOver.Store(true) })

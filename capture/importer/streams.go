@@ -12,30 +12,42 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file is the first pass over the capture files. A capture of a network holds much besides market data, and no single
+// packet shows which feed it is of, or which groups are the lines A and B. So all files are read once before anything is
+// stored. These words describe what is found:
+//
+//	flow      all datagrams to one address and port       239.1.1.1:26400, 239.1.2.1:26400, 224.0.1.129:319
+//	stream    a flow that parses as a known feed          the first two; the third is PTP
+//	channel   the streams that are lines of one feed      the first two together, if their messages agree
+//
+// capfile.Survey makes these decisions. This file runs it, repeats it if a result changes how the files must be read, and
+// gives each stream its target.
+
 const day = moldcast.Stamp(24 * time.Hour)
 
-// streams is the result of the first pass over the capture files.
+// streams is the result of the first pass. The second pass uses it to find the target of each datagram.
 type streams struct {
 	*capfile.Survey
-	targets  map[*capfile.Flow]target
-	scans    []fileScan
-	families families
+	targets  map[*capfile.Flow]target // has only the flows that are streams
+	scans    []fileScan               // one for each capture file
+	families families                 // see batches.go
 
-	readsMisplaced bool // The import has reached the misplaced lines, and skips all others.
+	// readsMisplaced says that the second pass has reached the lines that it reads last, and now skips all others.
+	readsMisplaced bool
 }
 
 // A target is where the packets of a stream go.
 type target struct {
 	channel *channel
-	line    uint8 // moldcast.AnswerLine for retransmissions
+	line    uint8 // its number in the channel, or moldcast.AnswerLine for retransmissions
 
-	resender int  // tells the retransmission groups apart, which may have one sender
-	isOrphan bool // it is a retransmission group that is stored like a line
+	resender int  // distinguishes the retransmission groups, which may all have one sender
+	isOrphan bool // it is a retransmission group whose lines are unknown, so it is stored like a line
 
 	seen traffic // only in a dry run
 }
 
-// scanAll reads every capture file once.
+// scanAll reads every capture file once into a new Survey.
 func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}
 	for line, c := range im.Named {
@@ -58,8 +70,9 @@ func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	return s, nil
 }
 
-// guessFeeds returns s, unless a flow that nobody has named fits exactly one further framing.
-// Then it repeats the first pass with that framing.
+// guessFeeds handles the flows that may be feeds, but that the Survey has not recognized. If the user has named no feed for
+// one, and exactly one further framing fits its packets, that framing is assumed, and the files are scanned again. Otherwise
+// it returns s.
 func (im *importer) guessFeeds(ctx context.Context, s *streams) (*streams, error) {
 	im.guessed = map[netip.AddrPort]feed.Framing{}
 	for _, f := range im.unreadFeeds(s.Flows()) {
@@ -72,7 +85,7 @@ func (im *importer) guessFeeds(ctx context.Context, s *streams) (*streams, error
 	if len(im.guessed) == 0 {
 		return s, nil
 	}
-	im.total += im.done
+	im.total += im.done // The progress must allow for the repeated scan.
 	return im.scanAll(ctx)
 }
 
@@ -81,7 +94,9 @@ func (im *importer) isGuessed(group string) bool {
 	return im.guessed[dst] != nil
 }
 
-// correctClocks returns s, unless a line has a wrong clock. Then it repeats the first pass with corrected times.
+// correctClocks handles a line whose times disagree with those of its partner, as when two hosts have captured A and B. Such
+// times would put the packets into a wrong order, so the files are scanned again with corrected ones. If all clocks agree, it
+// returns s.
 func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, error) {
 	clocks := s.WrongClocks(moldcast.StampOf(im.Now()))
 	if len(clocks) == 0 {
@@ -98,7 +113,7 @@ func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, er
 	return im.scanAll(ctx)
 }
 
-// firstPass finds the streams of the capture files, and their channels.
+// firstPass finds the streams of the capture files, assigns each to a channel, and reports what will not be imported.
 func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 	s, err := im.scanAll(ctx)
 	if err != nil {

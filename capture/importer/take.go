@@ -14,34 +14,41 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
-// A take is a recording that the import has opened.
+// A take is a recording that the import has opened. It is the merge.TakeWriter through which the arbiter stores packets.
+//
+// It differs from the writer of a live capture, because a file can wait and a feed cannot. So it waits for the disk, compares
+// each duplicate with the stored bytes, and reports each conflict with its place in the file. And it declares no gap lost
+// before the import ends, because a later file may fill it.
 type take struct {
 	capture.Adapter
 	channel       *channel
 	result        Result
 	contribution  *contribution   // of the last change
 	contributions []*contribution // of the files that may still add messages
-	lastAddition  addition
-	created       bool  // by the current batch
-	used          bool  // a packet belonged to it
-	previous      *take // the current take of the name when this one was created, or nil
+	lastAddition  addition        // see mayBeOwnExport
+	created       bool            // by the current batch
+	used          bool            // a packet of the files has belonged to it
+	previous      *take           // the current take of the name when this one was created, or nil
 
-	heldBefore  moldcast.Set // before the import, even if it is damaged
-	refusals    int64        // its part of Report.Faults
+	heldBefore  moldcast.Set // the messages before the import, including damaged ones
+	refusals    int64        // how many of Report.Faults are conflicts with it
 	notedPruned bool
-	isTakenOver atomic.Bool
+	isTakenOver atomic.Bool // a capture has started, and has closed the recording
 
-	ownTimes    moldcast.Set   // before the import; see listing.OwnTimes
-	isOfCapture bool           // likewise; see listing.IsCaptured
-	watched     *store.TimeSet // likewise; see store.Watched
+	// These describe the recording before the import.
+	ownTimes    moldcast.Set   // the messages whose times are neither invented nor copied
+	isOfCapture bool           // a live capture has written it
+	watched     *store.TimeSet // when a capture was running
 	clocks      map[*file]fileClock
 
-	// The arbiter compares a waiting packet twice, at different times.
+	// The arbiter compares a packet twice: while it waits for a decision, and when it is accepted. The two positions differ,
+	// so each has its own reader.
 	waiting, accepted sequentialReader
 
-	lines [moldcast.AnswerLine]uint8 // its own number for each line of the channel, plus 1; 0 if it has none yet
+	lines [moldcast.AnswerLine]uint8 // the results of ownLine plus 1, or 0 if a line has none yet
 }
 
+// failOn ends the import if err is not nil, or if a capture has taken the recording over.
 func (t *take) failOn(err error) {
 	if t.isTakenOver.Load() {
 		err = ErrTakenOver
@@ -65,13 +72,15 @@ func timesOf(v *store.View) (from, to moldcast.Stamp) {
 	return m.Stamp, m.Stamp
 }
 
+// holds is merge.History.Holds: it reports whether p is stored with the same bytes and the same time.
 func (t *take) holds(p *merge.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
 	return err == nil && stored.Time == p.Piece().Time && t.Compare(p.First, p.Msgs) == merge.Same
 }
 
-// placeRaw finds a datagram of a raw feed by its time. If it is new, it continues a take of this
-// import on the same day, so that the files of a folder become one recording.
+// placeRaw is merge.History.Place. A datagram of a raw feed has no number, so this finds it by its time, and returns its
+// number in t. A new one gets the next number if this import has used t on the same day, so that the files of a folder become
+// one recording. Otherwise the result is 0.
 func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 	v := t.View()
 	for p.First = 1; ; p.First++ {
@@ -91,7 +100,8 @@ func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 	return 0
 }
 
-// ownLine converts a line of the channel, because the take may have other groups.
+// ownLine converts the channel's number of a line to the take's. They may differ, because an earlier import or capture may
+// have stored other groups, or the same ones in another order.
 func (t *take) ownLine(number uint8) uint8 {
 	if int(number) >= len(t.channel.groups) {
 		return number
@@ -138,6 +148,7 @@ func (t *take) seqRegressions() []moldcast.SeqRegression {
 	return seqRegressions
 }
 
+// Append stores the new messages of p, and counts the others as duplicates.
 func (t *take) Append(p moldcast.Piece) (int, error) {
 	if err := t.channel.im.err; err != nil {
 		return 0, err // A comparison may have failed.
@@ -176,7 +187,8 @@ func (t *take) notePruned(first moldcast.Seq) {
 	}
 }
 
-// A sequentialReader speeds up comparisons with the disk that proceed in order.
+// A sequentialReader keeps its cursor between comparisons. A repeated import compares every packet in order, and so needs no
+// seek.
 type sequentialReader struct {
 	cursor *store.Cursor
 	piece  moldcast.Piece
@@ -193,6 +205,7 @@ func (r *sequentialReader) equal(v *store.View, first moldcast.Seq, m moldcast.M
 	return r.piece.First == first && bytes.HasPrefix(r.piece.Msgs.Framed(), m.Framed())
 }
 
+// compare compares m with the stored messages. It first tries the cheap cases: all are equal, or none is stored.
 func (t *take) compare(r *sequentialReader, first moldcast.Seq, m moldcast.Messages) compare.Comparison {
 	if same, _ := t.View().CompareRecent(first, m); same == m.Len() || same == 0 && r.equal(t.View(), first, m) {
 		return compare.Comparison{Same: m.Len()}
@@ -217,7 +230,7 @@ func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, dif
 	return c.Same, c.Different
 }
 
-// Refuse reports the place in the file.
+// Refuse counts a packet that contradicts the take, and reports its place in the file.
 func (t *take) Refuse(p *merge.Packet) {
 	c := t.compare(&t.accepted, p.First, p.Msgs)
 	t.used = true
@@ -247,6 +260,7 @@ func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
 // take the current one. Close decides about new takes.
 func (t *take) SetCurrent(bool) {}
 
+// Close decides whether a take that this batch has created is the current one. The recording stays open; see finish.
 func (t *take) Close(closed, next *merge.Take) {
 	if !t.created {
 		return

@@ -7,8 +7,8 @@ import (
 	"regexp"
 )
 
-// An input that cannot be read does not stop the others. It is a fault, because messages may be
-// lost, unless its name shows that it is no capture.
+// An input that cannot be read does not stop the others. It is a fault, because messages may be lost. But vendors' folders and
+// removable disks also hold other things, so an input whose name shows that it is no capture is only skipped.
 
 var errPacked = errors.New("it is an archive of files; unpack it first")
 
