@@ -239,7 +239,7 @@ func (v *View) Held() (held moldcast.Held) {
 		latest = cmp.Or(h.ledger.Bounds.To, h.ledger.RefusedTime)
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
-	ledger.SetNeighborTimes(&held, coverage, v.timeOf)
+	ledger.SetNeighbourTimes(&held, coverage, v.timeOf)
 	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
 		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began)
 	}

@@ -311,7 +311,7 @@ func (o Outage) overlaps(from, to moldcast.Stamp) bool {
 // Explain gives some holes the times of their neighbours. It returns the outages across which
 // one of these holes or doubts lies.
 func (v *View) Explain(holes []moldcast.Hole, doubts []moldcast.Doubt) Outages {
-	ledger.SetNeighborTimes(&moldcast.Held{Holes: holes}, v.Coverage(), v.timeOf)
+	ledger.SetNeighbourTimes(&moldcast.Held{Holes: holes}, v.Coverage(), v.timeOf)
 	return slices.DeleteFunc(OutagesOf(v), func(o Outage) bool {
 		hasHole := slices.ContainsFunc(holes, func(h moldcast.Hole) bool {
 			return h.Reason != moldcast.Damaged && o.overlaps(h.Before, h.After)

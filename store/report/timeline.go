@@ -218,7 +218,7 @@ func (t *Timeline) addHoles(v *store.View) {
 	// If no message is left, the manifest may still have their times.
 	whole := v.Activity()
 	held := moldcast.Held{Holes: v.Holes()}
-	ledger.SetNeighborTimes(&held, v.Coverage(), v.EstimateTime)
+	ledger.SetNeighbourTimes(&held, v.Coverage(), v.EstimateTime)
 	for _, h := range held.Holes {
 		if h.After == 0 && h.Reason != moldcast.Damaged {
 			h.After = max(h.Before, h.Time) // The last hole was noticed after the last message.

@@ -1,8 +1,15 @@
-// Package steady corrects the faults of the clock that stamped a recording; see moldcast.JudgeTime.
-// A [Reader] returns the packets in sequence order, with times that never decrease.
+// Package steady corrects the faults of the clock that stamped a recording. A replay waits from one packet's time to the next,
+// and a seek searches by time. Both go wrong if the clock was set back, or if a single time is far off.
 //
-// After a step back, its size is added to all later times, so they keep their spacing. An
-// outlier, and any other packet that lies back, gets the highest time before it.
+// A [Reader] returns the packets in sequence order, with times that never decrease. After a step back, its size is added to
+// all later times, so they keep their spacing. An outlier, and any other packet that lies back, gets the highest time before
+// it:
+//
+//	              an outlier          a step back
+//	recorded     10 11 99 13 14      10 11 12  7  8  9
+//	corrected    10 11 11 13 14      10 11 12 12 13 14
+//
+// moldcast.JudgeTime decides which of the two a wrong time is. That needs the following packet, so the Reader reads ahead.
 package steady
 
 import (
@@ -49,7 +56,7 @@ type Clock struct{ newest *step }
 // part of it, because the clock is set between two packets.
 type step struct{ from, to moldcast.Stamp }
 
-// Reader reads one recording.
+// A Reader reads one recording, and corrects the times of its packets.
 type Reader struct {
 	Uncorrected bool // Next returns the recorded times
 
@@ -62,11 +69,11 @@ type Reader struct {
 	queue   []readResult     // read ahead, after current
 	block   []moldcast.Piece // the rest of what src has returned, after queue
 
-	seen, begun bool           // a packet was read; a packet was returned
-	high        moldcast.Stamp // the highest recorded time since the last step
-	interval    moldcast.Stamp // from high to the previous packet, before that was corrected
-	step        *step          // the last step
-	earlier     moldcast.Stamp // the sum of the steps before it
+	hasRead, hasReturned bool           // at least one packet; those before from are read and not returned
+	high                 moldcast.Stamp // the highest recorded time since the last step
+	interval             moldcast.Stamp // from high to the previous packet, before that was corrected
+	step                 *step          // the last step
+	earlierSteps         moldcast.Stamp // the sum of the steps before it
 }
 
 type readResult struct {
@@ -91,7 +98,7 @@ func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 }
 
 // Offset is what the Reader now adds to recorded times. It is 0 at the first packet.
-func (r *Reader) Offset() moldcast.Stamp { return r.earlier + r.step.to - r.step.from }
+func (r *Reader) Offset() moldcast.Stamp { return r.earlierSteps + r.step.to - r.step.from }
 
 // Next returns the next packet with its corrected time, or the error of the cursor.
 // The packet is never nil. The caller may use and change it until the next call.
@@ -110,22 +117,22 @@ func (r *Reader) Next() (*moldcast.Piece, Fault, error) {
 			fault = r.correct(p)
 		}
 		if p.Range().Next > r.from {
-			r.begun = true
+			r.hasReturned = true
 			p.Time = r.high + r.Offset()
 			return p, fault, nil
 		}
 	}
 }
 
-// correct moves r.high to the time at which p is sent.
+// correct judges the time of p, and moves r.high to the recorded time at which p should be sent.
 func (r *Reader) correct(p *moldcast.Piece) Fault {
 	fault := Fault{r.judge(p), time.Duration(p.Time - r.high)}
-	r.seen = true
+	r.hasRead = true
 	switch {
-	case fault.Kind == moldcast.Outlier && !r.begun:
-		r.high = cmp.Or(r.follower(p, 1), r.high) // The replay must not begin with a pause.
+	case fault.Kind == moldcast.Outlier && !r.hasReturned:
+		r.high = cmp.Or(r.timeAhead(p, 1), r.high) // The replay must not begin with a pause.
 		fault.Jump = time.Duration(p.Time - r.high)
-	case !r.begun:
+	case !r.hasReturned:
 		r.high = p.Time
 		return Fault{} // A step before the first packet does not matter.
 	case fault.Kind == moldcast.StepBack:
@@ -137,10 +144,10 @@ func (r *Reader) correct(p *moldcast.Piece) Fault {
 	return fault
 }
 
-// judge finds the neighbours of p. The time of a repaired packet is an estimate, so it shows no step.
+// judge compares the time of p with those of its neighbours. The time of a repaired packet is an estimate, so it shows no step.
 func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
-	if !r.seen {
-		second, third := cmp.Or(r.follower(p, 1), p.Time), cmp.Or(r.follower(p, 2), p.Time)
+	if !r.hasRead {
+		second, third := cmp.Or(r.timeAhead(p, 1), p.Time), cmp.Or(r.timeAhead(p, 2), p.Time)
 		if p.Time > second { // This cannot be a pause.
 			return moldcast.JudgeTime(second, p.Time, third, Tolerance)
 		}
@@ -152,7 +159,7 @@ func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 	if time.Duration(p.Time-r.high).Abs() <= Tolerance || isRepairedEarlier {
 		return moldcast.NoFault // Nearly all packets need no look ahead, which copies them.
 	}
-	after := r.follower(p, 1)
+	after := r.timeAhead(p, 1)
 	if after == 0 {
 		return moldcast.JudgeTime(r.high, p.Time, r.high, edgeTolerance)
 	}
@@ -164,9 +171,10 @@ func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 	return moldcast.JudgeTime(r.high, p.Time, after, Tolerance)
 }
 
-// stepBack records that the clock was set from r.high back to t.
+// stepBack records that the clock was set from r.high back to t. If another reader has found a step that overlaps, it is the
+// same one, and both readers use the union.
 func (r *Reader) stepBack(t moldcast.Stamp) {
-	r.earlier = r.Offset()
+	r.earlierSteps = r.Offset()
 	s := r.clock.newest
 	overlapsOtherStep := s != nil && s != r.step && t < s.to && s.from < r.high
 	if overlapsOtherStep {
@@ -202,9 +210,9 @@ func (r *Reader) read(p *moldcast.Piece) error {
 	return nil
 }
 
-// follower returns the time of the n-th packet after p, or 0 at the end. It skips repaired
+// timeAhead returns the time of the n-th packet after p, or 0 at the end. It skips repaired
 // packets, whose times were derived from their neighbours. After too many, it returns the time of p.
-func (r *Reader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
+func (r *Reader) timeAhead(p *moldcast.Piece, n int) moldcast.Stamp {
 	p.Msgs = p.Msgs.Clone() // The cursor may reuse its buffer.
 	for i := range lookAhead {
 		if i == len(r.queue) {

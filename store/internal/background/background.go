@@ -38,23 +38,24 @@ type Failure struct {
 	Since time.Time // of the first error after the last success
 }
 
-// LastFailure holds the current Failure of a job. It is safe for concurrent use.
+// LastFailure holds the current Failure of a job, so that a health check can say since when it has been failing. The job calls
+// Set after each attempt, and any goroutine may call Load.
 type LastFailure struct{ current atomic.Pointer[Failure] }
 
 // Set stores err, and keeps the time of an earlier error. Nil clears it.
-func (t *LastFailure) Set(err error, now time.Time) {
+func (l *LastFailure) Set(err error, now time.Time) {
 	if err == nil {
-		t.current.Store(nil)
+		l.current.Store(nil)
 		return
 	}
-	if earlier := t.current.Load(); earlier != nil {
+	if earlier := l.current.Load(); earlier != nil {
 		now = earlier.Since
 	}
-	t.current.Store(&Failure{err, now})
+	l.current.Store(&Failure{err, now})
 }
 
 // Load returns the current failure, or nil.
-func (t *LastFailure) Load() *Failure { return t.current.Load() }
+func (l *LastFailure) Load() *Failure { return l.current.Load() }
 
 // Progress says how many bytes of a long job are done.
 type Progress struct{ Done, Total uint64 }

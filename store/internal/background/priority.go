@@ -6,15 +6,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WithLowPriority runs fn on a thread of low priority. The thread ends afterwards,
-// because only root could raise its priority again.
+// WithLowPriority runs fn on a thread of low priority, and waits for it. A seal or another long job must not take the
+// processor from a capture, which would lose packets.
+//
+// Go has no priorities for goroutines, so fn gets a thread of its own. The thread stays locked, and therefore ends with its
+// goroutine, because only root could raise its priority again.
 func WithLowPriority(fn func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// The main thread cannot end. While it is locked, the call gets another.
+			// The main thread cannot end. While it is locked here, the second call gets another thread.
 			defer runtime.UnlockOSThread()
 			WithLowPriority(fn)
 			return

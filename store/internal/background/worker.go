@@ -8,13 +8,16 @@ import (
 // ErrStopped is the error of Worker.Await after Stop.
 var ErrStopped = errors.New("the worker has stopped")
 
-// A Worker runs passes on a Schedule, and lets callers wait for one.
+// A Worker runs a background job, such as the sealing of journals, in passes on a Schedule. A pass does all work that is due.
+//
+// A caller may also need that work to be done now, such as before a command exits. Await requests a pass, and returns its
+// outcome. A pass that was already running does not count, because it may have missed the caller's work.
 type Worker struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	wake     chan struct{}
-	requests chan chan error // from Await, which then wakes the worker and waits for the result
-	progress chan Progress   // to Await, if it is waiting
+	requests chan chan error // Await sends the channel on which it waits for the outcome
+	progress chan Progress   // passes the progress to Await, if that is waiting
 	done     chan struct{}
 }
 
@@ -65,7 +68,7 @@ func (w *Worker) Await(ctx context.Context, progress func(Progress)) error {
 	for requests, result := w.requests, make(chan error, 1); ; {
 		select {
 		case requests <- result:
-			requests = nil
+			requests = nil // The request is sent once.
 			w.Wake()
 		case p := <-w.progress:
 			if progress != nil {

@@ -1,5 +1,6 @@
-// Package compat has the two rules for what a later version has written: a newer format is
-// refused, and an unknown member is kept. See "Versions" in cmd/manual/15-format.md.
+// Package compat has the two rules for files that a later version of moldtape has written, such as after a downgrade. A newer
+// format is refused, because this version could misread or damage it. Within the same format, an unknown JSON member is kept
+// when a file is replaced. See "Versions" in cmd/manual/15-format.md.
 package compat
 
 import (
@@ -23,7 +24,7 @@ const (
 // ErrNewer means that only a later version can read a file. That is never damage.
 var ErrNewer = errors.New("upgrade moldtape")
 
-// releasePattern keeps other text of a file away from the terminal.
+// releasePattern matches a version number. Any other text of a file is not printed, because it could control the terminal.
 var releasePattern = regexp.MustCompile(`^[0-9][0-9A-Za-z.+~-]{0,31}$`)
 
 // Check returns an error that wraps ErrNewer if a JSON object declares a newer format. It

@@ -7,6 +7,9 @@ import (
 	"slices"
 )
 
+// This file finds the cache files that lie beside the segments of a recording, such as checkpoints of order books. They can be
+// computed again from the messages, so they are the first thing to delete when the disk fills up.
+
 // CacheSuffix ends the name of a file that can be computed again from the messages beside it.
 const CacheSuffix = ".books"
 

@@ -18,7 +18,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dir is the only access to the files below Root. All names are relative to Root.
+// A Dir is the only access to the files of an archive. All names are relative to Root. FS is the file system of the host, or a
+// simulated one in which tests inject crashes and errors.
+//
+// Its methods add three rules to those of a file system:
+//
+//   - A file appears whole or not at all. It is written under a temporary name, synced, and then published by a rename.
+//   - Create, Remove and Rename refuse to destroy a journal, a segment or a snapshot. Only Drop does that, with a Reason.
+//   - Mkdir fails if the archive has vanished, so that nothing is recorded into the empty mount point of its disk.
 type Dir struct {
 	FS   vfs.FS
 	Root string
@@ -36,7 +43,7 @@ func (d Dir) Open(name string) (vfs.File, error) { return d.FS.Open(d.Path(name)
 // Opener returns a function that calls Open.
 func (d Dir) Opener(name string) Opener { return OpenerOf(d, name) }
 
-// A Reader has the methods of Dir that files in another place can have too.
+// A Reader has the methods of Dir that a bucket can offer too.
 type Reader interface {
 	List(name string) ([]string, error)
 	Open(name string) (vfs.File, error)
@@ -47,7 +54,7 @@ func OpenerOf(r Reader, name string) Opener {
 	return func() (vfs.File, error) { return r.Open(name) }
 }
 
-// Create creates an empty file. It replaces an existing one, unless that is stored; see Drop.
+// Create creates an empty file. It replaces an existing one, unless that is a journal, a segment or a snapshot.
 func (d Dir) Create(name string) (vfs.File, error) {
 	if err := d.checkNotStored(name); err != nil {
 		return nil, err
@@ -117,7 +124,7 @@ func (d Dir) Replaced(name string, f vfs.File) bool {
 	return opened.Dev != named.Dev || opened.Ino != named.Ino
 }
 
-// Remove deletes a file if it exists, unless it is stored; see Drop.
+// Remove deletes a file if it exists. It refuses a journal, a segment or a snapshot, which need Drop.
 func (d Dir) Remove(name string) error {
 	if err := d.checkNotStored(name); err != nil {
 		return err
@@ -225,7 +232,8 @@ func (d Dir) Status(name string) Status {
 	return s
 }
 
-// WriteCache replaces a file at once, without a sync. Several processes may do that at the same time.
+// WriteCache replaces a file at once. It does not sync, because a cache can be computed again, so the content needs a
+// checksum. Several processes may write the same name at the same time, because each uses its own temporary file.
 func (d Dir) WriteCache(name string, content []byte) error {
 	temp := name + "." + rand.Text()[:8] + TempSuffix
 	f, err := d.Create(temp)

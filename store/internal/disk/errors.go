@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file sorts the errors of a file system. The important difference is between damage, which makes messages a hole and
+// fails a verdict, and a failure to reach the data, which must not be recorded as a loss.
+
 var (
 	// ErrLocked means that another writer holds a lock.
 	ErrLocked = errors.New("in use by another process")
@@ -41,5 +44,5 @@ func IsBadName(err error) bool {
 	return errors.As(err, &code) && slices.Contains([]unix.Errno{unix.EINVAL, unix.ENOENT, unix.EILSEQ, unix.EPERM, unix.ENAMETOOLONG}, code)
 }
 
-// RestoreAdvice ends the errors about a file that no command can mend in its place.
+// RestoreAdvice is appended to the errors about a file that no command can repair in its place.
 const RestoreAdvice = "rebuild the archive with `moldtape restore NEW-FOLDER --from THIS-ARCHIVE`, and name its backup and bucket too"

@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file has helpers for large files. They hash a file, write and delete it without delaying the syncs of a running
+// capture, and read what is left of it around bad sectors.
+
 // An Opener opens a file or an object for reading.
 type Opener func() (vfs.File, error)
 
@@ -41,7 +44,8 @@ func Hash(ctx context.Context, r io.Reader) (sum string, size int64, err error) 
 	return "", 0, ctx.Err()
 }
 
-// Uncached opens a synced file so that its bytes come from the disk, if the system allows that.
+// Uncached opens a synced file so that its bytes come from the disk, if the system allows that. A check that reads the page
+// cache would not notice what the disk has stored wrongly.
 func Uncached(open Opener) Opener {
 	return func() (vfs.File, error) {
 		f, err := open()

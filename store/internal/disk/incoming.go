@@ -6,8 +6,12 @@ import (
 	"path"
 )
 
-// MergeIncoming moves the files below IncomingDir to the same names below the root, durably.
-// After a crash, the next call moves the rest. So one rename to IncomingDir changes many files at once.
+// This file lets a backup change many files of its target at once. The backup prepares the new files in another folder, and
+// commits them by renaming that folder to IncomingDir. The files are then moved to their places one by one. If that is
+// interrupted, whoever opens the archive next finishes it first, and so never sees segments and logs of different backups.
+
+// MergeIncoming moves the files below IncomingDir to the same names below the root, durably. After a crash, the next call
+// moves the rest.
 func (d Dir) MergeIncoming() error {
 	if _, err := d.FS.Stat(d.Path(IncomingDir)); err != nil {
 		return nil // The caller reports a root that cannot be read.
@@ -54,7 +58,7 @@ func (d Dir) mergeEntry(name string) error {
 	return d.Drop(name, incoming, Copied(d.checkSupersedes(incoming, name)))
 }
 
-// checkSupersedes refuses another content for a segment. A backup has compared the other files before its commit.
+// checkSupersedes refuses to replace a segment with other content. The backup has compared all other files before its commit.
 func (d Dir) checkSupersedes(incoming, name string) error {
 	if path.Ext(name) != SegmentSuffix || d.Missing(name) {
 		return nil

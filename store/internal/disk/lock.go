@@ -10,9 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Lock excludes other writers from a name until Release, or until its process ends.
-// It is a write lock of fcntl(2) on one byte of LockFile, so it needs no free space.
-// On another file system than that of the host, the locks are those of its Locker. Without one, they always succeed.
+// A Lock excludes other writers from a name until Release. Several processes share an archive, such as a capture, a repair and
+// a prune, and each locks what it changes.
+//
+// A Lock is a write lock of fcntl(2) on one byte of LockFile, whose offset is a hash of the name. So it ends with its process,
+// even after a kill, and it needs no free space on a full disk. A simulated file system supplies the locks as a Locker. If it
+// does not, they always succeed.
 type Lock struct {
 	release func() // may be called twice
 }
@@ -32,7 +35,8 @@ func (d Dir) TryLock(name string) (*Lock, error) { return d.lock(name, unix.F_OF
 
 // Lock waits for the lock of a name.
 func (d Dir) Lock(name string) (*Lock, error) {
-	// Without a turn, a prune would take the lock again and again while a hold waits.
+	// Waiters first queue for a second lock. The kernel is not fair, so a prune could otherwise take the lock again and again
+	// while a legal hold waits for it.
 	turn, err := d.lock(name+" (turn)", unix.F_OFD_SETLKW)
 	if err != nil {
 		return nil, err
@@ -152,7 +156,7 @@ func unlock(f *os.File) {
 	f.Close()
 }
 
-// Locks are released together. They are safe for concurrent use.
+// Locks is a set of locks that are released together. It is safe for concurrent use.
 type Locks struct {
 	mu   sync.Mutex
 	held map[string]*Lock

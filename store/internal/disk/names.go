@@ -1,5 +1,12 @@
-// Package disk names, syncs and locks the files below one root directory. It knows
-// nothing about their content.
+// Package disk names, syncs and locks the files of an archive, which lie below one root directory. It knows nothing about
+// their content. All access goes through a [Dir], so tests can put an archive on a simulated disk, and one guard keeps
+// recorded messages from being deleted by mistake.
+//
+//	archive.json
+//	audit.log
+//	journal/000007                                       messages of all recordings that are not sealed yet
+//	recordings/CHANNEL/SESSION@TAKE/manifest.jsonl       describes the segments of one recording
+//	recordings/CHANNEL/SESSION@TAKE/000006.sst           a segment: what journal 6 held of this recording
 package disk
 
 import (
@@ -16,11 +23,11 @@ const (
 	IndexFile     = "index"    // a cache; see package index
 	OutlinesFile  = "outlines" // a cache; see store.Outline
 	VerdictsFile  = "verdicts" // a cache; see verify.Grid
-	IncomingDir   = "incoming" // see Dir.MergeIncoming
+	IncomingDir   = "incoming" // the files of a backup that are committed, and not yet moved into place
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
 	LocksDir      = "locks"
-	LockFile      = LocksDir + "/all" // empty; see Lock
+	LockFile      = LocksDir + "/all" // empty; each lock is on one of its bytes
 	RecordingsDir = "recordings"
 	EvidenceDir   = "evidence" // the signed statements; it is locked while one is written
 	UploadDir     = "upload"   // empty; it marks an archive that uploads, and it is locked meanwhile

@@ -14,7 +14,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 )
 
-// Ref names a recording: one take, counted from 1, of a session on a channel.
+// A Ref names a recording: one take of a session on a channel.
+//
+// A channel is the user's name for a feed, and a session is the venue's name for one run of numbers. If the sender restarts
+// under the same session name, each run is a take, counted from 1. So "itch/DAY1@2" is the second take of DAY1, and its files
+// lie in recordings/itch/DAY1@2.
 type Ref struct {
 	Channel string
 	Session moldcast.Session
@@ -50,8 +54,8 @@ func (r Ref) Dir() string { return RecordingsDir + "/" + r.Channel + "/" + r.bas
 // File returns the name below the root of a file of the recording.
 func (r Ref) File(name string) string { return r.Dir() + "/" + name }
 
-// MayBeIn reports whether the recording is of a channel, or may be of one of its units or lines.
-// Each recording is of the channel "".
+// MayBeIn reports whether the recording is of a channel, or may be of one of its units or lines, whose names have the form
+// CHANNEL.SUFFIX. The channel "" matches each recording.
 func (r Ref) MayBeIn(channel string) bool {
 	suffix, hasPrefix := strings.CutPrefix(r.Channel, channel)
 	return channel == "" || hasPrefix && (suffix == "" || suffix[0] == '.')

@@ -10,8 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IsForeign reports whether the root has other files than CreateRoot and a first write
-// leave, and lacks the directories of CreateRoot.
+// This file creates the root directory of an archive, and guards against mistakes of an operator: a path that names another
+// folder, a command that is run as root, and a disk that is unmounted while the archive is in use.
+
+// IsForeign reports whether the root seems to be a folder of something else, in which no archive may be created. It is false
+// for an archive, for an empty folder, and for what an interrupted creation leaves.
 func (d Dir) IsForeign() (bool, error) {
 	names, err := d.List(".")
 	if err != nil || slices.Contains(names, JournalDir) && slices.Contains(names, RecordingsDir) {
@@ -48,8 +51,8 @@ func (d Dir) CreateRoot(mode fs.FileMode) error {
 	return nil
 }
 
-// CheckOwner keeps root from writing to the archive of another user, even to an empty one.
-// The new files would belong to root, and the service could no longer write them.
+// CheckOwner keeps the user root from writing to the archive of another user, even to an empty one. The new files would belong
+// to root, and the service could no longer write them.
 func (d Dir) CheckOwner() error {
 	if !d.isOfHost() || unix.Geteuid() != 0 {
 		return nil
@@ -91,7 +94,8 @@ func (d Dir) CheckPresent() error {
 	return nil
 }
 
-// PresentNumbers is Numbers for a caller that would take missing files for damage.
+// PresentNumbers is like Numbers, but fails if the whole archive is missing. It is for a caller that would take missing files
+// for damage.
 func (d Dir) PresentNumbers(name, suffix string) ([]uint64, error) {
 	numbers, err := d.Numbers(name, suffix)
 	if err != nil {

@@ -12,7 +12,13 @@ import (
 // DefaultReserve is the default of Space.ReserveBytes, unless 5 % of the disk is less.
 const DefaultReserve = 1 << 30
 
-// Space describes a file system.
+// Space is a measurement of the disk of an archive.
+//
+// A writer refuses new messages when only the reserve is free. That leaves room to record the loss, and to seal the journal.
+// It resumes only at a quarter above the reserve, so that it does not start and stop with each write:
+//
+//	free space   0 ........ reserve ........ 1.25 × reserve ........>
+//	                        storing stops    storing resumes; Headroom is 0
 type Space struct {
 	FreeBytes    uint64 `json:"free_bytes"` // available to this user
 	SizeBytes    uint64 `json:"size_bytes"`
@@ -41,7 +47,7 @@ func (d Dir) SharesDisk(other Dir) bool {
 	return a != nil && b != nil && a.FreeBytes == b.FreeBytes
 }
 
-// Lack says why nothing may be stored, or returns "". With margin it requires a quarter more than the reserve.
+// Lack says why nothing may be stored, or returns "". With margin, it requires a quarter more than the reserve.
 func (s Space) Lack(margin bool) string {
 	need := s.ReserveBytes
 	if margin {
@@ -53,7 +59,8 @@ func (s Space) Lack(margin bool) string {
 	return fmt.Sprintf("has %s free, and storing needs %s", humanize.IBytes(s.FreeBytes), humanize.IBytes(need))
 }
 
-// Headroom returns the free space above the margin of Lack, after some more bytes are taken. Its unit is the default reserve.
+// Headroom returns the free space above the reserve and its margin, after some more bytes are taken. Work that can wait, such
+// as a repair or a cache, checks it first. Its unit is the default reserve, so that one threshold suits disks of any size.
 func (s Space) Headroom(taken int) float64 {
 	spare := float64(s.FreeBytes) - float64(taken) - float64(s.withMargin())
 	return spare / float64(defaultReserve(s.SizeBytes))

@@ -8,21 +8,24 @@ import (
 	"regexp"
 )
 
-// storedName matches journals, segments and snapshots. Only Drop removes or replaces these stored
-// files; Remove, Rename and Create refuse to.
+// This file is the guard against the worst fault of the program: deleting recorded data by mistake. Journals, segments and
+// snapshots are called stored files here. The ordinary methods of Dir refuse to remove or overwrite them. Only Drop does, and
+// its caller must pass a Reason together with the result of the check that justifies it.
+
+// storedName matches the names of journals, segments and snapshots.
 var storedName = regexp.MustCompile(`^(journal/\d+|recordings/[^/]+/[^/]+/(\d+\.sst|snapshots/\d+))$`)
 
 // ErrNoReason means that a stored file was to be removed or replaced without a Reason.
 var ErrNoReason = errors.New("it is neither deleted on purpose nor copied; please report this error")
 
-// A Reason allows the loss of a stored file. There are two, and the zero value is none.
+// A Reason allows the loss of a stored file. Deleted and Copied make the only two. The zero value allows nothing.
 type Reason struct {
 	isGiven   bool
 	objection error
 }
 
-// Deleted is the reason that retention or a user deletes a file. The argument says what protects
-// its recording, such as a hold. The caller keeps new holds away until the file is dropped.
+// Deleted is the reason that retention or a user deletes a file. The argument is nil, or says what protects the recording,
+// such as a legal hold. The caller keeps new holds away until the file is dropped.
 func Deleted(protection error) Reason { return Reason{true, protection} }
 
 // Copied is the reason that all that is readable in a file has a verified, durable copy below the same
@@ -68,13 +71,13 @@ func (d Dir) Replace(temp, name string, why Reason) error {
 	return d.SyncParents(name)
 }
 
-// SetAside frees the name of a stored file that no Reason allows to drop. It returns the new name.
+// SetAside frees the name of a stored file that no Reason allows to drop, by renaming the file. It returns the new name.
 func (d Dir) SetAside(name string) (string, error) {
 	aside := name + "." + rand.Text()[:8] + ".old"
 	return aside, d.Publish(name, aside)
 }
 
-// checkNotStored fails if a stored file has a name.
+// checkNotStored fails if a stored file exists under this name.
 func (d Dir) checkNotStored(name string) error {
 	if !storedName.MatchString(path.Clean(name)) {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"io"
 )
 
-// WriteValue is WriteCache for a Go value. The file has a checksum.
+// WriteValue stores a Go value in a cache file, as gob in gzip. A cache is not synced, so a crash may tear the file. The
+// checksum of gzip shows that, and the reader then computes the value again.
 func (d Dir) WriteValue(name string, value any) error {
 	var file bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&file, gzip.BestSpeed) // The level is valid.

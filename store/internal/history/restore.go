@@ -48,7 +48,7 @@ func (r Restored) Entries() []AuditEntry {
 	return append(entries, AuditEntry{Event: AuditAcknowledged, File: disk.AuditFile, Reason: reason, SHA256: r.BreakID})
 }
 
-// damagedLines are consecutive damaged lines of a log, with their intact neighbors.
+// damagedLines are consecutive damaged lines of a log, with their intact neighbours.
 type damagedLines struct {
 	at      int64
 	damaged []byte
@@ -144,7 +144,7 @@ func (s damagedLines) readFrom(c Copy) {
 	_, _ = f.ReadAt(s.mended[from-s.at:to-s.at], from-c.Offset)
 }
 
-// check reports whether the mended bytes are whole lines that link the neighbors. The next line may instead have the hash of
+// check reports whether the mended bytes are whole lines that link the neighbours. The next line may instead have the hash of
 // the damaged one, because it was appended later. check then returns the ID of the break that this leaves.
 func (s damagedLines) check() (breakID string, fits bool) {
 	c := Chain{prev: s.before}

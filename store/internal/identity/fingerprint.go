@@ -6,15 +6,19 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A Fingerprint changes whenever a process has changed a manifest, because such
-// a process also removes a journal or appends to the audit log.
+// A Fingerprint tells a reader cheaply whether another process may have changed any recording, so that it need not look at
+// thousands of manifests on each refresh.
+//
+// It changes whenever a process has changed a manifest, because such a process also removes a journal or appends to the audit
+// log. Fingerprints are compared with ==.
 type Fingerprint struct {
 	lastJournal uint64
 	journals    string
 	auditSize   int64
 }
 
-// FingerprintOf ignores errors. They change the result, so the caller reads the files again.
+// FingerprintOf returns the present fingerprint. It ignores errors: they change the result, so the caller reads the files
+// again.
 func FingerprintOf(d disk.Dir) Fingerprint {
 	id, _ := Read(d)
 	names, _ := d.List(disk.JournalDir)

@@ -20,16 +20,17 @@ const MaxSize = 1 << 20
 // IDSize is the length of an ID in bytes.
 const IDSize = 16
 
-// ErrDamaged does not stop readers, because they need nothing from the file.
+// ErrDamaged means that archive.json is damaged or missing. That does not stop readers, because they need nothing from the
+// file.
 var ErrDamaged = errors.New("the file is damaged or missing")
 
 // Identity is the content of the file. It is one line of JSON with a checksum.
 type Identity struct {
 	Format      int    `json:"format"`
-	Needs       string `json:"needs"`
-	ID          []byte `json:"id"`
-	Starts      uint64 `json:"starts"`
-	LastJournal uint64 `json:"last_journal"`
+	Needs       string `json:"needs"`        // the first release that reads Format
+	ID          []byte `json:"id"`           // random; it names the folder of this archive in a bucket
+	Starts      uint64 `json:"starts"`       // only grows; a publisher ignores the acknowledgements of an earlier start
+	LastJournal uint64 `json:"last_journal"` // the highest number that was used, so that a deleted journal is noticed
 }
 
 // New returns an identity with a new ID.

@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file decides whether a directory is an archive, and makes it one. A mistyped --archive must give an error, and not an
+// empty result or a new archive among other files. But the loss of archive.json alone must not lock anybody out.
+
 // CheckRoot fails unless d can be read as an archive. It accepts a damaged file, because
 // readers need only the format, and the audit log has that too.
 func CheckRoot(d disk.Dir) error {
@@ -25,10 +28,11 @@ func CheckRoot(d disk.Dir) error {
 	return nil
 }
 
-// A Keeper creates an archive, and changes its identity. It is safe for concurrent use.
+// A Keeper creates an archive, and changes its archive.json under a lock that all processes share. It is safe for concurrent
+// use.
 type Keeper struct {
 	Dir   disk.Dir
-	Renew func() (Identity, error) // replaces a file that is damaged or missing
+	Renew func() (Identity, error) // returns the identity that replaces a damaged or missing one
 
 	mu sync.Mutex
 }
@@ -74,8 +78,8 @@ func (k *Keeper) Update(change func(*Identity)) (changed Identity, err error) {
 	return changed, err
 }
 
-// CountJournal keeps a number from being used again, if a crash or a full disk has kept it
-// out of the file.
+// CountJournal raises LastJournal to the number of an existing journal. A crash or a full disk may have kept that number out
+// of the file, and it must not be used again.
 func (k *Keeper) CountJournal(number uint64) error {
 	return k.With(func(id Identity) error {
 		if id.LastJournal >= number {

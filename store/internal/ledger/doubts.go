@@ -95,7 +95,7 @@ func sidesOf(d moldcast.Doubt) moldcast.Range {
 	case d.HasTwoSides(): // Its range begins with the first message that is in doubt.
 		return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: d.Range.Next}
 	}
-	// Its first and its last message may be wrong too, so nothing links them to their neighbors. The calls of max keep the
+	// Its first and its last message may be wrong too, so nothing links them to their neighbours. The calls of max keep the
 	// range above 0, and keep its end from wrapping around.
 	return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: max(d.Range.Next, d.Range.Next+1)}
 }
@@ -149,7 +149,7 @@ func IsAlike(a, b moldcast.Doubt) bool {
 	return a.Reason == b.Reason && (a.Range == b.Range || !a.IsDiscontinuity())
 }
 
-// bounded sorts the list, and shortens it to maxDoubts. It drops proved doubts first, and then merges neighbors, so the result
+// bounded sorts the list, and shortens it to maxDoubts. It drops proved doubts first, and then merges neighbours, so the result
 // doubts at least the same messages. It changes ds, which must therefore not be shared.
 func (ds Doubts) bounded() Doubts {
 	slices.SortStableFunc(ds, func(a, b moldcast.Doubt) int { return cmp.Compare(a.Range.First, b.Range.First) })

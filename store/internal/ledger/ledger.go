@@ -185,7 +185,7 @@ func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 }
 
 // Resume returns the state from which a receiver or a repair continues the recording. The Ledger does not know the times of
-// single messages, so the caller adds them with SetNeighborTimes.
+// single messages, so the caller adds them with SetNeighbourTimes.
 func (l *Ledger) Resume() moldcast.Held {
 	h := moldcast.Held{
 		First:         l.FirstRetained(),
@@ -203,9 +203,9 @@ func (l *Ledger) Resume() moldcast.Held {
 	return h
 }
 
-// SetNeighborTimes gives each hole of h the times of the held messages before and after it, and sets h.HeadTime. The held
+// SetNeighbourTimes gives each hole of h the times of the held messages before and after it, and sets h.HeadTime. The held
 // ranges must be sorted.
-func SetNeighborTimes(h *moldcast.Held, held []moldcast.Range, timeOf func(moldcast.Seq) moldcast.Stamp) {
+func SetNeighbourTimes(h *moldcast.Held, held []moldcast.Range, timeOf func(moldcast.Seq) moldcast.Stamp) {
 	for i := range h.Holes {
 		hole := &h.Holes[i]
 		above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Range.Next })

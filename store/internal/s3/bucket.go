@@ -1,5 +1,8 @@
-// Package s3 stores immutable objects in an S3 object store, and reads them through a
-// cache. It knows nothing about their content.
+// Package s3 stores immutable objects in an S3 object store, and reads them through a cache. It knows nothing about their
+// content; package bucket decides what is stored under which key.
+//
+// The objects are evidence, and may be under object lock. But the lock only protects a version: anybody with write access can
+// still add a newer version or a delete marker. So this package lists all versions, and reads and deletes by version.
 package s3
 
 import (
@@ -96,8 +99,8 @@ func (b *Bucket) put(ctx context.Context, o Object, content io.Reader, options m
 	return o, err
 }
 
-// Put uploads o.Size bytes under o.Key. The store checks the MD5 of each part. Put
-// replaces an object, because not every store can prevent that for several parts.
+// Put uploads o.Size bytes under o.Key, with a tag as user metadata. The store checks the MD5 of each part. Unlike Create, Put
+// replaces an existing object, because not every store has conditional writes for an upload in several parts.
 func (b *Bucket) Put(ctx context.Context, o Object, content io.Reader, tag string) (Object, error) {
 	options := b.putOptions()
 	if tag != "" {

@@ -21,12 +21,14 @@ const (
 	diskBlock      = 4096 // what even the smallest file occupies
 )
 
-// Cache keeps the chunks that were used last, in memory and on disk. Processes may
-// share its directory. Each file ends with a CRC-32, so a torn or damaged one is
-// fetched again. It is safe for concurrent use.
+// A Cache keeps the chunks of objects that were used last, in memory and on disk, because each request to an object store is
+// slow. A name identifies the version of an object, so a chunk never becomes stale.
+//
+// Processes may share the directory without a lock. Each file ends with a CRC-32, so a torn or damaged one is fetched again,
+// and its modification time says when it was last used. A Cache is safe for concurrent use.
 type Cache struct {
 	dir    string
-	size   atomic.Int64 // is 0 if only memory is used
+	size   atomic.Int64 // the limit on disk in bytes; 0 if only memory is used
 	log    *slog.Logger
 	memory *lru.Cache[string, *cachedChunk]
 	warn   sync.Once
@@ -54,7 +56,7 @@ func (c *Cache) Resize(size int64) {
 	}
 }
 
-func (c *Cache) recent(name string) bool { return c.memory.Contains(name) }
+func (c *Cache) isInMemory(name string) bool { return c.memory.Contains(name) }
 
 // A cachedChunk is loaded once. Its fields are valid when loaded is closed.
 type cachedChunk struct {
@@ -132,6 +134,7 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 	return data[:n], true
 }
 
+// write stores a chunk on disk. A trim lists the whole directory, so each one makes room for an eighth of the limit.
 func (c *Cache) write(name string, data []byte) error {
 	size := int64(len(data)) + diskBlock
 	limit := c.size.Load()

@@ -15,6 +15,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file turns the errors of the S3 client into ones that say what to do. It also keeps two cases apart: an object that
+// does not exist is damage to the archive, while any other failure only means that the store cannot be reached now.
+
 func hasCode(err error, codes ...string) bool {
 	return slices.Contains(codes, minio.ToErrorResponse(err).Code)
 }
@@ -28,8 +31,8 @@ type Error struct {
 
 func (e *Error) Error() string { return e.text }
 
-// Is matches disk.ErrUnavailable, and a cancellation. It hides other causes, because
-// a missing file of credentials could pass for damage.
+// Is matches disk.ErrUnavailable, and a cancellation. It hides all other causes. Otherwise a missing file of credentials would
+// match fs.ErrNotExist, and pass for a missing object.
 func (e *Error) Is(target error) bool {
 	return target == disk.ErrUnavailable || e.canceled && target == context.Canceled
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
+// This file decides whether an object is really missing. A missing segment counts as damage, so a status such as 404 is not
+// enough: a proxy or a wrong endpoint answers that too, and so does a copied bucket, whose versions have other IDs.
+
 var (
 	errAbsent     = errors.New("the object does not exist")
 	errOtherBytes = errors.New("the answer is not the requested range of the object; the store and any proxy must support ranged reads")
@@ -20,9 +23,8 @@ func isRefusal(err error) bool {
 	return status/100 == 4 || status == http.StatusNotImplemented || err == errOtherBytes
 }
 
-// withStored makes a request for an object. After a refusal, a listing decides whether the object
-// exists, because no web server or proxy can produce one. The request is then repeated for what
-// that shows, because version IDs change when a bucket is copied. Errors include errAbsent.
+// withStored makes a request for an object. After a refusal, a listing decides whether the object exists, because only a real
+// store can produce one. If it does not, the error is errAbsent. Otherwise the request is repeated for the closest version.
 func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) error) error {
 	if err := request(o); !isRefusal(err) {
 		return err

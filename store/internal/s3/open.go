@@ -21,22 +21,26 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
+// This file builds the client of a bucket. The endpoint, the region and the credentials come from the usual AWS variables and
+// files. Opening makes no request, so a capture starts even while its bucket is down.
+
 const (
-	scheme   = "s3://"
-	attempts = 6                // of each request, within about 3 s if the store refuses them
-	patience = 15 * time.Second // for the next byte of a request or its answer
+	scheme       = "s3://"
+	attempts     = 6                // of each request, within about 3 s if the store refuses them
+	stallTimeout = 15 * time.Second // for the next byte of a request or its answer
 )
 
 // Bucket is a prefix in a bucket. It is safe for concurrent use.
 type Bucket struct {
-	// HidesVersions is called by each List that may not ask whether the bucket has versions.
+	// HidesVersions is called by each List that lacks the permission to ask whether the bucket has versions. Such a List
+	// returns only the newest ones.
 	HidesVersions func()
 
-	client       *minio.Client
-	name, prefix string // the prefix is empty or ends with a slash
-	protection   atomic.Pointer[protection]
-	cache        *Cache
-	failed       atomic.Pointer[failure]
+	client          *minio.Client
+	name, prefix    string // the prefix is empty or ends with a slash
+	protection      atomic.Pointer[protection]
+	cache           *Cache
+	lastReadFailure atomic.Pointer[failure]
 }
 
 // IsURL reports whether the name of an archive means a bucket.
@@ -132,7 +136,7 @@ func newClient(dial Dial) (*minio.Client, error) {
 	transport, _ := minio.DefaultTransport(false) // It cannot fail.
 	transport.DialContext = dial.watched
 	transport.ResponseHeaderTimeout = 0 // It would count the time in which the kernel still sends.
-	transport.IdleConnTimeout = patience / 2
+	transport.IdleConnTimeout = stallTimeout / 2
 	transport.MaxIdleConnsPerHost = 64
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
@@ -140,28 +144,29 @@ func newClient(dial Dial) (*minio.Client, error) {
 	}
 	region, defaultRegion := os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")
 	return minio.New(endpoint.Host, &minio.Options{
-		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
+		Creds: credentials.New(requiredCredentials{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
 		Region: cmp.Or(region, defaultRegion), BucketLookup: style,
-		Transport: &trusting{transport: transport, unread: os.Getenv("AWS_CA_BUNDLE")}, MaxRetries: attempts,
+		Transport: &lazyCATransport{transport: transport, unread: os.Getenv("AWS_CA_BUNDLE")}, MaxRetries: attempts,
 	})
 }
 
-// trusting reads the trusted certificates before its first request. So a missing file is like a bucket that is down, and stops no capture.
-type trusting struct {
+// A lazyCATransport reads the trusted certificates before its first request, and not in Open. So a missing file acts like a
+// bucket that is down, and stops no capture.
+type lazyCATransport struct {
 	transport *http.Transport
 
 	mu     sync.Mutex
 	unread string // the name of the file, until it has been read
 }
 
-func (t *trusting) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *lazyCATransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := t.readBundle(); err != nil {
 		return nil, err
 	}
 	return t.transport.RoundTrip(r)
 }
 
-func (t *trusting) readBundle() error {
+func (t *lazyCATransport) readBundle() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.unread == "" {
@@ -176,10 +181,10 @@ func (t *trusting) readBundle() error {
 	return nil
 }
 
-// required fails where the chain would continue without credentials.
-type required struct{ *credentials.Chain }
+// requiredCredentials fails if no provider has credentials. The plain chain would continue with anonymous requests.
+type requiredCredentials struct{ *credentials.Chain }
 
-func (r required) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
+func (r requiredCredentials) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
 	value, err := r.Chain.RetrieveWithCredContext(c)
 	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
 		err = errors.New("there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use ~/.aws/credentials or an instance role")

@@ -12,6 +12,9 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
+// This file reads an object as if it were a local file. A segment is read at many small offsets, and a request for each would
+// be too slow. So the reader fetches whole chunks through the Cache, and fetches ahead once it sees sequential reads.
+
 // An object is fetched in chunks. The last one is larger, so that one request
 // yields the footer, the index and the seal of a table.
 const (
@@ -21,7 +24,7 @@ const (
 
 	// After a failed read, the next ones fail at once for this long. Otherwise they
 	// would occupy the goroutines that also answer requests from the local disk.
-	pause = 2 * time.Second
+	pauseAfterFailure = 2 * time.Second
 )
 
 // MaxSmall is the size up to which an object is read into memory. Of a larger one, ReadAll and
@@ -42,7 +45,7 @@ type reader struct {
 	tail int64  // the offset of the last chunk
 	last int64  // its number
 
-	stored atomic.Pointer[Object] // the version that has answered last
+	stored atomic.Pointer[Object] // the version that was read last; it differs from Object in a copied bucket
 }
 
 func (b *Bucket) reader(ctx context.Context, o Object) *reader {
@@ -58,7 +61,7 @@ func (b *Bucket) reader(ctx context.Context, o Object) *reader {
 // end with ctx. Errors are *Error, or they wrap fs.ErrNotExist.
 func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) {
 	r := b.reader(ctx, o)
-	_, err := b.cache.get(r.name(r.last), r.fetcher(r.last))
+	_, err := b.cache.get(r.cacheKey(r.last), r.fetcher(r.last))
 	return io.NewSectionReader(r, 0, o.Size), err
 }
 
@@ -78,11 +81,11 @@ func (b *Bucket) ReadNow(ctx context.Context, o Object) ([]byte, error) {
 func (b *Bucket) Forget(o Object) {
 	r := b.reader(context.Background(), o)
 	for i := range r.last + 1 {
-		b.cache.remove(r.name(i))
+		b.cache.remove(r.cacheKey(i))
 	}
 }
 
-func (r *reader) name(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
+func (r *reader) cacheKey(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
 
 func (r *reader) start(chunk int64) int64 { return min(chunk*chunkSize, r.tail) }
 
@@ -94,12 +97,12 @@ func (r *reader) ReadAt(p []byte, at int64) (n int, err error) {
 			i = r.last
 		}
 		// A single block touches at most two chunks. A third one means a sequential reader.
-		if cache.recent(r.name(i-1)) && cache.recent(r.name(i-2)) {
+		if cache.isInMemory(r.cacheKey(i-1)) && cache.isInMemory(r.cacheKey(i-2)) {
 			for next := i + 1; next <= min(i+readAhead, r.last); next++ {
-				cache.prefetch(r.name(next), r.fetcher(next))
+				cache.prefetch(r.cacheKey(next), r.fetcher(next))
 			}
 		}
-		data, err := cache.get(r.name(i), r.fetcher(i))
+		data, err := cache.get(r.cacheKey(i), r.fetcher(i))
 		if err != nil {
 			return n, err
 		}
@@ -121,14 +124,14 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 		if chunk == r.last {
 			end = r.Size
 		}
-		if f := b.failed.Load(); f != nil && time.Since(f.at) < pause {
+		if f := b.lastReadFailure.Load(); f != nil && time.Since(f.at) < pauseAfterFailure {
 			return nil, f.err
 		}
 		data, err := r.fetch(start, end)
-		isOfObject := err == errAbsent || isRefusal(err)
+		isOfObject := err == errAbsent || isRefusal(err) // Such an error says nothing about the other objects.
 		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
 		if err = b.explain("read", r.Key, err); unreachable {
-			b.failed.Store(&failure{err, time.Now()})
+			b.lastReadFailure.Store(&failure{err, time.Now()})
 		}
 		return data, err
 	}

@@ -12,16 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file ends the requests to a store that has stopped answering. A fixed timeout cannot do that, because the upload of a
+// large segment over a slow link may rightly take hours. So a request fails only if no byte has moved for stallTimeout.
+
 var (
-	errNoProgress = fmt.Errorf("timeout: nothing was sent or received for %v", patience)
+	errNoProgress = fmt.Errorf("timeout: nothing was sent or received for %v", stallTimeout)
 	errNotS3      = errors.New("the answer is not that of an S3 store; check the endpoint and any proxy")
 )
 
 // whileProgressing returns a context that ends unless progress is called often enough.
 func whileProgressing(parent context.Context) (ctx context.Context, progress, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
-	timer := time.AfterFunc(patience, func() { cancel(errNoProgress) })
-	progress = func() { timer.Reset(patience) }
+	timer := time.AfterFunc(stallTimeout, func() { cancel(errNoProgress) })
+	progress = func() { timer.Reset(stallTimeout) }
 	stop = func() {
 		timer.Stop()
 		cancel(nil)
@@ -47,11 +50,12 @@ type watchedConn struct {
 // A Dial opens a connection, as net.Dialer.DialContext does.
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
+// watched opens a watchedConn. A nil Dial uses the network of this machine.
 func (dial Dial) watched(ctx context.Context, network, address string) (net.Conn, error) {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	conn, err := dial(ctx, network, address)
 	if err != nil {
@@ -66,9 +70,10 @@ func (c *watchedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// Read wakes each second to check whether the peer has acknowledged more bytes, which counts as progress too.
 func (c *watchedConn) Read(p []byte) (int, error) {
 	delivered := c.delivered()
-	for movedAt := time.Now(); time.Since(movedAt) < patience; {
+	for movedAt := time.Now(); time.Since(movedAt) < stallTimeout; {
 		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // The read reports a closed connection.
 		if n, err := c.Conn.Read(p); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err

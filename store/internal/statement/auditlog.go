@@ -12,11 +12,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// CompareWithLog checks the chain and the audit log against each other. The log shows that
-// the newest statements were deleted, which adds a fault. The statements show that the log
-// was changed or cut: the result is then the first statement whose lines differ, and else 0.
-//
-// It does nothing if the files include no audit log.
+// This file checks the signed statements and the audit log against each other. Each is a hash chain, and a chain cannot show
+// that its own end was cut off. But each statement has the hash of the log's new bytes, and the log has an entry for each
+// statement. So each of them protects the end of the other.
+
+// CompareWithLog returns the number of the first statement whose part of the audit log has changed or is missing, or 0. It
+// also adds a fault to c if the log names statements that were deleted. It does nothing if the files include no audit log.
 func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
 	log, err := files.Open(disk.AuditFile)
 	if disk.NotExist(err) {
@@ -27,7 +28,7 @@ func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
 	}
 	defer log.Close()
 	for _, link := range c.Links {
-		if link.Log.IsRewritten {
+		if link.Log.IsRewritten { // This statement has declared the change, and covers the log from its beginning.
 			differs = 0
 		}
 		sum := sha256.New()

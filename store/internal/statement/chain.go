@@ -15,7 +15,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// A Chain is what the statements say, from the newest one that begins a chain.
+// A Chain is the sum of an archive's signed statements. Each statement lists the hashes of new messages, and has the hash of
+// the statement before it, so none can be changed or removed unnoticed.
+//
+// Read checks these links, the signatures and the timestamps. The signer uses the result to learn what is listed already, and
+// a verification to learn what the archive must still hold. If a user has begun a new chain, only that one counts.
 type Chain struct {
 	Links      []Link // the texts that can be read, in order
 	Recordings map[disk.Ref]*Recording
@@ -39,7 +43,7 @@ type Link struct {
 	Stamped time.Time // zero without a valid timestamp
 	Log     LogPart
 
-	AwaitsStamp bool   // neither it nor a later one has such a file
+	AwaitsStamp bool   // neither this statement nor a later one has a timestamp file yet
 	Issuer      string // of the certificate in its timestamp
 
 	isSigned bool
@@ -47,14 +51,14 @@ type Link struct {
 
 // Recording is what a chain says about one recording.
 type Recording struct {
-	Listed       moldcast.Set
-	Named        moldcast.Set // what the archive must have: the listed messages, and on a node the unlisted ones
-	Statement    uint64       // the last one that lists a range, or 0
-	LastUnlisted uint64       // the last one that names unlisted messages, or 0
-	Mentioned    uint64       // the last one that has a line about it
+	Listed       moldcast.Set // the messages whose hashes a statement has
+	Named        moldcast.Set // what the archive must hold: Listed, and in a directory also the ranges of Unlisted lines
+	Statement    uint64       // the number of the last statement that lists a range, or 0
+	LastUnlisted uint64       // that of the last one with an Unlisted line, or 0
+	Mentioned    uint64       // that of the last one with any line about the recording
 	Days         Days
 
-	// Read keeps these only on request.
+	// Read keeps these details only for the recordings that its caller wants.
 	Stored []Stored
 	State  []Line
 }
@@ -102,7 +106,8 @@ func (c *Chain) NewestStamp() time.Time { return c.NewestStamped().Stamped }
 // MaxGap is the longest time between two timestamps that an auditor accepts.
 const MaxGap = 26 * time.Hour
 
-// A Gap is a longer time without a timestamp. A chain that was written anew has one too.
+// A Gap is a time of more than MaxGap without a timestamp. It matters to an auditor, because a chain that was written anew has
+// one too: old timestamps cannot be forged.
 type Gap struct{ Before, After Link }
 
 func (g Gap) String() string {
@@ -150,7 +155,7 @@ func Read(ctx context.Context, files disk.Reader, isWanted func(disk.Ref) bool) 
 			return nil, err
 		}
 	}
-	// Each other text is confirmed by the hash in the next one.
+	// Each text but the newest is confirmed by the hash in the next one, so only the newest depends on its signature.
 	if len(r.chain.Links) > 0 && !r.chain.Newest().isSigned {
 		r.chain.IsBroken = true
 	}
@@ -175,17 +180,19 @@ func (c *Chain) addBreak(number uint64, problem string) {
 	c.IsBroken = true
 }
 
-// passTo notes the statements that are missing before a number.
-func (c *Chain) passTo(number uint64) {
+// advanceTo notes the statements that are missing before a number.
+func (c *Chain) advanceTo(number uint64) {
 	if number > c.Last+1 {
 		c.addBreak(number-1, "the statement is missing")
 	}
 	c.Last = number
 }
 
+// read checks the four files of one statement, and adds it to the chain. It records damage as a fault, and returns only other
+// errors.
 func (r *reader) read(ctx context.Context, number uint64) error {
 	c := r.chain
-	c.passTo(number)
+	c.advanceTo(number)
 	short, long := sha256.New(), sha512.New()
 	s, err := r.parse(number, io.MultiWriter(short, long))
 	switch {
@@ -199,12 +206,12 @@ func (r *reader) read(ctx context.Context, number uint64) error {
 		return err
 	}
 	link := Link{Number: number, Hash: Hash(short.Sum(nil)), Key: s.Key, Signed: s.Signed, Log: s.Log}
-	signature, err := r.small(number, SignatureSuffix)
+	signature, err := r.readSmall(number, SignatureSuffix)
 	if err != nil && !disk.LostForGood(err) {
 		return err
 	}
 	link.isSigned = checkSignature(signature, long.Sum(nil), s.Key) == nil
-	c.follow(s, link.isSigned)
+	c.checkPlace(s, link.isSigned)
 	if err := r.checkStamp(&link); err != nil {
 		return err
 	}
@@ -229,8 +236,8 @@ func (r *reader) parse(number uint64, hashes io.Writer) (*Statement, error) {
 	return s, err
 }
 
-// small reads a signature or a timestamp.
-func (r *reader) small(number uint64, suffix string) ([]byte, error) {
+// readSmall reads a signature or a timestamp.
+func (r *reader) readSmall(number uint64, suffix string) ([]byte, error) {
 	f, err := r.files.Open(Path(number, suffix))
 	if err != nil {
 		return nil, err
@@ -239,8 +246,8 @@ func (r *reader) small(number uint64, suffix string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, MaxStamp))
 }
 
-// follow checks the place of a statement in the chain.
-func (c *Chain) follow(s *Statement, isSigned bool) {
+// checkPlace checks the place of a statement in the chain.
+func (c *Chain) checkPlace(s *Statement, isSigned bool) {
 	previous := c.Newest()
 	switch {
 	case s.BeginsChain() && isSigned:
@@ -254,7 +261,7 @@ func (c *Chain) follow(s *Statement, isSigned bool) {
 }
 
 func (r *reader) checkStamp(link *Link) error {
-	answer, err := r.small(link.Number, StampSuffix)
+	answer, err := r.readSmall(link.Number, StampSuffix)
 	if disk.NotExist(err) {
 		link.AwaitsStamp = link.Number >= r.lastStamped
 		if !link.AwaitsStamp {
@@ -286,6 +293,7 @@ func (r *reader) checkLogPart(ctx context.Context, link Link) error {
 	return nil
 }
 
+// addAccounts adds what a statement says about each recording to the chain.
 func (r *reader) addAccounts(s *Statement) {
 	c := r.chain
 	_, hasJournals := r.files.(disk.Dir) // A bucket gets messages only after their seal.

@@ -10,13 +10,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// timesPattern matches the text of a verdict line, such as "complete, 2026-12-23T09:00:00Z to 2026-12-23T21:00:00Z".
 var timesPattern = regexp.MustCompile(`^\w+, (\S+Z) to (\S+Z)`)
 
-// Days says to which days the statements assign a recording. As in check.sh, no later
-// statement takes a day back.
+// Days says to which days the signed statements assign a recording. The auditor's script check.sh knows only the statements,
+// and requires each recording of the days that it checks. So an export must include those, even if the archive now assigns a
+// recording to fewer days because a repair has filled a loss.
+//
+// As in that script, the times only widen, so no later statement can take a recording out of a day.
 type Days struct {
 	times    ledger.Times
-	isAnyDay bool // its first verdict has a loss or a doubt, and no times
+	isAnyDay bool // its first verdict has a loss or a doubt and no times, so it may concern every day
 }
 
 // add reads the text of a line with a verdict.

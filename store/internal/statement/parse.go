@@ -15,6 +15,21 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file reads the text of a signed statement, as Statement.Encode writes it. The text is an input of `sha256sum -c`, with
+// comments that have all other facts. The auditor's script check.sh reads the same text, so both must skip the same unknown
+// lines.
+//
+//	# moldtape statement 42, archive ID, node HOST, key FINGERPRINT      header
+//	# signed DATE
+//	HASH  000041.txt
+//	# audit.log from byte 100 to byte 900                                log
+//	HASH  000042.audit
+//	# stored itch/DAY1@1 1..500 REMARK; segment 7                        accountLine, stored
+//	HASH  itch/DAY1@1/1-500.bin
+//	HASH  itch/DAY1@1/1-500.times
+//	# verdict itch/DAY1@1 1..500 complete                                accountLine
+//	# hours 2026-12-23 itch complete, ...                                hours
+
 // ErrMalformed means that a text is no statement.
 var ErrMalformed = errors.New("is malformed")
 

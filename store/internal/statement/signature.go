@@ -10,6 +10,9 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
+// This file signs the text of a statement, and checks that signature. It uses the format of OpenSSH, so that an auditor can
+// check a statement with `ssh-keygen -Y verify`, and need not trust moldtape.
+
 // The signatures are those of `ssh-keygen -Y sign`; see PROTOCOL.sshsig of OpenSSH.
 const (
 	sigMagic     = "SSHSIG"

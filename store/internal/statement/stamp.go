@@ -15,6 +15,9 @@ import (
 	"github.com/digitorus/timestamp"
 )
 
+// This file requests and checks the timestamps of statements (RFC 3161). The owner of an archive has the signing key, and
+// could sign changed statements with old dates. A timestamp of an outside authority proves that a text existed at its time.
+
 // MaxStamp bounds the answer of a timestamp authority, in bytes. Real ones have about 6 KB.
 const MaxStamp = 1 << 20
 

@@ -1,9 +1,12 @@
-// Package statement writes and reads the signed statements of an archive.
-// cmd/manual/15-format.md describes their four files.
+// Package statement writes and reads the signed statements of an archive. They let an auditor check that recorded messages
+// were not changed later, with standard tools and without moldtape.
 //
-// The first statement of a chain names no earlier one. A chain lists each message once.
-// The verdict and the lines after it are the state of a recording. They replace its
-// earlier state, and are written only if the recording has changed.
+// A statement is a text for `sha256sum -c`, with comments. It lists the hashes of the messages that are new since the previous
+// statement, and the hash of that statement, so the statements form a chain. Each one is signed, and gets a timestamp from an
+// outside authority. cmd/manual/15-format.md describes their four files.
+//
+// The first statement of a chain names no earlier one. A chain lists each message once. The verdict and the lines after it are
+// the state of a recording. They replace its earlier state, and are written only if the recording has changed.
 package statement
 
 import (
@@ -75,15 +78,15 @@ type Account struct {
 	State  []Line // the first one is the verdict
 }
 
-// Stored is a listed range. It has no hole, and it is pruned as a whole.
+// Stored is a range of messages that a statement lists with its hashes. It has no hole, and it is pruned as a whole.
 type Stored struct {
 	Range    moldcast.Range
 	Remark   string // for people: the origin, the verdict, the source of times and the host's clock
 	Segment  uint64 // the number of the file that was read
-	Messages Hash   // of the file .bin
-	Times    Hash   // of the file .times
+	Messages Hash   // of the framed messages, which an export writes as the file .bin
+	Times    Hash   // of their arrival times, which an export writes as the file .times
 
-	Statement uint64 // set by Read
+	Statement uint64 // the number of the statement that lists it; set by Read
 }
 
 // The endings of the two files of a listed range.

@@ -11,7 +11,10 @@ const (
 	cachedBytes = 32 << 20 // about five days of two lines that never pause
 )
 
-// A Cache keeps the counts of the files that were used last. It is safe for concurrent use.
+// A Cache keeps the traffic counts of the segments that were used last. A timeline is drawn again and again, and would
+// otherwise decompress and decode the seal of each segment each time. Segments never change, so an entry is never stale.
+//
+// It is bounded both in files and in bytes, and is safe for concurrent use.
 type Cache[File comparable] struct {
 	mu      sync.Mutex // held while counts are loaded
 	entries *simplelru.LRU[File, Compact]
@@ -22,7 +25,7 @@ type Cache[File comparable] struct {
 func NewCache[File comparable]() *Cache[File] {
 	c := new(Cache[File])
 	// The constructor fails only for sizes below 1.
-	c.entries, _ = simplelru.NewLRU(cachedFiles, func(_ File, t Compact) { c.bytes -= t.Size() })
+	c.entries, _ = simplelru.NewLRU(cachedFiles, func(_ File, compact Compact) { c.bytes -= compact.Size() })
 	return c
 }
 
@@ -30,18 +33,18 @@ func NewCache[File comparable]() *Cache[File] {
 func (c *Cache[File]) Get(f File, load func() (Counts, error)) (Compact, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t, ok := c.entries.Get(f); ok {
-		return t, nil
+	if compact, ok := c.entries.Get(f); ok {
+		return compact, nil
 	}
 	counts, err := load()
 	if err != nil {
 		return Compact{}, err
 	}
-	t := counts.Compact()
-	c.entries.Add(f, t)
-	c.bytes += t.Size()
+	compact := counts.Compact()
+	c.entries.Add(f, compact)
+	c.bytes += compact.Size()
 	for c.bytes > cachedBytes {
 		c.entries.RemoveOldest()
 	}
-	return t, nil
+	return compact, nil
 }

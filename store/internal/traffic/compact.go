@@ -5,7 +5,8 @@ import (
 	"unsafe"
 )
 
-// Compact is a small copy of the counts, for a timeline. It is never changed.
+// Compact is the part of the Counts that a timeline of a recording needs: the messages of each second, and the repaired gaps.
+// It has slices in place of maps, so that a Cache can keep many. It is never changed, so goroutines share it.
 type Compact struct {
 	Seconds     []Second // in no order
 	Gaps        []Gap
@@ -21,16 +22,16 @@ type Second struct {
 
 // Compact returns a small copy of the counts.
 func (s *Counts) Compact() Compact {
-	t := Compact{make([]Second, 0, len(s.Seconds)), slices.Clone(s.Gaps), s.GapsOmitted, slices.Clip(s.LineSeconds)}
+	c := Compact{make([]Second, 0, len(s.Seconds)), slices.Clone(s.Gaps), s.GapsOmitted, slices.Clip(s.LineSeconds)}
 	for second, counts := range s.Seconds {
 		if counts != nil {
-			t.Seconds = append(t.Seconds, Second{second, counts[0], s.Repaired[second]})
+			c.Seconds = append(c.Seconds, Second{second, counts[0], s.Repaired[second]})
 		}
 	}
-	return t
+	return c
 }
 
-// Size returns the bytes that t takes in memory.
-func (t Compact) Size() int {
-	return len(t.Seconds)*int(unsafe.Sizeof(Second{})) + len(t.Gaps)*int(unsafe.Sizeof(Gap{})) + len(t.LineSeconds)
+// Size returns the bytes that c takes in memory.
+func (c Compact) Size() int {
+	return len(c.Seconds)*int(unsafe.Sizeof(Second{})) + len(c.Gaps)*int(unsafe.Sizeof(Gap{})) + len(c.LineSeconds)
 }

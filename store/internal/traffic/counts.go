@@ -1,5 +1,5 @@
-// Package traffic counts the messages of a journal or segment for each second, line
-// and repaired gap. A seal stores these counts, so nobody has to read messages for them.
+// Package traffic counts the messages of a journal or segment: for each second, for each line of the feed (A, B, ...), and for
+// each gap that was repaired. The seal of a segment stores these counts, so a report or a timeline need not read any message.
 package traffic
 
 import (
@@ -20,8 +20,8 @@ type Rate struct {
 
 // LineInfo counts the stored messages and unsequenced packets that one line delivered.
 type LineInfo struct {
-	Line     string `json:"line"` // "A", "B", …, or "answer" for retransmissions
-	Pieces   uint64 `json:"pieces"`
+	Line     string `json:"line"`   // "A", "B", …, or "answer" for retransmissions
+	Pieces   uint64 `json:"pieces"` // packets
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"` // with length fields
 
@@ -40,14 +40,16 @@ type Gap struct {
 // maxGaps bounds the list of repaired gaps in a seal.
 const maxGaps = 1000
 
-// Counts describe the traffic in a segment or run.
+// Counts describe the traffic of one recording in one segment or journal.
 type Counts struct {
 	Seconds     map[int64]*[2]uint64 `json:"seconds"`            // Unix time: messages and bytes
 	Repaired    map[int64]uint64     `json:"repaired,omitempty"` // Unix time: retransmitted messages
 	Lines       map[uint8]*LineInfo  `json:"lines"`
 	Gaps        []Gap                `json:"gaps,omitempty"`
 	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
-	LineSeconds LineSeconds          `json:"line_seconds,omitempty"` // A seal takes this member from here, and not from its notes.
+
+	// LineSeconds has the quality of the lines. The notes have a JSON member of the same name, but a seal takes it from here.
+	LineSeconds LineSeconds `json:"line_seconds,omitempty"`
 
 	repairedTo moldcast.Seq // one past the last repaired message
 }
@@ -120,6 +122,7 @@ func (s *Counts) addLine(line uint8, more LineInfo) {
 	l.Unsequenced += more.Unsequenced
 }
 
+// addRepaired counts a repaired packet. It extends the last gap if it continues that one, and otherwise begins another.
 func (s *Counts) addRepaired(p *moldcast.Piece) {
 	s.Repaired[SecondOf(p.Time)] += uint64(p.Msgs.Len())
 	switch {

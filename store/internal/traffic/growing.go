@@ -12,8 +12,11 @@ import (
 // MaxSeconds bounds the tables of seconds in memory, because timestamps can be anything. It is three days.
 const MaxSeconds = 1 << 18
 
-// Growing counts the records of a journal as they are written or scanned. It has its
-// own mutex, which the path of a datagram does not need.
+// Growing has the traffic counts of a recording in a journal that still grows. They let a timeline show the newest messages,
+// which have no seal with counts yet.
+//
+// The writer or the scanner adds each record, and readers look at the counts meanwhile. Growing has its own mutex, so a slow
+// reader never holds the lock that the path of a datagram needs.
 type Growing struct {
 	mu        sync.Mutex
 	counts    Counts
@@ -39,14 +42,14 @@ func (g *Growing) AddRecord(rec record.Record) {
 	}
 }
 
-// AddLineSeconds adds the measurements of a note. The limit for the notes of a journal bounds them.
+// AddLineSeconds adds the measurements of a note. They need no limit here, because the notes of a journal have one.
 func (g *Growing) AddLineSeconds(s LineSeconds) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.counts.LineSeconds = append(g.counts.LineSeconds, s...)
 }
 
-// LineSeconds returns all that were added. The caller must not change them.
+// LineSeconds returns all measurements that were added. The caller must not change them.
 func (g *Growing) LineSeconds() LineSeconds {
 	g.mu.Lock()
 	defer g.mu.Unlock()

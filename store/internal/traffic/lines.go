@@ -9,8 +9,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// LineSeconds holds measurements of the lines in the encoding that cmd/manual/15-format.md
-// gives for line_seconds. Two such values are joined by appending their bytes.
+// LineSeconds holds the quality of a feed's lines (A, B, ...) in each second: their packets, their losses, and how far each
+// lagged behind the first copy. Only the first copy of a message is stored, so this cannot be computed later.
+//
+// A day has tens of thousands of these seconds, so they are packed as small differences in varints, as cmd/manual/15-format.md
+// says for line_seconds. Two values are joined by appending their bytes.
 type LineSeconds []byte
 
 const microsecond = moldcast.Stamp(time.Microsecond)
