@@ -40,8 +40,8 @@ type Controls struct {
 
 type heldControl struct {
 	moldcast.ControlPacket
-	lines uint64         // a bit for each line that has delivered it
-	sent  moldcast.Stamp // Stamp without the lag of its line
+	lines  uint64         // a bit for each line that has delivered it
+	sentAt moldcast.Stamp // Stamp without the lag of its line
 }
 
 // couldBeCopiedAs reports whether k may be the same packet on another line. A datagram
@@ -164,7 +164,7 @@ func (m *Controls) add(k moldcast.ControlPacket) {
 	at := m.original(k, line)
 	if at < 0 {
 		at = len(m.window)
-		for at > 0 && m.window[at-1].lines&line == 0 && m.window[at-1].sent > k.Stamp-*lag {
+		for at > 0 && m.window[at-1].lines&line == 0 && m.window[at-1].sentAt > k.Stamp-*lag {
 			at--
 		}
 		m.window = slices.Insert(m.window, at, heldControl{k, line, k.Stamp - *lag})
@@ -173,7 +173,7 @@ func (m *Controls) add(k moldcast.ControlPacket) {
 	first := &m.window[at]
 	m.ahead = 0
 	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
-		*lag = k.Stamp - first.sent
+		*lag = k.Stamp - first.sentAt
 	}
 	first.lines |= line
 	if first.Next != 0 {

@@ -19,7 +19,7 @@ type Encoder struct {
 	minWhole int
 	packet   Packet
 	previous moldcast.Header // with the offset of the next message
-	trial    []byte
+	scratch  []byte
 }
 
 // NewEncoder returns an Encoder for a recording. To convert it to MoldUDP64, pass
@@ -52,8 +52,8 @@ func (e *Encoder) Fit(p *moldcast.Piece) int {
 	// No framing adds more than the header of IEX-TP.
 	for e.packet.Kind = moldcast.Data; n > 1 && len(p.Msgs.Framed())+iexHeader > limit; n /= 2 {
 		e.packet.Msgs, _ = p.Msgs.Split(n)
-		e.trial = e.framing.Append(e.trial[:0], &e.packet)
-		if len(e.trial) <= limit {
+		e.scratch = e.framing.Append(e.scratch[:0], &e.packet)
+		if len(e.scratch) <= limit {
 			break
 		}
 	}

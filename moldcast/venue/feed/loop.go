@@ -47,9 +47,9 @@ func (p Properties) FullName() string {
 	return p.Name
 }
 
-// loopMarks say how the packets of a venue's loops differ from those of its incremental feeds.
+// loopSigns say how the packets of a venue's loops differ from those of its incremental feeds.
 // A template or type is that of the first message.
-type loopMarks struct {
+type loopSigns struct {
 	snapshot   condition // Only a loop has such a packet.
 	definition condition // An incremental feed has these too, above all after a reset.
 	state      condition // Snapshots and incremental feeds have it, but no loop of definitions.
@@ -65,9 +65,9 @@ func littleIs(offset, width int, values ...uint64) condition {
 	return condition{field: field{offset: offset, width: width, isLittle: true}, values: values}
 }
 
-// marksOf has the venues that send snapshots to a group. HKEX and Euronext mark only the end of a round,
+// loopSignsOf has the venues that send snapshots to a group. HKEX and Euronext mark only the end of a round,
 // and their numbers are unique, so their loops are ordinary recordings.
-var marksOf = map[string]*loopMarks{
+var loopSignsOf = map[string]*loopSigns{
 	// The templates below 45 are those before version 9.
 	CMEName: {
 		snapshot:   littleIs(16, 2, 38, 44, 52, 53, 59, 69),
@@ -95,7 +95,7 @@ var marksOf = map[string]*loopMarks{
 // A LoopDetector finds out from the packets of one group whether it is a loop. Numbers that
 // begin again prove nothing by themselves, because a reset has those too.
 type LoopDetector struct {
-	marks *loopMarks // nil if the venue has no loops
+	signs *loopSigns // nil if the venue has no loops
 
 	snapshots, states, updates int64 // packets
 
@@ -112,12 +112,12 @@ type definitionID struct {
 
 // NewLoopDetector returns a detector for the packets that f has parsed.
 func NewLoopDetector(f Framing) LoopDetector {
-	return LoopDetector{marks: marksOf[f.Properties().Name]}
+	return LoopDetector{signs: loopSignsOf[f.Properties().Name]}
 }
 
 // Add examines the next packet.
 func (d *LoopDetector) Add(p *Packet) {
-	switch m := d.marks; {
+	switch m := d.signs; {
 	case m == nil, p.Kind == moldcast.Heartbeat:
 	case m.snapshot.holds(p.Datagram):
 		d.snapshots++
@@ -132,7 +132,7 @@ func (d *LoopDetector) Add(p *Packet) {
 
 func (d *LoopDetector) addDefinition(p *Packet) {
 	var total uint64
-	if f := d.marks.total; f.next() <= len(p.Datagram) {
+	if f := d.signs.total; f.next() <= len(p.Datagram) {
 		total = f.get(p.Datagram)
 	}
 	id := definitionID{p.Session, p.First}
@@ -152,4 +152,4 @@ func (d *LoopDetector) IsLoop() bool {
 }
 
 // CountsOn reports whether the loop can also be recorded under the venue's numbers. IsLoop must be true.
-func (d *LoopDetector) CountsOn() bool { return d.marks.countsOn }
+func (d *LoopDetector) CountsOn() bool { return d.signs.countsOn }

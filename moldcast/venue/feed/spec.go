@@ -25,15 +25,15 @@ type FramingSpec struct {
 
 	header                                             int // bytes before the first message
 	sequence, count, size, length, session, unit, time field
-	announced                                          field // of a heartbeat, with the next number
+	nextField                                          field // of a heartbeat, with the next number
 	heartbeat, start, reset, end                       condition
 	timeUnit                                           time.Duration
 
-	shortest int    // bytes of a datagram that holds the header and all fields
-	messages layout // is zero without a length
-	splits   bool   // The messages are stored one by one.
-	kept     []int  // the offsets of the bytes of such a packet's header that no field describes
-	mark     uint32 // hasHeader or 0
+	shortest   int    // bytes of a datagram that holds the header and all fields
+	messages   layout // is zero without a length
+	splits     bool   // The messages are stored one by one.
+	kept       []int  // the offsets of the bytes of such a packet's header that no field describes
+	headerFlag uint32 // hasHeader or 0
 }
 
 const (
@@ -180,8 +180,8 @@ func (s *FramingSpec) follows(message, first []byte, places int) bool {
 
 // nextOfHeartbeat returns 0 if the heartbeat b announces no number.
 func (s *FramingSpec) nextOfHeartbeat(b []byte, onWire moldcast.Seq) moldcast.Seq {
-	if len(s.announced.bytesIn(b)) > 0 {
-		return moldcast.Seq(s.announced.get(b))
+	if len(s.nextField.bytesIn(b)) > 0 {
+		return moldcast.Seq(s.nextField.get(b))
 	}
 	switch s.properties.Heartbeats {
 	case HeartbeatLast:
@@ -222,7 +222,7 @@ func (s *FramingSpec) finishData(b []byte, count int, p *Packet) error {
 		kept |= uint64(b[offset]) << (8 * i)
 	}
 	p.Header.Sent = moldcast.Stamp(sent * uint64(s.timeUnit))
-	p.Header.Flags = s.mark | uint32(kept%hasHeader)
+	p.Header.Flags = s.headerFlag | uint32(kept%hasHeader)
 	p.Header.Offset = kept >> keptInFlags << 32
 	return nil
 }

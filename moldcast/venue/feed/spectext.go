@@ -169,7 +169,7 @@ func (t specText) spec() *FramingSpec {
 		header: header, sequence: t.field("sequence"), count: t.field("count"), size: t.field("size"), length: t.field("length"),
 		session: t.field("session"), unit: t.field("unit"), time: t.field("time"), timeUnit: t.duration("time_unit", time.Nanosecond),
 		heartbeat: t.condition("heartbeat"), start: t.condition("start"), reset: t.condition("reset"), end: t.condition("end"),
-		announced: t.field("next"),
+		nextField: t.field("next"),
 	}
 }
 
@@ -217,7 +217,7 @@ func (s *FramingSpec) plan() error {
 		}
 	}
 	if len(s.kept) > 0 || s.time.isSet() {
-		s.mark = hasHeader
+		s.headerFlag = hasHeader
 	}
 	switch {
 	case countsMessages && !s.length.isSet() && !s.count.isSet():

@@ -46,7 +46,7 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 	case tables[f.Name] != nil:
 		p := tables[f.Name].orDialect(messages)
 		if p.isDialect {
-			byScore := func(a, b *Protocol) int { return a.survey(messages).score - b.survey(messages).score }
+			byScore := func(a, b *Protocol) int { return a.fitOf(messages).score - b.fitOf(messages).score }
 			p = slices.MaxFunc([]*Protocol{p, findSBE(f, schemas, messages)}, byScore)
 		}
 		return p, calendar
@@ -63,14 +63,14 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 // scoreOfMessage is the score of a decoded message. If it has the length that it states, it gets one more, which decides a tie.
 const scoreOfMessage = 1000
 
-// A survey says how well a sample fits a protocol.
-type survey struct {
+// A sampleFit says how well a sample fits a protocol.
+type sampleFit struct {
 	messages, undecoded int
 	score               int     // see scoreOfMessage
 	headers             []entry // of the last message that is not decoded
 }
 
-func (p *Protocol) survey(sample [][]byte) (result survey) {
+func (p *Protocol) fitOf(sample [][]byte) (result sampleFit) {
 	s, _ := NewSelector(p, nil, nil) // Only types and symbols can be wrong.
 	for _, msg := range sample {
 		s.Select(&Message{Data: msg}, func(m *Message) {
@@ -92,7 +92,7 @@ func (p *Protocol) survey(sample [][]byte) (result survey) {
 // orDialect returns p if the sample fits it. A few odd messages do not make a dialect, but in a
 // dialect even a message that fits may mean something else.
 func (p *Protocol) orDialect(sample [][]byte) *Protocol {
-	s := p.survey(sample)
+	s := p.fitOf(sample)
 	if tolerated := 2 + s.messages/5; s.undecoded <= tolerated {
 		return p
 	}
@@ -105,7 +105,7 @@ func (p *Protocol) orDialect(sample [][]byte) *Protocol {
 
 func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	p := newSBE(f, schemas)
-	s := p.survey(sample)
+	s := p.fitOf(sample)
 	if s.undecoded == 0 {
 		return p
 	}

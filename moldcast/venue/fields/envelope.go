@@ -48,7 +48,7 @@ func (p *Protocol) bestFraming(sample [][]byte) *framing {
 	trial := *p
 	for i, f := range variants {
 		trial.framing = f
-		scores[i] = trial.survey(examples).score
+		scores[i] = trial.fitOf(examples).score
 	}
 	return variants[slices.Index(scores, slices.Max(scores))]
 }
@@ -58,7 +58,7 @@ func (p *Protocol) bestFraming(sample [][]byte) *framing {
 func (p *Protocol) firstHeader(examples [][]byte) int {
 	for i := range maxFirstHeader {
 		at := p.framing.packet.size + i
-		s := newSBE(framingOf(feed.Envelope{Header: at}), p.schemas).survey(examples)
+		s := newSBE(framingOf(feed.Envelope{Header: at}), p.schemas).fitOf(examples)
 		if s.undecoded < s.messages-s.undecoded {
 			return at
 		}

@@ -89,8 +89,8 @@ type entry struct {
 	*layout
 	block    []byte
 	version  uint64
-	contents []content // one for each part
-	verdict  verdict   // on its own key; set by a Selector
+	contents []content   // one for each part
+	match    symbolMatch // on its own key; set by a Selector
 }
 
 type content struct {

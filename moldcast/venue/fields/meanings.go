@@ -23,10 +23,10 @@ type meanings struct {
 	all map[uint64]*meaning
 	// recent is a cache, because a look into the map would take a third of the time of a search in ITCH.
 	// It is nil until the first set, because the detection of a protocol creates dozens of selectors.
-	recent *[recentKeys]binding
+	recent *[recentKeys]cachedMeaning
 }
 
-type binding struct {
+type cachedMeaning struct {
 	id      uint64
 	meaning *meaning
 }
@@ -37,25 +37,25 @@ func (ms *meanings) get(id uint64) *meaning {
 	}
 	b := &ms.recent[id%recentKeys]
 	if b.id != id {
-		*b = binding{id, ms.all[id]}
+		*b = cachedMeaning{id, ms.all[id]}
 	}
 	return cmp.Or(b.meaning, noMeaning)
 }
 
 func (ms *meanings) set(id uint64, m *meaning) {
 	if ms.recent == nil {
-		ms.recent = new([recentKeys]binding)
+		ms.recent = new([recentKeys]cachedMeaning)
 	}
 	if len(ms.all) >= maxKeys {
 		clear(ms.all)
 	}
 	ms.all[id] = m
-	ms.recent[id%recentKeys] = binding{id, m}
+	ms.recent[id%recentKeys] = cachedMeaning{id, m}
 }
 
 func (ms *meanings) forget(id uint64) {
 	delete(ms.all, id)
 	if ms.recent != nil {
-		ms.recent[id%recentKeys] = binding{id, nil}
+		ms.recent[id%recentKeys] = cachedMeaning{id, nil}
 	}
 }

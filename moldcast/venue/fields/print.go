@@ -32,9 +32,9 @@ type Printer struct {
 	Zone     *time.Location
 	Channel  string // begins each line, unless it is empty
 
-	ours, venue second
-	decoded     decoded
-	value       Value
+	ourSecond, venueSecond cachedSecond
+	decoded                decoded
+	value                  Value
 }
 
 // Append appends the line of a message.
@@ -46,13 +46,13 @@ func (p *Printer) Append(b []byte, m *Message) []byte {
 	}
 	b = append(b, p.either("", `"seq":`)...)
 	b = strconv.AppendUint(b, uint64(m.Seq), 10)
-	b = p.instant(p.column(b, `,"time":`), &p.ours, m.Time.Time())
+	b = p.instant(p.column(b, `,"time":`), &p.ourSecond, m.Time.Time())
 	b = p.AppendContent(b, m)
 	if m.Repaired {
 		b = append(p.key(b, "repaired"), "true"...)
 	}
 	if m.Arrival != m.Time && m.Arrival != 0 {
-		b = p.instant(p.key(b, "arrival"), &p.ours, m.Arrival.Time())
+		b = p.instant(p.key(b, "arrival"), &p.ourSecond, m.Arrival.Time())
 	}
 	return append(b, p.either("\n", "}\n")...)
 }
@@ -151,7 +151,7 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 		case v.Type == Signed:
 			b = strconv.AppendInt(p.label(b, s), int64(v.Number), 10)
 		case v.Type == Instant:
-			b = p.instant(p.label(b, s), &p.venue, v.time())
+			b = p.instant(p.label(b, s), &p.venueSecond, v.time())
 		case s.kind == flags && !p.JSON:
 			b = p.hex(append(p.label(b, s), "0x"...), e.raw(s))
 		default:
@@ -239,16 +239,16 @@ func appendUnicode(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// A second keeps the text around the fraction of a time. Formatting it is slow.
-type second struct {
+// A cachedSecond keeps the text around the fraction of a time. Formatting it is slow.
+type cachedSecond struct {
 	unix        int64
 	clock, zone string
 }
 
-func (p *Printer) instant(b []byte, last *second, t time.Time) []byte {
+func (p *Printer) instant(b []byte, last *cachedSecond, t time.Time) []byte {
 	if last.clock == "" || last.unix != t.Unix() {
 		t = t.In(p.Zone)
-		*last = second{t.Unix(), t.Format("2006-01-02T15:04:05"), t.Format("Z07:00")}
+		*last = cachedSecond{t.Unix(), t.Format("2006-01-02T15:04:05"), t.Format("Z07:00")}
 	}
 	b = append(p.quote(b), last.clock...)
 	b = appendNanos(b, uint64(t.Nanosecond()))

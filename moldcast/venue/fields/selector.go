@@ -26,11 +26,11 @@ type Selector struct {
 	protocol *Protocol
 	codes    []uint64 // of the types; empty selects all
 
-	least   verdict         // selectedSymbol if no symbol is given
-	symbols map[string]bool // in upper case
-	ids     map[uint64]bool // the symbols that are security ids
-	keyless map[string]bool // the symbols whose key is not known yet
-	keys    [2]meanings     // by space
+	leastMatch symbolMatch     // selectedSymbol if no symbol is given
+	symbols    map[string]bool // in upper case
+	ids        map[uint64]bool // the symbols that are security ids
+	keyless    map[string]bool // the symbols whose key is not known yet
+	keys       [2]meanings     // by space
 
 	decoded decoded
 
@@ -45,7 +45,7 @@ func NewSelector(p *Protocol, types, symbols []string) (*Selector, error) {
 		return nil, errors.New("--symbol and --type: want a recording of ITCH 5.0, IEX, Cboe PITCH or NYSE Pillar, or one of SBE with --schema FILE")
 	}
 	s := &Selector{
-		protocol: cmp.Or(p, withoutFields), least: selectedSymbol, symbols: map[string]bool{}, ids: map[uint64]bool{},
+		protocol: cmp.Or(p, withoutFields), leastMatch: selectedSymbol, symbols: map[string]bool{}, ids: map[uint64]bool{},
 		keyless: map[string]bool{},
 	}
 	s.keys[0].all = map[uint64]*meaning{}
@@ -91,7 +91,7 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 }
 
 func (s *Selector) addSymbol(name string) {
-	s.least = noSymbol
+	s.leastMatch = noSymbol
 	s.symbols[name] = true
 	s.ids[idOfText([]byte(name))] = name != ""
 	if id, err := parseID(name); s.protocol.framing != nil && err == nil {
@@ -134,11 +134,11 @@ func (s *Selector) Select(m *Message, visit func(*Message)) {
 	s.protocol.framing.split(m, func(m *Message) { s.visitIfSelected(m, visit) })
 }
 
-// A verdict says whether an entry is about a selected symbol. A message has the greatest of its entries.
-type verdict uint8
+// A symbolMatch says whether an entry is about a selected symbol. A message has the greatest of its entries.
+type symbolMatch uint8
 
 const (
-	noSymbol verdict = iota
+	noSymbol symbolMatch = iota
 	otherSymbol
 	unknownSymbol
 	selectedSymbol
@@ -147,10 +147,10 @@ const (
 func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	d := &s.decoded
 	s.protocol.decode(d, m)
-	v := s.least
+	v := s.leastMatch
 	if v != selectedSymbol || s.protocol.hasScales {
-		var ofRoot verdict
-		ofRoot, m.meaning = s.look(&d.root)
+		var ofRoot symbolMatch
+		ofRoot, m.meaning = s.examine(&d.root)
 		v = max(v, ofRoot)
 	}
 	if d.problem != "" {
@@ -166,8 +166,8 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	}
 }
 
-// look returns the verdict on an entry with its groups, and the meaning of its first key.
-func (s *Selector) look(e *entry) (verdict, *meaning) {
+// examine returns the verdict on an entry with its groups, and the meaning of its first key.
+func (s *Selector) examine(e *entry) (symbolMatch, *meaning) {
 	id := cmp.Or(e.id(&e.key.slot), s.packetKey)
 	known := s.keys[e.key.space].get(id)
 	m := known
@@ -180,18 +180,18 @@ func (s *Selector) look(e *entry) (verdict, *meaning) {
 	if m != known || s.protocol.endsKey != "" {
 		s.bind(e, known, m)
 	}
-	e.verdict = s.judge(id, m)
-	v := e.verdict
+	e.match = s.matchOf(id, m)
+	v := e.match
 	for _, c := range e.contents {
 		for i := range c.entries {
-			ofEntry, _ := s.look(&c.entries[i])
+			ofEntry, _ := s.examine(&c.entries[i])
 			v = max(v, ofEntry)
 		}
 	}
 	return v, m
 }
 
-func (s *Selector) judge(id uint64, m *meaning) verdict {
+func (s *Selector) matchOf(id uint64, m *meaning) symbolMatch {
 	// If each selected symbol has its key for the day, then an unknown key is of another symbol.
 	allKeysAreKnown := s.protocol.KeyName != "" && len(s.keyless) == 0
 	switch {

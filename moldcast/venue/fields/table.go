@@ -121,7 +121,7 @@ func (t *Table) rows(e *entry, m *Message, visit func([]Value)) {
 	for _, c := range e.contents {
 		for i := range c.entries {
 			child := &c.entries[i]
-			if child.verdict == otherSymbol || child.verdict == unknownSymbol {
+			if child.match == otherSymbol || child.match == unknownSymbol {
 				continue
 			}
 			hasEntries = true
