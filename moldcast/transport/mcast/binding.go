@@ -148,7 +148,8 @@ func (b *binding) updateSenders(ifi *net.Interface) {
 		b.disconnect(err) // The Hub then opens a new socket.
 		return
 	}
-	if name := b.socketName(); b.conn.kept && name != b.name { // The name depends on the senders, and the next process looks for the new one.
+	// The name depends on the senders, and the next process looks for the new one.
+	if name := b.socketName(); b.conn.kept && name != b.name {
 		if fd, err := unix.FcntlInt(uintptr(b.conn.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 			b.config.FDStore.Keep(name, fd)
 		}

@@ -9,6 +9,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
+// The stock exchanges do the same few things to a book, but with different bytes. This file hides those differences, so
+// that one engine serves them all:
+//
+//	adapter  a table, written by hand for each venue (itch.go, pitch.go, ...), that maps message types to ops
+//	venue    the adapter, compiled at start-up together with the offsets from package fields
+//	rule     the compiled form of one message type: its op, and where its order id, price, size and time are
+//
+// A rule has every field, and one that the type lacks reads as 0. So the engine reads any message with the same code.
+
 // An op is what a message means for the books, at any venue.
 type op uint8
 
@@ -66,13 +75,13 @@ func (o op) isLocal() bool { return o >= opName }
 type adapter struct {
 	clock       clock
 	isUnordered bool   // Only the messages of each symbol are in the order of their times.
-	hasOrders   bool   // Otherwise it has only levels.
+	hasOrders   bool   // The feed shows single orders. Otherwise it has only levels.
 	needsOwners bool   // Most messages name only an order or a trade, and no symbol.
 	keyName     string // of the number that stands for a symbol
 	keyIsSlot   bool   // That number has only 16 bits.
 	hasScales   bool   // Each symbol has its own number of decimals.
-	firstFault  string // of all books before the first message
-	releases    halts  // that the venue ends for each symbol before its system hours
+	firstFault  string // why all books are degraded before the first message, or ""
+	releases    halts  // the halts that the venue ends for each symbol before its system hours
 	notices     []byte // the types of Symbol.Notices
 	rows        []row
 	conditions  []condition
@@ -82,15 +91,16 @@ type adapter struct {
 // At the others, the day starts with message 1.
 const noStart = "the recording does not include the start of the day"
 
-// A row gives the op of some types. The value of the field by may select another one.
+// A row gives the op of some message types. If by names a field, then except maps some of its values to other ops. For
+// example, ITCH's type H is opHalt, except that the state T makes it opResume.
 type row struct {
-	types     []byte
-	op        op
-	by        string
-	except    map[byte]op
-	isOldTime bool      // The time of the message need not be in order with the others.
-	length    int       // if fewer bytes suffice than the layout has
-	keeps     condition // A modified order loses its priority unless this holds, and its price stays.
+	types         []byte
+	op            op
+	by            string
+	except        map[byte]op
+	isOldTime     bool      // The time of the message need not be in order with the others.
+	length        int       // if fewer bytes suffice than the layout has
+	keepsPriority condition // A modified order loses its priority unless this holds, and its price stays.
 }
 
 // A condition applies to a message if the bits of mask have this value in a field of one byte.
@@ -130,14 +140,14 @@ type rule struct {
 	timestamp, seconds, nanoseconds field
 	askSize, askPrice, flags        field
 	market, decimals                field
-	stream, firm                    field
+	stream, firm                    field // stream is the field whose messages are in the order of their times; see Decoder.Stream
 	number, nextNumber              field // NYSE numbers the messages of each symbol.
 
-	hasLongPrice bool  // Only such a price can be too high.
-	unit         Price // of its prices; 0 if that depends on the symbol
-	notice       int   // its index in Book.notices, or -1
-	keeps        placedCondition
-	conditions   []placedCondition
+	hasLongPrice  bool  // Only such a price can be too high.
+	unit          Price // of its prices; 0 if that depends on the symbol
+	notice        int   // its index in Book.notices, or -1
+	keepsPriority placedCondition
+	conditions    []placedCondition
 }
 
 type placedCondition struct {
@@ -168,7 +178,8 @@ func newVenue(p *fields.Protocol, a adapter) *venue {
 	return v
 }
 
-// ignoringRule reads only what puts a message in order with the others.
+// ignoringRule returns the rule of a type that changes no book. It reads only the time and the symbol, which put the
+// message in order with the others.
 func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 	timestamp := p.Place(code, "timestamp")
 	r := &rule{length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp)}
@@ -192,27 +203,27 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 	price := place("price", "bid_price")
 	symbol := v.symbolField(place("symbol"))
 	r := &rule{
-		byAt:       place(row.by).Offset,
-		key:        cmp.Or(named("locate", "symbol_index"), symbol),
-		symbol:     symbol,
-		order:      named("order"),
-		newOrder:   named("new_order", "order"),
-		sideAt:     place("side").Offset, // In DEEP, the type is the side.
-		size:       named("size", "shares", "bid_size"),
-		remaining:  named("remaining"),
-		price:      v.field(price),
-		tradeID:    named("trade_id", "match"),
-		timestamp:  named("timestamp"),
-		askSize:    named("ask_size"),
-		askPrice:   named("ask_price"),
-		flags:      named("flags"),
-		market:     named("market"),
-		decimals:   named("price_decimals"),
-		firm:       named("mpid", "participant", "firm"),
-		number:     named("symbol_seq"),
-		nextNumber: named("next_symbol_seq"),
-		notice:     slices.Index(v.notices, code),
-		keeps:      placedCondition{row.keeps, place(row.keeps.field).Offset},
+		byAt:          place(row.by).Offset,
+		key:           cmp.Or(named("locate", "symbol_index"), symbol),
+		symbol:        symbol,
+		order:         named("order"),
+		newOrder:      named("new_order", "order"),
+		sideAt:        place("side").Offset, // In DEEP, the type is the side.
+		size:          named("size", "shares", "bid_size"),
+		remaining:     named("remaining"),
+		price:         v.field(price),
+		tradeID:       named("trade_id", "match"),
+		timestamp:     named("timestamp"),
+		askSize:       named("ask_size"),
+		askPrice:      named("ask_price"),
+		flags:         named("flags"),
+		market:        named("market"),
+		decimals:      named("price_decimals"),
+		firm:          named("mpid", "participant", "firm"),
+		number:        named("symbol_seq"),
+		nextNumber:    named("next_symbol_seq"),
+		notice:        slices.Index(v.notices, code),
+		keepsPriority: placedCondition{row.keepsPriority, place(row.keepsPriority.field).Offset},
 	}
 	r.hasLongPrice = price.Size == 8
 	if !row.isOldTime {
@@ -236,8 +247,8 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 
 func (v *venue) ruleOf(m *Message) *rule { return v.rules[m.data[v.typeAt]] }
 
-// whole returns the message without the bytes that a newer version may have appended.
-func (r *rule) whole(m *Message) []byte { return m.data[:r.length] }
+// knownBytes returns the message without the bytes that a newer version may have appended.
+func (r *rule) knownBytes(m *Message) []byte { return m.data[:r.length] }
 
 // A field reads an integer of up to 8 bytes. It has no branch on the size, because the
 // processor cannot predict the type of a message.
@@ -270,6 +281,7 @@ func (v *venue) symbolField(p fields.Place) field {
 
 func (f *field) exists() bool { return f.mask != 0 }
 
+// of returns the value of the field in m, or 0 if the type has no such field.
 func (f *field) of(m *Message) uint64 {
 	n := binary.LittleEndian.Uint64(m.data[f.at:])
 	if f.bigEndian {

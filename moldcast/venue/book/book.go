@@ -3,12 +3,13 @@
 //
 // Each stock exchange has an adapter: a table that says what each type of message means. CME's rules are in package mdp.
 //
-// A book is degraded if it may differ from the venue's. A lost message may have belonged
-// to any symbol. So a hole degrades every book until the venue starts a day, repeats the book as
-// TOPS does, or clears it and then states its status. If the venue announces the start of a day, all books begin degraded.
+// A book is degraded if it may differ from the venue's. A lost message may have belonged to any symbol. So a hole (a range
+// of messages that the recording lacks) degrades every book until the venue starts a day, repeats the book as TOPS does, or
+// clears it and then states its status. If the venue announces the start of a day, all books begin degraded.
 //
-// A message is applied in two steps. Books finds its book, and does all that concerns
-// other books. Then the lane of that book changes it. Lanes can run on several cores.
+// A [Decoder] turns stored bytes into a [Message], which is then applied in two steps. [Books] finds its book, and does all
+// that concerns other books (route.go). Then the lane of that book changes it (change.go). A lane is a fixed subset of the
+// books, and lanes can run on several cores.
 //
 // The package is pure, except for Reclaim. A Books value has one owner. It may keep only a shard of the symbols.
 package book
@@ -80,13 +81,13 @@ type Book struct {
 	pending                    []Change             // DEEP: the changes of an event that is not complete
 	trades                     *[RecentTrades]Trade // a ring
 	tradeCount                 int
-	number                     uint32    // as in Symbol
-	notices                    [5][]byte // in the order of adapter.notices
+	number                     uint32    // NYSE: the symbol's own sequence number in its newest message
+	notices                    [5][]byte // the newest message of each type in adapter.notices, for an Image
 
 	Implied Levels    // CME derives them from the orders in related instruments. They are no part of the other levels.
 	unknown [2][]byte // CME: the rising indexes of the levels that the feed has not shown, for each side
 
-	_ [64]byte // as in lane
+	_ [64]byte // Two cores must not write to the same cache line.
 }
 
 // Trades returns the last RecentTrades, oldest first.
@@ -98,7 +99,7 @@ func (b *Book) Trades() []Trade {
 	return trades
 }
 
-func (b *Book) remember(t Trade) *Trade {
+func (b *Book) addTrade(t Trade) *Trade {
 	if b.trades == nil {
 		b.trades = new([RecentTrades]Trade)
 	}
@@ -133,7 +134,7 @@ type Checks struct {
 type Config struct {
 	Protocol  *fields.Protocol         // Builds must be true for it, except at CME.
 	Calendar  fields.Calendar          // gives dates to the times of ITCH and PITCH
-	Skew      moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
+	Skew      moldcast.Stamp           // the venue's time minus that of a packet; a Decoder updates it
 	IsRestart bool                     // The sender has begun its numbers again, so message 1 need not start a day.
 	Market    fields.Market            // whose operational halts count
 	Workers   int                      // the number of cores for Flush and Save
@@ -152,7 +153,8 @@ func (c Config) IsCME() bool { return c.Definition != nil }
 
 func (c Config) venue() *venue { return cmp.Or(venues[c.Protocol], cmeVenue) }
 
-// Books holds the books of one shard.
+// Books holds the order books of one feed, or of the shard of its symbols that Config.Keep selects. The caller passes each
+// message in sequence order to Apply or Queue, and each hole to Lose.
 type Books struct {
 	Checks   Checks
 	Nameless uint64      // trades whose symbol is unknown, so that they may be of this shard
@@ -163,23 +165,23 @@ type Books struct {
 	Watch   func(e *Event, position int)
 	Flushed func(messages int)
 
-	cfg      Config
-	venue    *venue
-	cme      *cmeBooks // nil at the other venues
-	bySymbol map[string]*Book
-	all      []*Book
-	listings []listing      // by slot
-	keys     []uint64       // of the slots from 1 on, unless the key is the slot
-	slots    map[uint64]int // of these keys
-	owners   owners
-	loaded   uint64 // as in lane
-	day      day
-	orders   int
+	cfg        Config
+	venue      *venue
+	cme        *cmeBooks // nil at the other venues
+	bySymbol   map[string]*Book
+	all        []*Book
+	listings   []listing      // what each of the venue's numbers for a symbol stands for, by slot
+	keys       []uint64       // of the slots from 1 on, unless the key is the slot
+	slots      map[uint64]int // of these keys
+	owners     owners         // the symbols of orders and trades, if messages do not name them
+	preloadSum uint64         // keeps the compiler from dropping the reads of Preload
+	day        day
+	orders     int // the open orders of all books
 
-	lanes  [lanes]lane
-	queue  []Message
-	bookOf []target // of the newest messages of the queue, which are in no lane yet
-	busy   []*lane  // that have tasks
+	lanes         [lanes]lane
+	queue         []Message
+	undistributed []target // the books of the newest messages of the queue, which are in no lane yet
+	busy          []*lane  // that have tasks
 
 	// These describe the current message.
 	seq   moldcast.Seq

@@ -5,7 +5,10 @@ import (
 	"fmt"
 )
 
-// This file changes one book. It runs in the lane of that book.
+// This file applies one message to one book, after Books has found that book. The rule r of the message's type says where
+// its fields are, and m.op what it means, so the code is the same for all stock exchanges. It runs in a lane, which owns a
+// subset of the books, perhaps beside other lanes on other cores. So it changes nothing but b and the lane, and describes
+// the effect in l.event.
 
 // These tables replace branches, because the processor cannot predict the type or the side of a message.
 var (
@@ -21,10 +24,12 @@ var (
 	}
 )
 
+// change applies m to b. A message that contradicts the book degrades it, which marks it as possibly different from the
+// venue's.
 func (l *lane) change(b *Book, r *rule, m *Message) {
 	b.number = max(b.number, uint32(r.number.of(m)))
 	if r.notice >= 0 {
-		b.notices[r.notice] = append(b.notices[r.notice][:0], r.whole(m)...)
+		b.notices[r.notice] = append(b.notices[r.notice][:0], r.knownBytes(m)...)
 	}
 	switch m.op {
 	case opName:
@@ -33,11 +38,11 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 		b.unit = units[byte(r.decimals.of(m))]
 		return
 	case opLevel:
-		l.level(b, r, m)
+		l.applyLevel(b, r, m)
 		return
 	}
 	l.touch(b)
-	if b.Fault == refreshFault {
+	if b.Fault == refreshFault { // It is set again below if NYSE's refresh continues after m.
 		b.Fault = ""
 	}
 	if l.books.venue.hasScales && b.unit == 0 {
@@ -58,7 +63,7 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	case opTrade, opHiddenTrade, opCross, opBreak, opCorrect:
 		l.report(b, r, m)
 	case opQuote:
-		l.quote(b, r, m)
+		l.applyQuote(b, r, m)
 	case opClear:
 		l.clear(b)
 		b.number = max(uint32(r.nextNumber.of(m)), 1) - 1
@@ -89,6 +94,7 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 	return int64(o.shares) - int64(r.size.of(m))
 }
 
+// origin returns what decides the time priority of an order that m enters or changes.
 func (r *rule) origin(m *Message) origin {
 	from := origin{seq: uint32(m.Seq), number: uint32(r.number.of(m))}
 	// ITCH orders keep no time. GLIMPSE does not need it, and a checkpoint would grow by half.
@@ -132,7 +138,7 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 	slot, old := l.find(b, ref)
 	firm := b.orders.firms[ref]
 	modified := newOrder{newRef, old.side, offer, r.origin(m), firm[:]}
-	keepsPriority := m.op == opModify && offer.Price == old.price && r.keeps.holds(m)
+	keepsPriority := m.op == opModify && offer.Price == old.price && r.keepsPriority.holds(m)
 	if keepsPriority {
 		modified.from = b.orders.slots[slot].origin
 	}
@@ -201,6 +207,7 @@ func (b *Book) stamped(t Trade) Trade {
 	return t
 }
 
+// trade completes t from the message, adds it to the book's recent trades, and puts it into the event.
 func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 	t.Price = cmp.Or(t.Price, NoPrice)
 	t.ID = r.tradeID.of(m)
@@ -216,7 +223,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 			t.Aggressor = ""
 		}
 	}
-	l.event.Trade = b.remember(b.stamped(t))
+	l.event.Trade = b.addTrade(b.stamped(t))
 }
 
 func (l *lane) clear(b *Book) {
@@ -273,7 +280,7 @@ func (l *lane) badOrder(b *Book, problem string) {
 	b.degrade(problem)
 }
 
-// degrade blames the last message of the book.
+// degrade marks the book as possibly wrong, and names its last message as the cause. An earlier cause stays.
 func (b *Book) degrade(problem string) {
 	b.isCleared = false
 	if b.Fault == "" {

@@ -11,8 +11,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
-// A stored message of CME is a packet. Each of its parts is a Message with its own time, and
-// may change many books. Package mdp follows the levels, and this file shows them as books.
+// CME does not fit the adapters of the stock exchanges: it sends numbered price levels instead of orders, and one message
+// may change many instruments. Package mdp follows those levels. This file copies its results into ordinary Books and
+// Events, so that callers need not know the difference.
+//
+// CME numbers packets, so a recording stores a whole packet as one message. The SBE messages within it are called parts
+// here. The Decoder yields a Message with its own time for each part, and ApplyPart applies it.
 
 var cmeVenue = &venue{adapter: adapter{clock: lastEvent}}
 
@@ -25,7 +29,8 @@ func (m *Message) IsPart() bool { return m.op == opPart || m.op == opLastPart }
 // IsLast reports whether the next message has another sequence.
 func (m *Message) IsLast() bool { return m.op != opPart }
 
-// A partDecoder keeps the content of the last parts, which would not fit into a Message.
+// A partDecoder keeps the content of the last MaxAhead parts, which would not fit into a Message. The Message has only the
+// index into ring, in its first byte of data.
 type partDecoder struct {
 	parser *mdp.Parser
 	ring   [MaxAhead]mdp.Message
@@ -45,7 +50,7 @@ func (d *Decoder) beginPacket(m *Message, data []byte, p *moldcast.Piece) {
 	d.DecodeMore(m)
 }
 
-// DecodeMore follows Decode until a message IsLast.
+// DecodeMore stores the next part of the packet in m. Call it after Decode until a message IsLast.
 func (d *Decoder) DecodeMore(m *Message) {
 	const maxDelay = 2 * second // from an event to its packet
 	p := d.parts
@@ -54,7 +59,8 @@ func (d *Decoder) DecodeMore(m *Message) {
 	p.parser.Next(part)
 	part.Seq = p.packet.Seq
 	p.isInEvent = part.LeavesEventOpen(p.isInEvent)
-	// A heartbeat or a definition must not be ahead of the next event.
+	// A heartbeat or a definition has no time of the matching engine. It gets one well before the packet's, so that it is
+	// not later than the next event.
 	assumed := max(d.latest, p.sent-maxDelay)
 	d.latest = cmp.Or(part.Time, assumed)
 
@@ -77,7 +83,7 @@ func (d *Decoder) BetweenEvents(next moldcast.Seq) moldcast.Seq {
 	return next
 }
 
-// cmeBooks is the mdp.Listener of Books.
+// cmeBooks implements mdp.Listener for Books. It mirrors each mdp.Instrument in a Book.
 type cmeBooks struct {
 	*Books
 	channel *mdp.Channel
@@ -151,7 +157,8 @@ func (c *cmeBooks) book(i *mdp.Instrument) *Book {
 	return b
 }
 
-// change reports the effect of a function on a book, which may be nil.
+// change calls apply for a book, and reports the effect as an Event. It does nothing if b is nil, as it is in another
+// shard.
 func (c *cmeBooks) change(b *Book, apply func(*Book)) {
 	if b == nil {
 		return
@@ -166,15 +173,16 @@ func (c *cmeBooks) change(b *Book, apply func(*Book)) {
 	c.report(&l.event)
 }
 
+// Changed implements mdp.Listener. It copies the levels and the status of an instrument into its book.
 func (c *cmeBooks) Changed(i *mdp.Instrument) {
-	c.day.someOK = true
+	c.day.mayHaveWholeBook = true
 	c.change(c.book(i), func(b *Book) {
 		for side := range Ask + 1 {
-			levels := c.known(i, i.Lists[side])
+			levels := c.knownLevels(i, i.Lists[side])
 			c.lane.event.Changes = b.appendChanges(c.lane.event.Changes, side, levels)
 			b.sides[side].assign(levels)
 			b.unknown[side] = appendUnknown(b.unknown[side][:0], i.Lists[side])
-			b.Implied.sides[side].assign(c.known(i, i.Lists[2+side]))
+			b.Implied.sides[side].assign(c.knownLevels(i, i.Lists[2+side]))
 		}
 		b.Fault = c.channel.Fault(i)
 		b.halts = 0
@@ -184,8 +192,8 @@ func (c *cmeBooks) Changed(i *mdp.Instrument) {
 	})
 }
 
-// known returns the known levels of a list, the best one last. They are valid until the next call.
-func (c *cmeBooks) known(i *mdp.Instrument, list mdp.List) []Level {
+// knownLevels returns the known levels of a list, the best one last. They are valid until the next call.
+func (c *cmeBooks) knownLevels(i *mdp.Instrument, list mdp.List) []Level {
 	c.levels = c.levels[:0]
 	for _, level := range slices.Backward(list) {
 		if level.Size > 0 {
@@ -218,7 +226,7 @@ func (b *Book) Ranked(side Side, n int) []Level {
 	return levels[:min(n, len(levels))]
 }
 
-// appendChanges appends what turns a short side into these levels.
+// appendChanges appends the changes that turn a side into these levels. The side must fit into one run, as CME's do.
 func (l *Levels) appendChanges(changes []Change, side Side, levels []Level) []Change {
 	before := l.sides[side].top
 	for _, old := range before {
@@ -234,7 +242,7 @@ func (l *Levels) appendChanges(changes []Change, side Side, levels []Level) []Ch
 	return changes
 }
 
-// assign replaces the levels of a short side.
+// assign replaces the levels of a side that fits into one run.
 func (d *ladder) assign(levels []Level) {
 	d.replace(0, append(d.top[:0], levels...))
 	d.count = int32(len(levels))
@@ -242,9 +250,10 @@ func (d *ladder) assign(levels []Level) {
 
 var cmeAggressors = map[int64]Direction{1: Buy, 2: Sell}
 
+// Traded implements mdp.Listener. An adjusted trade becomes two: a broken one, and its replacement.
 func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
 	t := Trade{Price: Price(i.Quoted(from.Price)), Size: from.Size, ID: from.ID, Aggressor: cmeAggressors[from.Aggressor]}
-	report := func(b *Book) { c.lane.event.Trade = b.remember(b.stamped(t)) }
+	report := func(b *Book) { c.lane.event.Trade = b.addTrade(b.stamped(t)) }
 	if from.Cancels {
 		t.Kind = Broken
 		t.ID = cmp.Or(t.ID, uint64(i.RptSeq)) // Before version 7, all trades have the ID 0, and must not all be broken.
@@ -261,6 +270,7 @@ func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
 	}
 }
 
+// Renamed implements mdp.Listener. The book of the former name is emptied and degraded.
 func (c *cmeBooks) Renamed(i *mdp.Instrument, former string) {
 	delete(c.bookOf, i)
 	c.change(c.bySymbol[former], func(b *Book) {
@@ -270,6 +280,7 @@ func (c *cmeBooks) Renamed(i *mdp.Instrument, former string) {
 	})
 }
 
+// Misfit implements mdp.Listener.
 func (c *cmeBooks) Misfit(i *mdp.Instrument) {
 	if c.book(i) != nil {
 		c.Checks.BadOrders++

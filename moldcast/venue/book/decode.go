@@ -8,16 +8,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
-// Message is a copy of all that books need of a message.
+// A Message is a copy of all that books need of a stored message: its first bytes, its meaning (op) and its full time. It
+// has a fixed size and no pointers, because up to MaxQueued of them wait in a queue.
 type Message struct {
 	Seq      moldcast.Seq
 	Time     moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
 	Arrival  moldcast.Stamp
-	Recorded moldcast.Stamp // the Time of its piece
+	Recorded moldcast.Stamp // the time at which the recording has its packet (moldcast.Piece.Time)
 
 	data  [46]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
 	op    op
-	marks uint8 // They share a byte, so that a Message has 80.
+	marks uint8 // The marks share one byte, so that a Message has 80 bytes.
 }
 
 // The marks of a Message.
@@ -42,20 +43,25 @@ const (
 	oneDay = moldcast.Stamp(24 * time.Hour)
 )
 
-// A Decoder reads the messages of a feed in order, and gives each its time.
+// A Decoder reads the stored messages of a feed in order, checks them, and gives each the venue's full time.
 //
-// At Cboe and NYSE, most messages have only the nanoseconds, and an earlier message has the second.
-// After a late join or a hole, the time of the packet decides which second that was.
+// The time is the hard part. At Cboe and NYSE, most messages have only nanoseconds, and an earlier message has the second:
+//
+//	time       seconds=34200
+//	add_order  nanoseconds=250000000   is at 09:30:00.25
+//
+// After a late join or a hole (messages that the recording lacks), that earlier message may be missing. The Decoder then
+// takes the second that puts the message nearest to its packet, allowing for the last known difference of the two clocks.
 type Decoder struct {
 	cfg   Config
 	venue *venue
 	parts *partDecoder // nil except at CME
 
-	next       moldcast.Seq
+	next       moldcast.Seq   // the sequence that follows without a hole
 	hasHistory bool           // Any message has got its second from an earlier one, or a packet of CME has ended an event.
 	second     moldcast.Stamp // 0 if it is unknown
 	nextSecond moldcast.Stamp // from Config.NextSecond, or 0
-	latest     moldcast.Stamp // since that second began; a message without a time gets it
+	latest     moldcast.Stamp // the highest time since that second began; a message without a time gets it
 }
 
 // NewDecoder returns a Decoder that has read no message.
@@ -146,8 +152,8 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	return t
 }
 
-// betweenSeconds moves an estimated time between the seconds that are known before and after its hole.
-// The packet may be from a line that lags by seconds.
+// betweenSeconds limits a time that was estimated after a hole to the seconds that are known before and after it. The
+// estimate may be wrong, because its packet may be from a line (a copy of the feed) that lags by seconds.
 func (d *Decoder) betweenSeconds(t moldcast.Stamp, seq moldcast.Seq) moldcast.Stamp {
 	if d.cfg.NextSecond == nil || !d.hasHistory {
 		return t
@@ -195,8 +201,9 @@ func nearest(nanoseconds, to moldcast.Stamp) moldcast.Stamp {
 	return (to-nanoseconds+second/2)/second*second + nanoseconds
 }
 
-// ofOwnPartition corrects the time of a message that has come after another partition has announced
-// the next second. Such a message seems to be later than the packet that carries it.
+// ofOwnPartition corrects a time that is one second too late. A channel of NYSE may carry several partitions of the
+// matching engine. If one has announced the next second, a message of another may still belong to the previous one. That
+// shows because the message then seems to be later than the packet that carries it.
 func ofOwnPartition(t, sent moldcast.Stamp) moldcast.Stamp {
 	const clockError = second / 10 // between the matching engine and the publisher
 	isExact := sent%second != 0    // A test sender may give only the second, or no time.
@@ -207,8 +214,8 @@ func ofOwnPartition(t, sent moldcast.Stamp) moldcast.Stamp {
 	return t
 }
 
-// Stream is the same for the messages that the venue sends in the order of their times.
-// Those are all messages at Nasdaq and Cboe, and those of one symbol at IEX and NYSE.
+// Stream returns a number that is equal for the messages that the venue sends in the order of their times. Those are all
+// messages at Nasdaq and Cboe, and those of one symbol at IEX and NYSE.
 func (d *Decoder) Stream(m *Message) uint64 {
 	if !d.venue.isUnordered || m.Time == 0 {
 		return 0

@@ -1,20 +1,22 @@
 package book
 
-// This file changes the books of feeds that have levels and no orders.
+// This file changes the books of IEX's feeds that show no single orders. DEEP sends the new size of a price level, and TOPS
+// the best bid and offer. The methods run in a lane, which owns a subset of the books, and r says where the fields of m
+// are.
 
 const (
 	deepEventComplete = 0x01 // in the flags of a price level update
 	topsUnavailable   = 0x80 // in the flags of a quote
 )
 
-// level applies a price level update of DEEP.
-func (l *lane) level(b *Book, r *rule, m *Message) {
+// applyLevel applies a price level update of DEEP.
+func (l *lane) applyLevel(b *Book, r *rule, m *Message) {
 	c := Change{sides[m.data[r.sideAt]], r.level(b, m)}
 	l.update(b, c, r.flags.of(m)&deepEventComplete != 0)
 }
 
-// quote applies a quote of TOPS.
-func (l *lane) quote(b *Book, r *rule, m *Message) {
+// applyQuote applies a quote of TOPS.
+func (l *lane) applyQuote(b *Book, r *rule, m *Message) {
 	ask := Level{Price: Price(r.askPrice.of(m)) * r.unit, Size: r.askSize.of(m)}
 	l.replaceBest(b, Change{Bid, r.level(b, m)})
 	l.replaceBest(b, Change{Ask, ask})
@@ -31,12 +33,12 @@ func (l *lane) replaceBest(b *Book, c Change) {
 	}
 }
 
-// restate makes a book whole, because a quote of TOPS holds all of it.
+// restate ends the degradation of a book after a quote of TOPS, which holds all of it, whatever was lost before.
 func (b *Book) restate(halted bool) {
 	switch {
 	case halted:
 		b.halts |= unavailable
-	case b.Fault != "": // The end of a halt may be lost.
+	case b.Fault != "": // The lost messages may have ended a halt, so only this quote counts.
 		b.halts = 0
 	default:
 		b.halts &^= unavailable
@@ -49,7 +51,7 @@ func (b *Book) restate(halted bool) {
 func (l *lane) update(b *Book, c Change, complete bool) {
 	const usualEvent = 16
 	b.pending = append(b.pending, c)
-	l.orders++
+	l.orders++ // Pending changes and levels count against maxOrders, which bounds the memory.
 	if !complete && len(b.pending) < maxEvent && !l.isFull() {
 		return
 	}

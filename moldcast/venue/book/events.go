@@ -8,10 +8,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Event is the effect of one message. It is valid until the next message or hole.
+// An Event is the effect of one message on the books, in terms that are the same for all venues. Tables and live views are
+// built from events. It is valid until the next message is applied, or the next loss is reported.
 type Event struct {
-	Message *Message   // set if Book is
-	Book    *Book      // that has changed or has a trade; or nil
+	Message *Message   // is set if Book is set
+	Book    *Book      // the book that has changed or has a trade; or nil
 	Order   OrderEvent // what the message has done
 	Changes []Change   // of its levels
 	Trade   *Trade     // or nil
@@ -51,7 +52,7 @@ type OrderEvent struct {
 	NewID     uint64 // set if Modify gives the order another ID
 }
 
-// set is faster than the assignment of a new value.
+// set fills the fields one by one, which is faster than assigning a new OrderEvent.
 func (e *OrderEvent) set(action Action, side Direction, id uint64, offer Level) {
 	e.Action = action
 	e.Side = side

@@ -2,7 +2,8 @@ package book
 
 import "slices"
 
-// iexAdapter follows the specifications of IEX DEEP 1.08, TOPS 1.66 and DEEP+ 1.04.
+// iexAdapter returns the table that says what the messages of an IEX feed do to a book. Each row maps message types to an
+// op, and its field "by" may select an exception. It follows the specifications of IEX DEEP 1.08, TOPS 1.66 and DEEP+ 1.04.
 func iexAdapter(own []row, hasOrders bool) adapter {
 	return adapter{
 		clock: instant, isUnordered: true, hasOrders: hasOrders,

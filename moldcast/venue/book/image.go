@@ -10,9 +10,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
-// Image is a copy of all books between two messages. It has what the snapshot of a venue needs.
-// Nobody changes it, so several goroutines may read it. On the wire, ITCH and PITCH give its times as
-// the time of day in fields.NewYork.
+// An Image is a copy of all books between two messages. Package recovery encodes it as the snapshot that a venue gives to a
+// handler that joins late, so it has every open order and the messages that describe each symbol. Nobody changes it, so
+// several goroutines may read it. On the wire, ITCH and PITCH give its times as the time of day in fields.NewYork.
 type Image struct {
 	Next  moldcast.Seq   // the first message that it lacks
 	Time  moldcast.Stamp // of the venue, in the newest message; 0 if there is none
@@ -100,7 +100,8 @@ func (b *Book) copyNotices() (notices [][]byte) {
 	return notices
 }
 
-// byPriority returns the orders of some books. It writes each one straight to its place, so that no second copy is needed.
+// byPriority returns the orders of some books, the oldest first. It writes each one straight to its place, so that no
+// second copy is needed.
 func (image *Image) byPriority(books []*Book) []Order {
 	places := image.placesOf(books)
 	orders := make([]Order, len(places))
@@ -119,7 +120,8 @@ func (image *Image) byPriority(books []*Book) []Order {
 	return orders
 }
 
-// placesOf returns for each used slot how many orders are older. It sorts numbers, which is much faster than sorting orders.
+// placesOf returns for each order, in the sequence in which byPriority visits them, how many orders are older. It sorts
+// numbers, which is much faster than sorting orders.
 func (image *Image) placesOf(books []*Book) []uint32 {
 	count := 0
 	for _, b := range books {
@@ -145,8 +147,9 @@ func (image *Image) placesOf(books []*Book) []uint32 {
 // Orders returns the number of open orders in all books.
 func (bs *Books) Orders() int { return bs.orders }
 
-// Reclaim returns the memory of books or of an image with so many orders, after their last use. The
-// collector alone would begin only after the next ones are built. Small ones are not worth its time.
+// Reclaim returns memory to the operating system after the last use of books or an image with so many orders. Left alone,
+// the garbage collector would begin only after the next ones are built, so both would be in memory. Small ones are not
+// worth a collection.
 func Reclaim(orders int) {
 	const many = 500_000
 	if orders >= many {

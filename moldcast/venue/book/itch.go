@@ -2,8 +2,9 @@ package book
 
 import "github.com/moldtape/moldtape/moldcast/venue/fields"
 
-// itchAdapter follows the Nasdaq TotalView-ITCH 5.0 specification, section 1.
-// The types K and J describe an auction, whose halt has its own message H.
+// itchAdapter says what each message of ITCH does to a book. Each row maps message types to an op, and its field "by" may
+// select an exception. It follows the Nasdaq TotalView-ITCH 5.0 specification, section 1. The types K and J need no row:
+// they describe an auction, whose halt has its own message H.
 var itchAdapter = adapter{
 	clock: timeOfDay, hasOrders: true,
 	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt, notices: []byte("HNRYh"),
@@ -34,4 +35,5 @@ var itchAdapter = adapter{
 // systemEventRow is the same at Nasdaq and IEX. The other events only name the hours of the day.
 var systemEventRow = row{types: []byte("S"), op: opEvent, by: "event", except: map[byte]op{'O': opStartDay, 'S': opStartSystemHours}}
 
+// itchMarkets has the codes with which an operational halt names its market.
 var itchMarkets = map[byte]fields.Market{'Q': fields.Nasdaq, 'B': fields.BX, 'X': fields.PSX}

@@ -6,6 +6,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/ordered"
 )
 
+// This file makes building books fast. Consecutive messages of a feed belong to different symbols, so applying them in
+// order misses the processor's cache for almost each one. But different books are independent. So the books are divided
+// into lanes, and messages are queued and then applied lane by lane, on several cores:
+//
+//	Queue (one goroutine)  finds the book of each message, in sequence order
+//	distribute             hands each message to the lane of its book
+//	Flush                  runs the lanes in parallel, and adds up their counts
+//
+// Each book still gets its messages in order. A message that changes all books flushes the queue first. Apply is the plain
+// way, which changes the book at once.
+
 // MaxQueued is the most messages of one Flush.
 const MaxQueued = 1 << 19
 
@@ -15,23 +26,24 @@ const (
 	lanes       = 512
 	minParallel = 1 << 10 // Fewer messages are not worth other cores.
 
-	atOnce           = 64      // messages whose memory a lane loads together
+	preloadBatch     = 64      // messages whose memory a lane loads together
 	maxUndistributed = 1 << 15 // In Flush, the other cores wait for these messages.
 )
 
-// A lane changes its books. It shares no state with other lanes while it does so.
+// A lane owns the books whose Index has the same remainder modulo lanes, and changes them. It writes no shared state while
+// it does so. Its counts are added to those of Books afterwards, by collect.
 type lane struct {
-	books  *Books // read only
-	tasks  []task
-	loaded uint64 // keeps the compiler from dropping the reads of preload
+	books      *Books // read only
+	tasks      []task
+	preloadSum uint64 // keeps the compiler from dropping the reads of preload
 
 	checks Checks // since the last call of collect
-	orders int    // the same
+	orders int    // the change in the number of open orders, since the last call of collect
 
 	// These describe the current message.
 	event    Event
-	bid, ask Level     // before it
-	status   Status    // the same
+	bid, ask Level     // the book's best levels before it
+	status   Status    // the book's status before it
 	changes  [2]Change // room for those of most events
 
 	_ [128]byte // Two cores must not write to the same cache line.
@@ -101,8 +113,8 @@ func (bs *Books) enqueue(to target, m *Message, watched bool) {
 	if watched {
 		bs.queue[len(bs.queue)-1].marks |= isWatched
 	}
-	bs.bookOf = append(bs.bookOf, to)
-	if len(bs.bookOf) == maxUndistributed {
+	bs.undistributed = append(bs.undistributed, to)
+	if len(bs.undistributed) == maxUndistributed {
 		bs.distribute()
 	}
 	// A message adds at most one order. So the lanes cannot exceed the limit together.
@@ -149,17 +161,18 @@ func (bs *Books) Flush() {
 // distribute hands the newest messages of the queue to their lanes. It takes many at once,
 // so that the processor waits for their lanes at the same time.
 func (bs *Books) distribute() {
-	first := len(bs.queue) - len(bs.bookOf)
-	for i, to := range bs.bookOf {
+	first := len(bs.queue) - len(bs.undistributed)
+	for i, to := range bs.undistributed {
 		l := &bs.lanes[to.lane]
 		if len(l.tasks) == 0 {
 			bs.busy = append(bs.busy, l)
 		}
 		l.tasks = append(l.tasks, task{first + i, to.book})
 	}
-	bs.bookOf = bs.bookOf[:0]
+	bs.undistributed = bs.undistributed[:0]
 }
 
+// collect moves the counts of a lane to bs. The lane must not be running.
 func (bs *Books) collect(l *lane) {
 	bs.Checks.BadOrders += l.checks.BadOrders
 	bs.Checks.Crossed += l.checks.Crossed
@@ -168,8 +181,9 @@ func (bs *Books) collect(l *lane) {
 	l.orders = 0
 }
 
+// run applies the queued messages of the lane in order.
 func (l *lane) run() *lane {
-	for tasks := range slices.Chunk(l.tasks, atOnce) {
+	for tasks := range slices.Chunk(l.tasks, preloadBatch) {
 		l.preload(tasks)
 		for _, t := range tasks {
 			m := &l.books.queue[t.position]
@@ -192,7 +206,7 @@ func (l *lane) preload(tasks []task) {
 		m := &queue[t.position]
 		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
 	}
-	needed := make([][2]*entry, 0, 2*atOnce)
+	needed := make([][2]*entry, 0, 2*preloadBatch)
 	for _, t := range tasks {
 		m := &queue[t.position]
 		r := l.books.venue.ruleOf(m)
@@ -205,7 +219,7 @@ func (l *lane) preload(tasks []task) {
 	for _, t := range tasks {
 		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)
 	}
-	l.loaded = sum
+	l.preloadSum = sum
 }
 
 func (l *lane) apply(b *Book, m *Message) {

@@ -72,8 +72,11 @@ type Levels struct {
 	sides [2]ladder
 }
 
-// A ladder holds the levels of a side in short runs, so that no change moves many.
-// The best price is last, because most changes are near it.
+// A ladder holds the levels of one side, sorted from the worst price to the best. The best is last, because most changes
+// are near it, and an insertion there moves little.
+//
+// A side may have thousands of levels, so they are cut into runs of fewer than maxRun. No change moves more than one run.
+// Most sides need only top.
 type ladder struct {
 	top   []Level   // the last run; empty only if the side is
 	deep  [][]Level // the runs before it
@@ -96,10 +99,11 @@ func (d *ladder) run(i int) *[]Level {
 	return &d.deep[i]
 }
 
+// find searches the best few levels one by one, because most prices are among them. Only then does it bisect.
 func (l *Levels) find(side Side, p Price) place {
 	const near = 8
 	d := &l.sides[side]
-	sign := 1 - 2*Price(side)
+	sign := 1 - 2*Price(side) // 1 for bids, and -1 for offers, where a higher price is worse
 	isWorse := func(level Level) bool { return sign*level.Price < sign*p }
 	at := place{run: len(d.deep), index: len(d.top)}
 	levels := d.top
@@ -171,7 +175,7 @@ func (d *ladder) replace(run int, levels []Level) {
 	*old = levels
 }
 
-// shrunk returns the memory of a slice that is mostly unused.
+// shrunk returns s, or a copy if most of its capacity is unused, so that the rest can be freed.
 func shrunk[T any](s []T) []T {
 	if cap(s) > 4*(len(s)+1) {
 		return slices.Clone(s)
@@ -212,7 +216,8 @@ func (l *Levels) Bytes() int {
 	return perLevel * int(l.sides[Bid].room+l.sides[Ask].room)
 }
 
-// crossed includes equal prices, because the venue would have matched them too.
+// crossed reports whether the best bid reaches the best offer. Equal prices count, because the venue would have matched
+// them too.
 func (l *Levels) crossed() bool {
 	bid, ask := l.Best(Bid), l.Best(Ask)
 	return bid.Size > 0 && ask.Size > 0 && bid.Price >= ask.Price

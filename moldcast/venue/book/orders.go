@@ -36,18 +36,18 @@ type origin struct {
 // An entry is an order in 32 bytes, so that two fill a cache line.
 type entry struct {
 	ref    uint64
-	price  uint32 // in steps; or isWide
+	price  uint32 // in units of priceStep; or isWide
 	size   uint32 // 2·shares + side; 0 in an empty slot
 	origin origin
 }
 
 const (
-	step   = Dollar / 10_000
-	isWide = math.MaxUint32 // marks one of the few orders that do not fit
+	priceStep = Dollar / 10_000
+	isWide    = math.MaxUint32 // marks one of the few orders that do not fit
 )
 
 func (e entry) order() order {
-	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1)}
+	return order{ref: e.ref, price: Price(e.price) * priceStep, shares: e.size >> 1, side: Side(e.size & 1)}
 }
 
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
@@ -64,6 +64,7 @@ const minSlots = 8
 // hashSeed is secret, so that no feed can choose references that collide.
 var hashSeed = rand.Uint64()
 
+// home returns the slot at which the search for an order begins.
 func (t *orders) home(ref uint64) int {
 	const odd = 0x9e3779b97f4a7c15
 	high, low := bits.Mul64(ref^hashSeed, odd)
@@ -98,7 +99,7 @@ func (t *orders) at(slot int) order {
 
 // set stores an order that has shares in its slot.
 func (t *orders) set(slot int, o order) {
-	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side)}
+	e := entry{ref: o.ref, price: min(uint32(o.price/priceStep), isWide-1), size: o.shares<<1 | uint32(o.side)}
 	if e.order() != o {
 		e = entry{ref: o.ref, price: isWide, size: 1}
 		if t.wide == nil {
@@ -110,7 +111,7 @@ func (t *orders) set(slot int, o order) {
 	t.slots[slot] = e
 }
 
-// describe prepares the empty slot of an order for insert.
+// describe stores the origin and the firm of a new order. Call it with the empty slot, before insert.
 func (t *orders) describe(slot int, ref uint64, from origin, firm []byte) {
 	t.slots[slot].origin = from
 	if isAnonymous := len(bytes.Trim(firm, " \x00")) == 0; isAnonymous {
@@ -137,7 +138,7 @@ func (t *orders) put(o order) {
 	}
 }
 
-// nearHome returns the slots where find and remove begin.
+// nearHome returns the entries that find and remove will read first, so that load can fetch them into the cache early.
 func (t *orders) nearHome(ref uint64) [2]*entry {
 	if t.slots == nil {
 		t.resize(minSlots)
@@ -146,7 +147,7 @@ func (t *orders) nearHome(ref uint64) [2]*entry {
 	return [2]*entry{&t.slots[i], &t.slots[(i+2)&(len(t.slots)-1)]}
 }
 
-// load reads the results of nearHome.
+// load reads the results of nearHome. The caller stores the sum, so that the compiler keeps the reads.
 func load(needed [][2]*entry) (sum uint64) {
 	for _, entries := range needed {
 		sum += entries[0].ref + entries[1].ref

@@ -4,8 +4,11 @@ import "github.com/moldtape/moldtape/moldcast"
 
 const pillarRefresh = 106 // Add Order Refresh
 
-// pillarAdapter follows NYSE Pillar Integrated Feed 2.5 and the Common Client Specification 2.4.
-// A channel may carry several partitions of the matching engine, so its symbols are not in one order.
+// pillarAdapter says what each message of NYSE does to a book. Each row maps message types to an op, and its field "by" may
+// select an exception. fields/pillar.go names the types. It follows NYSE Pillar Integrated Feed 2.5 and the Common Client
+// Specification 2.4.
+//
+// A channel may carry several partitions of the matching engine, so only the messages of each symbol are in time order.
 var pillarAdapter = adapter{
 	clock: secondSince1970, isUnordered: true, hasOrders: true,
 	hasScales: true, keyName: "symbol index", notices: []byte{3, 34},
@@ -19,11 +22,11 @@ var pillarAdapter = adapter{
 		}},
 		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
 		{types: []byte{pillarRefresh}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
-		{types: []byte{101}, op: opModify, keeps: condition{field: "position_change", mask: 0xFF}},
+		{types: []byte{101}, op: opModify, keepsPriority: condition{field: "position_change", mask: 0xFF}},
 		{types: []byte{102}, op: opDelete},
 		{types: []byte{103}, op: opExecute, by: "printable", except: map[byte]op{0: opExecuteInCross}},
 		{types: []byte{104}, op: opReplace},
-		{types: []byte{105}, op: opName, isOldTime: true, length: 20}, // These two count for Symbol.Number.
+		{types: []byte{105}, op: opName, isOldTime: true, length: 20}, // 105 and 114 change no book, but advance Symbol.Number.
 		{types: []byte{114}, op: opName, isOldTime: true},
 		{types: []byte{110}, op: opHiddenTrade, by: "printable", except: map[byte]op{0: opName}},
 		{types: []byte{111}, op: opCross},
@@ -49,6 +52,8 @@ var pillarAdapter = adapter{
 	},
 }
 
+// In a refresh, NYSE clears a book and then repeats its open orders. Until the last one, the book is incomplete, and has
+// this fault.
 const refreshFault = "the venue has not sent all orders of its refresh yet"
 
 // IsRefresh reports whether m is an order that NYSE repeats after it has cleared the book.
@@ -61,8 +66,9 @@ func (d *Decoder) MayPrecedeRefresh(m *Message) bool {
 	return d.venue.hasScales && m.op == opClear || d.IsRefresh(m)
 }
 
-// JoinRefresh takes an order that IsRefresh, and the two messages before it. It marks those that are
-// part of the same refresh, because no message announces its end. Their book stays degraded.
+// JoinRefresh takes an order that IsRefresh, and the two messages before it. It marks those that belong to the same
+// refresh, so that their book stays degraded after them. No message announces the end of a refresh, so only the next order
+// shows that it continues. The caller must therefore decode ahead of what it applies.
 func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {
 	keyOf := func(m *Message) uint64 { return d.venue.ruleOf(m).key.of(m) }
 	for i, m := range [...]*Message{previous, beforeThat} {

@@ -1,7 +1,10 @@
 package book
 
-// pitchAdapter follows Cboe US Equities/Options Multicast Depth of Book (PITCH) 2.41.
-// The feed does not mark the executions of an auction. Its Auction Summary only repeats their sum.
+// pitchAdapter says what each message of PITCH does to a book. Each row maps message types to an op, and its field "by" may
+// select an exception: an add with a side other than B or S is malformed. It follows Cboe US Equities/Options Multicast
+// Depth of Book (PITCH) 2.41.
+//
+// The feed does not mark the executions of an auction. Its Auction Summary only repeats their sum, so it has no row.
 var pitchAdapter = adapter{
 	clock: secondOfDay, hasOrders: true, needsOwners: true, notices: []byte{0x31, 0x98},
 	rows: []row{
@@ -13,7 +16,7 @@ var pitchAdapter = adapter{
 		{types: []byte{0x23}, op: opExecute},
 		{types: []byte{0x24}, op: opExecuteAndResize},
 		{types: []byte{0x25, 0x26}, op: opReduce},
-		{types: []byte{0x27, 0x28}, op: opModify, keeps: condition{field: "flags", mask: 2, value: 2}}, // Maintain Priority
+		{types: []byte{0x27, 0x28}, op: opModify, keepsPriority: condition{field: "flags", mask: 2, value: 2}}, // Maintain Priority
 		{types: []byte{0x29}, op: opDelete},
 		{types: []byte{0x2A, 0x2B, 0x30}, op: opHiddenTrade}, // Its side is always B.
 		{types: []byte{0x2C}, op: opBreak},

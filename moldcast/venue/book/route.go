@@ -8,10 +8,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
+// This file is the first step for each message: it finds the book that the message belongs to, and applies what concerns
+// all books. It runs in sequence order on one goroutine. The change of the book itself follows later (change.go).
+//
+// Venues name the book in different ways. ITCH and NYSE give a number that an earlier message has tied to a symbol, and IEX
+// gives the symbol. Most messages of PITCH give only an order or a trade, whose symbol owners remembers. If the book cannot
+// be found, any book may have missed a change, so all are marked as degraded.
+
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
 // Each key has a slot in Books.listings. The slot 0 is for unknown orders and trades, and for keys beyond the limit.
 type listing struct {
-	stock  uint64 // the first bytes of the symbol; 0 until a message names it
+	symbol uint64 // the first bytes of the symbol; 0 until a message names it
 	target        // has no book for the symbols of other shards
 }
 
@@ -25,13 +32,13 @@ func (bs *Books) route(m *Message) *Book {
 	}
 	r := bs.venue.ruleOf(m)
 	if market, isKnown := itchMarkets[byte(r.market.of(m))]; isKnown && market != bs.cfg.Market {
-		bs.day.otherHalt = true
+		bs.day.hasIgnoredHalt = true
 		m.op = opName // It stays a notice.
 	}
 	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
 	slot := bs.slotOf(m, r)
-	b := bs.define(&bs.listings[slot], m, r)
-	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
+	b := bs.bookOfListing(&bs.listings[slot], m, r)
+	bs.day.mayHaveWholeBook = bs.day.mayHaveWholeBook || restatesBook[m.op]
 	bs.followOwners(slot, m, r)
 	if b == nil {
 		return nil
@@ -43,7 +50,8 @@ func (bs *Books) route(m *Message) *Book {
 // restatesBook has the ops after which a degraded book may become whole.
 var restatesBook = [ops]bool{opQuote: true, opClear: true}
 
-// routeLocal is route for the messages for which that only looks up the book.
+// routeLocal is the fast path of route. It handles a message that changes only its own book, and whose symbol is already
+// known. For any other message it does nothing, and isLocal is false.
 func (bs *Books) routeLocal(m *Message) (_ target, isLocal bool) {
 	if !m.op.isLocal() {
 		return target{}, false
@@ -51,7 +59,7 @@ func (bs *Books) routeLocal(m *Message) (_ target, isLocal bool) {
 	r := bs.venue.ruleOf(m)
 	slot := bs.slotOf(m, r)
 	l := &bs.listings[slot]
-	if l.stock == 0 || l.differsFrom(m, r) {
+	if l.symbol == 0 || l.differsFrom(m, r) {
 		return target{}, false
 	}
 	bs.followOwners(slot, m, r)
@@ -75,16 +83,17 @@ func (bs *Books) applyToAll(m *Message) {
 		bs.clearAll(m)
 	}
 	if isEvent[m.op] && len(bs.day.events) < maxEvents {
-		bs.day.events = append(bs.day.events, bytes.Clone(bs.venue.ruleOf(m).whole(m)))
+		bs.day.events = append(bs.day.events, bytes.Clone(bs.venue.ruleOf(m).knownBytes(m)))
 	}
 }
 
 var isEvent = [ops]bool{opEvent: true, opStartDay: true, opStartSystemHours: true}
 
-// differsFrom reports whether a message names another symbol. It has no branch on the type.
+// differsFrom reports whether a message names a symbol, and another one than l has. A type without a symbol reads as 0, so
+// the minimum tests both conditions without a branch on the type.
 func (l *listing) differsFrom(m *Message, r *rule) bool {
 	stock := r.symbol.of(m)
-	return min(stock, stock^l.stock) > 0
+	return min(stock, stock^l.symbol) > 0
 }
 
 // slotOfKey returns 0 if there are too many keys.
@@ -101,7 +110,8 @@ func (bs *Books) slotOfKey(key uint64) int {
 	return slot
 }
 
-// grow makes room for a slot, and returns it. A full table would take most of the time of a short look.
+// grow makes room for a slot, and returns it. The table grows on demand, because allocating all 65,536 slots would take
+// most of the time of a short query.
 func (bs *Books) grow(slot int) int {
 	for slot >= len(bs.listings) {
 		bs.listings = append(bs.listings, listing{})
@@ -118,17 +128,17 @@ func (bs *Books) OfStream(stream uint64) *Book {
 // NoSymbol names the book of the messages that have only the ID of an unknown order or trade.
 const NoSymbol = "#?"
 
-// define returns the book of a listing, or nil. It learns the symbol if the message has one.
-func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
+// bookOfListing returns the book of a listing, or nil. It learns the symbol if the message has one.
+func (bs *Books) bookOfListing(l *listing, m *Message, r *rule) *Book {
 	key := r.key.of(m)
 	if l.differsFrom(m, r) {
-		if l.stock != 0 {
+		if l.symbol != 0 {
 			bs.degradeAll("message %d gives %s %d a second symbol", m.Seq, bs.venue.keyName, key)
 		}
-		l.stock = r.symbol.of(m)
+		l.symbol = r.symbol.of(m)
 		l.target = bs.open(printable(r.symbol.bytes(m))).target()
 	}
-	if l.stock != 0 {
+	if l.symbol != 0 {
 		return l.book
 	}
 	// The books for unknown symbols let their trades be reported.
@@ -154,12 +164,15 @@ func printable(symbol []byte) string {
 	return string(symbol)
 }
 
-// owners remembers the slot of each open order and of each trade, for a feed whose messages lack a key.
-// It has those of all shards, because an unknown order degrades all books. The slot is stored as a price.
+// owners remembers the slot (the symbol) of each open order and of each trade, for a feed whose messages lack a key. It has
+// those of all shards, because an order of another shard must not pass for an unknown one, which degrades all books.
+//
+// It reuses the hash table of orders, and stores the slot in the place of the price.
 type owners struct {
 	ofOrder, ofTrade orders
 }
 
+// slotOf returns the slot in Books.listings that a message belongs to, or 0 if that is unknown.
 func (bs *Books) slotOf(m *Message, r *rule) int {
 	var owned order
 	switch {
@@ -170,7 +183,7 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 	default:
 		owned = bs.owners.ofOrder.get(r.order.of(m))
 	}
-	return int(uint64(owned.price/step) % uint64(len(bs.listings))) // Saved books may be damaged.
+	return int(uint64(owned.price/priceStep) % uint64(len(bs.listings))) // Saved books may be damaged.
 }
 
 // Preload reads the memory that is needed to find the books of some messages, as lane.preload does.
@@ -178,9 +191,9 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 func (bs *Books) Preload(messages []Message) {
 	switch {
 	case bs.venue.keyIsSlot:
-		bs.loaded = bs.preloadListings(messages)
+		bs.preloadSum = bs.preloadListings(messages)
 	case bs.venue.needsOwners:
-		bs.loaded = bs.preloadOwners(messages)
+		bs.preloadSum = bs.preloadOwners(messages)
 	}
 }
 
@@ -188,13 +201,13 @@ func (bs *Books) preloadListings(messages []Message) (sum uint64) {
 	last := len(bs.listings) - 1
 	for i := range messages {
 		locate := binary.BigEndian.Uint16(messages[i].data[1:])
-		sum += bs.listings[min(int(locate), last)].stock
+		sum += bs.listings[min(int(locate), last)].symbol
 	}
 	return sum
 }
 
 func (bs *Books) preloadOwners(messages []Message) uint64 {
-	needed := make([][2]*entry, 0, 4*atOnce)
+	needed := make([][2]*entry, 0, 4*preloadBatch)
 	for i := range messages {
 		if m := &messages[i]; changesOrder[m.op] {
 			needed = append(needed, bs.owners.ofOrder.nearHome(bs.venue.ruleOf(m).order.of(m)))
@@ -205,10 +218,11 @@ func (bs *Books) preloadOwners(messages []Message) uint64 {
 
 func (bs *Books) followOwners(slot int, m *Message, r *rule) {
 	if bs.venue.needsOwners && slot != 0 {
-		bs.owners.follow(Price(slot)*step, m, r)
+		bs.owners.follow(Price(slot)*priceStep, m, r)
 	}
 }
 
+// follow notes the trade and the order of a message. It counts the shares, to forget an order when it has none left.
 func (o *owners) follow(owner Price, m *Message, r *rule) {
 	if r.tradeID.exists() {
 		o.ofTrade.put(order{ref: r.tradeID.of(m), price: owner, shares: 1})

@@ -13,6 +13,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
+// This file writes and reads checkpoints: the whole state of Books as bytes. With one, a reader gets the books at a time of
+// day without applying all earlier messages. A checkpoint that cannot be loaded costs only time, so the format has no
+// compatibility: another saveVersion is simply refused.
+//
+// All numbers are varints, and most are differences from the previous one. Each method of encoder has a counterpart in
+// decoder, or in Load, that must read the same values in the same order.
+
 // saveVersion must change with the format, and with every rule that changes a book.
 const saveVersion = 8
 
@@ -73,7 +80,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	for stock := d.uint(); stock != 0; stock = d.uint() {
 		slot := bs.grow(int(min(d.uint(), MaxBooks)))
 		l := &bs.listings[slot]
-		l.stock = stock
+		l.symbol = stock
 		l.target = bs.open(string(d.bytes())).target()
 	}
 	d.orders(&bs.owners.ofOrder, new(Levels))
@@ -119,9 +126,9 @@ func (e *encoder) bool(v bool) {
 func (e *encoder) day(d day) {
 	e.text(d.fault)
 	e.uint(uint64(d.lastLoss), uint64(d.released), uint64(d.halts))
-	e.bool(d.someOK)
+	e.bool(d.mayHaveWholeBook)
 	e.bool(d.isOpen)
-	e.bool(d.otherHalt)
+	e.bool(d.hasIgnoredHalt)
 	e.bool(d.isCleared)
 	e.messages(d.events)
 }
@@ -133,13 +140,13 @@ func (e *encoder) messages(list [][]byte) {
 	}
 }
 
-// listings ends with a 0.
+// listings writes the venue's keys and their symbols. The list ends with a 0, which is no symbol.
 func (e *encoder) listings(bs *Books) {
 	e.uint(uint64(len(bs.keys)))
 	e.uint(bs.keys...)
 	for slot, l := range bs.listings {
 		if l.book != nil {
-			e.uint(l.stock, uint64(slot))
+			e.uint(l.symbol, uint64(slot))
 			e.text(l.book.Symbol)
 		}
 	}
@@ -176,16 +183,17 @@ func (e *encoder) levels(both *Levels) {
 		e.uint(uint64(len(levels)))
 		var previous Price
 		for _, l := range slices.Backward(levels) {
-			e.step(int64((l.Price - previous) / step))
-			e.step(int64((l.Price - previous) % step))
+			e.int(int64((l.Price - previous) / priceStep))
+			e.int(int64((l.Price - previous) % priceStep))
 			e.uint(l.Size)
 			previous = l.Price
 		}
 	}
 }
 
-// orders take most of the space. So each has only the steps from the previous order, and the bits
-// in which its price differs from the best. One bit marks an order that has a time or a firm.
+// orders writes the open orders, which take most of the space. So they are sorted by reference, and each has only its
+// differences from the previous order, and the bits in which its price differs from the best. One bit marks an order that
+// has a time or a firm.
 func (e *encoder) orders(t *orders, levels *Levels) {
 	refs := make([]uint64, 0, t.count)
 	for _, slot := range t.slots {
@@ -207,24 +215,24 @@ func (e *encoder) orders(t *orders, levels *Levels) {
 		}
 		price := pack(o.price) ^ pack(levels.Best(o.side).Price)
 		e.uint(ref-previous.ref, price<<1|uint64(o.side), shares)
-		e.step(int64(int32(from.seq - previous.origin.seq)))
+		e.int(int64(int32(from.seq - previous.origin.seq)))
 		if hasMore {
-			e.step(int64(from.time - previous.origin.time))
-			e.step(int64(int32(from.number - previous.origin.number)))
+			e.int(int64(from.time - previous.origin.time))
+			e.int(int64(int32(from.number - previous.origin.number)))
 			e.text(strings.TrimRight(string(firm[:]), "\x00"))
 		}
 		previous = t.slots[slot]
 	}
 }
 
-func (e *encoder) step(n int64) { *e = binary.AppendVarint(*e, n) }
+func (e *encoder) int(n int64) { *e = binary.AppendVarint(*e, n) }
 
-// finePart is the place of the part of a packed price that is less than a step. It is above all steps.
+// finePart is the bit at which a packed price has its remainder below priceStep. The whole steps lie in the lower bits.
 const finePart = 46
 
 // pack makes a usual price a short number, because it has only whole steps.
-func pack(p Price) uint64   { return uint64(p%step)<<finePart | uint64(p/step) }
-func unpack(n uint64) Price { return Price(n%(1<<finePart))*step + Price(n>>finePart) }
+func pack(p Price) uint64   { return uint64(p%priceStep)<<finePart | uint64(p/priceStep) }
+func unpack(n uint64) Price { return Price(n%(1<<finePart))*priceStep + Price(n>>finePart) }
 
 // A decoder returns zeros after its first failure.
 type decoder struct {
@@ -244,8 +252,8 @@ func (d *decoder) uint() uint64 {
 	return v
 }
 
-// step reverses the zigzag of binary.AppendVarint.
-func (d *decoder) step() int64 {
+// int reads a signed number. It reverses the zigzag encoding of binary.AppendVarint.
+func (d *decoder) int() int64 {
 	n := d.uint()
 	return int64(n>>1) ^ -int64(n&1)
 }
@@ -276,7 +284,7 @@ func (d *decoder) messages() (list [][]byte) {
 func (d *decoder) day() day {
 	return day{
 		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
-		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1, isCleared: d.uint() == 1,
+		mayHaveWholeBook: d.uint() == 1, isOpen: d.uint() == 1, hasIgnoredHalt: d.uint() == 1, isCleared: d.uint() == 1,
 		events: d.messages(),
 	}
 }
@@ -299,7 +307,7 @@ func (d *decoder) book(b *Book) {
 		b.pending = append(b.pending, Change{Side(d.uint() & 1), Level{Price(d.uint()), d.uint()}})
 	}
 	for range d.count() {
-		b.remember(Trade{
+		b.addTrade(Trade{
 			Symbol: b.Symbol, Seq: b.Seq - moldcast.Seq(d.uint()), Time: (b.Time - moldcast.Stamp(d.uint())).Time().UTC(),
 			Price: Price(d.uint()), Size: d.uint(), ID: d.uint(), Kind: tradeKinds[d.uint()%uint64(len(tradeKinds))],
 			Aggressor: Direction(d.bytes()), Conditions: Conditions(d.bytes()),
@@ -312,8 +320,8 @@ func (d *decoder) levels(both *Levels) {
 	for side := range Ask + 1 {
 		var price Price
 		for range d.count() {
-			price += Price(d.step()) * step
-			price += Price(d.step())
+			price += Price(d.int()) * priceStep
+			price += Price(d.int())
 			both.Set(side, Level{price, d.uint()})
 		}
 	}
@@ -331,11 +339,11 @@ func (d *decoder) orders(t *orders, levels *Levels) {
 		o.price = unpack(priceAndSide>>1 ^ pack(levels.Best(o.side).Price))
 		sharesAndMore := d.uint()
 		o.shares = uint32(sharesAndMore >> 1)
-		from := origin{seq: previous.seq + uint32(d.step())}
+		from := origin{seq: previous.seq + uint32(d.int())}
 		var firm []byte
 		if sharesAndMore&1 != 0 {
-			from.time = previous.time + moldcast.Stamp(d.step())
-			from.number = previous.number + uint32(d.step())
+			from.time = previous.time + moldcast.Stamp(d.int())
+			from.number = previous.number + uint32(d.int())
 			firm = d.bytes()
 		}
 		t.describe(t.find(o.ref), o.ref, from, firm)

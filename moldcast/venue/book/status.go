@@ -6,6 +6,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file decides whether a symbol is halted, and whether its book can be trusted. A book is degraded, and has a Fault,
+// if it may differ from the venue's. A missing message may have belonged to any symbol, so it degrades all books.
+//
+// A book becomes whole again only when both its orders and its halts are known, because the missing message may have
+// changed either:
+//
+//	messages are missing   degraded
+//	the venue clears it    still degraded: the levels are right, but a halt may have been missed
+//	its next status        whole
+//
+// The start of a day makes all books whole at once.
+
 // halts is a set of reasons why a symbol does not trade. Each has its own messages.
 type halts uint8
 
@@ -17,19 +29,19 @@ const (
 
 // day is what the messages so far say about all books, also about those that appear later.
 type day struct {
-	fault     string
-	lastLoss  moldcast.Seq // the last message that was missing or not understood
-	someOK    bool         // A book may have become whole since then.
-	otherHalt bool         // see Books.IgnoredHalt
-	isCleared bool         // as in Book
-	isOpen    bool         // The system hours have begun.
-	released  halts        // the halts that a message has ended for any symbol
-	halts     halts        // of a symbol that no message has released
-	events    [][]byte     // as in Image
+	fault            string       // why a book that appears now is degraded, or ""
+	lastLoss         moldcast.Seq // the last message that was missing or not understood
+	mayHaveWholeBook bool         // A book may have become whole since then.
+	hasIgnoredHalt   bool         // an operational halt has named another market
+	isCleared        bool         // all books were cleared after the last fault
+	isOpen           bool         // The system hours have begun.
+	released         halts        // the halts that a message has ended for any symbol
+	halts            halts        // of a symbol that no message has released
+	events           [][]byte     // the system events of the day, for an Image
 }
 
 // IgnoredHalt reports whether an operational halt has named another market than Config.Market.
-func (bs *Books) IgnoredHalt() bool { return bs.day.otherHalt }
+func (bs *Books) IgnoredHalt() bool { return bs.day.hasIgnoredHalt }
 
 type haltChange struct{ begins, ends halts }
 
@@ -43,10 +55,11 @@ var haltChanges = [ops]haltChange{
 	opOpen:      {ends: unavailable},
 }
 
+// changeHalts applies a status message. It makes a degraded book whole if the venue has cleared that since its fault.
 func (b *Book) changeHalts(c haltChange) {
 	if b.isCleared && b.Fault != "" {
 		b.Fault = ""
-		b.halts = 0 // The end of a halt may be lost.
+		b.halts = 0 // The missing messages may have ended a halt, so only this status counts.
 	}
 	stated := c.begins | c.ends
 	if stated&tradingHalt != 0 {
@@ -88,12 +101,14 @@ func (bs *Books) changeAll(change func(*Book)) {
 	}
 }
 
+// degradeAll gives each book a fault, unless it has one. It skips the loop if no book can have become whole since the last
+// call, because after a late join nearly every message may call it.
 func (bs *Books) degradeAll(format string, args ...any) {
 	bs.day.lastLoss = bs.seq
 	if bs.cme != nil {
 		bs.cme.channel.Lose(fmt.Sprintf(format, args...))
 	}
-	if bs.day.fault != "" && !bs.day.someOK {
+	if bs.day.fault != "" && !bs.day.mayHaveWholeBook {
 		return
 	}
 	fault := fmt.Sprintf(format, args...)
@@ -107,7 +122,7 @@ func (bs *Books) degradeAll(format string, args ...any) {
 	if bs.day.fault == "" {
 		bs.day.fault = fault
 	}
-	bs.day.someOK = false
+	bs.day.mayHaveWholeBook = false
 }
 
 func (bs *Books) startDay(m *Message) {
@@ -128,12 +143,12 @@ func (bs *Books) clearAll(m *Message) {
 	bs.owners.ofOrder = orders{}
 	bs.orders = 0
 	bs.day.isCleared = true
-	bs.day.someOK = true
+	bs.day.mayHaveWholeBook = true
 	bs.event.Order.Action = Clear
 }
 
-// empty gives a book the venue's levels, whatever was lost before. But a halt may be lost too,
-// so a degraded book becomes whole only with its next status.
+// empty deletes all orders. The levels are then the venue's, whatever was lost before. But a halt may be lost too, so a
+// degraded book becomes whole only with its next status.
 func (b *Book) empty() {
 	b.Levels = Levels{}
 	b.orders = orders{}
@@ -157,7 +172,7 @@ func (bs *Books) startSystemHours() {
 		}
 	})
 	d.isOpen = true
-	d.someOK = true
+	d.mayHaveWholeBook = true
 	d.halts |= d.released
 	if d.lastLoss == 0 {
 		d.fault = ""

@@ -11,6 +11,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// A control packet uses no sequence number: a heartbeat is one. A recording stores each message once, but the control
+// packets of every line (each copy of the feed, such as A and B). A replay or an export must send them once, and between
+// the right messages. This file removes the copies and restores that order.
+//
+// Without numbers, a copy looks like a repeat, because an idle venue sends the same heartbeat again and again. So equal
+// packets are counted for each line, and the highest count wins:
+//
+//	line A  H   H       H
+//	line B    H   H   H   H
+//	result  H   H     H H
+
 const (
 	controlWindow = 4096                            // control packets that are searched for an original
 	maxAhead      = controlWindow / 4               // control packets that one line may be read ahead of another
@@ -23,21 +34,25 @@ type ControlCursor interface {
 	Next() (moldcast.ControlPacket, error)
 }
 
-// Controls restores the control packets that a venue has sent from those of all lines. It drops
-// the copies of other lines, and keeps the repeats of one line. Equal control packets are
-// counted for each line, and the highest count wins.
+// Controls yields the control packets that a venue has sent, from those that were stored for all lines. It reads ahead into
+// a window, in which it matches each packet with its copies from the other lines. It drops those copies, and keeps the
+// repeats of one line.
+//
+// The caller walks through the pieces (the stored packets with messages). It calls Before for each piece, and Rest at the
+// end.
 type Controls struct {
-	lines  []*lineControls    // that have more control packets
-	leader *lineControls      // was read last
-	ahead  int                // control packets since the last copy
+	lines  []*lineControls    // those that are not at their end
+	leader *lineControls      // the line that was read last
+	ahead  int                // control packets that were read since the last copy was found
 	window []heldControl      // in the order in which they were sent, as far as that is known
-	lag    [64]moldcast.Stamp // of each line, as its newest copy of an unsequenced packet has shown
+	lag    [64]moldcast.Stamp // how far each line is behind, as its newest copy of an unsequenced packet has shown
 
-	// No control packet is due before a piece that lies below both of these.
+	// No control packet is due before a piece that lies below both of these, so Before can return without a search.
 	lowest   moldcast.Seq
 	earliest moldcast.Stamp
 }
 
+// A heldControl is a control packet in the window.
 type heldControl struct {
 	moldcast.ControlPacket
 	lines  uint64         // a bit for each line that has delivered it
@@ -53,7 +68,8 @@ func (o *heldControl) couldBeCopiedAs(k *moldcast.ControlPacket) bool {
 	return (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram)
 }
 
-// lineControls reads the control packets of one line, or of all lines from that one on.
+// lineControls reads the control packets of one line. The reader of the last line, whose number is limit, also takes those
+// of any higher line.
 type lineControls struct {
 	src         ControlCursor
 	line, limit uint8
@@ -118,6 +134,7 @@ func (m *Controls) Fit(p *moldcast.Piece) int {
 	return p.Msgs.Len()
 }
 
+// fill reads control packets until the window is full or all lines have ended.
 func (m *Controls) fill() error {
 	for len(m.window) < controlWindow {
 		l, err := m.nextLine()
@@ -157,8 +174,10 @@ func (m *Controls) nextLine() (next *lineControls, err error) {
 	return next, nil
 }
 
+// sent estimates when the next control packet of a line was sent: its arrival without the lag of that line.
 func (m *Controls) sent(l *lineControls) moldcast.Stamp { return l.head.Stamp - m.lag[l.head.Line%64] }
 
+// add inserts k into the window. If k is a copy of a packet there, it only notes that k's line has delivered that too.
 func (m *Controls) add(k moldcast.ControlPacket) {
 	line, lag := uint64(1)<<(k.Line%64), &m.lag[k.Line%64]
 	at := m.original(k, line)
@@ -190,8 +209,8 @@ func (m *Controls) add(k moldcast.ControlPacket) {
 	}
 }
 
-// A CopyFilter finds the copies among control packets that come in order of arrival. Its rule is that
-// of Controls. But it needs no later control packet, because it does not restore their order.
+// A CopyFilter finds the copies among control packets that come in order of arrival, by the same rule as Controls. It does
+// not restore their order, so it can decide at once, without reading ahead.
 type CopyFilter struct{ seen Controls }
 
 // IsCopy reports whether another line has delivered k within the last 5 s and 4,096 control packets.

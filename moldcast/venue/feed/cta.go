@@ -66,12 +66,13 @@ func (CTA) Parse(b []byte, p *Packet) error {
 		return errCTAChecksum
 	}
 	last, rest, err := ctaMessages.read(b[ctaHeader:], int(b[9]), p)
+	isPadded := len(b)%2 == 0 && (len(rest) == 0 || len(rest) == 1 && rest[0] == 0)
 	switch {
 	case err != nil:
 		return err
 	case last == nil:
 		return errNoMessages
-	case len(b)%2 != 0 || len(rest) > 1 || len(rest) == 1 && rest[0] != 0:
+	case !isPadded:
 		return errCTAPad
 	}
 	var control byte

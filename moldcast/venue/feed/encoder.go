@@ -6,20 +6,20 @@ import "github.com/moldtape/moldtape/moldcast"
 // packets are unknown. It fits an Ethernet frame.
 const repairedSize = 1472
 
-// An Encoder turns the pieces and control packets of one recording into datagrams again. It
-// does not allocate, and belongs to one goroutine.
+// An Encoder turns what a recording stores into the venue's datagrams again, for a replay, an export or a retransmission. A
+// recording stores pieces (consecutive messages of one packet, with the fields of its header) and control packets (those
+// without a sequence number, such as heartbeats). An Encoder does not allocate, and belongs to one goroutine.
 //
-// A whole packet gives the datagram that the venue sent. Messages that were repaired
-// without their header get the time of their piece, and the other fields of the
-// previous packet. A resent packet gets the flag of an original one, because a handler
-// would ignore it on a line. It keeps its send time.
+// A whole packet gives the datagram that the venue sent. Messages that were repaired from a source without packet headers
+// get the time of their piece, and the other fields of the previous packet. A resent packet gets the flag of an original
+// one, because a handler would ignore it on the live feed. It keeps its send time.
 type Encoder struct {
 	framing  Framing
 	maxCount int
-	minWhole int
+	minWhole int // as in Properties
 	packet   Packet
 	previous moldcast.Header // with the offset of the next message
-	scratch  []byte
+	scratch  []byte          // Fit encodes into it to measure a datagram
 }
 
 // NewEncoder returns an Encoder for a recording. To convert it to MoldUDP64, pass

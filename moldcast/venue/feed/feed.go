@@ -200,7 +200,8 @@ func IsDated(f moldcast.Feed) bool {
 	return err == nil && framing.Properties().Dated()
 }
 
-// TakeName returns the session name of a take whose first packet has these values.
+// TakeName returns the session name of a take whose first packet has these values. A take is one run of the sender's
+// numbers, from its start to a restart.
 func (p Properties) TakeName(session moldcast.Session, unit uint32, at moldcast.Stamp) moldcast.Session {
 	if p.Dated() {
 		return p.DateName(unit, at)
@@ -320,7 +321,7 @@ func newHeader(flags, seconds, nanos uint32) moldcast.Header {
 	return moldcast.Header{Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos), Flags: flags | nanos/1e9<<excessShift}
 }
 
-// splitTime returns the time that newHeader received.
+// splitTime returns the seconds and nanoseconds from which newHeader has made h.
 func splitTime(h moldcast.Header) (seconds, nanos uint32) {
 	excess := h.Flags >> excessShift
 	return uint32(h.Sent/1e9) - excess, uint32(h.Sent%1e9) + excess*1e9

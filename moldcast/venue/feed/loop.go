@@ -9,8 +9,11 @@ import (
 // LoopSuffix follows the name of a feed to name its loops: cme-mdp3/loop.
 const LoopSuffix = "/loop"
 
-// Loop is the framing of a group on which a venue repeats its snapshots or definitions.
-// The numbers there may identify no message, so it is a raw feed that knows its venue.
+// Loop is the framing of a group on which a venue repeats its snapshots or instrument definitions in endless rounds, for
+// handlers that join late. The sequence numbers there may begin again in each round, so they identify no message. A loop is
+// therefore recorded like a raw feed, datagram by datagram, but remembers its venue so that it can be decoded.
+//
+// A LoopDetector tells an import which groups of a capture file are loops.
 type Loop struct {
 	Raw
 	Venue Framing
@@ -47,8 +50,8 @@ func (p Properties) FullName() string {
 	return p.Name
 }
 
-// loopSigns say how the packets of a venue's loops differ from those of its incremental feeds.
-// A template or type is that of the first message.
+// loopSigns say how the packets of a venue's loops differ from those of its incremental feeds. Each condition tests the
+// packet's flags, or the template or type of its first message.
 type loopSigns struct {
 	snapshot   condition // Only a loop has such a packet.
 	definition condition // An incremental feed has these too, above all after a reset.
@@ -61,6 +64,7 @@ type loopSigns struct {
 	countsOn bool // The numbers do not begin again in each round.
 }
 
+// littleIs returns the condition that the little-endian field at offset has one of the values.
 func littleIs(offset, width int, values ...uint64) condition {
 	return condition{field: field{offset: offset, width: width, isLittle: true}, values: values}
 }
@@ -100,7 +104,7 @@ type LoopDetector struct {
 	snapshots, states, updates int64 // packets
 
 	repeatsDefinitions bool
-	lowest             moldcast.Seq // of all definitions
+	lowest             moldcast.Seq // the lowest sequence number of any definition
 	last               definitionID
 }
 
@@ -130,6 +134,8 @@ func (d *LoopDetector) Add(p *Packet) {
 	}
 }
 
+// addDefinition looks for proof that definitions are repeated: a definition states the size of its round, or the numbers
+// begin again. A null size shows an incremental feed instead.
 func (d *LoopDetector) addDefinition(p *Packet) {
 	var total uint64
 	if f := d.signs.total; f.next() <= len(p.Datagram) {

@@ -12,20 +12,24 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A FramingSpec is a framing that a line of text describes; see [NewFramingSpec]. It stores a datagram in one of three ways:
+// A FramingSpec is a Framing that a line of text describes, so that a venue can be added without code. [NewFramingSpec]
+// explains the text, which gives the places of the header's fields. This file parses and rebuilds datagrams by it.
+//
+// A recording needs one stored message for each sequence number, and a replay needs the original bytes. So a datagram is
+// stored in one of three ways:
 //
 //   - If the numbers count packets, the datagram is one message.
-//   - If they count messages that have a length, each message is stored with that field.
-//     The lines may then pack them differently. The rest of the header is kept in moldcast.Header.
-//   - Otherwise the datagram is its first message, and each further one is the CRC-32C of the datagram.
-//     So a comparison of any message still distinguishes two takes.
+//   - If they count messages that have a length, each message is stored with that field. The A and B lines may then pack
+//     them differently. The rest of the header is kept in moldcast.Header.
+//   - Otherwise the messages cannot be separated. The datagram is stored as its first message, and each further one is the
+//     CRC-32C of the datagram. So a comparison of any message still shows whether a restarted sender has reused its number.
 type FramingSpec struct {
 	properties Properties
 	text       string
 
 	header                                             int // bytes before the first message
 	sequence, count, size, length, session, unit, time field
-	nextField                                          field // of a heartbeat, with the next number
+	nextField                                          field // the field of a heartbeat that has the next number
 	heartbeat, start, reset, end                       condition
 	timeUnit                                           time.Duration
 
@@ -33,7 +37,7 @@ type FramingSpec struct {
 	messages   layout // is zero without a length
 	splits     bool   // The messages are stored one by one.
 	kept       []int  // the offsets of the bytes of such a packet's header that no field describes
-	headerFlag uint32 // hasHeader or 0
+	headerFlag uint32 // hasHeader if a packet's header holds anything, else 0
 }
 
 const (
@@ -42,8 +46,8 @@ const (
 	// A session field of up to so many bytes is a number. A longer one is text.
 	maxSessionNumber = 4
 
-	// Three kept bytes lie in Header.Flags, and four in the upper half of Header.Offset.
-	// Header.After changes only the lower half.
+	// The bytes of a header that no key describes are kept in moldcast.Header, so that Append can restore them. Three lie
+	// in Header.Flags, and four in the upper half of Header.Offset, because Header.After changes only the lower half.
 	maxKept, keptInFlags = 7, 24
 
 	// hasHeader is set in Header.Flags, because an Encoder takes a zero header for a missing one.
@@ -173,7 +177,8 @@ func (s *FramingSpec) readMessages(b []byte, p *Packet) (int, error) {
 	return int(count), nil
 }
 
-// follows reports whether a message with a number of its own lies so many places after the first one.
+// follows reports whether the number in message is that in first plus places. It is for feeds without a packet header, in
+// which each message has its own number.
 func (s *FramingSpec) follows(message, first []byte, places int) bool {
 	return len(message) >= s.shortest && s.sequence.get(message) == s.sequence.get(first)+uint64(places)
 }

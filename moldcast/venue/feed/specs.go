@@ -1,7 +1,9 @@
 package feed
 
-// FramingSpecs lists the venues that need no code. [NewFramingSpec] explains the keys. An import chooses
-// a spec only if its numbers count up, because some of them accept nearly any datagram.
+// FramingSpecs lists the venues that need no code, because a line of text can say where their packet header has its fields.
+// [NewFramingSpec] explains the keys.
+//
+// Some of these accept nearly any datagram, so an import chooses one only if the sequence numbers that it finds count up.
 // The values of quiet for Eurex, LSE and Euronext are assumptions.
 var FramingSpecs = []Framing{
 	// MIAX MACH 1.2e. Each message has its own number. A sender may restart under the same session number.

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A specKey gives the form of a value.
+// A specKey has the pattern that the value of a key must match, and the description for the error if it does not.
 type specKey struct {
 	pattern *regexp.Regexp
 	want    string

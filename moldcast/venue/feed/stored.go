@@ -31,10 +31,12 @@ func EndsSession(feed string, m moldcast.Messages) bool {
 	return feed == IEXName && isIEXEnd(last) || feed == CboeName && len(last) > 1 && last[1] == cboeEndOfSession
 }
 
-// An Envelope describes the bytes of a FramingSpec that are stored with the venue's messages.
+// An Envelope describes the framing bytes that a FramingSpec stores together with the venue's messages. Package fields
+// needs it to find the messages among them.
 type Envelope struct {
-	Header    int // the bytes before the first message, if whole datagrams are stored
-	Shortest  int // A stored message with fewer bytes only stands for one within the previous datagram.
+	Header int // the bytes before the first message, if whole datagrams are stored
+	// A stored message with fewer bytes than Shortest is only a placeholder for a message within the previous datagram.
+	Shortest  int
 	BigEndian bool
 
 	// Each message has its length in this field, which does not count Omitted bytes. The width is 0 without one.

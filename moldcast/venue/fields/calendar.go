@@ -18,21 +18,23 @@ const (
 // SampleSize is the number of messages that Detect and AreITCH need, and from which a Calendar learns.
 const SampleSize = 100
 
-// A Calendar gives dates to the timestamps of a session, which are only times of day.
+// A Calendar gives dates to the timestamps of ITCH and PITCH, which are only times of day in New York. The date on which a
+// packet was recorded is not enough: a session may pass midnight, and a recording may come from a replay at another time or
+// speed. So Learn dates the first message of the session, and At dates any other message relative to it.
 //
-// A message gets the earliest date that puts it neither well before the first message, nor
-// almost a day behind its packet. That holds for a live session of any length, and for a
-// day that was replayed at another speed. The date depends on no other message. So a wrong
-// time has no consequences, and a reader may begin anywhere.
+// A message gets the earliest date that puts it neither well before the first message, nor almost a day behind its packet.
+// If a session begins on Monday at 21:00, then 23:30 is on Monday and 00:10 on Tuesday. That holds for a live session of
+// any length, and for a day that was replayed at another speed. The date depends on no other message. So a wrong time has
+// no consequences, and a reader may begin anywhere.
 type Calendar struct {
-	samples     int
-	firstOfDay  time.Duration
-	firstPacket moldcast.Stamp
-	first       moldcast.Stamp
-	earliest    moldcast.Stamp
-	isLive      bool // The times of the packets follow the venue's clock.
+	samples     int            // the calls of Learn so far
+	firstOfDay  time.Duration  // the timestamp of the first message
+	firstPacket moldcast.Stamp // the time of its packet
+	first       moldcast.Stamp // its timestamp with the date
+	earliest    moldcast.Stamp // no message is dated before it
+	isLive      bool           // The times of the packets follow the venue's clock.
 
-	today, tomorrow localDay // of the last call
+	today, tomorrow localDay // cached from the last call of At
 }
 
 // IsEmpty reports whether Learn was never called.
@@ -55,7 +57,8 @@ func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 	}
 }
 
-// hasPassedMidnight judges a time of day that is before the first one.
+// hasPassedMidnight reports whether a time of day that is below the first one belongs to the next day. If the pause between
+// the two would be too long for that, the first time was probably wrong.
 func (c *Calendar) hasPassedMidnight(timeOfDay time.Duration, packet moldcast.Stamp) bool {
 	longest := longestNight
 	_, fitsPacket := dateNear(timeOfDay, packet)
@@ -101,7 +104,7 @@ func (c *Calendar) At(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.S
 	}
 	tomorrow := c.tomorrow.at(timeOfDay, packet)
 	if c.isLive && tomorrow > expected+longestNight {
-		return today // The time is wrong. In the past, it cannot move the clock of a reader.
+		return today // The timestamp is wrong. Dated in the past, it cannot advance a reader's clock.
 	}
 	return tomorrow
 }
@@ -115,7 +118,8 @@ func dateOf(t moldcast.Stamp) localDay {
 	return localDay{moldcast.StampOf(start), moldcast.StampOf(start.AddDate(0, 0, 1))}
 }
 
-// at returns when the clocks show a time. The packet decides in the hour that they show twice.
+// at returns the instant at which the clocks of New York show a time on this day. When summer time ends, they show one hour
+// twice, and the time of the packet decides.
 func (d localDay) at(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.Stamp {
 	const longestDelay = hour / 12
 	change := d.start + 2*hour

@@ -63,7 +63,7 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 // scoreOfMessage is the score of a decoded message. If it has the length that it states, it gets one more, which decides a tie.
 const scoreOfMessage = 1000
 
-// A sampleFit says how well a sample fits a protocol.
+// A sampleFit says how well a protocol decodes a sample of messages.
 type sampleFit struct {
 	messages, undecoded int
 	score               int     // see scoreOfMessage
@@ -89,8 +89,9 @@ func (p *Protocol) fitOf(sample [][]byte) (result sampleFit) {
 	return result
 }
 
-// orDialect returns p if the sample fits it. A few odd messages do not make a dialect, but in a
-// dialect even a message that fits may mean something else.
+// orDialect returns p if the sample fits it, apart from a few odd messages. Otherwise the recording is of a dialect, which
+// has the same types with other layouts. The result is then a copy of p that decodes nothing, because even a message that
+// seems to fit may mean something else.
 func (p *Protocol) orDialect(sample [][]byte) *Protocol {
 	s := p.fitOf(sample)
 	if tolerated := 2 + s.messages/5; s.undecoded <= tolerated {
@@ -103,6 +104,8 @@ func (p *Protocol) orDialect(sample [][]byte) *Protocol {
 	return &dialect
 }
 
+// detectSBE returns the protocol of an SBE feed. If the schemas do not decode the whole sample, its Problem names the
+// schema that is needed.
 func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	p := newSBE(f, schemas)
 	s := p.fitOf(sample)

@@ -7,8 +7,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// The framing of a recording does not always say where its SBE messages are: raw says nothing, and
-// any bytes may lie between a length and the SBE header. So the schema's own headers show it.
+// This file finds the messages of an SBE (Simple Binary Encoding) feed for which the user has given a schema, but whose
+// venue this package does not know. The schema does not say where its messages lie in a datagram:
+//
+//	packet header │ prefix │ SBE header, fields │ prefix │ SBE header, fields ...
+//
+// The sizes of the packet header and the prefix may be unknown, and the prefix may begin with a length. So bestFraming
+// searches a sample for the first offset that holds a header of the schema. It then tries each way to explain the bytes
+// before that offset, and keeps the one that decodes the most messages.
+
 const (
 	maxFirstHeader = 128 // bytes between the known header of a packet and its first SBE header
 	maxPrefix      = 16
@@ -22,7 +29,8 @@ var lengthFields = []feed.Envelope{
 	{LengthWidth: 2}, {LengthWidth: 2, BigEndian: true}, {LengthWidth: 2, Omitted: 2}, {LengthWidth: 2, Omitted: 2, BigEndian: true},
 }
 
-// framingOf assumes that each SBE header follows the length of its message.
+// framingOf returns the framing that a recording declares. It assumes that each SBE header directly follows the length of
+// its message.
 func framingOf(e feed.Envelope) *framing {
 	return &framing{
 		packet: &layout{size: e.Header}, prefix: e.LengthAt + e.LengthWidth, header: standardHeader,
@@ -31,7 +39,7 @@ func framingOf(e feed.Envelope) *framing {
 	}
 }
 
-// findSBE is detectSBE for a feed whose venue is not known to use SBE.
+// findSBE returns the protocol of a feed whose venue is not known to use SBE, with the framing that fits the sample best.
 func findSBE(f moldcast.Feed, schemas []*Schema, sample [][]byte) *Protocol {
 	declared := newSBE(framingOf(feed.EnvelopeOf(f)), schemas)
 	return detectSBE(declared.bestFraming(sample), schemas, sample)
@@ -45,10 +53,10 @@ func (p *Protocol) bestFraming(sample [][]byte) *framing {
 	examples = examples[:min(len(examples), maxExamples)]
 	variants := p.framing.variants(p.firstHeader(examples))
 	scores := make([]int, len(variants))
-	trial := *p
+	candidate := *p
 	for i, f := range variants {
-		trial.framing = f
-		scores[i] = trial.fitOf(examples).score
+		candidate.framing = f
+		scores[i] = candidate.fitOf(examples).score
 	}
 	return variants[slices.Index(scores, slices.Max(scores))]
 }

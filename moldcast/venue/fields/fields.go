@@ -1,8 +1,9 @@
 // Package fields reads the fields of messages. It prints them as lines, selects them by type
 // and symbol, and turns them into the rows of a table. Any bytes are safe to pass as a message.
 //
-// A protocol is a table in this package, or the XML schema of an SBE feed. Both are compiled
-// into layouts, and all other code knows only those.
+// A protocol is a table in this package, such as itch.go, or the XML schema of a feed in SBE (Simple Binary Encoding). Both
+// are compiled into layouts, and all other code knows only those. [Detect] chooses the [Protocol] of a recording. A
+// [Selector] then filters its messages, for a [Printer] or a [Table].
 package fields
 
 import (
@@ -27,8 +28,8 @@ type Protocol struct {
 
 	bigEndian        bool
 	padding          string // the bytes that may follow a text
-	typeAt, typeSize int
-	typeBase         int // 10 or 16 if the venue writes types as numbers, and 0 for letters
+	typeAt, typeSize int    // the place of the type in each message
+	typeBase         int    // 10 or 16 if the venue writes types as numbers, and 0 for letters
 
 	symbolSize int      // of the longest symbol
 	keys       []string // the fields that stand for a symbol
@@ -36,8 +37,8 @@ type Protocol struct {
 	hasScales  bool     // prices have the decimals of their symbol
 
 	since     map[field]uint64 // 1 for fields at the end that older messages lack
-	possible  map[field]limit
-	isDialect bool // the sample does not fit the table
+	possible  map[field]limit  // the values that some fields can have
+	isDialect bool             // the sample does not fit the table
 
 	loop *loop // nil unless the venue's framing must unpack each stored message
 
@@ -111,6 +112,7 @@ func newProtocol(p Protocol, header []field, table []message) *Protocol {
 	return &p
 }
 
+// compile gives each field of a message its offset.
 func (p *Protocol) compile(m message) *layout {
 	l := &layout{name: m.name, code: uint64(m.code), size: p.typeAt + p.typeSize}
 	for _, f := range m.fields {

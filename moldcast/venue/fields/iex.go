@@ -24,6 +24,8 @@ const iexTimeAt = 2
 
 var iexTime = field{"timestamp", 8, instant}
 
+// iexMessages are the types that all three feeds share. A row has the code of a type, its name, and the name, size and kind
+// of each field. The fields follow each other without padding, so newProtocol computes their offsets.
 var iexMessages = []message{
 	{'S', "system_event", []field{{"event", 1, text}, iexTime}},
 	{'D', "security_directory", []field{

@@ -8,7 +8,9 @@ import (
 	"strings"
 )
 
-// SBE does not say which field names an instrument. These are the names that venues use, the preferred one first.
+// To select messages by symbol, a Selector must know which field holds the symbol, and which the key: the id that stands
+// for the symbol in other messages. An SBE schema does not mark them, so they are recognised by name. These are the names
+// that venues use, the preferred one first.
 var (
 	symbolNames = []string{"symbol", "instrumentSymbol", "securitySymbol", "ticker", "mnemonic", "instrumentName"}
 	keyNames    = slices.Concat([]string{
@@ -28,8 +30,8 @@ func findInstruments(layouts []*layout) bool {
 	return exists
 }
 
-// preferredField returns a test for the first of the names that any layout has. A schema that
-// has two of them means two things, whose numbers must not be mixed.
+// preferredField returns a test for the first of the names that any layout has. Only one name is used for the whole schema:
+// if it has both securityId and productId, those are different numbers, which must not be mixed.
 func preferredField(layouts []*layout, names []string) (matches func(slot) bool, exists bool) {
 	i := slices.IndexFunc(names, func(name string) bool {
 		return slices.ContainsFunc(layouts, func(l *layout) bool { return slices.ContainsFunc(l.slots, isMember(name)) })
@@ -42,7 +44,7 @@ func isMember(name string) func(slot) bool {
 	return func(s slot) bool { return s.member == name }
 }
 
-// plainName is equal for SecurityID and security_id.
+// plainName removes case and underscores, so that SecurityID equals security_id.
 func plainName(name string) string { return strings.ToLower(strings.ReplaceAll(name, "_", "")) }
 
 func (p *Protocol) lacksInstruments() bool {
@@ -57,7 +59,7 @@ func (e *entry) id(s *slot) uint64 {
 	return e.number(s)
 }
 
-// idOfText returns a hash that ignores the case. It is 0 for an empty text.
+// idOfText turns a key that is a text into a number. The hash ignores the case, and is 0 for an empty text.
 func idOfText(b []byte) uint64 { return crc64.Checksum(bytes.ToUpper(b), crc64.MakeTable(crc64.ECMA)) }
 
 // parseID reads a signed or an unsigned number.

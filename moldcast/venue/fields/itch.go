@@ -8,6 +8,8 @@ var ITCH = newProtocol(Protocol{
 
 var itchHeader = []field{{"locate", 2, unsigned}, {"tracking", 2, unsigned}, {"timestamp", 6, timeOfDay}}
 
+// itchMessages has a row for each type of message: its code, its name, and the name, size and kind of each field after
+// itchHeader. The fields follow each other without padding, so newProtocol computes their offsets.
 var itchMessages = []message{
 	{'S', "system_event", []field{{"event", 1, text}}},
 	{'R', "stock_directory", []field{

@@ -7,6 +7,14 @@ import (
 	"strings"
 )
 
+// This file decodes a message by its layout. It extracts no value, but only finds the bytes of each block, so that a caller
+// can read just the fields that it needs. The terms are:
+//
+//	layout  the description of a message type, compiled from a table or from an SBE schema
+//	slot    one field of a layout, with its offset (value.go)
+//	part    a repeating group or a field of variable length, which only SBE has
+//	entry   a layout together with the bytes of one message, or of one element of a group
+
 // A layout describes a message, or an entry of a repeating group. It has a block of fields
 // at fixed offsets. In SBE, parts of variable size follow the block.
 type layout struct {
@@ -15,22 +23,23 @@ type layout struct {
 	size  int // of the block, with its padding
 	slots []slot
 	parts []part
-	taken names // by the slots and groups of a schema
+	taken names // the names that its slots and groups use, in a schema
 
 	partCounts [2]*slot // of a header of SBE 2.0: the numbers of groups and of data fields
 
 	// The rest is set by index.
 	required       int // the least size of the block in any version
 	end            int // of the last field
-	weight         int // about the length of its line
+	weight         int // roughly the length of its printed line; see walker.budget
 	keys           []key
-	key            key   // the first one; it reads as 0 if there is none
-	symbol, suffix *slot // MEMX has BRK A in two fields
-	decimals       *slot // of the symbol's prices
-	limited        []*slot
+	key            key     // the first one; it reads as 0 if there is none
+	symbol, suffix *slot   // MEMX has BRK A in two fields
+	decimals       *slot   // of the symbol's prices
+	limited        []*slot // the slots that have a limit
 }
 
-// A key is a field that stands for a symbol. Each space has its own numbers.
+// A key is a field whose number stands for a symbol, such as a locate code or an order id. Keys of different kinds may have
+// the same numbers, so each kind has its own space.
 type key struct {
 	slot
 	space int
@@ -90,9 +99,10 @@ type entry struct {
 	block    []byte
 	version  uint64
 	contents []content   // one for each part
-	match    symbolMatch // on its own key; set by a Selector
+	match    symbolMatch // of its own key; set by a Selector
 }
 
+// A content holds the bytes of one part.
 type content struct {
 	entries []entry // of a group
 	data    []byte  // of a field
@@ -184,8 +194,8 @@ func (e *entry) number(s *slot) uint64 { return s.number(e.raw(s)) }
 type walker struct {
 	rest    []byte
 	version uint64
-	// budget limits the weight of all entries. An entry may have no bytes, so a few bytes
-	// could ask for billions of them.
+	// budget limits the total weight of all entries. An entry may have no bytes, so without it a short, damaged message
+	// could claim billions of them.
 	budget  int
 	failed  bool
 	surplus int // the most parts that a header has counted beyond those of its layout

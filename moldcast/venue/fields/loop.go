@@ -5,8 +5,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A recording of a loop has whole datagrams. This file reads them for the venues whose
-// protocol describes single messages.
+// A loop is a group on which a venue repeats its snapshots or definitions. Its recording stores whole datagrams, even if
+// that venue's other recordings store single messages, which is what its Protocol expects. This file unpacks each datagram
+// with the venue's framing before its messages are detected or selected.
 
 var packetInstrument = field{"packet_instrument", 4, unsigned}
 
@@ -53,7 +54,8 @@ func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*P
 	return &p, calendar
 }
 
-// selectInLoop is Select for a datagram of a loop.
+// selectInLoop unpacks a datagram of a loop, and calls visit for each selected message. If the packet's header names an
+// instrument, a message with a symbol shows what that number stands for.
 func (s *Selector) selectInLoop(m *Message, visit func(*Message)) {
 	l, datagram := s.protocol.loop, entry{block: m.Data}
 	s.packetKey = datagram.number(&l.key)

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// Market is one of Nasdaq's three markets. They have the same messages, and none names its own market.
+// Market is one of Nasdaq's three markets. They have the same messages, and no feed names its own market. So it is taken
+// from the name of the file or recording. Books need it, because an operational halt applies to one market only.
 type Market string
 
 // The markets, with the suffixes that they get in the name of a session.

@@ -2,7 +2,9 @@ package fields
 
 import "cmp"
 
-// A meaning is what a key stands for. It never changes, because printers share it.
+// A meaning is what a Selector has learned about one key. Most messages name no symbol, but only a key: a number such as a
+// locate code or an order id, which an earlier message has tied to a symbol. A meaning never changes, because printers
+// share it.
 type meaning struct {
 	symbol                string
 	decimals              int
@@ -18,11 +20,11 @@ const (
 	recentKeys = 1 << 14
 )
 
-// meanings are those of the keys of one space.
+// meanings maps the keys of one kind (one space) to their meanings.
 type meanings struct {
 	all map[uint64]*meaning
-	// recent is a cache, because a look into the map would take a third of the time of a search in ITCH.
-	// It is nil until the first set, because the detection of a protocol creates dozens of selectors.
+	// recent is a direct-mapped cache, because lookups in the map would take a third of the time of a search in ITCH. It
+	// is nil until the first set, because the detection of a protocol creates dozens of selectors.
 	recent *[recentKeys]cachedMeaning
 }
 

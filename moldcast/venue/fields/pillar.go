@@ -8,6 +8,7 @@ var Pillar = newProtocol(Protocol{
 	Name: "NYSE Pillar Integrated", padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
 	symbolSize: 11, KeyName: "symbol index", keys: []string{"symbol_index"}, hasScales: true,
 	since: map[field]uint64{lastSeq: 1, lastSymbolSeq: 1}, // Only the first packet of a symbol's refresh has them.
+	// A value beyond these limits shows a message of another layout, which must not be decoded with this table.
 	possible: map[field]limit{
 		nanoseconds: belowSecond, printable: {most: 1}, pillarDecimals: {most: 9},
 		// Older versions have numbers in these places.
@@ -30,6 +31,8 @@ var (
 	reserved       = field{"reserved", 1, unsigned}
 )
 
+// pillarMessages has a row for each type of message: its code, its name, and its fields after the size and the type. A
+// field has a name, a size and a kind. They follow each other without padding, so newProtocol computes their offsets.
 var pillarMessages = []message{
 	{1, "sequence_reset", []field{seconds, nanoseconds, {"product", 1, unsigned}, {"channel", 1, unsigned}}},
 	{2, "time", []field{{"system", 4, unsigned}, symbolSeq, seconds}},

@@ -12,6 +12,7 @@ var PITCH = newProtocol(Protocol{
 	Name: "Cboe PITCH", padding: " ", typeAt: 1, typeSize: 1, typeBase: 16,
 	symbolSize: 8, keys: []string{"order", "trade_id"}, endsKey: "delete_order",
 	since: map[field]uint64{pitchEpoch: 1, pitchCustomer: 1},
+	// A value beyond these limits shows a message of another layout, which must not be decoded with this table.
 	possible: map[field]limit{
 		nanoseconds: belowSecond, side: buyOrSell, pitchSymbol: noInstrumentID, symbol: noInstrumentID,
 		pitchSeconds: {most: 2 * 24 * 60 * 60}, longPrice: {most: math.MaxInt64},
@@ -42,6 +43,8 @@ var (
 	shortPrice    = field{"price", 2, price2}
 )
 
+// pitchMessages has a row for each type of message: its code, its name, and its fields after the length and the type. A
+// field has a name, a size and a kind. They follow each other without padding, so newProtocol computes their offsets.
 var pitchMessages = []message{
 	{0x20, "time", []field{pitchSeconds, pitchEpoch}},
 	{0x21, "add_order_long", []field{nanoseconds, order, side, longSize, pitchSymbol, longPrice, pitchFlags}},

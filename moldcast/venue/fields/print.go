@@ -32,7 +32,7 @@ type Printer struct {
 	Zone     *time.Location
 	Channel  string // begins each line, unless it is empty
 
-	ourSecond, venueSecond cachedSecond
+	ourSecond, venueSecond cachedSecond // for our own times, and for those in the message
 	decoded                decoded
 	value                  Value
 }
@@ -161,6 +161,7 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 	return b
 }
 
+// either chooses the punctuation for the format. Text and JSON differ in little else, so one code path writes both.
 func (p *Printer) either(forPeople, forJSON string) string {
 	if p.JSON {
 		return forJSON
@@ -175,9 +176,9 @@ func (p *Printer) key(b []byte, name string) []byte {
 	return append(b, p.either("=", `":`)...)
 }
 
-// label is a faster key.
+// label begins a field as key does, but with the text that the slot has prepared.
 func (p *Printer) label(b []byte, s *slot) []byte {
-	if p.Channel != "" && s.name == "channel" { // NYSE has such a field.
+	if p.Channel != "" && s.name == "channel" { // NYSE has such a field, which would collide with our own.
 		return p.key(b, "channel_")
 	}
 	return append(b, p.either(s.label, s.jsonLabel)...)
@@ -209,7 +210,7 @@ var isPlain = func() (plain [256]bool) {
 	return plain
 }()
 
-// text also escapes spaces, so that a message cannot forge a field.
+// text appends bytes from a message. It also escapes spaces, so that a message cannot forge a field.
 func (p *Printer) text(b, raw []byte) []byte {
 	if len(raw) == 0 {
 		return append(b, `""`...)
@@ -239,7 +240,8 @@ func appendUnicode(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// A cachedSecond keeps the text around the fraction of a time. Formatting it is slow.
+// A cachedSecond keeps the text before and after the fraction of the last time. Formatting that text is slow, and
+// consecutive messages mostly share their second.
 type cachedSecond struct {
 	unix        int64
 	clock, zone string

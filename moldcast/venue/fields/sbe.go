@@ -7,6 +7,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file cuts what a recording stores into messages of SBE (Simple Binary Encoding), and decodes each by its schema. SBE
+// defines the message, but each venue wraps it in its own way, which a framing describes:
+//
+//	packet header │ prefix │ SBE header │ block │ groups and data │ prefix │ SBE header ...
+//
+// The SBE header names the schema, its version and the template (the type of the message), and gives the size of the block.
+
 // A framing says where the SBE messages are in a stored message.
 type framing struct {
 	packet *layout // the header of the packet, if whole packets are stored
@@ -38,6 +45,7 @@ func newHeader(l *layout) header {
 	return h
 }
 
+// headerOf returns the layout of some consecutive fields.
 func headerOf(bigEndian bool, fields ...field) *layout {
 	p := Protocol{bigEndian: bigEndian}
 	return p.compile(message{fields: fields})
@@ -160,7 +168,8 @@ func (p *Protocol) schemaOf(msg []byte) (best *Schema) {
 	return best
 }
 
-// decodeSBE shortens m if it has further messages.
+// decodeSBE decodes the first SBE message in m.Data into d. If the framing has no lengths and another message follows, it
+// shortens m.Data to the first one, so that split continues there.
 func (p *Protocol) decodeSBE(d *decoded, m *Message) {
 	w := walker{rest: m.Data, budget: budgetPerByte * len(m.Data)}
 	w.take(uint64(p.framing.prefix))

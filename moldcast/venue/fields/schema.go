@@ -15,6 +15,13 @@ import (
 	"strings"
 )
 
+// This file compiles the XML schema that a venue publishes for its feed in SBE (Simple Binary Encoding). ParseSchema reads
+// the XML into elements. A compiler then resolves the types and flattens each message into a layout: a list of slots, which
+// are fields at fixed offsets, followed by repeating groups and data of variable length.
+//
+// A schema comes from the user, so the compiler bounds its own work. A feature that would change what bytes mean and is not
+// supported is an error, because ignoring it would print wrong values.
+
 // A Schema describes the messages of an SBE feed. See: FIX Simple Binary Encoding 1.0.
 type Schema struct {
 	ID, Version int
@@ -38,6 +45,7 @@ const (
 // validName also keeps lines and JSON free of characters that need an escape.
 var validName = regexp.MustCompile(fmt.Sprintf(`\A[\w.-]{1,%d}\z`, maxName))
 
+// A document is the root element of a schema.
 type document struct {
 	XMLName    xml.Name `xml:"messageSchema"`
 	ID         uint16   `xml:"id,attr"`
@@ -164,12 +172,13 @@ func ParseSchema(content []byte) (*Schema, error) {
 	return c.schema(&doc)
 }
 
+// A compiler turns the elements of one schema into layouts.
 type compiler struct {
 	bigEndian       bool
 	types           map[string]*element
 	values          map[string]string // of enumerations, by TYPE.NAME
-	depth, elements int
-	layouts         []*layout // of all messages and groups
+	depth, elements int               // counted against maxDepth and maxElements
+	layouts         []*layout         // of all messages and groups
 }
 
 func (c *compiler) schema(doc *document) (*Schema, error) {
@@ -525,9 +534,9 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 	return nil
 }
 
-// names are the keys of one JSON object, or the columns of one table, in lower case. Many
-// readers ignore the case.
-type names map[string]int // how often each was wanted
+// names holds the names in use among the keys of one JSON object, or the columns of one table, with how often each was
+// wanted. They are in lower case, because many readers ignore the case.
+type names map[string]int
 
 // newNames returns the names that a line or a table has besides those of the fields.
 func newNames() names {

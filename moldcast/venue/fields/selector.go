@@ -13,11 +13,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A Selector selects messages by type and symbol. It belongs to one goroutine.
+// A Selector selects messages by type and symbol, for the flags --type and --symbol. It belongs to one goroutine.
 //
-// Many messages have no symbol, but a key: a locate code, a symbol index, a security id, or
-// the id of an order or a trade. A message with a symbol shows what its keys stand for. A message
-// with a known key shows that for its other keys. So a Selector must see the messages in order.
+// Many messages have no symbol, but a key: a locate code, a symbol index, a security id, or the id of an order or a trade.
+// A message with a symbol shows what its keys stand for. A message with a known key shows that for its other keys. So a
+// Selector must see the messages in order. In PITCH:
+//
+//	add_order       order=7 symbol=AAPL   order 7 now stands for AAPL
+//	order_executed  order=7 trade_id=9    is about AAPL, and so is trade 9
+//	trade_break     trade_id=9            is about AAPL
 type Selector struct {
 	Undecoded uint64 // messages of any type that are unknown or too short
 	Undecided uint64 // messages that were left out, but may be of a selected symbol
@@ -26,11 +30,11 @@ type Selector struct {
 	protocol *Protocol
 	codes    []uint64 // of the types; empty selects all
 
-	leastMatch symbolMatch     // selectedSymbol if no symbol is given
+	leastMatch symbolMatch     // the match of every message: selectedSymbol if no symbol is given, else noSymbol
 	symbols    map[string]bool // in upper case
 	ids        map[uint64]bool // the symbols that are security ids
 	keyless    map[string]bool // the symbols whose key is not known yet
-	keys       [2]meanings     // by space
+	keys       [2]meanings     // what is known about the keys, for each kind of key
 
 	decoded decoded
 
@@ -134,7 +138,8 @@ func (s *Selector) Select(m *Message, visit func(*Message)) {
 	s.protocol.framing.split(m, func(m *Message) { s.visitIfSelected(m, visit) })
 }
 
-// A symbolMatch says whether an entry is about a selected symbol. A message has the greatest of its entries.
+// A symbolMatch says whether an entry (a message, or an element of its groups) is about a selected symbol. A message has
+// the greatest match of its entries.
 type symbolMatch uint8
 
 const (
@@ -166,7 +171,8 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	}
 }
 
-// examine returns the verdict on an entry with its groups, and the meaning of its first key.
+// examine learns the keys of an entry and of its groups. It returns their greatest match, and the meaning of the entry's
+// first key.
 func (s *Selector) examine(e *entry) (symbolMatch, *meaning) {
 	id := cmp.Or(e.id(&e.key.slot), s.packetKey)
 	known := s.keys[e.key.space].get(id)
@@ -214,7 +220,8 @@ func (s *Selector) symbolIn(e *entry) []byte {
 	return bytes.TrimRight(slices.Concat(symbol, []byte(" "), e.raw(e.suffix)), e.suffix.padding)
 }
 
-// bind lets the keys of an entry stand for m. Its first key has stood for known.
+// bind lets the keys of an entry stand for m, or forgets them if the message ends their use. known is what the first key
+// has stood for until now.
 func (s *Selector) bind(e *entry, known, m *meaning) {
 	for i := range e.keys {
 		id := e.id(&e.keys[i].slot)
@@ -228,6 +235,7 @@ func (s *Selector) bind(e *entry, known, m *meaning) {
 	}
 }
 
+// noteKey updates keyless and Rekeyed after a key has changed its meaning from known to m.
 func (s *Selector) noteKey(known, m *meaning) {
 	if s.protocol.KeyName == "" || m.symbol == known.symbol {
 		return

@@ -17,7 +17,7 @@ type Column struct {
 	Type Type
 }
 
-// A Table turns the messages of one type into rows.
+// A Table turns the messages of one type into rows with fixed columns, for an export.
 //
 // Its first columns are seq and arrival. The fields follow. The columns
 // group and entry stand before the fields of the first repeating group, if there is one.

@@ -6,8 +6,9 @@ import (
 	"math"
 )
 
-// A Block describes an SBE message, or an entry of one of its groups, in one version. It serves
-// code that reads a few fields of very many messages.
+// A Block describes an SBE message, or an entry of one of its groups, in one version of its schema. It serves code that
+// reads a few fields of very many messages, such as CME's books. That code looks up each Field by name once, and then reads
+// it straight from the bytes of each message.
 type Block struct {
 	layout  *layout
 	version uint64

@@ -12,13 +12,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A slot is a field with its place in a layout.
+// A slot is a field of a message type: its place in the message, and how its bytes are to be read.
 type slot struct {
 	name              string
 	label, jsonLabel  string // what a line has before the value
 	kind              kind
 	offset, size      int
-	reach             int // the bytes from offset that it accounts for; a scale may follow its own
+	reach             int // the bytes from offset that it accounts for, including an exponent or unit that follows the value
 	bigEndian, signed bool
 	padding           string
 	decimals          int
@@ -33,11 +33,11 @@ type slot struct {
 	null       uint64
 	scale      *slot             // the exponent of a decimal, or the unit of an instant; its offset counts from ours
 	names      map[uint64]string // of the values of an enumeration, or of the bits of a set
-	member     string            // its plainName within the innermost composite type
+	member     string            // its name within the innermost composite type, as plainName gives it
 	coarseness int               // An instant without a scale counts units of 10^coarseness ns.
 	item       *slot             // of an array
 	isUTF8     bool
-	// namesLength is the length of a set with all its bits.
+	// namesLength is the length of the text of a set in which all bits are set.
 	namesLength int
 }
 
@@ -158,6 +158,7 @@ func (s *slot) appendItems(b, raw []byte) []byte {
 	return bytes.TrimSuffix(b, []byte(","))
 }
 
+// scaleOf returns the exponent or unit that the message gives for a field, or usual if it has none.
 func (e *entry) scaleOf(s *slot, usual int) int {
 	if s.scale == nil {
 		return usual
@@ -173,7 +174,7 @@ func (v *Value) nullUnless(exists bool) {
 	}
 }
 
-// setInstant sets n, which counts seconds with that many decimals.
+// setInstant sets v to the time n, which counts seconds since 1970 with that many decimals.
 func (v *Value) setInstant(n uint64, signed bool, decimals int) {
 	perSecond := uint64(math.Pow10(min(max(decimals, 0), 18)))
 	v.Number = n / perSecond

@@ -5,6 +5,16 @@ import (
 	"time"
 )
 
+// The daily report judges a date by the trading hours of its channel, and those change over the years. New hours must not
+// alter the verdict of a past day. So an archive stores each change, and this file finds the hours of any date from that
+// list:
+//
+//	stored on Monday at 08:00     09:30-16:00   applies from Monday, and as the first hours also to earlier dates
+//	stored on Wednesday at 11:00  09:30-10:00   applies from Thursday, because Wednesday has opened
+//	corrected, with a reason      a holiday     applies to the one date that a person has named
+//
+// The hours also decide where one date ends and the next begins.
+
 // A Day is the time that belongs to one date of a channel. Each instant lies in exactly one Day.
 type Day struct {
 	Date  string    `json:"date"`  // YYYY-MM-DD
@@ -21,17 +31,18 @@ func AddDays(date string, n int) string {
 	return midnight.AddDate(0, 0, n).Format(time.DateOnly)
 }
 
-// A Change gives some dates a calendar. One without hours ends those of the channel.
+// A Change is one stored setting of a channel's calendar, for a range of dates. A change without hours says that the
+// channel is no longer expected.
 type Change struct {
 	Calendar
 	First, Last string // dates, both included; without Last, it has no end
 
-	Stored     time.Time
-	Archive    string // tells the archives of a bucket apart
-	Source     string // the configuration that has listed the channel, or ""
-	Correction string // a person's reason, or ""
+	Stored     time.Time // when it was written
+	Archive    string    // tells the archives of a bucket apart
+	Source     string    // the configuration that has listed the channel, or ""
+	Correction string    // a person's reason, or ""
 
-	IsUndated bool // version 1.1 has stored it, without First
+	IsUndated bool // Version 1.1 has stored it, without First.
 }
 
 // IsCorrection reports whether a person has named the dates.
@@ -39,7 +50,8 @@ func (c Change) IsCorrection() bool { return c.Correction != "" }
 
 func (c Change) covers(date string) bool { return c.First <= date && (c.Last == "" || date <= c.Last) }
 
-// outlasts reports whether c still applies to a date that a later change covers too.
+// outlasts reports whether c still applies to a date in spite of a later change. A past holiday stays one, and a corrected
+// date keeps its correction. Only another correction replaces those.
 func (c Change) outlasts(later Change, date string) bool {
 	isPastHoliday := c.isHoliday(date) && date < later.Stored.Format(time.DateOnly)
 	isCorrectedDate := c.IsCorrection() && (c.Last == date || !later.covers(date))
@@ -68,10 +80,11 @@ func (h *History) Add(c Change) {
 	h.Changes = append(h.Changes, c)
 }
 
-// isTooLateFor reports whether a date keeps its old hours.
+// isTooLateFor reports whether c was stored too late to apply to a date, which then keeps its old hours.
 func (c Change) isTooLateFor(date string, old Change) bool {
 	oldOpen, oldClose, hadHours := old.Usual().Period(date)
-	if c.IsUndated { // Its date is not stored, so another rule would change days that are signed.
+	// A change of version 1.1 has no stored date, so it keeps its own rule. Any other would alter days that are already signed.
+	if c.IsUndated {
 		keptFrom := oldClose
 		if !c.IsSet() {
 			keptFrom = oldOpen
@@ -87,7 +100,7 @@ func (c Change) isTooLateFor(date string, old Change) bool {
 // Stored returns the change that applies to a date, or the zero value. The first
 // hours also apply to earlier dates.
 func (h History) Stored(date string) Change {
-	inForce := []Change{{}}
+	inForce := []Change{{}} // a stack; the last one applies
 	first := slices.IndexFunc(h.Changes, func(c Change) bool { return !c.IsCorrection() })
 	for i, c := range h.Changes {
 		isAboutDate := i == first || c.covers(date)
@@ -95,7 +108,7 @@ func (h History) Stored(date string) Change {
 		case !isAboutDate, inForce[len(inForce)-1].outlasts(c, date):
 		case c.IsSet(), c.IsCorrection():
 			inForce = append(inForce, c)
-		default: // Another node of the bucket may still record the channel.
+		default: // c ends only the hours of its own archive, because another node of the bucket may still record the channel.
 			others := slices.DeleteFunc(inForce[1:], func(o Change) bool { return o.Archive == c.Archive })
 			inForce = append(inForce[:1], others...)
 		}
@@ -114,8 +127,9 @@ func (h History) On(date string) Calendar {
 	return h.Given
 }
 
-// Possible returns the hours in which the venue may have traded on a date, although On says otherwise. These are the usual
-// ones on a holiday. For a day that version 1.1 has imported, the right ones are unknown, so they are those that it has applied last.
+// Possible returns the hours in which the venue may have traded on a date, although On says otherwise. On a holiday, these
+// are the usual hours. For a day that version 1.1 has imported, the right hours are unknown, so the result has the last
+// ones that version 1.1 has stored.
 func (h History) Possible(date string) Calendar {
 	stored := h.Stored(date)
 	isUnknown := stored.IsUndated && date < stored.First
@@ -136,7 +150,7 @@ func (h History) Day(date string) Day {
 	return Day{date, slices.MaxFunc(ends[:3], time.Time.Compare), slices.MaxFunc(ends, time.Time.Compare)}
 }
 
-// endOf is midnight, or the usual close if the hours pass midnight.
+// endOf returns the end of a date: midnight, or the usual close if the hours pass midnight.
 func (h History) endOf(date string) time.Time {
 	switch w := h.On(date).Week; {
 	case w.zone == nil:

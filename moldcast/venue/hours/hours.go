@@ -56,6 +56,7 @@ func (w *Week) UnmarshalText(text []byte) error {
 	return w.becomeOvernight(listed)
 }
 
+// becomeOvernight converts hours that open on the evening before their close. A period then needs both of its days listed.
 func (w *Week) becomeOvernight(listed [7]bool) error {
 	w.open -= day
 	nights := 0
@@ -65,7 +66,8 @@ func (w *Week) becomeOvernight(listed [7]bool) error {
 			nights++
 		}
 	}
-	// Whoever writes Mon-Fri or Sun-Thu means five nights. Nobody would notice that one is not judged.
+	// Mon-Fri and Sun-Thu have only four nights, but whoever writes them means five. The daily report would silently skip
+	// the fifth, so this is an error.
 	if nights == 0 || nights == 4 {
 		return fmt.Errorf("these days have %d nights; want the days from the first opening to the last close, such as Sun-Fri", nights)
 	}

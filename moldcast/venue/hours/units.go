@@ -11,8 +11,9 @@ import (
 // maxUnits keeps a typing error such as 1-80000 from filling the daily report.
 const maxUnits = 256
 
-// Units are the units that a channel must receive on each trading day, in ascending order.
-// Their text is a list of numbers and ranges, such as "1-8" or "1-4,7". The value nil is not set.
+// Units are the units that a channel must receive on each trading day, in ascending order. A unit is a part of a feed with
+// its own sequence numbers, as at Cboe. With the list, the daily report notices a unit that has sent nothing at all. The
+// text is a list of numbers and ranges, such as "1-8" or "1-4,7". The value nil is not set.
 type Units []uint32
 
 // UnmarshalText reads a list of at most 256 units.

@@ -5,7 +5,8 @@ import (
 	"regexp"
 )
 
-// A Warning describes a setting that is valid, but does not do what it seems to.
+// A Warning describes a setting of trading hours that is valid, but does not do what it seems to. Such a mistake would
+// otherwise show only as a wrong daily report.
 type Warning struct {
 	Key  string // "hours", "holidays" or "units"
 	Text string

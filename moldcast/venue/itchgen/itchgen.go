@@ -261,7 +261,7 @@ func (g *Generator) change(m []byte) {
 	}
 }
 
-// bestBeside returns an order with the best price on the side of another one.
+// bestBeside returns an order with the best price among those with the same symbol and side as the given one.
 func (g *Generator) bestBeside(best *order) *order {
 	for i, o := range g.live {
 		isBetter := (o.price > best.price) == (o.side == 'B')

@@ -41,11 +41,20 @@ type Trade struct {
 	Size, ID  uint64
 	Aggressor int64 // 1 buys, 2 sells, and 0 is none
 
-	Cancels bool // the earlier trade with this ID
-	Stands  bool // An adjusted trade has both.
+	Cancels bool // It cancels the earlier trade with this ID.
+	Stands  bool // It is a valid trade. An adjusted trade both cancels and stands.
 }
 
-// A Channel has the instruments of an incremental feed. It has one owner.
+// A Channel keeps the price levels of all instruments of one incremental feed of CME. It has one owner, who passes each
+// message to Apply and reports missing ones with Lose. Changes reach the Listener only at the end of an event (one action
+// of the matching engine), because the states within an event have never existed at the venue.
+//
+// A lost packet need not spoil every book. Each entry of a message has a RptSeq, which counts the entries of its
+// instrument. After a loss, each book is in doubt until its next entry:
+//
+//	A has RptSeq 7, B has 20    a packet is lost
+//	A gets RptSeq 8             A has missed nothing, and keeps its levels
+//	B gets RptSeq 22            B's levels become unknown, until messages state them again
 type Channel struct {
 	state
 	define   func(id int32) Definition
@@ -57,16 +66,16 @@ type Channel struct {
 // state is what Save stores.
 type state struct {
 	Instruments []*Instrument
-	Pending     []int32 // ids
+	Pending     []int32 // the ids of the instruments that have changed in the current event
 	IsInEvent   bool
-	HasImplied  bool           // as in any Instrument
+	HasImplied  bool           // some instrument has had an implied level
 	Time        moldcast.Stamp // of the last event
 
-	Losses int    // since the last reset
+	Losses int    // calls of Lose since the last reset
 	Loss   string // describes the last one
 
 	Products   map[Product]Status
-	Statuses   uint64 // counts their messages
+	Statuses   uint64 // counts the statuses, to give each its Order
 	LostStatus Status // makes all earlier ones unknown, because RptSeq does not show the loss of a status
 }
 
@@ -135,8 +144,9 @@ func (c *Channel) markChanged(i *Instrument) {
 	}
 }
 
+// misfit handles a message that contradicts the known levels, which can then no longer be trusted.
 func (c *Channel) misfit(i *Instrument, m *Message) {
-	i.forget(fmt.Sprintf("message %d does not fit the book; its depth may not be %d", m.Seq, i.Depth))
+	i.markUnknown(fmt.Sprintf("message %d does not fit the book; its depth may not be %d", m.Seq, i.Depth))
 	c.listener.Misfit(i)
 }
 
@@ -164,7 +174,7 @@ func (c *Channel) instrument(id int32, define func(int32) Definition) *Instrumen
 	return i
 }
 
-// name lets an instrument have its symbol, unless another one has that.
+// name gives an instrument its symbol as its Name. If another one has that name, it gets its id instead.
 func (c *Channel) name(i *Instrument) {
 	delete(c.byName, i.Name)
 	i.Name = i.Symbol
@@ -190,7 +200,7 @@ func (c *Channel) applyDefinition(m *Message) {
 	i.Definition = d
 	i.HasOwnDefinition = true
 	if i.Depth != former.Depth || i.ImpliedDepth != former.ImpliedDepth {
-		i.forget(fmt.Sprintf("message %d has changed the depth", m.Seq))
+		i.markUnknown(fmt.Sprintf("message %d has changed the depth", m.Seq))
 	}
 	c.name(i)
 	if i.Name != former.Name {
@@ -221,16 +231,16 @@ func (c *Channel) applyEntry(m *Message, entry []byte) {
 	}
 }
 
-// checkRptSeq has the rule for late joins and losses: the levels hold if RptSeq rises by 1.
+// checkRptSeq applies the rule for late joins and losses: the levels stay known only if RptSeq rises by exactly 1.
 func (c *Channel) checkRptSeq(i *Instrument, m *Message, rptSeq uint32) {
 	followsLoss := i.Losses != c.Losses
 	skips := rptSeq != i.RptSeq+1
-	i.RptSeq = rptSeq - 1
+	i.RptSeq = rptSeq - 1 // If this is the instrument's very first entry, markUnknown leaves its book known and empty.
 	switch {
 	case skips && followsLoss:
-		i.forget(c.Loss)
+		i.markUnknown(c.Loss)
 	case skips:
-		i.forget(fmt.Sprintf("message %d does not continue the instrument's RptSeq", m.Seq))
+		i.markUnknown(fmt.Sprintf("message %d does not continue the instrument's RptSeq", m.Seq))
 	}
 	if skips || followsLoss {
 		c.markChanged(i)

@@ -17,7 +17,9 @@ const (
 
 const one = 1e9 // in billionths
 
-// A Definition describes an instrument.
+// A Definition describes an instrument. CME's updates have only a security id. The symbol, the depth of the book and the
+// scale of its prices come from a separate definition message, which a recording may lack. Undefined then supplies
+// defaults.
 type Definition struct {
 	Terms
 	Message []byte // as it was recorded; nil if none was
@@ -61,6 +63,7 @@ func (m *Message) Definition() Definition {
 		depths[m.template.entry.feedType.Text(e)] = min(int(uint8(m.template.entry.depth.Int(e))), MaxDepth)
 	}
 	factor, _ := m.template.Field("DisplayFactor").Billionths(m.block)
+	// The feed type GBX gives the depth of the direct levels, and GBI that of the implied ones.
 	d := Undefined(int32(m.int("SecurityID")), depths["GBX"])
 	d.Symbol = m.text("Symbol")
 	d.Product = m.product()

@@ -17,7 +17,9 @@ type Level struct {
 	IsUnknown bool
 }
 
-// A List has as many levels as its depth, the best one first.
+// A List is one side of a book, the best level first. It always has as many levels as the instrument's depth, because CME
+// addresses a level by its position, and an insertion or deletion shifts the others. After a late join or a loss, the
+// unknown levels shift like any other, so the list becomes known as updates replace them.
 type List []Level
 
 // The values of MDUpdateAction.
@@ -30,7 +32,8 @@ const (
 	actionOverlay
 )
 
-// apply reports whether an update fits the list. The index counts from 0.
+// apply applies an update to the level with an index, which counts from 0. It reports whether the update fits: a change or
+// a deletion must repeat the price that the level has.
 func (l List) apply(action int64, index uint, level Level) (fits bool) {
 	if action == actionDeleteThru {
 		clear(l)
@@ -86,19 +89,20 @@ func (l List) hasUnknown() bool {
 	return slices.ContainsFunc(l, func(level Level) bool { return level.IsUnknown })
 }
 
-// An Instrument is the state of one book. Only its Channel changes it.
+// An Instrument is the state of one book. Implied levels are those that CME derives from orders in related instruments.
+// RptSeq is the venue's counter of the instrument's updates. Only its Channel changes it.
 type Instrument struct {
 	Definition
-	HasOwnDefinition bool   // It is from the channel's incremental feed.
+	HasOwnDefinition bool   // The definition is from the channel's incremental feed.
 	Name             string // is unique in the channel: the symbol, or else the id
 
 	Lists      [len(Sides)]List
 	HasImplied bool   // It has had an entry for an implied level.
-	Cause      string // of the unknown levels
+	Cause      string // why some levels are unknown
 
 	RptSeq, FirstRptSeq uint32         // of its last and its first entry; 0 before that
 	Time                moldcast.Stamp // of the last event with an entry
-	Losses              int            // of the channel, which have not concerned these lists
+	Losses              int            // the channel's Losses at its last entry; if there are more now, the lists are in doubt
 	Status              Status
 
 	IsPending bool // It has changed in the current event.
@@ -111,8 +115,8 @@ func (i *Instrument) fill(level Level) {
 	}
 }
 
-// forget makes all levels unknown. Before the first entry, a book is known to be empty.
-func (i *Instrument) forget(cause string) {
+// markUnknown makes all levels unknown. Before the first entry, a book is known to be empty.
+func (i *Instrument) markUnknown(cause string) {
 	i.fill(Level{IsUnknown: i.RptSeq > 0})
 	i.Cause = cause
 }
@@ -138,8 +142,9 @@ type Snapshot struct {
 	firstRptSeq uint32
 }
 
-// WithLater completes the Snapshots of a channel with later ones. These show the RptSeq
-// of the instruments that have had no entry yet. It changes now.
+// WithLater completes the snapshots of a channel from ones that were taken later in the same recording. A snapshot must
+// state each instrument's last RptSeq, but after a late join that is unknown until the instrument's first entry. The later
+// snapshots have seen that entry, so the number before it is used. WithLater changes now.
 func WithLater(now, later []Snapshot) []Snapshot {
 	indexOf := map[int32]int{}
 	for n, s := range now {

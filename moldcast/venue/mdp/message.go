@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
-// See feed.CME for both headers.
+// The sizes of the headers in bytes. feed.CME describes their fields.
 const packetHeader, messageHeader = 12, 10
 
 var le = binary.LittleEndian
@@ -47,7 +47,8 @@ var kinds = map[string]kind{
 	"MDIncrementalRefreshTrade": trades, "MDIncrementalRefreshTradeSummary": trades, "MDIncrementalRefreshTradeSummaryLongQty": trades,
 }
 
-// A template has the fields that most messages need.
+// A template is one type of message in CME's schema. It holds the fields that most messages need, so that they are looked
+// up by name only once.
 type template struct {
 	fields.Block
 	kind        kind
@@ -129,7 +130,8 @@ func (p *Parser) Begin(packet []byte) { p.rest = packet[min(packetHeader, len(pa
 // HasMore reports whether the packet has another message.
 func (p *Parser) HasMore() bool { return len(p.rest) > 0 }
 
-// Next overwrites m with the next message, and reuses its memory.
+// Next overwrites m with the next message, and reuses its memory. A damaged or unknown message is no error here. It gets a
+// kind for which Channel.Apply returns one.
 func (p *Parser) Next(m *Message) {
 	var header [messageHeader]byte
 	copy(header[:], p.rest)

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// A Status is the trading status of an instrument or a Product.
+// A Status is the trading status of an instrument or a Product. CME may state it for one instrument, for an asset or for a
+// whole group, and the newest of those statements applies. So each Status has its place in their order.
 type Status struct {
 	Code  uint8  // SecurityTradingStatus; 0 if it is unknown
 	Order uint64 // is higher for a later message
@@ -14,7 +15,8 @@ type Status struct {
 // ReadyToTrade is the Code of an open market.
 const ReadyToTrade = 17
 
-// isHalted has the codes that state a status. The others, such as 103 (no change), leave it as it is.
+// isHalted says for each code that states a status whether it stops trading. The other codes, such as 103 (no change),
+// leave the status as it is.
 var isHalted = map[uint8]bool{
 	2: true, 4: true, 15: true, 18: true, 21: true, 24: true, 26: true,
 	ReadyToTrade: false, 25: false, 201: false, 202: false,
@@ -51,8 +53,9 @@ func (c *Channel) statusOf(i *Instrument) uint8 {
 	return slices.MaxFunc(stated, func(a, b Status) int { return cmp.Compare(a.Order, b.Order) }).Code
 }
 
-// IsHalted reports whether an instrument does not trade. Its status may be unknown, because only a definition
-// names its group. Then a crossed book shows that orders wait for the open, unless all groups are open.
+// IsHalted reports whether an instrument does not trade. Its status may be unknown, because only a definition names its
+// group. A crossed book is then taken to hold orders that wait for the open, unless all groups with a known status are
+// open.
 func (c *Channel) IsHalted(i *Instrument, isCrossed bool) bool {
 	code := c.statusOf(i)
 	if code != 0 || !isCrossed {

@@ -1,7 +1,10 @@
 package recovery
 
-// Cboe's Gap Request Proxy. See: Cboe US Equities/Options Multicast Depth of Book
-// 2.41.66. A frame has the header of feed.Cboe, with unit and sequence 0.
+// This file has the messages of Cboe's Gap Request Proxy, for our client and our server. A client logs in over TCP and
+// requests a range of one unit. The response only accepts or refuses. The messages themselves come on a multicast group.
+//
+// See: Cboe US Equities/Options Multicast Depth of Book 2.41.66. A frame has the header of feed.Cboe, with unit and
+// sequence 0.
 
 const (
 	cboeHeader = 8

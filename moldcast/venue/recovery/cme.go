@@ -9,8 +9,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// CME's TCP replay. See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery". A client
-// writes FIX text. A server writes packets of feed.CME, each after its length as a u16.
+// This file has the messages of CME's TCP replay, for our client and our server. A client logs on and sends one request for
+// a range of packets. The server sends those packets on the same connection, and then a Logout, which also carries any
+// refusal.
+//
+// The two directions have different formats. A client writes FIX text. A server writes packets of feed.CME, each after its
+// length as a u16. See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery".
 
 const (
 	cmeHeader, cmeMessageHeader = 12, 10
@@ -90,7 +94,7 @@ func ParseCMEClient(b []byte) (CMEClientMessage, error) {
 		}
 		fields[string(tag)] = unpadded(value)
 	}
-	switch fields["35"] {
+	switch fields["35"] { // the type of the message
 	case "":
 		return CMEClientMessage{}, malformed("a FIX message has no type")
 	case "A":
@@ -107,7 +111,7 @@ func ParseCMEClient(b []byte) (CMEClientMessage, error) {
 
 func parseCMERequest(fields map[string]string) (CMEClientMessage, error) {
 	var numbers []uint32
-	for _, tag := range []string{"1180", "1182", "1183"} {
+	for _, tag := range []string{"1180", "1182", "1183"} { // the channel, the first and the last packet
 		n, err := strconv.ParseUint(fields[tag], 10, 32)
 		if err != nil {
 			return CMEClientMessage{}, malformed("the tag %s of a request is not a 32-bit number", tag)

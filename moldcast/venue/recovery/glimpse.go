@@ -8,8 +8,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
-// Nasdaq's snapshot service. See: GLIMPSE 5.0, sections 1 to 1.8. Package soup has its
-// login and its frames. All integers are big-endian.
+// This file encodes books as a snapshot of GLIMPSE, Nasdaq's service for handlers that join late. A snapshot consists of
+// ordinary ITCH messages: the system events, the directory, the state of each symbol, and an Add Order for each open order.
+// A last message G has the sequence number at which the handler continues in the live feed.
+//
+// See: GLIMPSE 5.0, sections 1 to 1.8. Package soup has its login and its frames. All integers are big-endian.
 
 const itchDirectory = 'R'
 

@@ -8,8 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// IEX's gap fill. See: IEX Transport Specification 1.26. A request has the same form
-// on UDP and TCP. The answer consists of segments of feed.IEX.
+// This file has the request with which a client of IEX's gap fill fetches lost messages, for our client and our server.
+// There is no login, and a request has the same form on UDP and TCP. The answer consists of ordinary packets of feed.IEX.
+// See: IEX Transport Specification 1.26.
 
 const (
 	iexVersion, iexByMessages = 1, 1
@@ -18,7 +19,7 @@ const (
 	iexMaxRanges                                     = (MaxFrame - iexRequestHeader) / iexRangeSize
 )
 
-// These errors are made once, because any datagram can cause them.
+// These errors are made once, so that invalid datagrams, which anyone can send, cause no allocation.
 var (
 	errIEXHeader = malformed("not a request of type 1 (messages) in version 1 of IEX-TP; type 2 (bytes) is not served")
 	errIEXSize   = malformed("the number of ranges does not fit the size of the request")

@@ -8,7 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
-// Login identifies a client. It is printed and logged without its password.
+// Login identifies a client to a venue's recovery or snapshot service. It is read from a file, and is printed and logged
+// without its password.
 type Login struct {
 	SubID    string // only at Cboe
 	User     string // at NYSE the source ID

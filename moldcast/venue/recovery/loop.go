@@ -11,8 +11,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
-// CME's snapshot and definition loops. See: the schemas Mdp3 1.6, 1.8 and 1.13. Version 9 has
-// new templates with the same offsets, whose prices have 9 decimals instead of 7.
+// This file encodes books as CME's snapshot and definition loops. CME answers no request for a snapshot. It repeats all
+// books on one multicast group and all instrument definitions on another, and a handler that joins late reads one round of
+// each. The messages are written at fixed offsets, in the templates of the recording's version.
+//
+// See: the schemas Mdp3 1.6, 1.8 and 1.13. Version 9 has new templates with the same offsets, whose prices have 9 decimals
+// instead of 7.
 
 type cmeLoopTemplates struct {
 	priceBook, orderBook, future uint16
@@ -27,7 +31,8 @@ const (
 	cmeNullPrice    = math.MaxInt64
 )
 
-// CMEPlaceholder stands for the books that cannot be built. Some handlers never start with a loop of no instruments.
+// CMEPlaceholder returns a made-up instrument for a loop whose books cannot be built. Some handlers never start with a loop
+// of no instruments.
 func CMEPlaceholder() mdp.Snapshot {
 	s := mdp.Snapshot{Definition: mdp.Undefined(1, 0), Status: mdp.ReadyToTrade, IsWhole: true}
 	s.Symbol = "MOLDTAPE"
@@ -81,6 +86,8 @@ func (r *CMERound) message(template uint16, block, groups []byte) []byte {
 	return appendCMEMessage(nil, cmeTemplate{template, cmeLoopSchema, r.Version}, block, groups)
 }
 
+// bookBlock returns a block with the three fields that begin both kinds of snapshot: Last, the number of instruments, and
+// the id.
 func (r *CMERound) bookBlock(size int, s *mdp.Snapshot) []byte {
 	block := make([]byte, size)
 	le.PutUint32(block, r.Last)
@@ -100,7 +107,7 @@ func (r *CMERound) priceBook(s *mdp.Snapshot) []byte {
 	le.PutUint64(block[43:], cmeNullPrice) // the low limit
 	le.PutUint64(block[51:], cmeNullPrice) // the largest variation
 
-	group := []byte{22, 0, 0}
+	group := []byte{22, 0, 0} // its header: the width of an entry as a u16, and their count
 	for side, list := range s.Lists {
 		for i, level := range list {
 			if level.Size > 0 && level.Size < math.MaxInt32 {
@@ -139,6 +146,8 @@ func cmeTradeDate(t moldcast.Stamp) uint16 {
 	return uint16((local.Unix() + int64(offset)) / day)
 }
 
+// definition returns the recorded definition of an instrument, or a made-up one, with the number of definitions in this
+// round.
 func (r *CMERound) definition(s *mdp.Snapshot) []byte {
 	const totalAt = cmeMessageHeader + 1 // in each template
 	message := bytes.Clone(s.Message)

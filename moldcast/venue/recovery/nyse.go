@@ -8,8 +8,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// NYSE's request server. See: Pillar Equities Common Client Specification 2.4p,
-// sections 5.1 and 7. A frame has the header of feed.NYSE.
+// This file has the messages of NYSE's request server, for our client and our server. A client requests a range over TCP.
+// There is no login, because each request has the client's source ID. The response only accepts or refuses. The messages
+// themselves come on a multicast retransmission group, with a delivery flag that marks them as resent.
+//
+// See: Pillar Equities Common Client Specification 2.4p, sections 5.1 and 7. A frame has the header of feed.NYSE.
 
 // The delivery flags on a retransmission group.
 const (

@@ -10,7 +10,12 @@ import (
 	"strings"
 )
 
-// Options are what follows HOST:PORT in the address of a venue's service.
+// Options are what follows HOST:PORT in the address of a venue's recovery service, as in
+//
+//	10.0.0.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe
+//
+// Which of them are needed depends on the feed, and on whether moldtape is the client or the server. So ParseOptions checks
+// only their form, and Check the rest.
 type Options struct {
 	Answers          []AnswerGroup
 	LoginFile        string
@@ -149,8 +154,8 @@ const (
 
 const required, optional = true, false
 
-// applicable has the options of each feed and role.
-var applicable = map[string]map[Role]map[string]bool{
+// optionsByFeed has the options that apply to each feed and role, and whether each is required.
+var optionsByFeed = map[string]map[Role]map[string]bool{
 	Cboe: {
 		Client: {"answers": required, "login": required},
 		Server: {"answers": required, "login": optional},
@@ -167,17 +172,17 @@ var applicable = map[string]map[Role]map[string]bool{
 
 // HasLogin reports whether the request server of a feed can demand a login.
 func HasLogin(feed string) bool {
-	_, applies := applicable[feed][Server]["login"]
+	_, applies := optionsByFeed[feed][Server]["login"]
 	return applies
 }
 
 var optionForms = []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"}
 
-// Missing returns the form of each required option that is not set, after a comma.
+// Missing returns the required options that are not set, in a form such as ",login=FILE".
 func (o Options) Missing(feed string, role Role) (missing string) {
 	for _, form := range optionForms {
 		key, _, _ := strings.Cut(form, "=")
-		if isRequired := applicable[feed][role][key]; isRequired && !o.has(key) {
+		if isRequired := optionsByFeed[feed][role][key]; isRequired && !o.has(key) {
 			missing += "," + form
 		}
 	}
@@ -189,7 +194,7 @@ func (o Options) Missing(feed string, role Role) (missing string) {
 func (o Options) Check(feed string, role Role) error {
 	for _, form := range optionForms {
 		key, _, _ := strings.Cut(form, "=")
-		if _, applies := applicable[feed][role][key]; o.has(key) && !applies {
+		if _, applies := optionsByFeed[feed][role][key]; o.has(key) && !applies {
 			return fmt.Errorf("the option %s= does not apply to a %s of %s: remove it", key, role, feed)
 		}
 	}

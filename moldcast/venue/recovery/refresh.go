@@ -6,8 +6,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// NYSE's refresh and symbol mapping. See: Pillar Equities Common Client Specification 2.4p,
-// sections 5.1.3 to 5.1.9, and Integrated Feed 2.5g, section 8.
+// This file encodes books as a refresh, NYSE's snapshot for handlers that join late. A client sends its request to the
+// request server, and the answer comes on a multicast refresh group. Each packet is about one symbol: a refresh header,
+// then the symbol's mapping and status, then its open orders. A mapping request gets only the mappings from index to
+// symbol.
+//
+// See: Pillar Equities Common Client Specification 2.4p, sections 5.1.3 to 5.1.9, and Integrated Feed 2.5g, section 8.
 
 // The types of a NYSERefreshRequest.
 const (

@@ -44,8 +44,8 @@ type packer struct {
 	body  []byte
 }
 
-// add also sets the length, which is the first byte at Cboe and NYSE. A notice of an image
-// lacks the fields that a newer version has appended.
+// add appends a message, and sets its length, which is the first byte at Cboe and NYSE. The length may be too high in a
+// message that an image has kept, because the image drops the fields that a newer version has appended.
 func (p *packer) add(message []byte) {
 	if len(p.body)+len(message) > p.room {
 		p.flush()

@@ -6,8 +6,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// Cboe's Spin Server. See: Cboe US Equities/Options Multicast Depth of Book 2.41.66,
-// pages 12 to 15 and 61 to 70. It has the frames and the login of the Gap Request Proxy.
+// This file encodes books as a spin, Cboe's snapshot for handlers that join late. The Spin Server regularly offers an image
+// (the books as of one sequence number) over TCP, and the client requests one. The spin has the status of each symbol, an
+// Add Order for each open order, and Spin Finished.
+//
+// See: Cboe US Equities/Options Multicast Depth of Book 2.41.66, pages 12 to 15 and 61 to 70. The frames and the login are
+// those of the Gap Request Proxy in cboe.go.
 
 // The types of a CboeSpinRequest.
 const (
@@ -61,7 +65,7 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 	last := LastOnWire(image.Next)
 	block := CboeSpinRequest{CboeOrders, last}.AppendResponse(nil, len(image.Orders), CboeAccepted)
 	emit(block)
-	s := spinner{second: -1}
+	s := spinWriter{second: -1}
 	s.blocks.room = cboeMaxBlock - cboeHeader
 	s.blocks.emit = func(count byte, body []byte) {
 		block = appendCboeHeader(block[:0], count, len(body))
@@ -84,13 +88,15 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 	s.blocks.flush()
 }
 
-type spinner struct {
+// A spinWriter packs the orders of a spin. An order has only nanoseconds, so a Time message precedes it if its second
+// differs from the last one.
+type spinWriter struct {
 	blocks  packer
 	second  time.Duration // of the last Time, since midnight
 	message []byte
 }
 
-func (s *spinner) setSecond(t time.Duration) {
+func (s *spinWriter) setSecond(t time.Duration) {
 	if t.Truncate(time.Second) == s.second {
 		return
 	}
@@ -98,7 +104,7 @@ func (s *spinner) setSecond(t time.Duration) {
 	s.blocks.add(le.AppendUint32([]byte{6, cboeTime}, uint32(t/time.Second)))
 }
 
-func (s *spinner) addOrder(o *book.Order, symbol string) {
+func (s *spinWriter) addOrder(o *book.Order, symbol string) {
 	t := timeOfDay(o.Time)
 	s.setSecond(t)
 	firm := firmOf(o)

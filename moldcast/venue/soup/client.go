@@ -32,17 +32,17 @@ const (
 
 // Event is something that the server sent. It is valid until the next Receive.
 type Event struct {
-	Kind    Kind
-	Session moldcast.Session // padded as in the login; on the right for a Blank login
-	First   moldcast.Seq
-	Msgs    moldcast.Messages
-	Packets []Packet // cover Msgs; see NextPacket
-	cut     int      // the framed bytes of Packets[0] that lie before Msgs
-	Range   moldcast.Range
-	Text    string   // printable ASCII, at most 1,024 bytes
-	Size    uint64   // of the snapshot, in bytes
-	Sum     [32]byte // its SHA-256
-	Bytes   []byte   // its next 1 to MaxSnapshotData bytes
+	Kind     Kind
+	Session  moldcast.Session // padded as in the login; on the right for a Blank login
+	First    moldcast.Seq
+	Msgs     moldcast.Messages
+	Packets  []Packet // cover Msgs; see NextPacket
+	cutBytes int      // the framed bytes of Packets[0] that Cut has removed before Msgs
+	Range    moldcast.Range
+	Text     string   // printable ASCII, at most 1,024 bytes
+	Size     uint64   // of the snapshot, in bytes
+	Sum      [32]byte // its SHA-256
+	Bytes    []byte   // its next 1 to MaxSnapshotData bytes
 }
 
 // Cut removes the first n messages from a Data event, and returns them as an event.
@@ -54,10 +54,10 @@ func (e *Event) Cut(n int) Event {
 	for len(e.Packets) > 0 && e.Packets[0].Next <= e.First {
 		begin = e.Packets[0].Next
 		e.Packets = e.Packets[1:]
-		e.cut = 0
+		e.cutBytes = 0
 	}
 	_, inPacket := head.Msgs.Split(int(begin - head.First))
-	e.cut += len(inPacket.Framed())
+	e.cutBytes += len(inPacket.Framed())
 	return head
 }
 
@@ -67,7 +67,7 @@ func (e *Event) NextPacket() (p moldcast.Piece) {
 	n := e.Msgs.Len()
 	if len(e.Packets) > 0 {
 		n = min(n, int(e.Packets[0].Next-e.First))
-		p.Header = e.Packets[0].Header.After(e.cut)
+		p.Header = e.Packets[0].Header.After(e.cutBytes)
 		p.Time = e.Packets[0].Time
 	}
 	p.First = e.First
@@ -78,14 +78,17 @@ func (e *Event) NextPacket() (p moldcast.Piece) {
 // batchBytes is the size at which a Data event is complete.
 const batchBytes = 64 << 10
 
-// Client is the receiving end of one connection. Its owner sends the Output,
-// passes received bytes to Receive, calls Poll, and limits each wait. After any
-// error, the owner must close the connection.
+// Client is the receiving end of one SoupBinTCP connection, as a state machine without a socket or a clock. Its owner sends
+// the Output, passes received bytes to Receive, calls Poll for heartbeats, and limits each wait. After any error, the owner
+// must close the connection.
+//
+// Messages carry no sequence numbers, so the Client counts them from the number with which the server accepted the login.
+// It joins consecutive messages into one Data event.
 type Client struct {
 	login    Login
 	state    clientState
-	next     moldcast.Seq
-	sent     moldcast.Instant
+	next     moldcast.Seq     // of the next message
+	sent     moldcast.Instant // when Output last returned bytes
 	snapshot snapshotCheck
 
 	partial []byte // the start of an incomplete frame
@@ -242,6 +245,7 @@ func (c *Client) accepted(payload []byte) (Event, error) {
 	return Event{Kind: Accepted, Session: session, First: c.next}, nil
 }
 
+// debug returns a Gap or a Hole for a debug text that has exactly the form of one, and a Debug event for any other.
 func (c *Client) debug(payload []byte) (Event, error) {
 	text := strings.Map(printable, string(payload[:min(len(payload), maxDebug)]))
 	kind, format := Hole, holeFormat

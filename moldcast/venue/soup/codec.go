@@ -27,7 +27,7 @@ const (
 	holeFormat = "hole %d..%d"
 	gapFormat  = "gap %d..%d"
 
-	// The debug texts for the server's possible restarts.
+	// The debug texts for a range in which the server's recording may hide a restart of the sender.
 	uncheckedFormat = "unchecked %d..%d"
 	uncheckedNone   = "unchecked none"
 )

@@ -16,7 +16,8 @@ const (
 // ListSession is the session of a login that requests a list. A server without lists rejects it.
 var ListSession = moldcast.Session([]byte("LIST?     "))
 
-// readListLogin is readTake for the request of a list.
+// readListLogin reads the rest of a request for a list, and the login that must follow. The query has size bytes, of which
+// start was read already.
 func readListLogin(r io.Reader, start []byte, size int) (*Login, error) {
 	text, err := readRest(r, start, size)
 	if err != nil {

@@ -17,8 +17,9 @@ const (
 	maxPacket   = 2 * batchBytes // framed bytes, which exceed those of any datagram
 )
 
-// Take describes the client's recording of a venue's feed. A session name is not
-// enough, because two nodes may name the same messages after different days.
+// Take describes the client's recording of a venue's feed, so that the server can choose the same take: the same run of the
+// sender's numbers, between two restarts. A session name is not enough, because two nodes may name the same messages after
+// different days.
 type Take struct {
 	Channel string         `json:"channel"` // with the suffix of its unit
 	Feed    moldcast.Feed  `json:"feed"`
@@ -85,14 +86,14 @@ type Packet struct {
 	Time   moldcast.Stamp // when it arrived at the server, or 0
 }
 
-// A batch collects the messages of a Data event. The messages of an incomplete
-// packet stay for a later event.
+// A batch collects the messages of the Client's next Data event. An event has only whole packets, so the messages of an
+// incomplete one stay for a later event.
 type batch struct {
 	msgs        []byte
 	held        int      // messages in msgs
 	count, size int      // the messages and bytes of msgs that are ready
 	packets     []Packet // that are ready
-	open        Packet   // is being received, unless it is zero
+	open        Packet   // the packet that is being received, or zero
 }
 
 // restart drops what the previous event has reported.

@@ -22,6 +22,8 @@ func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error
 	return readFrame(r, beforeLogin)
 }
 
+// A serverState says which frames may come next. Our extensions put requests in debug frames before the login: first one
+// for arrival times, then one for packets or for a list. Only the login may follow the second.
 type serverState uint8
 
 const (
@@ -31,6 +33,8 @@ const (
 	afterLogin
 )
 
+// readFrame reads one frame. After the request of an extension, it also reads the next frame, and adds the request to that
+// login.
 func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err error) {
 	var buf [1 + len(timesRequest) + maxChannel]byte // A login is shorter.
 	if _, err := io.ReadFull(r, buf[:2]); err != nil {
@@ -41,17 +45,23 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 		return nil, false, ErrEmptyFrame
 	}
 	n, err := io.ReadFull(r, buf[:min(size, len(buf))])
-	switch typ, loggedIn := buf[0], state == afterLogin; {
-	case err != nil:
+	if err != nil {
+		return nil, false, err
+	}
+	typ, text := buf[0], buf[1:n]
+	loggedIn := state == afterLogin
+	mayBeRequest := typ == typeDebug && !loggedIn
+	mayRequestTimes := mayBeRequest && state == beforeLogin && size == n // The channel's name must fit into buf.
+	switch {
 	case state == afterTake && typ != typeLogin:
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
-	case typ == typeDebug && !loggedIn && bytes.HasPrefix(buf[1:n], []byte(takePrefix)):
-		login, err = readTake(r, buf[1+len(takePrefix):n], size-1-len(takePrefix))
-	case !loggedIn && bytes.HasPrefix(buf[:n], []byte(string(typeDebug)+listRequest)):
-		login, err = readListLogin(r, buf[1+len(listRequest):n], size-1-len(listRequest))
-	case typ == typeDebug && state == beforeLogin && size == n && bytes.HasPrefix(buf[1:n], []byte(timesRequest)):
-		return readTimedLogin(r, string(buf[1+len(timesRequest):n]))
-	case typ == typeDebug, typ == typeUnsequenced && loggedIn:
+	case mayBeRequest && bytes.HasPrefix(text, []byte(takePrefix)):
+		login, err = readTake(r, text[len(takePrefix):], size-1-len(takePrefix))
+	case mayBeRequest && bytes.HasPrefix(text, []byte(listRequest)):
+		login, err = readListLogin(r, text[len(listRequest):], size-1-len(listRequest))
+	case mayRequestTimes && bytes.HasPrefix(text, []byte(timesRequest)):
+		return readTimedLogin(r, string(text[len(timesRequest):]))
+	case typ == typeDebug, typ == typeUnsequenced && loggedIn: // These are ignored.
 		_, err = io.CopyN(io.Discard, r, int64(size-n))
 	case size == 1 && (typ == typeClientBeat || typ == typeLogout):
 		logout = typ == typeLogout

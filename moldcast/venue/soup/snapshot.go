@@ -112,6 +112,7 @@ type snapshotCheck struct {
 	hash           hash.Hash
 }
 
+// snapshotPacket handles one U frame of a snapshot. The frames must come in the order begin, data, end.
 func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 	p, err := ParseSnapshot(payload)
 	switch s := &c.snapshot; {

@@ -33,11 +33,12 @@ func Generate(r *rand.Rand, start time.Time, n int) (events []Event) {
 	return events
 }
 
+// A generator proposes random events, and keeps a Market so that each one is possible after those before it.
 type generator struct {
 	random     *rand.Rand
 	market     *Market
-	lastID     uint64 // of an order or a trade
-	breakables []Event
+	lastID     uint64  // of an order or a trade
+	breakables []Event // the trades that a later event may break
 }
 
 // next proposes event i of n. It is not ok if the market does not allow it.

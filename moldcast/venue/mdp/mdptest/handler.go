@@ -6,8 +6,11 @@ import (
 	"strings"
 )
 
-// A Handler builds price books from definitions, snapshots and updates of any version. An empty
-// or unknown level is zero. After a snapshot, it accepts no other instrument, and no gap in RptSeq.
+// A Handler stands in for a customer's feed handler, so that tests can check the snapshots and updates that moldtape sends.
+// It builds price books from definitions, snapshots and updates of any version, at fixed offsets and without a schema. An
+// empty or unknown level is zero.
+//
+// After a snapshot, an unknown instrument or a gap in RptSeq (the counter of an instrument's updates) sets Err.
 type Handler struct {
 	Books     map[int32]*Book
 	RptSeqs   map[int32]uint32
@@ -52,17 +55,17 @@ func cutGroup(b []byte) (entries [][]byte, rest []byte) {
 
 func (h *Handler) read(template uint16, block, groups []byte) {
 	switch template {
-	case 4:
+	case 4: // a reset of the channel
 		for id := range h.Books {
 			h.open(id, 0)
 		}
-	case 27, 54:
+	case 27, 54: // the definition of a future
 		id := int32(le.Uint32(block[55:]))
 		_, groups = cutGroup(groups)
 		feeds, _ := cutGroup(groups)
 		h.depths[id] = int(feeds[0][3])
 		h.Symbols[id] = strings.TrimRight(string(block[35:55]), "\x00")
-	case 38, 52:
+	case 38, 52: // a snapshot of a price book
 		h.Last = le.Uint32(block)
 		h.Total = int(le.Uint32(block[4:]))
 		b := h.open(int32(le.Uint32(block[8:])), le.Uint32(block[12:]))
@@ -111,11 +114,12 @@ func (h *Handler) update(template uint16, e []byte) {
 		h.open(id, 0)
 	}
 	h.RptSeqs[id] = rptSeq
-	if template != 32 && template != 46 {
+	if template != 32 && template != 46 { // Only these change levels.
 		return
 	}
 	levels := h.Books[id][strings.IndexByte(entryTypes, e[26])]
 	at, stated := int(e[24])-1, []Level{levelOf(template, e)}
+	// The actions: 0 inserts, 1 replaces, 2 removes, 3 empties the side, 4 removes all up to the level, 5 overwrites.
 	after := map[byte][]Level{
 		0: slices.Concat(levels[:at], stated, levels[at:]),
 		1: slices.Concat(levels[:at], stated, levels[at+1:]),

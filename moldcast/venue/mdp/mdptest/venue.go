@@ -58,7 +58,11 @@ type Trade struct {
 	Level
 }
 
-// A Venue matches nothing, but keeps deep books and shows their best levels. Its events span packets, and share them.
+// A Venue generates the packets of a CME channel, together with the books that they must give (Events). It matches no
+// orders, but changes deep books at random and sends the updates of their best levels. As at CME, an event may span
+// packets.
+//
+// The templates are 4 reset, 30 status, 37 volume, 46 levels, 48 trades and 54 definition; schema.xml has their fields.
 type Venue struct {
 	Packets [][]byte
 	Events  []Event
@@ -197,7 +201,7 @@ func (v *Venue) endEvent(trades []Trade) {
 
 func depthOf(direct, side int) int { return [...]int{direct, direct, 2, 2}[side] }
 
-// change uses each of the six actions.
+// change makes a random change to one side of a book, and sends its updates. Over time it uses each of the six actions.
 func (v *Venue) change(i, side int) {
 	instrument, levels := Instruments[i], v.books[i][side]
 	depth := depthOf(instrument.Depth, side)

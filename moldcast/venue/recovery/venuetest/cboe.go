@@ -17,8 +17,9 @@ const (
 	cboeHeartbeat = 5 * time.Second // of a client
 )
 
-// Cboe is a Gap Request Proxy with one session. Refused requests count against its quotas.
-// Of a range that it holds in part, it sends that part.
+// Cboe imitates a Gap Request Proxy with one session, for the tests of our client. It reads logins (type 1) and requests
+// (type 3) over TCP, and passes the requested messages to Send. Whatever breaks Cboe's rules is noted in Violations.
+// Refused requests count against its quotas. Of a range that it holds in part, it sends that part.
 type Cboe struct {
 	Venue
 	SubID, User, Password string
@@ -152,7 +153,8 @@ func (c *Cboe) login(l *link, messages [][]byte) bool {
 	return true
 }
 
-// request sends all, half or none of the data before the response, in turn.
+// request answers a request. It sends all, half or none of the data before the response, in turn, because a client must
+// accept each order.
 func (c *Cboe) request(l *link, m []byte) {
 	e := Event{Kind: Request, Unit: m[2], First: uint64(le.Uint32(m[3:])), Count: uint64(le.Uint16(m[7:]))}
 	c.mu.Lock()
@@ -179,6 +181,7 @@ func (c *Cboe) request(l *link, m []byte) {
 	})
 }
 
+// judge returns the status of the response to a request, and the datagrams that answer it. ofDay counts the day's requests.
 func (c *Cboe) judge(e Event, ofDay int) (status byte, data [][]byte) {
 	ofSecond, ofMinute := c.second.count(time.Second), c.minute.count(time.Minute)
 	s := c.units[e.Unit]

@@ -13,7 +13,9 @@ const (
 	cmeLogon, cmeLogout = 15, 16          // the templates of the core schema
 )
 
-// CME is the TCP replay service of one MDP 3.0 channel. It skips the packets that it lacks.
+// CME imitates the TCP replay service of one MDP 3.0 channel, for the tests of our client. A client sends FIX messages,
+// whose tag 35 is the type: a Logon (A), one request (V) and a Logout (5). Whatever breaks CME's rules is noted in
+// Violations. It skips the packets that it lacks.
 type CME struct {
 	Venue
 	User, Password string

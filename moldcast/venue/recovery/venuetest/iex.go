@@ -12,7 +12,8 @@ const (
 	iexMaxMessages                            = 1000
 )
 
-// IEX is the UDP gap fill server of one channel. It serves the session of the newest datagram.
+// IEX imitates the UDP gap fill server of one channel, for the tests of our client. It serves the session of the newest
+// datagram. An invalid request is noted in Violations.
 type IEX struct {
 	Venue
 	stream     [12]byte // version, reserved, protocol, channel and session

@@ -12,7 +12,8 @@ import (
 // lingerTime is how long a client may take to read the last bytes of a connection.
 const lingerTime = 5 * time.Second
 
-// A link is a connection whose writes never wait, as with the buffers of TCP.
+// A link is an imitated server's end of a connection. Tests use net.Pipe, which has no buffer, so a write would block until
+// the client reads. A link queues its writes instead, as the buffers of TCP do.
 type link struct {
 	conn  net.Conn
 	in    *bufio.Reader

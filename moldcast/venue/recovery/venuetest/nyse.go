@@ -15,7 +15,9 @@ const (
 	nyseAttempts = 100 // logins, and also rejects, of a day
 )
 
-// NYSE is a Pillar Request Server for one channel and one source ID.
+// NYSE imitates a Pillar Request Server for one channel and one source ID, for the tests of our client. It reads requests
+// (type 10) and heartbeat responses (type 12) over TCP, and passes the requested messages to Send. Whatever breaks NYSE's
+// rules is noted in Violations.
 type NYSE struct {
 	Venue
 	SourceID         string
