@@ -8,9 +8,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// This file gives all lines of a channel one clock, so that stored times do not alternate between two.
-// The line whose clock is nearest to the host's leads. A packet keeps its own time if that agrees
-// with the leader. Any other gets the host's time, plus the leader's difference from it.
+// A network card or a switch may stamp the packets of each line with its own clock. The messages of a recording come from
+// whichever line is first, so their times would jump back and forth if two such clocks disagreed. This file therefore
+// gives all lines of a channel one clock.
+//
+// The line whose clock is nearest to the host's is the leader. A packet keeps its own time if that agrees with the leader.
+// Any other packet gets the host's time, plus the leader's difference from the host.
 
 const (
 	// Clocks agree if they differ by at most clockTolerance. That includes the jitter of the host's times.
@@ -26,18 +29,18 @@ type LineClock struct {
 	// did not agree with another line.
 	Inexact uint64
 
-	InexactAt moldcast.Instant // of the last of these, or 0
-	Lacked    bool             // The last of these had no time.
+	InexactAt moldcast.Instant // when the last inexact datagram arrived, or 0
+	Lacked    bool             // That datagram had no time.
 	WrongBy   time.Duration    // Otherwise, this is its time minus the host's.
 
 	Skew time.Duration // the last usable time minus the host's
 
-	distance time.Duration    // from the host
-	usableAt moldcast.Instant // of Skew, or 0
-	packetAt moldcast.Instant
+	distance time.Duration    // the absolute value of Skew
+	usableAt moldcast.Instant // when Skew was measured, or 0
+	packetAt moldcast.Instant // when the line last delivered a packet
 }
 
-// noLeader leads while no line has a usable time. Each line beats it.
+// noLeader stands in for the leader while no line has a usable time. Its distance is so large that any line replaces it.
 var noLeader = LineClock{distance: 2 * moldcast.MaxSkew}
 
 type clocks struct {
@@ -69,7 +72,8 @@ func (c *clocks) times(now moldcast.Instant, d *mcast.Datagram) merge.Times {
 	return merge.Times{Skew: moldcast.Stamp(c.leader.Skew), Arrival: arrival}
 }
 
-// elect chooses among the lines that have had a usable time since an instant. The leader wins a tie.
+// elect chooses the leader among the lines that have had a usable time since an instant. Another line must be nearer to
+// the host by more than the tolerance, so that jitter does not change the leader.
 func (c *clocks) elect(since moldcast.Instant) {
 	if c.leader.usableAt < since {
 		c.leader = &noLeader

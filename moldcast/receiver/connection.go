@@ -39,22 +39,24 @@ func (p *Peers) LoginFor(req fill.Request) soup.Login {
 	return login
 }
 
-// A Connection is a SoupBinTCP client on a socket. One goroutine owns it.
+// A Connection reads messages from a peer, which is another node or any SoupBinTCP server. It puts the pure state machine
+// soup.Client on a socket, adds timeouts, and returns one event at a time. The recovery streams of a Receiver use it, and
+// so do package listener and the command repair. One goroutine owns it.
 type Connection struct {
 	socket  net.Conn
 	client  *soup.Client
 	clock   mcast.Clock
-	unwatch func() bool
+	unwatch func() bool // stops the context from closing the socket
 
 	login soup.Login
 	next  moldcast.Seq // the message that Read returns next
 
 	buffer, unparsed []byte
-	events           []soup.Event
-	err              error  // follows the events
-	reason           string // the last debug packet
+	events           []soup.Event // are parsed, but not yet returned by Read
+	err              error        // is returned after the remaining events
+	reason           string       // the text of the last debug packet, which may explain an error
 
-	unchecked moldcast.Range // as the peer has announced last
+	unchecked moldcast.Range // see Unchecked
 	list      []byte         // see Config.List
 }
 
@@ -95,10 +97,12 @@ func (c *Config) List(ctx context.Context, addr, query string) ([]byte, error) {
 // Next is the sequence of the message that Read returns next.
 func (c *Connection) Next() moldcast.Seq { return c.next }
 
-// Unchecked includes the peer's possible restarts in the messages that Read has returned last.
+// Unchecked returns the range in which the peer has last announced a possible restart of the sender. It applies to the
+// messages that Read has returned last.
 func (c *Connection) Unchecked() moldcast.Range { return c.unchecked }
 
-// leadsTo reports whether reading on is cheaper than the login l, and has the same result.
+// leadsTo reports whether this connection can serve the login l: it reads the same take, and skipping up to l.Seq is
+// cheaper than a new login.
 func (c *Connection) leadsTo(l soup.Login) bool {
 	l.Take.To = c.login.Take.To // It grows with the take.
 	sameTake := l.Session == c.login.Session && l.Take == c.login.Take

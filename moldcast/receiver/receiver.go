@@ -126,8 +126,11 @@ func (c *Config) EnsureDefaults() {
 	c.Arbiter.Gap.Seed = cmp.Or(c.Arbiter.Gap.Seed, uint64(c.Clock.Wall()))
 }
 
-// Receiver receives one channel. Goroutines other than that of Run may call only
-// Do and Post.
+// A Receiver runs the path of a datagram for one channel. It reads batches from an inbox, parses them, offers them to the
+// arbiter, and sends the requests that the arbiter returns.
+//
+// The arbiter has no locks, so all of this happens on the goroutine of Run. Other goroutines may call only Do and Post,
+// which run a function there between two batches.
 type Receiver struct {
 	*Sources
 	Arbiter    *arbiter.Arbiter
@@ -137,14 +140,14 @@ type Receiver struct {
 	LeavesBacklog bool
 
 	packet     merge.Packet // is reused for each datagram
-	copied     merge.Packet // the same for LineCopies
-	unitByLine bool
-	hasClocks  bool // a card or a switch takes the times
-	malformed  error
+	copied     merge.Packet // is reused for each datagram of LineCopies
+	unitByLine bool         // Each line of this raw feed is recorded on its own.
+	hasClocks  bool         // a card or a switch takes the times
+	malformed  error        // see Malformed
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
 	senders    []Senders // of each line
 	clocks     clocks
-	linesLeft  bool // the lines are ignored during the last repairs
+	linesLeft  bool // Run is stopping, and handles only answers.
 }
 
 // New returns a Receiver for the lines of inbox. The caller closes the inbox,
@@ -277,9 +280,9 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 	r.Arbiter.Offer(now, p)
 }
 
-// finish stores what the kernel has received, and repairs the last gaps.
-// Otherwise every stop on a lossy line would leave holes. A receiver that fails
-// alone must not hand over, because it may share its sockets with others.
+// finish is the orderly stop of Run. It stores what the kernel has already received, and repairs the last gaps. Otherwise
+// every stop on a lossy line would leave holes. With handOver, it also leaves the sockets to the next process. A receiver
+// that fails alone must not do that, because it may share its sockets with others.
 func (r *Receiver) finish(handOver bool) {
 	last, since := r.lastPacket, r.cfg.Clock.Now()
 	r.workUntil(stopRead, func(now moldcast.Instant) bool {
@@ -288,7 +291,7 @@ func (r *Receiver) finish(handOver bool) {
 		}
 		return now.Sub(since) >= stopQuiet && r.inbox.Idle()
 	})
-	// The kernel buffers far less than the inbox, so its turn must not begin with a backlog.
+	// Until the next process reads, only the kernel buffers packets, and it holds far less than the inbox. So catch up first.
 	if handOver && r.cfg.Congested != nil {
 		r.workUntil(stopCatchUp, func(now moldcast.Instant) bool {
 			r.LeavesBacklog = r.cfg.Congested(now) || r.inbox.IsBehind()
@@ -306,8 +309,8 @@ func (r *Receiver) finish(handOver bool) {
 	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
 }
 
-// workUntil works until done or for the time limit. A pause of the whole machine
-// hardly counts, because the sockets could not be read during it.
+// workUntil works until done returns true, or for the time limit. One round counts for at most a tenth of the limit. So a
+// pause of the whole machine, in which no socket could be read, does not use it up.
 func (r *Receiver) workUntil(limit time.Duration, done func(now moldcast.Instant) bool) {
 	before := r.cfg.Clock.Now()
 	for spent := time.Duration(0); spent < limit; {

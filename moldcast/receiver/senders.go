@@ -10,18 +10,19 @@ import (
 
 const maxLineSenders = 16
 
-// Senders describes who has sent on a line. It ignores the sessions that are not wanted.
+// Senders lists the source addresses that one line has carried, and the latest change from one to another. It is for the
+// operator's status and advice, and no decision of the arbiter depends on it. Sessions that are not wanted are ignored.
 type Senders struct {
-	Addrs []netip.Addr     // the first 16, in the order of their appearance
-	Since moldcast.Instant // of the first message, or 0
+	Addrs []netip.Addr     // the first 16 addresses, in the order of their appearance
+	Since moldcast.Instant // when the first message arrived, or 0
 
 	// ChangedAt is when messages of a unit last came from another address than before, or 0.
 	ChangedAt moldcast.Instant
 	From, To  netip.Addr // of that change
 
-	Resends bool // the line has carried a marked retransmission, which counts for nothing above
+	Resends bool // The line has carried a packet that is marked as resent. The other fields ignore such packets.
 
-	ofUnit [256]netip.Addr // has sent the newest messages; higher units share the places
+	ofUnit [256]netip.Addr // the sender of each unit's newest messages; units above 255 share the entries
 }
 
 // Senders returns the senders of a line. The caller must not change them.

@@ -15,6 +15,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file is the client of MoldUDP64 request servers. All servers share one UDP socket. The requests of one poll are
+// sent in one system call, and the answers arrive through the inbox like the packets of a line. So this kind of source
+// needs no goroutine, and package gap does all retries.
+
 // String returns the address as it is configured.
 func (s Server) String() string {
 	if addr, _ := s.Addr.AddrPort(); s.IsAtSender() {

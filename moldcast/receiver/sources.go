@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxCalls = 256 // that wait for the goroutine
+	maxCalls = 256 // the most calls that wait for the owning goroutine
 
 	// An answer waits for the disk for at most maxRepeats times repeatWait.
 	repeatWait = 2 * time.Millisecond
@@ -46,7 +46,7 @@ type Answers interface {
 	// Deliver reports whether more messages of the request are wanted. See Arbiter.Deliver.
 	Deliver([]fill.Answer) (more bool)
 
-	// Finish ends a request of a source that reports.
+	// Finish reports that the source delivers no more of a request. Request servers never call it; see gap.Limits.Reports.
 	Finish(fill.Request, gap.Outcome)
 }
 
@@ -96,9 +96,12 @@ type Consumer interface {
 	Finish(now moldcast.Instant, req fill.Request, outcome gap.Outcome)
 }
 
-// Sources are the sources of repairs of one Consumer. One goroutine owns them. In a loop, it
-// calls Receive for the datagrams of the inbox, then RunCalls and Send. Other goroutines may
-// call only Do, Post and Venues.
+// Sources connects one Consumer to all its sources of repairs: request servers, the recovery streams of peers, and venues'
+// servers.
+//
+// The Consumer has no locks, but streams and venues block on their sockets and so run on goroutines of their own. They
+// pass each answer as a call to the goroutine that owns the Sources, and wait for its result. That goroutine runs a loop:
+// Receive for the answers in the inbox, then RunCalls, then Send. Other goroutines may call only Do, Post and Venues.
 type Sources struct {
 	StreamFailures atomic.Uint64         // connections to peers that failed
 	StreamError    atomic.Pointer[error] // why the last of them failed
@@ -213,8 +216,8 @@ func (s *Sources) RunCalls() {
 	}
 }
 
-// A delivery passes the results of one source to the owning goroutine. Deliver
-// does not allocate, because anybody can send to a group of answers.
+// A delivery passes the results of one source to the owning goroutine. Its Deliver must not allocate: a venue's answers
+// arrive on a multicast group, so their rate does not depend on our requests.
 type delivery struct {
 	sources *Sources
 	source  int

@@ -14,9 +14,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
+// This file fills gaps from a peer: another node, or any SoupBinTCP server, that holds the same session. Such a recovery
+// stream logs in at the first missing message and reads on, so it suits long gaps. A connection stays open for a moment,
+// because the next gap often lies just ahead. Package gap decides what to request, and repeats a request that has failed.
+
 const (
-	catchUp = 250 * time.Millisecond // for a peer that has not received the range yet
-	maxSkip = 5000                   // messages that are cheaper to read than a new login
+	catchUp = 250 * time.Millisecond // the wait for a peer that has not received the range yet
+	maxSkip = 5000                   // Reading and discarding this many messages is cheaper than a new login.
 )
 
 // A peer is a server of recovery streams as a source of repairs. It has two
@@ -96,8 +100,8 @@ func (s *Sources) Outage(source int) time.Duration {
 	return o.last.Sub(o.first)
 }
 
-// A stream fetches one range after the other on its own goroutine. It waits for
-// the receiver after each chunk, so it reads no faster than the sink stores.
+// A stream is one connection to a peer, which fetches one range after the other on its own goroutine. It waits for the
+// receiver after each chunk, so it reads no faster than the sink stores.
 type stream struct {
 	sources *Sources
 	addr    string
@@ -154,7 +158,8 @@ func IsPeerFault(err error) bool {
 	return err != nil
 }
 
-// noteResult pauses the stream after a failure.
+// noteResult records how a fetch has ended. After a failure, the stream pauses with a growing backoff. Only the first
+// failure of a series is logged.
 func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	cfg := &s.sources.cfg
 	if err == nil || ctx.Err() != nil {
@@ -178,7 +183,8 @@ func (s *stream) finish(req fill.Request, outcome gap.Outcome) {
 	s.to.Finish(req, outcome)
 }
 
-// fetch delivers the messages of req that the peer holds.
+// fetch delivers the messages of req that the peer holds. For each part that the peer lacks, it reports the reason and
+// continues after that part. An error means that the connection has failed.
 func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 	cfg := &s.sources.cfg
 	login := cfg.Peers.LoginFor(req)

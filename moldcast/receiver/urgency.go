@@ -8,13 +8,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// urgentPackets counts a packet that skips messages, and those that then make them a gap; see package merge.
+// The inbox may let datagrams wait for a moment, so that the receiver handles them in batches. That must not delay a
+// request for a gap. This file tells the inbox which datagrams are urgent: those that do not have the next number of their
+// line, and the two after them.
+
+// urgentPackets covers the packet that skips messages, and the two later ones that turn the skip into a gap; see package
+// merge.
 const urgentPackets = 3
 
-// NewUrgency returns the urgency of one line. A datagram that only continues its line causes no request, so it can wait.
+// NewUrgency returns the test for urgent datagrams on one line of a feed.
 func NewUrgency(f feed.Framing) mcast.Urgency { return &urgency{framing: f} }
 
-// parsed is shared by all lines, so that it stays in the processor's cache.
+// parsed holds scratch packets. All lines share them, so that they stay in the processor's cache.
 var parsed = sync.Pool{New: func() any { return new(feed.Packet) }}
 
 type urgency struct {
@@ -23,8 +28,8 @@ type urgency struct {
 }
 
 type unitUrgency struct {
-	next   moldcast.Seq
-	urgent int // further packets
+	next   moldcast.Seq // the number that would continue the line
+	urgent int          // how many packets are still urgent, including the newest
 }
 
 func (u *urgency) IsUrgent(datagram []byte) bool {

@@ -13,16 +13,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
+// reviewEvery is the shortest time between two checks of the rules that depend on silence.
 const reviewEvery = 25 * time.Millisecond
 
-// Arbiter judges the packets of one channel. One goroutine owns it.
+// An Arbiter turns the packets of one channel into recordings.
+//
+// A channel has redundant lines, each of which may lose, repeat or reorder packets. Its sender may also fail over, or
+// restart and use the same numbers for other messages. The Arbiter stores each message once and requests what is missing.
+// It never joins two runs of a sender silently: it begins another take (a recording of one run), or records a doubt.
+//
+// It does no I/O and has no clock. One goroutine owns it, and drives it like this:
+//
+//	Offer(1), Offer(2), Offer(5)   1, 2 and 5 go to the Sink
+//	Poll                           returns no request, because 3 and 4 may only be late
+//	Poll, 1 ms later               returns a request for 2 to 5, which is the gap with its neighbours
+//	Deliver(2 3 4 5)               2 and 5 equal the stored messages, so 3 and 4 go to the Sink
 type Arbiter struct {
 	Counters merge.Counters
 
 	// FullAt is when a session was last refused because too many are open, or 0.
 	FullAt moldcast.Instant
 
-	// IsTrading keeps the last take open after its end. So its recording shows that the capture has continued.
+	// IsTrading is set by the owner during trading hours. The last take then stays open after its end, so that its
+	// recording shows that the capture kept running.
 	IsTrading bool
 
 	cfg     Config
@@ -30,10 +43,10 @@ type Arbiter struct {
 	sink    Sink
 
 	sessions   []*session
-	last       *session       // received the last packet
+	last       *session       // the session of the last packet, which saves a search
 	requests   []fill.Request // is reused by Poll
 	nextReview moldcast.Instant
-	closed     measure.LineTotals // of closed takes
+	closed     measure.LineTotals // the sum of the measurements of closed takes
 }
 
 // New returns an Arbiter without sessions.
@@ -49,11 +62,11 @@ func New(cfg Config, sink Sink) *Arbiter {
 // Silence is the time after which a sender counts as silent.
 func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 
-// File returns Packet.File of the packet that a TakeWriter is receiving, which may have waited.
+// File returns Packet.File of the packet that is being stored. A TakeWriter needs it, because that packet may have waited
+// and is not always the one that was offered last.
 func (a *Arbiter) File() int32 { return a.channel.File }
 
-// Offer judges a packet of a line. It copies what it keeps. In all methods, now
-// must be positive and must not decrease.
+// Offer handles a packet of a line, and copies what it keeps. In all methods, now must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
 	a.channel.Now = now
 	a.channel.Skew = p.Times.Skew
@@ -88,7 +101,7 @@ func (a *Arbiter) offerResent(s *session, p *merge.Packet) {
 	s.filler.StoreResent(false)
 }
 
-// OfferAnswer judges a retransmission in a file.
+// OfferAnswer handles the answer of a request server that an import has found in a capture file.
 func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
 	a.channel.Now = now
 	s := a.session(p)
@@ -101,8 +114,8 @@ func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
 	}
 }
 
-// Deliver stores the missing messages of packets from one source. A venue's server may also
-// pass those that it has not requested.
+// Deliver stores the missing messages of answers from one source of repairs. A venue's server may also pass the answers to
+// its other customers. The receipt tells the source how to continue.
 func (a *Arbiter) Deliver(now moldcast.Instant, packets []fill.Answer) (receipt fill.Receipt) {
 	a.channel.Now = now
 	for len(packets) > 0 && receipt != fill.Repeat {
@@ -139,9 +152,8 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 	}
 }
 
-// Dropped reports that this host has dropped so many datagrams of a raw line. Their
-// numbers are skipped, so that the recording has a hole. It returns false if the line has
-// no recording yet.
+// Dropped notes that this host has dropped so many datagrams of a line of a raw feed, whose datagrams are numbered by
+// arrival. Their numbers are skipped, so that the recording has a hole. It returns false if the line has no recording yet.
 func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (noted bool) {
 	a.channel.Now = now
 	for _, s := range a.sessions {
@@ -248,7 +260,8 @@ func (a *Arbiter) Stats() *measure.LineTotals {
 	return &sum
 }
 
-// SilentAt is gap.Pace.SilentAt. The request servers are the first sources.
+// SilentAt returns about when a source last failed to answer, or 0 if it does not count as silent. The request servers
+// have the lowest indexes.
 func (a *Arbiter) SilentAt(now moldcast.Instant, source int) moldcast.Instant {
 	return a.channel.Gap.Pace.SilentAt(now, source)
 }

@@ -24,9 +24,9 @@ const (
 type Config struct {
 	Sessions  []moldcast.Session // the names to accept; empty accepts all
 	From      moldcast.Seq       // where a new take begins; 0 is its first packet
-	Lines     int                // that may deliver each message; default 1
+	Lines     int                // the number of lines that may deliver each message; default 1
 	Feed      feed.Properties
-	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
+	Heartbeat time.Duration // the time between the packets of an idle sender; default 1 s
 	Gap       gap.Config
 
 	// KeepOpen keeps takes open until Close. Otherwise a take that is over is
@@ -53,24 +53,24 @@ func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	}
 }
 
-// Errors with which a Sink controls the Arbiter. After any other error the
+// A Sink returns these errors to control the Arbiter. After any other error, the
 // packets wait in memory, and the call is repeated.
 var (
 	ErrPending  = errors.New("the disk is being read") // The call is repeated at once.
 	ErrUnwanted = takes.ErrUnwanted                    // The packets count as wrong_session.
 )
 
-// ID names a sequence of messages. In a dated feed, Session is the name for the
-// day of the packet that is being judged.
+// ID names one sequence of messages on a channel. A dated feed has no session names on the wire. There, Session is the
+// name that is derived from the day of the packet.
 type ID struct {
 	Session moldcast.Session
-	Unit    uint32 // see feed.Packet
+	Unit    uint32 // tells apart the sequences that share a channel; see feed.Packet
 }
 
 func idOf(p *merge.Packet) ID { return ID{Session: p.Session, Unit: p.Unit} }
 
-// Sink provides the recordings. No method of a Sink or TakeWriter may change the
-// Arbiter.
+// Sink connects the Arbiter to the place where takes are kept. A take is the recording of one run of a sender's numbers.
+// No method of a Sink or TakeWriter may change the Arbiter.
 type Sink interface {
 	// Load returns the stored takes that packets may continue, the current one last.
 	// In a dated feed they may have the names of other days.
@@ -81,12 +81,12 @@ type Sink interface {
 	Create(id ID, cause string) (merge.TakeWriter, error)
 }
 
-// Stored is a take that existed before.
+// Stored describes a take that was recorded earlier, with all that the Arbiter needs to continue it.
 type Stored struct {
 	Writer         merge.TakeWriter
 	Session        moldcast.Session // its name; only a dated feed needs it
-	Held           moldcast.Held
-	IdleUntil      moldcast.Stamp // see continuity.IdleUntil; 0 means Held.HeadTime
+	Held           moldcast.Held    // its bounds, holes and doubts
+	IdleUntil      moldcast.Stamp   // see continuity.IdleUntil; 0 means Held.HeadTime
 	History        merge.History
 	Senders        []netip.Addr             // that TakeWriter.AddSender has received
 	StaleSenders   []moldcast.StaleSender   // that TakeWriter.AddStaleSender has received

@@ -1,9 +1,8 @@
 // Package arbiter merges the lines of one channel into recordings, and requests what they lack.
 // It does no I/O: it takes the time as an argument, and passes its decisions to a [Sink].
 //
-// A take, or epoch, is one recording under a session name. A restart of the sender begins another.
-// Each part below has its own state and rules.
-// A part imports only those below it.
+// A take is the recording of one run of a sender's numbers under a session name. A restart of the sender begins another.
+// Each package in this list answers its own questions, and imports only those below it.
 //
 //	arbiter     Which sessions are open, and when do they close?
 //	fill        What is requested for a take, and which answers are stored?

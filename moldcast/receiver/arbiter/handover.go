@@ -7,19 +7,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// A Handover has the open sessions of an Arbiter. While the feed is silent, nothing else shows them to its successor.
+// A Handover carries the open sessions of an Arbiter to its successor, when a reload replaces the Arbiter of a channel. A
+// session is normally opened by its first packet. If the feed is silent during the reload, the successor would not know
+// the session, and its recording would not show that the capture kept running.
 type Handover struct {
 	sessions []*handedSession
-	isEnding bool
+	isEnding bool // the result of Arbiter.Ending
 }
 
 // A handedSession is one session of a Handover.
 type handedSession struct {
-	first merge.Packet // stands for the first packet, and only names the session and its date
-	lines merge.LinesAt
+	first merge.Packet  // replaces the first packet for loading the takes; it has only the session's name and a time
+	lines merge.LinesAt // which lines had reached the head, as evidence for a later failover
 }
 
-// Handover must be called before Close.
+// Handover returns the open sessions for Continue. It must be called before Close.
 func (a *Arbiter) Handover() Handover {
 	h := Handover{isEnding: a.Ending()}
 	for _, s := range a.sessions {
@@ -43,8 +45,8 @@ func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	}
 }
 
-// SplitAt returns when the newest take has begun that a slower line has not reached, or 0.
-// A successor loads only that take, so it would store the rest of that line as another one.
+// SplitAt returns when the newest take began, if a slower line is still in the take before it, and else 0. A reload should
+// wait then. The successor loads only the newest take, so it would store the rest of the slow line as yet another take.
 func (a *Arbiter) SplitAt() (at moldcast.Instant) {
 	for _, s := range a.sessions {
 		all := s.router.Takes
@@ -55,7 +57,7 @@ func (a *Arbiter) SplitAt() (at moldcast.Instant) {
 	return at
 }
 
-// lacksLineOf reports whether a line of an earlier take has not reached t.
+// lacksLineOf reports whether a line that has delivered the earlier take has no sender in t yet.
 func lacksLineOf(t, earlier *merge.Take) bool {
 	return slices.ContainsFunc(earlier.Senders(), func(snd *merge.Sender) bool { return len(t.SendersOn(snd.Line)) == 0 })
 }

@@ -12,14 +12,20 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// A session is everything that arrives under one name and unit. In a dated feed
-// the name is zero, and each take has its own. It is the takes.Host of its router.
+// This file opens, loads and closes the sessions of an Arbiter. A session opens with its first packet, and then loads its
+// stored takes from the Sink. Each take (the recording of one run of a sender's numbers) is closed when it is over and
+// silent. The session closes after its last take.
+
+// A session is everything that arrives under one name and unit. Its router assigns the packets to takes, and its filler
+// repairs those takes. It implements takes.Host for the router.
+//
+// A dated feed has no names on the wire. There the name of the session is zero, and each take is named after its day.
 type session struct {
 	arbiter    *Arbiter
 	id         ID
 	active     moldcast.Instant // when its last packet arrived
 	early      takes.Queue      // Packets wait here until the stored takes are loaded.
-	handedOver *handedSession   // is set by Arbiter.Continue
+	handedOver *handedSession   // is set if Arbiter.Continue has opened the session
 	router     *takes.Router
 	filler     *fill.Filler
 }
@@ -71,8 +77,8 @@ func (a *Arbiter) LastPackets(yield func(ID, moldcast.Instant) bool) {
 	}
 }
 
-// Reload closes the takes of a session, so that its next packet loads them again. It does nothing and returns
-// false while packets wait for a decision, because a forced one would reject the first packets after a reset as stray ones.
+// Reload closes the takes of a session, so that its next packet loads them again. While packets wait for a decision, it
+// does nothing and returns false. A forced decision would reject the first packets after a reset as stray ones.
 func (a *Arbiter) Reload(id ID) bool {
 	if a.channel.Feed.Dated() {
 		id.Session = moldcast.Session{}
@@ -145,6 +151,7 @@ func (s *session) load() {
 	}
 }
 
+// resume opens the stored takes, and passes them to the router. The last one is the current take.
 func (s *session) resume(name moldcast.Session, stored []Stored) {
 	var loaded []*merge.Take
 	var senders []netip.Addr
@@ -182,7 +189,8 @@ func (s *session) HasOtherSender(line int, old netip.Addr) bool {
 	})
 }
 
-// reviewWait returns how long the next review can wait. While nothing is open, its rules count in seconds.
+// reviewWait returns how long the next review can wait. A session with one take and nothing to repair has only rules that
+// count in seconds, so it is reviewed rarely.
 func (s *session) reviewWait() time.Duration {
 	all := s.router.Takes
 	hasOneSureTake := len(all) == 1 && (all[0].End == 0 || all[0].Ended)
@@ -192,7 +200,7 @@ func (s *session) reviewWait() time.Duration {
 	return 2 * reviewEvery
 }
 
-// review applies the rules that depend on silence.
+// review applies the rules that depend on silence: it changes the current take, confirms ends, and closes what is over.
 func (s *session) review() {
 	a := s.arbiter
 	s.router.Elect()
@@ -203,7 +211,8 @@ func (s *session) review() {
 		}
 	}
 	// A session without a take remembers its stale senders while they send.
-	if len(s.router.Takes) == 0 && s.filler.FirstWaiting() == nil && !s.isUndecided() && !a.channel.Recent(s.active) {
+	isEmpty := len(s.router.Takes) == 0 && s.filler.FirstWaiting() == nil && !s.isUndecided()
+	if isEmpty && !a.channel.Recent(s.active) {
 		s.close()
 	}
 }
@@ -212,9 +221,10 @@ func (s *session) review() {
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
-	showsWatch := s.arbiter.IsTrading && (t.Ended || s.handedOver != nil)
+	// During trading hours, an open recording shows that the capture was running.
+	showsCoverage := s.arbiter.IsTrading && (t.Ended || s.handedOver != nil)
 	mayFailOver := !t.Ended && len(t.Senders()) > 1 // Only the positions of its lines can rule out a restart then.
-	isKept := (showsWatch || mayFailOver) && s.successor(t) == nil
+	isKept := (showsCoverage || mayFailOver) && s.successor(t) == nil
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
 }
 
@@ -225,7 +235,8 @@ func (s *session) idle(t *merge.Take) bool {
 	return silent && (t.IsDormant() || !t.Gaps.Busy(now))
 }
 
-// over reports whether no more live messages are expected.
+// over reports whether no more live messages are expected for t. Either its end is confirmed, or no sender follows it and
+// it was only a few stray packets or has a successor.
 func (s *session) over(t *merge.Take) bool {
 	return t.Ended || t.Followers() == 0 && (t.Packets < takes.ConfirmPackets || s.successor(t) != nil)
 }

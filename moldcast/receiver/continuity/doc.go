@@ -1,6 +1,10 @@
 // Package continuity tracks the places in a recording where the sender may have restarted, until a proof rules that out.
 // It does no I/O, and has no clock.
 //
+// A restarted sender uses the same numbers for other messages. So a recording with all numbers from 1 to 9000 may still
+// consist of two runs of the sender, which are called takes: 1 to 5000 from before an outage, and the rest from after it.
+// Such a recording must not count as complete, unless something shows that messages 5000 and 5001 are of one take.
+//
 // A boundary lies between two messages, and has the number of the upper one.
 // A discontinuity is a range whose boundaries may divide two takes. It is reported before its messages are
 // stored, so a crash cannot lose it.

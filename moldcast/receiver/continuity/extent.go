@@ -5,12 +5,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// Extent says which messages a take has, and which it lacks. Only the take changes them.
+// Extent says which messages a take (the recording of one run of a sender's numbers) has stored, and which it lacks. Only
+// the take changes it. The rules of this package read it, to find the stored neighbours of a new message.
+//
+//	First        Lowest                   Head        HighWaterMark
+//	  │ missing    │ stored, with holes     │ missing    │ not known to exist
+//
+// Each number from First up to HighWaterMark is either stored or listed in Gaps, unless retention has deleted it.
 type Extent struct {
 	First         moldcast.Seq // where the recording begins
-	floor         moldcast.Seq // nothing below is wanted
+	floor         moldcast.Seq // Nothing below is requested or stored; 0 is no limit.
 	Pruned        moldcast.Seq // The messages below it were deleted, and are not stored again.
-	Lowest, Head  moldcast.Seq // the bounds of the stored messages; Lowest is 0 without any
+	Lowest, Head  moldcast.Seq // the lowest stored message, or 0 without any; one past the highest
 	HighWaterMark moldcast.Seq // one past the highest message that is known to exist
 
 	LowestStamp moldcast.Stamp // of the lowest message, or 0

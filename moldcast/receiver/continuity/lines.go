@@ -8,6 +8,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the rule for live packets. It decides whether the sender may have restarted before a packet, so that the
+// recording would join two takes (two runs of the sender with the same numbers). Such a place becomes a discontinuity. The
+// head is one past the highest stored message.
+
 const (
 	// NewDay is the silence after which a session name is assumed to be reused.
 	NewDay = moldcast.NewDay
@@ -39,12 +43,12 @@ type point struct {
 func (p *Packet) start() point  { return point{p.First, p.Stamp} }
 func (p *Packet) finish() point { return point{p.Next, p.Stamp} }
 
-// A Sender is what the rule for lines knows of one address on one line.
+// A Sender is what Lines knows about one address on one line.
 type Sender struct {
 	size      int                  // the most messages in one packet
 	suspicion moldcast.DoubtReason // if set, its next new message makes a discontinuity with this reason
-	stretch   stretch
-	inTake    moldcast.Stamp // when it last continued the newest message, or repeated a stored one
+	stretch   stretch              // its latest packets
+	inTake    moldcast.Stamp       // when it last continued the newest message, or repeated a stored one
 }
 
 // NewSender returns a Sender whose packets have had up to size messages.
@@ -78,13 +82,14 @@ func (snd *Sender) LowestNear(q moldcast.Seq) moldcast.Seq {
 	return q - min(q, moldcast.Seq(NearPackets*snd.size))
 }
 
-// A stretch is a series of packets of one sender, which had no time to restart in between.
+// A stretch is a series of packets of one sender that follow each other too closely for a restart in between. All of them
+// are of one take, so evidence for one packet holds for the whole stretch.
 type stretch struct {
-	rule       *Lines
-	generation int // of that rule, when the stretch began
-	end        point
+	rule       *Lines       // identifies the take that it belongs to
+	generation int          // Lines.generation when the stretch began
+	end        point        // after its newest packet
 	from       moldcast.Seq // its first message that the take holds, or 0
-	linked     bool         // its messages need no further proof
+	linked     bool         // It is connected to the take, so its messages need no further proof.
 
 	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
 }
@@ -100,18 +105,28 @@ func (s *stretch) include(p *Packet) {
 	s.linked = true
 }
 
-// Lines opens and ends the discontinuities between the packets of the lines of one take. It sees each
-// packet just before it is stored, so a wrong decision about takes cannot hide a discontinuity.
+// Lines opens and ends the discontinuities between the packets of the lines of one take.
+//
+// A restart takes time, and shows in the numbers unless packets are lost. So new messages need no proof if they follow the
+// take closely enough in number and time. Suppose that the head is 100, and a heartbeat is due each second:
+//
+//	100, an hour later    has the next number, and needs no proof
+//	102, 1 s later        skips a few packets within a heartbeat interval, which is ordinary loss
+//	9000, 50 ms later     follows too soon for a restart
+//	9000, a minute later  may be from a restart; 99..9000 becomes a discontinuity
+//
+// Lines sees each packet just before it is stored, after the router has chosen its take. So a wrong decision of the router
+// cannot hide a discontinuity.
 type Lines struct {
 	table   *Table
 	extent  *Extent
-	isEqual func(first moldcast.Seq, m moldcast.Messages) bool // to stored messages
-	quiet   time.Duration
-	offline bool
+	isEqual func(first moldcast.Seq, m moldcast.Messages) bool // compares messages with the stored ones
+	quiet   time.Duration                                      // the longest pause of an idle sender
+	offline bool                                               // The packets are from files.
 
-	edge       point // after the newest packet of the lines that needs no further proof
-	isEdgeLive bool  // A packet has set it, and not the archive.
-	generation int   // see Unlink
+	edge       point // the place after the newest packet that needs no further proof
+	isEdgeLive bool  // A packet has set edge, and not the archive.
+	generation int   // counts the calls of Unlink, which make all earlier stretches invalid
 }
 
 // NewLines returns the rule for a take. isEqual reports whether messages repeat stored ones.
@@ -120,12 +135,15 @@ func NewLines(table *Table, extent *Extent, isEqual func(moldcast.Seq, moldcast.
 	return &Lines{table: table, extent: extent, isEqual: isEqual, quiet: quiet, offline: offline}
 }
 
-// ContinueAt lets the lines continue after a message that has not passed Link. next is the number after it.
+// ContinueAt sets the place from which the lines may continue without a proof. It is for a message that Link has not seen,
+// such as the last one of a loaded take. next is the number after that message.
 func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = point{next, stamp} }
 
-// IdleUntil returns the time of the last stored heartbeat that continues a take, or else that of its highest message.
-// The controls are in the order of their arrival. A heartbeat continues nothing after a silence of NewDay, and neither do those after it.
-// If all messages are pruned, so may be the heartbeats after them. The first remaining one then continues the take.
+// IdleUntil returns until when a stored take is known to have been alive: the time of the last heartbeat that continues
+// it, or else that of its highest message. The controls must be in the order of their arrival.
+//
+// A heartbeat after a silence of NewDay may be from another day's session, so neither it nor the later ones count. If all
+// messages are pruned, the heartbeats after them may be pruned too. The first remaining one then counts anyway.
 func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldcast.Stamp {
 	last := h.HeadTime
 	followsPruned := h.Floor >= h.HighWaterMark
@@ -194,9 +212,9 @@ func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
 	return !linked && !l.followsEdge(snd, p)
 }
 
-// Link adds p to the stretch of snd, and reports the discontinuity that its messages make.
-// equal says that p repeats a stored message, and isProved that a comparison has placed it in this take.
-// The result is set for a heartbeat that skips numbers after a pause.
+// Link is called for each packet just before it is stored. It adds p to the stretch of snd, and opens a discontinuity if
+// the new messages of p need one. equal says that p repeats a stored message, and isProved that an earlier comparison has
+// placed p in this take. The result is true for a heartbeat that skips numbers after a pause.
 func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveRestarted bool) {
 	s := &snd.stretch
 	if !l.inStretch(snd, p) {
@@ -230,14 +248,14 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 	return mayHaveRestarted
 }
 
-// goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
+// goesBackInEmpty reports whether the take has only a hole and no message, and p falls into that hole after a pause.
 func (l *Lines) goesBackInEmpty(p *Packet) bool {
 	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
 	return !l.extent.HasMessages() && !l.offline && p.First < l.extent.HighWaterMark && l.extent.First < l.extent.HighWaterMark && isLate
 }
 
-// NoteReplaced reports that the bounds of an empty take may be from before a restart.
-// No stored message is left that could prove the opposite.
+// NoteReplaced puts the whole range of a take without messages in doubt. Its bounds may be from before a restart, and no
+// stored message can be compared to rule that out.
 func (l *Lines) NoteReplaced() {
 	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.extent.First, Next: l.extent.HighWaterMark})
 }
@@ -331,8 +349,9 @@ func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	l.table.Open(moldcast.Conflict, r)
 }
 
-// ProveByLine ends the discontinuities whose sides the stretch of snd has delivered, and those that p
-// has closed. p is stored already, and isNew says that it had new messages.
+// ProveByLine ends the discontinuities that a line has ruled out, without any request. That is so if the stretch of snd
+// has delivered both sides with the stored bytes, or if p has closed a skip. p is stored already, and isNew says that it
+// had new messages.
 func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 	r, from := p.Range, snd.stretch.from
 	var proved moldcast.Seq // the lower side of the discontinuity that p has just ended; the newest comes first

@@ -11,7 +11,7 @@ const (
 	// FullAnswer is the number of bytes of messages that every server puts into one datagram.
 	FullAnswer = 1200
 
-	remembered = 4096 // answers of one source, and ranges of its requests
+	remembered = 4096 // the most answers, and ranges of requests, that are kept for one source
 
 	longestPause = 2 * time.Second // between two packets of one answer
 
@@ -20,29 +20,37 @@ const (
 	checkPause    = ReorderWindow / ignoredChecks
 )
 
-// Source is what one recording knows of a source of repairs. The zero value knows nothing.
-// Only Accept matters for a verdict. The other methods keep foreign messages out of holes.
+// A Source is what one recording knows about one source of repairs: whether it has recently held the same take (the same
+// run of the sender), and where its answers have ended. The zero value knows nothing.
+//
+// It has two jobs. Accept says which messages an answer proves to be of one take, and only that matters for the verdict.
+// The other methods keep the messages of another take out of our holes. Package fill uses them for an answer that repeats
+// no stored message:
+//
+//	the answer cannot be compared     NoteUncompared, NoteRefused; a stored message is requested as a check
+//	the check returns equal bytes     Accept; the refused range is requested again
+//	that answer follows at once       WasAcceptedWithin is true, so it is stored
 type Source struct {
 	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Accept.
 	IsServer bool
 
 	// Accept clears these.
-	refused  moldcast.Range   // the messages of the newest answer that was not believed
+	refused  moldcast.Range   // the missing messages of the newest answer that was not stored
 	repeatAt moldcast.Instant // when those are requested again, or 0
 
-	acceptedAt moldcast.Instant // when it last sent an answer that was believed, or 0
-	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after a believed one
+	acceptedAt moldcast.Instant // when an answer was last accepted, or 0
+	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after an accepted one
 	refusedAt  moldcast.Instant // of the newest refusal that was counted
-	refusals   int              // since the last believed answer
+	refusals   int              // counts the checks since the last accepted answer
 
 	requests     moldcast.Set // includes the first number of each request
 	sendsSeveral bool         // It has answered one request with several packets.
 
 	ends    map[moldcast.Seq]answerEnd // by the number after each recent answer
-	pending moldcast.Set               // boundaries; see Accept
+	pending moldcast.Set               // the boundaries between answers that only adjoin; see Accept
 }
 
-// An answerEnd describes an accepted answer.
+// An answerEnd describes an accepted answer, so that the packet after it can be recognized.
 type answerEnd struct {
 	at    moldcast.Instant
 	bytes int // of its only message, or 0 if it had several
@@ -53,8 +61,8 @@ func (s *Source) Requested(first moldcast.Seq) {
 	s.requests.AddBounded(moldcast.Only(first), remembered)
 }
 
-// Reject notes that the source has repeated a stored message with other bytes. It
-// reports whether that is new.
+// Reject notes that the source has repeated a stored message with other bytes. It reports whether this is the first such
+// answer since an accepted one.
 func (s *Source) Reject(now moldcast.Instant) bool {
 	isNew := !s.Differs()
 	s.Forget()
@@ -73,7 +81,7 @@ func (s *Source) Forget() {
 // Differs reports whether the newest comparison has found other bytes.
 func (s *Source) Differs() bool { return s.restsUntil != 0 }
 
-// HasJustDiffered reports whether that comparison was less than a second ago.
+// HasJustDiffered reports whether the source has sent other bytes less than a second ago.
 func (s *Source) HasJustDiffered(now moldcast.Instant) bool { return now < s.restsUntil }
 
 // HasPending reports whether a boundary waits for another answer. See Accept.
@@ -84,8 +92,9 @@ func (s *Source) WasAcceptedWithin(now moldcast.Instant, within time.Duration) b
 	return s.acceptedAt != 0 && now.Sub(s.acceptedAt) <= within
 }
 
-// NoteUncompared notes an answer that repeats no stored message, and that a check follows. It reports whether
-// the source holds none of our messages. Until that is known, a repetition becomes due; see PollRepeat.
+// NoteUncompared notes an answer that repeats no stored message, after which the caller requests a stored one as a check.
+// It reports whether the source has ignored so many checks that it holds none of our messages. Until then, PollRepeat asks
+// for the refused request to be repeated.
 func (s *Source) NoteUncompared(now moldcast.Instant) (holdsNone bool) {
 	if s.refusals >= ignoredChecks {
 		return true
@@ -101,10 +110,10 @@ func (s *Source) NoteUncompared(now moldcast.Instant) (holdsNone bool) {
 // NoteRefused remembers the missing messages of a refused answer, until one is accepted.
 func (s *Source) NoteRefused(missing moldcast.Range) { s.refused = missing }
 
-// Refused returns those messages.
+// Refused returns the range of NoteRefused, or an empty one.
 func (s *Source) Refused() moldcast.Range { return s.refused }
 
-// PollRepeat reports once that those messages must be requested again. Until then, it returns when that is.
+// PollRepeat reports once that the refused range must be requested again. Until that is due, next says when it will be.
 func (s *Source) PollRepeat(now moldcast.Instant) (isDue bool, next moldcast.Instant) {
 	if s.repeatAt > now {
 		return false, s.repeatAt
@@ -121,9 +130,12 @@ func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq) bool {
 	return isEnd && now.Sub(before.at) <= longestPause && !s.requests.Contains(first)
 }
 
-// adjoins reports whether a new answer begins at the end of another one, and the two cannot overlap.
-// A moldtape server also ends an answer at a discontinuity. But it never sends several packets for a request,
-// nor a message that lies in a discontinuity with the previous one, if both exceed FullAnswer.
+// adjoins reports whether a new answer begins at the end of an earlier one, and the server could not have sent an answer
+// that overlaps both. That is so if it splits its answers into packets, or if the two messages together exceed FullAnswer.
+//
+// A moldtape server also ends an answer at a discontinuity of its own, and that end must not count. It cannot be mistaken
+// for these cases: such a server never sends several packets for one request. Nor does it send a message that shares a
+// discontinuity with the previous one, if the two exceed FullAnswer.
 func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
 	before, isEnd := s.ends[first]
 	head, _ := msgs.Split(1)

@@ -6,25 +6,31 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file keeps the list of places where a recording may join two takes, which are two runs of a sender with the same
+// numbers. Such a place is a discontinuity. A boundary lies between two messages, and has the number of the upper one.
+
 const (
-	// maxDiscontinuities stays below the doubts that a recording stores. It merges further ones for good.
+	// maxDiscontinuities stays below the number of doubts that a recording stores separately.
+	// Beyond that number, the archive merges them into one that no answer can end.
 	maxDiscontinuities = 80
 
-	maxRanges = 4096 // of a set
+	maxRanges = 4096 // the most ranges in each Set of a Table
 )
 
-// A Discontinuity is an open discontinuity that answers can end.
+// A Discontinuity is an open doubt about a restart, with the evidence that has been collected for ending it. The first and
+// the last message of its Range are its two sides.
 type Discontinuity struct {
 	moldcast.Doubt
 
-	By      any // see Fill.By
-	LowerBy any // the line that has delivered the lower side last
+	By      any // the sender of unrequested packets that has caused it, or nil; see Fill.By
+	LowerBy any // the *Sender on a line that has last delivered the lower side
 
-	// continuedAt is the next new message of the stretch that has delivered the lower side, and lost the upper one; or 0.
+	// continuedAt is where the sender that delivered the lower side went on with new messages after it had lost the upper
+	// side, or 0.
 	continuedAt moldcast.Seq
 
 	Filled   bool // A line has delivered new messages between its two sides.
-	Repaired bool // A source has done so.
+	Repaired bool // A source of repairs has supplied messages between its two sides.
 
 	FailoverAt moldcast.Instant // when two lines have seen another address continue here with exactly the next number, or 0
 	IsOverdue  bool             // The requests for its proof have timed out.
@@ -51,13 +57,23 @@ func Boundaries(r moldcast.Range) moldcast.Range {
 	return moldcast.Range{First: r.First + 1, Next: r.Next}
 }
 
-// Table holds the open discontinuities of one recording. One goroutine owns it.
+// A Table holds the open discontinuities of one recording, and ends them when answers have proved them.
+//
+// One answer comes from one take, so it "shows" each boundary between its messages. A discontinuity ends when all its
+// boundaries are shown, even by different answers:
+//
+//	Open 10..20      the boundaries 11 to 20 are in doubt
+//	answer 10..15    shows 11 to 15
+//	answer 16..20    shows 17 to 20; the source may have changed its take in between, so 16 stays in doubt
+//	answer 15..16    shows 16, and the discontinuity ends
+//
+// Each discontinuity is reported before its messages are stored, so a crash cannot lose it. One goroutine owns a Table.
 type Table struct {
 	report     func(moldcast.Doubt)
-	provable   []Discontinuity // oldest first
-	reach      moldcast.Seq    // No discontinuity reaches this far.
-	unprovable moldcast.Set    // the ranges of the discontinuities that cannot end here
-	shown      moldcast.Set    // boundaries
+	provable   []Discontinuity // the discontinuities that answers can end, oldest first
+	reach      moldcast.Seq    // None of provable has a message at or above this number.
+	unprovable moldcast.Set    // the ranges of the discontinuities that answers cannot end here
+	shown      moldcast.Set    // the boundaries that answers have shown
 
 	conflicts moldcast.Range
 }
@@ -100,7 +116,8 @@ func (t *Table) Conflicts() moldcast.Range { return t.conflicts }
 // Provable returns the discontinuities that answers can end, oldest first. They are valid until the Table changes.
 func (t *Table) Provable() []Discontinuity { return t.provable }
 
-// Reaches reports whether one of those discontinuities may have a message from q on. It is fast.
+// Reaches reports whether a provable discontinuity may have a message at or above q. It is a cheap test for the path of
+// each datagram.
 func (t *Table) Reaches(q moldcast.Seq) bool { return q < t.reach }
 
 // Touches reports whether any open discontinuity has a message of r.
@@ -114,8 +131,8 @@ func (t *Table) Divides(r moldcast.Range) bool {
 	return t.unprovable.Overlaps(r) || slices.ContainsFunc(t.provable, divides)
 }
 
-// Link returns the range from the new messages r to a stored message that is in no doubt.
-// It leads through their stored neighbour, and through each discontinuity that has this one in doubt.
+// Link returns the range that must be proved for the new messages r: from r to a stored message that is in no doubt. That
+// is usually their stored neighbour. If the neighbour is in doubt itself, the range extends through its discontinuities.
 func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
 	link := r.Span(moldcast.Only(neighbour))
 	for _, d := range t.provable {
@@ -135,7 +152,7 @@ func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
 	return link
 }
 
-// A Fill describes new messages of an answer.
+// A Fill describes messages from a source of repairs that are about to be stored in a hole.
 type Fill struct {
 	New  moldcast.Range
 	Hole moldcast.Range // all missing messages around New
@@ -145,8 +162,8 @@ type Fill struct {
 
 	Shown Shown
 
-	// By is nil for the answer to a request. Else it names a sender of unrequested packets.
-	// That one gets discontinuities of its own, so that the owner can end them all when it trusts the sender.
+	// By is nil for the answer to our request, and else identifies the sender of unrequested packets.
+	// Each such sender gets its own discontinuities, so that all of them can be ended once it is trusted.
 	By any
 }
 
@@ -167,8 +184,8 @@ func (s Shown) covers(r moldcast.Range) bool {
 	return s.Includes(r) && !Boundaries(r).Overlaps(Boundaries(s.Declared))
 }
 
-// neighbour returns the stored message that f rests on. Two takes may begin with the same
-// messages, so the lower neighbour is not enough for a part of a hole.
+// neighbour returns the stored message that the new messages must be connected to. That is normally the upper one. Two
+// takes may begin with the same messages, so the lower neighbour is not enough for only a part of a hole.
 func (f Fill) neighbour() moldcast.Seq {
 	lower, upper := f.Hole.First-1, f.Hole.Next
 	closesFromBelow := f.HasLower && f.Shown.Contains(lower) && f.New.Next == upper && !f.Shown.Contains(upper)
@@ -178,8 +195,8 @@ func (f Fill) neighbour() moldcast.Seq {
 	return upper
 }
 
-// Admit precedes the storing of f.New. It opens a discontinuity if they need one, and returns that discontinuity
-// or nil. The result is valid until the Table changes.
+// Admit must be called before f.New is stored. It opens a discontinuity unless the answer connects the new messages to a
+// stored one, and returns that discontinuity or nil. The result is valid until the Table changes.
 func (t *Table) Admit(f Fill) *Discontinuity {
 	t.NoteRepair(f.New)
 	link := t.Link(f.New, f.neighbour())
@@ -195,7 +212,8 @@ func (t *Table) includes(r moldcast.Range, by any) bool {
 	return t.unprovable.Includes(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.By == by && d.Range.Includes(r) })
 }
 
-// openOrWiden opens a discontinuity for a source, which replaces those that it includes. In a full table it includes the nearest one.
+// openOrWiden opens a discontinuity with the reason Source, which replaces the earlier ones that it includes. If the table
+// is full, r is first widened to include the nearest one, so that their number does not grow.
 func (t *Table) openOrWiden(r moldcast.Range, by any) {
 	var nearest moldcast.Range
 	for _, d := range t.provable {
@@ -228,8 +246,8 @@ func (t *Table) NoteOverdue(boundaries moldcast.Range) {
 	}
 }
 
-// Show follows the storing of an answer. All messages of s must now be stored with the bytes
-// of that answer. It ends the discontinuities that have no other boundary.
+// Show notes the boundaries that an answer has shown, and ends each discontinuity that has no other boundary left. All
+// messages of s must already be stored, with the bytes of that answer.
 func (t *Table) Show(s Shown) {
 	if !slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(s.Range) }) {
 		return
@@ -246,7 +264,8 @@ func (t *Table) Show(s Shown) {
 // Unshown returns the boundaries of r that no answer has shown.
 func (t *Table) Unshown(r moldcast.Range) []moldcast.Range { return t.shown.Missing(Boundaries(r)) }
 
-// End ends each discontinuity for which isProved returns true. That function may change the discontinuity's marks.
+// End ends each discontinuity for which isProved returns true, newest first. isProved may also update the evidence in a
+// Discontinuity.
 func (t *Table) End(isProved func(*Discontinuity) bool) {
 	for i := len(t.provable) - 1; i >= 0; i-- {
 		if d := &t.provable[i]; isProved(d) {

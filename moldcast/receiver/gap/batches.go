@@ -7,9 +7,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file has the rules for batch servers. Each request includes a stored neighbour, which
-// shows whether the server holds the same take. So a long gap shrinks from one end, one request
-// after the other. Gaps that lie near each other share a request.
+// This file has the rules for batch servers: the venues' own retransmission services. Such a server sends a limited range
+// at once, and usually counts each request against a quota. So a part (a missing range with one state) first waits for
+// everything that is free, gaps that lie near each other share a request, and a gap gets only a few tries.
+//
+// Each request includes a stored neighbour, which shows whether the server holds the same take (the same run of the
+// sender). A long gap therefore shrinks from one end, one request after the other.
 
 // MaxTries is how often a gap without progress is requested from sources with a quota.
 const MaxTries = 3
@@ -21,9 +24,9 @@ const (
 	freeWait   = 500 * time.Millisecond // for a slower line, or a source without a quota
 )
 
-// retryWait is the least time from a try to the next one. The second try is for a lost
-// packet. If the third is the last, it must outlast a short fault of the server.
-func retryWait(tries int, src *source) time.Duration {
+// retryWait returns the least time from a try to the next one. The second try only makes up for a lost packet, so it
+// follows soon. With a quota, the third try is the last, so it must wait until a short fault of the server is over.
+func (src *source) retryWait(tries int) time.Duration {
 	switch {
 	case tries == 1:
 		return 100 * time.Millisecond
@@ -64,8 +67,8 @@ func (s *Schedule) bestAccess(p *part) Access {
 	return best
 }
 
-// ExpectsAnswer reports whether a request may still bring the first missing message of r soon.
-// It serves the answers to other customers, which only a source with a quota has.
+// ExpectsAnswer reports whether a request of ours may soon deliver the first missing message of r. The owner then ignores
+// a venue's answer to another customer, because our own answer comes with a neighbour to compare.
 func (s *Schedule) ExpectsAnswer(r moldcast.Range) bool {
 	p := s.find(r)
 	if p == nil {
@@ -162,7 +165,8 @@ func (s *Schedule) HoleAround(r moldcast.Range) moldcast.Range {
 	return r.Span(s.Hole(r.First - 1).Range).Span(s.Hole(r.Next).Range)
 }
 
-// requestBatch requests p, which is out of the table, and the parts that fit the same request.
+// requestBatch requests p, together with the waiting parts that fit into the same request. The caller has removed p from
+// the trees.
 func (s *Schedule) requestBatch(now moldcast.Instant, p *part, source int) {
 	src := &s.sources[source]
 	b := batch{requested: s.rangeFor(p, src), parts: p.Range}
@@ -221,10 +225,10 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 	})
 }
 
-// countTry notes that a batch server has received a request for p, and has not sent it.
+// countTry notes that a batch server has received a request for p, and has not delivered p.
 func (p *part) countTry(src *source, outcome Outcome) {
 	p.batchTries++
-	p.nextBatch = p.sent.Add(retryWait(p.batchTries, src))
+	p.nextBatch = p.sent.Add(src.retryWait(p.batchTries))
 	p.fromStart = !p.fromStart
 	// A server may refuse or end a request because of one message. That must not cost the other gaps.
 	p.alone = p.alone || outcome != Failed || p.batchTries > 1

@@ -1,5 +1,8 @@
 // Package gap decides when to request the missing messages of a recording, and from which source.
 // Every method takes the time as an argument, and there is no goroutine, socket or clock.
+// A [Schedule] holds the missing ranges, and its [Owner] sends the requests. [Limits] describes the three kinds of sources.
+//
+// # The life of a gap
 //
 //	settling ──► ready ──► requested ──► resting ──► ready …
 //
@@ -14,6 +17,8 @@
 // first try, and each retry goes to the next one. After an answer, the rest is requested at once.
 // If an answer ends after the lower neighbour, the range is requested again without that.
 //
+// # Request servers
+//
 // A request server answers from the first requested message or not at all. So the tries at each server
 // take turns: the whole range, about its last 17 messages, the whole range, and so on. Later ones request the
 // first message, or the middle of an untried part. After an answer, the requests grow in both directions.
@@ -25,10 +30,14 @@
 // A server is silent 3 s after the fourth unanswered request in a row. It then gets less than two requests a second.
 // A [Pace] limits the rate of all requests, and allows a short burst.
 //
+// # Recovery streams
+//
 // A stream gets the gaps above Config.Threshold or 5 s first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every
 // source reports as lacking is lost at once. Config.Patience extends Config.Timeout until a stream refuses the
 // range. After that it covers only the outages of a stream.
+//
+// # Venues' servers with a quota
 //
 // A source with a quota is asked after 20 ms, so that near gaps share one request. It waits up to 500 ms
 // for other sources and slower lines. A request stays open until Schedule.Finish. It has both neighbours if
@@ -63,8 +72,8 @@ type Config struct {
 	Timeout   time.Duration // a gap without progress for this long is lost
 	Patience  time.Duration // the most that outages of a stream add to Timeout
 	Threshold uint64        // a gap of more messages goes to a stream first
-	Pace      *Pace         // is shared by the schedules of a channel
-	Seed      uint64        // of the jitter
+	Pace      *Pace         // limits the rate of requests; the schedules of a channel share it
+	Seed      uint64        // seeds the random part of the pauses between retries
 
 	// OldestFirst treats gaps from before the start like live ones. A consumer
 	// that delivers in order needs them first.
@@ -73,8 +82,8 @@ type Config struct {
 	// NoLines says that all gaps are known at the start, and that only the sources can fill them.
 	NoLines bool
 
-	// Boundaries says that each number stands for the border to the message before it. So a request
-	// is useless without its lower neighbour.
+	// Boundaries is for a schedule of proofs. Each number then stands for the boundary between that message
+	// and the one before it, so a request is useless without its lower neighbour.
 	Boundaries bool
 
 	// Awaited, if set, is called when the settle time of a range is over. If it reports that
@@ -112,7 +121,7 @@ type Owner interface {
 	// it is asked about an open gap, and delays only the requests that cost quota.
 	OnItsWay(r moldcast.Range) bool
 
-	// Request sends a request. For spare, see Quota.
+	// Request sends a request. A spare one is not urgent, and may use only a part of a quota.
 	Request(source int, r moldcast.Range, spare bool)
 
 	// Lose records that a range is lost. The reason is Unrecoverable or Quota.
@@ -165,7 +174,7 @@ func (s *Schedule) Highest() (g Gap, ok bool) {
 	return Gap{}, false
 }
 
-// Open is the number of messages in open gaps.
+// Open returns the number of messages in gaps that are not lost yet.
 func (s *Schedule) Open() uint64 { return s.open }
 
 // Settling reports whether a range is missing that may only be out of order.

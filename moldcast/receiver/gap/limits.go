@@ -1,14 +1,16 @@
 package gap
 
-// Limits describe a source of repairs. The zero value is a MoldUDP64 request server.
+// Limits describe a source of repairs, so that a Schedule knows what it may request there. There are three kinds: a
+// MoldUDP64 request server, which is the zero value; a recovery stream from a peer; and a batch server, which is a venue's
+// own retransmission service.
 //
 //	kind            Reports  MaxMessages  answer
 //	request server  no       any          one packet, or nothing
 //	stream          yes      0            the whole range, piece by piece
 //	batch server    yes      2 or more    the whole range at once (batches.go)
 type Limits struct {
-	// MaxMessages is the most in one request. With 0, a source that reports has no
-	// limit, and any other has that of MoldUDP64.
+	// MaxMessages is the most messages in one request. If it is 0, a stream has no
+	// limit, and a request server has the limit of MoldUDP64.
 	MaxMessages uint64
 
 	// Window is the number of newest messages that it holds, or 0 if unknown.

@@ -12,9 +12,11 @@ import (
 // unansweredRate is the number of requests per second that may stay unanswered.
 const unansweredRate = 1000
 
-// Pace limits the requests of one channel. Each answer permits one more
-// request, so the rate exceeds 1,000 per second only while servers keep up.
-// It also holds what is known of each server, so all its users must number their sources alike.
+// Pace limits the requests of one channel, so that a large loss does not flood the servers. Three limits apply: that of
+// the channel, that of the process, and 1,000 unanswered requests a second. Each answer permits one more request, so the
+// rate exceeds 1,000 a second only while the servers keep up.
+//
+// A Pace also holds what is known about each request server. So all its users must number their sources alike.
 type Pace struct {
 	unanswered, channel, process *rate.Limiter
 	credit                       int // answers that have not permitted a request yet

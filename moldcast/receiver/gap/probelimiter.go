@@ -8,14 +8,17 @@ import (
 
 const minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
 
-// A ProbeLimiter limits the requests outside a Schedule that go to batch servers.
+// A ProbeLimiter protects the quota of batch servers (the venues' own retransmission services) from requests that no
+// Schedule counts. Those are the probes that check for a restart, and the requests of clients. Both come in rounds. The
+// pause between two rounds begins at 300 ms and doubles. The zero value is ready to use.
 type ProbeLimiter struct {
-	rounds [MaxSources]uint16
-	due    moldcast.Instant
+	rounds [MaxSources]uint16 // so far, for each source
+	due    moldcast.Instant   // the end of the pause
 }
 
-// Choose returns the batch server of the round that begins now, or -1. The servers take turns, because
-// they may share a group of answers.
+// Choose returns the batch server for the round that begins now, and counts that round. It returns -1 if none may be used.
+// A server with a quota gets at most MaxTries rounds. The servers take turns, because they may send their answers to the
+// same multicast group.
 func (r *ProbeLimiter) Choose(now moldcast.Instant, sources []Limits) int {
 	chosen := -1
 	for i, source := range sources {

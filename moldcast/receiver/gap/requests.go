@@ -7,12 +7,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file drives a Schedule. Poll ends the timers that are due, and then serves the queue: it chooses a source for each
+// part (a missing range with one state), and requests it. After a failed try, the part rests and may be reported as lost.
+//
+// A request server answers with one packet or not at all; see search.go. A stream is a TCP connection to a peer, and a
+// batch server is a venue's own service; see batches.go. Those two report the end of each request with Finish.
+
 const (
 	minRetry   = 2 * time.Millisecond
 	maxRetry   = 250 * time.Millisecond
 	maxTimeout = 2 * time.Second
-	quickTries = 4 // after this many tries, random loss is an unlikely cause
-	longGap    = 5 * time.Second
+	quickTries = 4               // After this many tries, random loss is an unlikely cause.
+	longGap    = 5 * time.Second // A gap that spans more time goes to a stream first.
 
 	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
@@ -21,18 +27,18 @@ const (
 	// A request that waits for its answer is compared with the timeout this often.
 	reviewEvery = 10 * time.Millisecond
 
-	paceWait = time.Millisecond
-	busyWait = 20 * time.Millisecond
-	roomWait = 20 * time.Millisecond
+	paceWait = time.Millisecond      // after the rate limit or the outstanding requests have stopped the queue
+	busyWait = 20 * time.Millisecond // after a busy batch server has stopped the queue
+	roomWait = 20 * time.Millisecond // while the owner has no room for a range
 )
 
 // source is what a Schedule knows of a source of repairs.
 type source struct {
 	hasAnswered bool
 	Limits
-	outstanding int // parts
-	batches     []*batch
-	server      *server // of the Pace; only a request server uses it
+	outstanding int      // the parts that wait for its answers
+	batches     []*batch // the outstanding requests of a batch server
+	server      *server  // is shared through the Pace; only a request server uses it
 }
 
 func (s *Schedule) streaming(p *part) bool {
@@ -87,6 +93,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	}
 	source, full := s.choose(now, p)
 	batchServer, busy := s.chooseBatch(now, p)
+	// The batch servers and the other sources take turns, so that neither kind blocks the other.
 	othersTurn := source >= 0 && p.batch != nil && !p.continues
 	if batchServer >= 0 && !othersTurn {
 		source, full = batchServer, false
@@ -168,7 +175,8 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 	return chosen, serverFull || chosen < 0 && streamFull && s.servers == 0
 }
 
-// isLong reports whether p has many messages, or lasts so long that their times matter. Only a stream has those.
+// isLong reports whether p should go to a stream first. That is so if it has many messages, or spans so much time that
+// their original times matter. Only a stream delivers those times.
 func (s *Schedule) isLong(p *part) bool {
 	isOutage := p.before != 0 && time.Duration(p.after-p.before) > longGap
 	return isOutage || p.Len() > s.cfg.Threshold
@@ -215,8 +223,8 @@ func (s *Schedule) request(p *part, source int) {
 	s.owner.Request(source, r, p.isSpare())
 }
 
-// rest sets the time of the next try, and checks the deadline. The pause begins as firstWait,
-// and doublings says how many times it is doubled.
+// rest makes p wait for its next try, and reports it as lost if its time is over. The pause is firstWait, doubled so many
+// times, and shortened at random.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
 	if p.deadline == 0 {
@@ -232,7 +240,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
 	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused
-	// The tries keep a process that was suspended from giving up at once.
+	// Three tries are needed besides the timeout. Otherwise a process that was suspended would give up at once.
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
 		s.becomeLost(p)
 	}
@@ -250,8 +258,8 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	}
 }
 
-// endOfPatience returns the deadline of p, extended for outages of the streams. A peer that
-// returns needs a new deadline, because it must first repair what it has missed.
+// endOfPatience returns the deadline of p, extended by up to Config.Patience while no stream could say whether it has p. A
+// peer that returns from an outage gets a new Timeout, because it must first repair what it has missed itself.
 func (s *Schedule) endOfPatience(p *part) moldcast.Instant {
 	latest := p.deadline.Add(s.cfg.Patience)
 	if !p.refused {

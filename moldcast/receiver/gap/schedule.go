@@ -12,36 +12,41 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// maxParts bounds a table to about 80 MB. Beyond it the lowest range is lost
-// and no longer requested. It stays a hole of the recording.
+// This file has the data structure of a Schedule, and the methods that add and remove missing ranges. requests.go decides
+// what is requested.
+
+// maxParts bounds a Schedule to about 80 MB. Beyond it, the lowest range is reported as lost and is no longer requested.
+// It stays a hole of the recording.
 const maxParts = 1 << 18
 
+// A state says what a part is waiting for.
 type state uint8
 
 const (
-	settling state = iota
-	ready
-	requested
-	resting
+	settling  state = iota // for another line or a reordered packet; it is no gap yet
+	ready                  // for its turn in the queue of requests
+	requested              // for an answer
+	resting                // for the time of its next try
 )
 
-// An wholeGap is what the parts of one gap share.
+// A wholeGap is a missing range as it was first noticed. Its parts share it, so that it counts as one gap however the
+// answers split it.
 type wholeGap struct {
 	first   moldcast.Seq
 	opened  moldcast.Instant
-	missing uint64 // messages
-	old     bool   // it is from before the start
-	spare   bool   // see Quota
-	isGap   bool   // it has settled
+	missing uint64 // the messages that all its parts still lack
+	old     bool   // It is from before the start of the capture.
+	spare   bool   // Its requests may use only a part of a quota.
+	isGap   bool   // It has settled, and is counted in GapsOpened.
 
-	wasCountedLost bool // an earlier process has recorded it as lost
+	wasCountedLost bool // An earlier process has recorded it as lost.
 
-	settle time.Duration
+	settle time.Duration  // the length of one round of settling
 	skew   moldcast.Stamp // see moldcast.Hole
 }
 
-// A part is a missing range with one state. Its range, state and order change
-// only between remove and insert.
+// A part is a piece of a gap whose messages are all in the same state. It is a key in the trees of the Schedule, so its
+// range, state and rank may change only between remove and insert.
 type part struct {
 	moldcast.Range
 	gap           *wholeGap
@@ -50,10 +55,10 @@ type part struct {
 	state    state
 	due      moldcast.Instant // when the state ends
 	deadline moldcast.Instant // when Config.Timeout ends; 0 before the first request
-	lost     bool
-	rounds   int // of settling, after the first
+	lost     bool             // It was reported as lost, but is still requested now and then.
+	rounds   int              // of settling, after the first
 
-	tries    int // since the last progress
+	tries    int // counts the tries since the last progress
 	requests int // the tries that have sent a request
 	source   int // of the last request
 	sent     moldcast.Instant
@@ -61,15 +66,15 @@ type part struct {
 	lacking  uint64           // a bit for each source that does not hold it
 	refused  bool             // a stream has reported that it does not hold it
 
-	continues bool // it follows directly on an answer
+	continues bool // It is the rest after an answer, so the same source gets the next request.
 	search
 
 	// These are for batch servers.
 	batch      *batch // of the last request, or nil
-	batchTries int    // tries since the last progress
+	batchTries int    // counts the tries at batch servers since the last progress
 	nextBatch  moldcast.Instant
 	fromStart  bool // the next request includes the lower neighbour
-	alone      bool // it shares no request
+	alone      bool // Its request must not include other gaps.
 }
 
 // The queue puts ranges that are likely to be answered before those that are not.
@@ -95,6 +100,8 @@ func (p *part) rank() int {
 	return rankLive
 }
 
+// requestedEarlier is the order of the queue. Within a rank, live gaps go oldest first. Gaps from before the start go
+// newest first, because senders forget old messages first. Retries go by their time.
 func requestedEarlier(a, b *part) bool {
 	order := cmp.Compare(a.rank(), b.rank())
 	switch {
@@ -114,34 +121,45 @@ func (p *part) timeAt(q moldcast.Seq) moldcast.Stamp {
 	return moldcast.Hole{Range: p.Range, Before: p.before, After: p.after}.TimeAt(q)
 }
 
-// Schedule holds the missing ranges of one recording. One goroutine owns it.
+// A Schedule holds the missing ranges of one recording, and decides when to request each of them from which source.
+//
+// Requests and answers get lost too, an answer may cover only a part of a gap, and a source may be dead or lack the range.
+// So each missing message belongs to exactly one part, which has its own state and timer until Fill or Forget removes it:
+//
+//	Add(11..19)            one part settles, because another line may still deliver it
+//	Poll, 1 ms later       it is requested with its stored neighbours, as 10..20
+//	Answered, Fill(11..14) the answer was short, so the part shrinks to 15..19 and is ready again
+//	Poll                   it is requested; without an answer it rests, and is retried with growing pauses
+//	10 s without progress  Owner.Lose reports it; it is still requested every few seconds
+//
+// One goroutine owns a Schedule.
 type Schedule struct {
 	cfg      Config
 	owner    Owner
 	counters *Counters
 	random   *rand.Rand
 
-	parts  *btree.BTreeG[*part] // all, by sequence
-	queue  *btree.BTreeG[*part] // the ready ones
-	timers *btree.BTreeG[*part] // the others
+	parts  *btree.BTreeG[*part] // all parts, by sequence number
+	queue  *btree.BTreeG[*part] // the ready parts, in the order of their requests
+	timers *btree.BTreeG[*part] // all other parts, by the end of their state
 	key    part                 // for searches without allocation
 
-	open, settling uint64       // messages
+	open, settling uint64       // the messages in gaps that are not lost, and in settling parts
 	settledBelow   moldcast.Seq // no part below is settling
-	overtaken      moldcast.Seq // messages below are counted in OutOfOrder
+	overtaken      moldcast.Seq // The messages below this are already counted in OutOfOrder.
 	repairTimes    measure.Histogram
 
 	sources        []source
 	preferredBatch int              // the batch server that last completed a request
 	servers        int              // the number of request servers
-	hasQuota       bool             // some source has one
-	hasNonBatch    bool             // some source is no batch server
-	head           moldcast.Seq     // of the last Poll
+	hasQuota       bool             // Some source has a quota.
+	hasNonBatch    bool             // Some source is a request server or a stream.
+	head           moldcast.Seq     // one past the highest known message, as of the last Poll
 	preferred      int              // the source that answered last
-	perAnswer      uint64           // messages in a full answer
+	perAnswer      uint64           // an estimate of the messages in a full answer
 	nextRequest    moldcast.Instant // when the queue can move again
 	nextLost       moldcast.Instant // when a lost range may be requested again
-	lateFillsUntil moldcast.Instant // see Busy
+	lateFillsUntil moldcast.Instant // a second after a lost message has last arrived; more may follow until then
 }
 
 // New returns a Schedule in which nothing is missing.
@@ -248,7 +266,7 @@ func (s *Schedule) split(q moldcast.Seq) {
 // Add notes that the live stream has skipped a range that overlaps no other. It
 // becomes a gap after the time settle, or earlier through Settle.
 func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
-	// Without this, a full disk would open a gap for every packet.
+	// A range that adjoins a part extends that part. Otherwise a full disk would open a gap for every packet.
 	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batchTries == 0 {
 		s.remove(p)
 		p.Next, p.after = h.Range.Next, h.After
@@ -265,7 +283,7 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 	s.insert(p)
 }
 
-// AddOld notes a gap from before the start. It must not overlap another one.
+// AddOld notes a gap from before the start, such as a stored hole. It does not settle, and must not overlap another one.
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
@@ -354,7 +372,8 @@ type Arrival struct {
 	Head   moldcast.Seq   // one past the highest message of the recording
 }
 
-// Fill removes the messages that have arrived.
+// Fill removes the messages that were stored. What remains of a part gets a new deadline. If it was waiting for this
+// answer, its rest is requested at once.
 func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 	if p := s.below(a.First); p != nil && p.Next == a.First {
 		p.after = a.Time

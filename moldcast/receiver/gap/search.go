@@ -9,16 +9,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file has the rules for request servers. Such a server answers from the first requested
-// message or not at all, and never says why.
+// This file has the rules for MoldUDP64 request servers. Such a server answers from the first requested message or not at
+// all, and never says why. The request may be lost, it may be too long, or the server's ring buffer may have forgotten the
+// beginning of the range while it still holds the end.
+//
+// So the retries for a part (a missing range with one state) search for something that the server answers. They aim in
+// turn at the whole range, its end, a short beginning, and single messages inside. After an answer, Schedule.Fill lets the
+// requests grow from there in both directions.
 
-// A search is the state of a part at the request servers.
+// A search holds what the requests for one part have tried so far.
 type search struct {
 	aim          aim
 	last         moldcast.Range // the last request, also to a stream
 	previousLen  uint64         // the length of the request before it
-	earlierFirst moldcast.Seq   // where the newest request began that did not begin like last
-	answered     bool           // the Fill that follows is the answer that the part waits for
+	earlierFirst moldcast.Seq   // the first number of the newest request that began elsewhere than last
+	answered     bool           // Answered has seen the awaited answer, and its Fill follows.
 
 	// These are 0 after progress.
 	misses       int           // requests without an answer
@@ -75,7 +80,8 @@ func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 	return r
 }
 
-// prepare precedes each request for p to a request server.
+// prepare is called before each request for p to a request server. It may split p, and may send a probe to a silent
+// server.
 func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 	server := s.sources[source].server
 	timeout := server.timeout()
@@ -135,8 +141,9 @@ func (p *part) failsLike(o *part) bool {
 	return alike && min(p.tries, o.tries) > quickTries
 }
 
-// Answered notes an answer that the owner believes. r is its whole range, including the
-// stored messages. Call it before Fill. The answer to a request of another Schedule is harmless.
+// Answered notes an answer that the owner has accepted, and updates what is known about its server. r is the whole range
+// of the answer, including the stored messages. Call it before Fill. The answer to a request of another Schedule is
+// harmless.
 func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
 	src := &s.sources[source]
 	src.hasAnswered = true
@@ -175,7 +182,8 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	})
 }
 
-// noteLastTryAnswered notes that the last request for p was answered.
+// noteLastTryAnswered draws conclusions from the answer to the last request for p. A first try measures the round trip. If
+// a retry was shorter than the failed request before it, the server may ignore long requests.
 func (s *Schedule) noteLastTryAnswered(now moldcast.Instant, p *part) {
 	server := s.sources[p.source].server
 	s.cfg.Pace.answered()

@@ -11,31 +11,39 @@ const (
 	firstTimeout = 60 * time.Millisecond
 
 	firstLimit   = 1024 // messages in a request; one answer rarely holds more
-	longestPause = 32   // timeouts without growth, after the limit was lowered
+	longestPause = 32   // After the limit was lowered, it does not grow for at most so many timeouts.
 
 	// A silent server gets less than two requests a second.
 	silenceAfter = 3 * time.Second
-	probeEvery   = 1500 * time.Millisecond // two requests
-	freshEvery   = 2 * time.Second         // one request for a new gap
-	freshBurst   = 4
+	probeEvery   = 1500 * time.Millisecond // A probe consists of two requests.
+	freshEvery   = 2 * time.Second         // A live gap may get one request this often.
+	freshBurst   = 4                       // So many of those may be sent at once.
 )
 
-// A server is what the answers of a request server have shown.
+// A server holds what has been learned about one MoldUDP64 request server. The protocol has no errors and publishes no
+// limits, so three things are estimated from its answers:
+//
+//   - The round trip, which sets the timeout of a request, as in TCP.
+//   - The longest request that it answers. That limit grows with the answers, and shrinks when only a shorter request
+//     works.
+//   - Whether it is silent, and probably dead. It then gets few requests: a probe every 1.5 s, and some for new gaps.
+//
+// All schedules of a channel share it through their Pace.
 type server struct {
 	roundTrip, variation time.Duration // smoothed as in RFC 6298; roundTrip is 0 before a measurement
-	leastTimeout         time.Duration // until the next measurement
+	leastTimeout         time.Duration // a lower bound of the timeout, until the next measurement
 
 	longest   uint64           // the most messages in one answer
 	limit     uint64           // the most messages in the next request
 	growsAt   moldcast.Instant // when limit may grow again
-	lowerings int
+	lowerings int              // counts the calls of lowerLimit
 
 	answeredAt moldcast.Instant // of its newest answer, or 0
-	silentAt   moldcast.Instant // unless it answers before; Never while few requests are unanswered
+	silentAt   moldcast.Instant // when it counts as silent, unless it answers before; Never while few requests are unanswered
 	unanswered int              // requests since its last answer
-	probes     int              // likewise
-	nextProbe  moldcast.Instant
-	nextFresh  moldcast.Instant
+	probes     int              // probes since its last answer
+	nextProbe  moldcast.Instant // while it is silent, when the next probe is allowed
+	nextFresh  moldcast.Instant // while it is silent, when the next request for a live gap is allowed
 }
 
 func newServer() server {
@@ -66,8 +74,8 @@ func (v *server) isUsual(sample time.Duration) bool {
 	return (v.roundTrip - sample).Abs() <= 4*v.variation
 }
 
-// admits reports whether the server may receive a request for p now. While it is silent, the gaps
-// of the live stream have requests of their own, and each gap from before the start gets its first one.
+// admits reports whether the server may receive a request for p now. A silent server gets only probes, a small budget of
+// requests for live gaps, and the first try of each gap from before the start.
 func (v *server) admits(now moldcast.Instant, p *part) bool {
 	switch {
 	case now < v.silentAt || now >= v.nextProbe:

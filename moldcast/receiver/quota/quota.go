@@ -65,7 +65,8 @@ func (l Limits) rules() [ruleCount]rule {
 	}
 }
 
-// A window counts the events of the last period, and of up to one more slot.
+// A window is a sliding count of events. It divides its period into 20 slots, and keeps one more. So it may count an event
+// slightly too long, but never forgets one too early.
 type window struct {
 	Newest int64                      // the number of the newest slot since 1970
 	Counts [slotsPerPeriod + 1]uint32 // the newest first
@@ -141,7 +142,7 @@ func (a *Account) Cancel(e Event) {
 	}
 }
 
-// Pause allows nothing for some time, because the venue has counted more than a has.
+// Pause allows nothing for the time d. It is for a venue that reports a spent quota although this account has some left.
 func (a *Account) Pause(now moldcast.Stamp, d time.Duration) {
 	a.state.PausedFrom = now
 	a.state.PausedUpTo = max(a.state.PausedUpTo, now+moldcast.Stamp(d))

@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
+// This file classifies the failures of a venue's server, and spaces out the tries after them. A venue counts logins and
+// refused requests, and may lock an account, so a failing server must not be retried at once.
+
 const (
 	minBackoff = 100 * time.Millisecond
 
@@ -23,7 +26,7 @@ const (
 type refusal struct {
 	text  string
 	about subject
-	pause time.Duration // if it is about the rate
+	pause time.Duration // how long to send nothing, if it is about the rate
 }
 
 func (r *refusal) Error() string { return r.text }
@@ -39,17 +42,20 @@ const (
 	aboutLogon // CME does not say whether the login is wrong, or the server only busy.
 )
 
-// A backoff is the last failure of a link or a source. Any goroutine may use it.
+// A backoff holds the last failure of a link (a connection) or of a source (a channel), and the pause that follows it. A
+// passing failure begins a pause that ends by itself. A final one, such as a refused login, lasts until resume. Any
+// goroutine may use a backoff.
 type backoff struct {
 	mu       sync.Mutex
 	err      error
 	final    bool
 	failures int
-	longest  time.Duration // of the last failure
+	longest  time.Duration // the limit of the pause that the last failure had
 	retryAt  time.Time
 }
 
-// fail begins a pause, which doubles with each failure of the same cost.
+// fail notes a passing failure and begins a pause. The pause doubles with each failure in a row that has the same limit
+// longest. A failure during a pause is ignored.
 func (t *backoff) fail(err error, longest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,7 +77,7 @@ func (t *backoff) prolong(d time.Duration) {
 	t.retryAt = t.retryAt.Add(d)
 }
 
-// stop begins a pause that only resume ends.
+// stop notes a final failure, whose pause only resume ends.
 func (t *backoff) stop(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,7 +108,7 @@ func (t *backoff) isPaused() bool {
 	return t.final || time.Now().Before(t.retryAt)
 }
 
-// lastError returns the failure, or nil.
+// lastError returns the failure to show in the status, or nil.
 func (t *backoff) lastError() (final bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -9,9 +9,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file is the client of Cboe's Gap Request Proxy. It logs in over TCP, and keeps the connection alive with
+// heartbeats. The proxy only accepts or refuses a request there. The messages arrive on a multicast group, which the
+// source reads.
+
 // cboeHeartbeat is well below the 5 s that Cboe demands.
 const cboeHeartbeat = 2 * time.Second
 
+// cboePauses says how long to send nothing after the proxy has reported a spent quota.
 var cboePauses = map[recovery.CboeStatus]time.Duration{
 	recovery.CboeSecondQuota: time.Second,
 	recovery.CboeMinuteQuota: time.Minute,

@@ -17,6 +17,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file is the client of CME's TCP replay. Unlike the other venues, CME sends the packets on the TCP connection
+// itself, and then logs out. So each request needs its own connection and Logon.
+
 // cmeTimeout is the time for the Logon, and for each further packet of an answer.
 const cmeTimeout = 5 * time.Second
 
@@ -28,7 +31,8 @@ func readCME(c *connection) (recovery.CMEServerMessage, error) {
 	return recovery.ParseCMEServer(frame)
 }
 
-// cmeRefusal hides the password, because a server may quote the Logon.
+// cmeRefusal turns a Logout into an error. It drops a reason that contains the password, because a server may quote the
+// Logon.
 func cmeRefusal(c *connection, logout recovery.CMEServerMessage, about subject) error {
 	reason := cmp.Or(logout.Reason, "Logout")
 	if strings.Contains(reason, c.login.Password) {
@@ -53,7 +57,8 @@ func logInCME(ctx context.Context, c *connection) error {
 	}
 }
 
-// requestCME also receives the answer. A connection serves only one request.
+// requestCME sends one request, reads its answer into req.exchange, and closes the connection. A partial answer is no
+// error.
 func requestCME(ctx context.Context, s *source, req *query) error {
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		defer c.close()
@@ -78,7 +83,8 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 	})
 }
 
-// readCMEAnswer returns the requested packets that come in rising order, and why no more have come.
+// readCMEAnswer returns the requested packets that arrive in rising order. The error says why the answer has ended, and is
+// never nil.
 func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error) {
 	// A heartbeat may belong to the connection, whose numbers are not those of the feed. So it counts
 	// only if it has the next number, and no other packet follows with that number.

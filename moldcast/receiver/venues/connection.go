@@ -16,12 +16,14 @@ import (
 
 const (
 	responseTimeout = 3 * time.Second
-	maxResponses    = 16 // that nobody waits for
+	maxResponses    = 16 // the most responses that may queue up unread
 )
 
 var errSilent = fmt.Errorf("it does not respond within %v", responseTimeout)
 
-// A connection is a TCP connection to a server.
+// A connection is a TCP connection to a venue's server, without the rules of any one protocol. The venue's logIn function
+// sets how frames are split. If the connection serves several requests, it also starts listen, so that heartbeats are read
+// between the requests. The first error of any goroutine ends the connection, and is what all later reads report.
 type connection struct {
 	socket net.Conn
 	login  recovery.Login
@@ -95,8 +97,8 @@ func (c *connection) queue(response recovery.Message) {
 	}
 }
 
-// await returns the next response of the type T that matches. Others belong to requests
-// of a source that has stopped.
+// await returns the next response of the type T that matches. It skips the others, which belong to requests of a source
+// that has stopped.
 func await[T recovery.Message](ctx context.Context, c *connection, matches func(T) bool) (none T, err error) {
 	timeout := time.After(responseTimeout)
 	for {

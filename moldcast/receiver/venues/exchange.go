@@ -13,6 +13,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// A venue's answer arrives as separate datagrams, usually on a multicast group that also carries the answers to other
+// customers. Nothing in a datagram names the request. This file picks out the packets that belong to each open request by
+// their numbers, and hands them on as one sorted answer. The arbiter needs that, because only a whole answer connects the
+// missing messages to the stored neighbour that it compares.
+
 // reorderWait is how long the rest of an answer may take after its last message.
 const reorderWait = 50 * time.Millisecond
 
@@ -20,11 +25,11 @@ const reorderWait = 50 * time.Millisecond
 // only those from the address that answers first. So another sender on the group adds nothing to it.
 type exchange struct {
 	request  fill.Request
-	laps     []lap
-	progress chan struct{}
+	laps     []lap         // the request in the numbers of the wire
+	progress chan struct{} // wakes await
 
 	mu         sync.Mutex
-	missing    moldcast.Set
+	missing    moldcast.Set // the requested messages that are still awaited
 	answers    []fill.Answer
 	answeredAt time.Time // of the first packet
 	isMixed    bool      // A message has come in two versions, so another channel uses the group.
@@ -36,7 +41,7 @@ func newExchange(req fill.Request, rollsOver bool) *exchange {
 	return e
 }
 
-// A lap is a part of a request with the numbers that it has on the wire.
+// A lap is a part of a request in which the venue's 32-bit numbers do not roll over.
 type lap struct {
 	wire   moldcast.Range
 	offset moldcast.Seq // is added to get the numbers of the recording
@@ -177,7 +182,7 @@ func (e *exchange) result() (answers []fill.Answer, answeredAt time.Time) {
 	return e.answers, e.answeredAt
 }
 
-// pending holds the exchanges of a source, at most one for each of its workers.
+// pending holds the open exchanges of a source, at most one for each of its workers.
 type pending struct {
 	mu        sync.Mutex
 	exchanges []*exchange

@@ -17,19 +17,22 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/quota"
 )
 
-// syncEvery is the most requests that a power failure can take out of the counts. A sync for
-// each would delay repairs while the disk is busy. A killed process loses none.
+// syncEvery is the most requests that a power failure can remove from the counts. A sync for each request would delay
+// repairs while the disk is busy. A killed process loses no count.
 const syncEvery = 16
 
-// A gate is the quota of one login. Each request and login passes it before it is sent.
-// The counts are in a file, which several processes may share.
+// A gate enforces the venue's quota for one login. Each request and each login is counted here before it is sent, so a
+// crash can only count too much.
+//
+// A venue's limits last up to a day, and hold for all users of the login. So the counts are in a file, which survives a
+// restart and which several processes may share under a lock. If the file cannot be written, nothing is sent.
 type gate struct {
 	path string
 
-	writing  sync.Mutex
+	writing  sync.Mutex // serializes the updates of the file, and guards unsynced
 	unsynced int
 
-	mu      sync.Mutex    // is never held during I/O
+	mu      sync.Mutex    // guards account; it is never held during I/O, because the receiver reads the account
 	account quota.Account // as in the file at the last update
 }
 
@@ -42,7 +45,8 @@ func (g *gate) current() quota.Account {
 	return g.account
 }
 
-// access forecasts the result of pass. It uses no copy, so that the account notices a clock that goes back.
+// access forecasts the result of pass, without I/O. It works on the account itself and not on a copy, so that the account
+// notices a clock that goes back.
 func (g *gate) access(e quota.Event, spare bool) gap.Access {
 	g.mu.Lock()
 	defer g.mu.Unlock()

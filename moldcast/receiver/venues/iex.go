@@ -12,12 +12,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file is the client of IEX's gap fill. It uses UDP, and has no login and no quota. The answer returns to the socket
+// that has sent the request.
+
 var errNoIEXHeader = errors.New("the recording has no packet that names its protocol and session, so only another archive can repair it")
 
-// requestIEX does not wait, because the protocol has no response. It receives until ctx is done.
+// requestIEX sends a request and returns at once, because the protocol has no response. The answer is collected until ctx
+// is done. The request must name the feed's protocol, which is read from a stored packet.
 //
-// Each request has its own socket. A moldtape server ends an answer at a possible restart,
-// and the answer to another request must not seem to continue it.
+// Each request has its own socket. A moldtape server ends an answer at a possible restart, and the answer to another
+// request must not seem to continue it.
 func requestIEX(ctx context.Context, s *source, req *query) error {
 	protocol, hasProtocol := learn(s, req, func(p moldcast.Piece) (uint16, bool) {
 		id, _ := feed.IEXProtocolID(moldcast.Feed{Name: recovery.IEX}, p.Header)

@@ -14,14 +14,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// dayPause follows the response that the day's quota is spent. The hour of its renewal is unknown.
+// dayPause is the wait after a venue has reported that the day's quota is spent. The hour of its renewal is unknown, so
+// the link tries again hourly.
 const dayPause = time.Hour
 
-// errUnsent means that a request was not sent. A trouble or the quota has the reason.
+// errUnsent means that a request was not sent. The reason is in a backoff, or the quota is spent.
 var errUnsent = errors.New("the request was not sent")
 
-// A link sends the requests of one login to one server. All channels and units share it.
-// It connects only when it has a request, because a venue may count logins.
+// A link sends the requests of one login to one venue's server over TCP. A venue may allow only one connection for a
+// login, so all channels and units share the link.
+//
+// A venue also counts logins and refusals, and may lock the account. So the link connects only when it has a request, has
+// one request in flight at a time, and pauses after each failure. Each login and request must first pass the gate, which
+// counts the quota.
 type link struct {
 	settings  string // is equal for a link that can take the place of this one
 	addr      mcast.Remote
@@ -30,14 +35,14 @@ type link struct {
 	dial      func(context.Context, mcast.Remote) (net.Conn, error)
 	logIn     func(context.Context, *connection) error
 
-	sources atomic.Int32 // that are open
+	sources atomic.Int32 // counts the open sources that use the link
 	backoff backoff
 
-	turn         chan struct{}              // Only its holder may change the following fields.
+	turn         chan struct{}              // is a lock that a context can stop waiting for; it guards the following fields
 	connection   atomic.Pointer[connection] // or nil
 	login        recovery.Login             // the last one that was read
-	rateRefusals int                        // in a row
-	spareLogons  int                        // that may still be refused; a login that has worked gets some
+	rateRefusals int                        // counts the refusals in a row that were about the rate
+	spareLogons  int                        // how many refused CME Logons are still blamed on a busy server; a success refills it
 }
 
 func (l *link) isConnected() bool {
@@ -92,8 +97,8 @@ func (l *link) pass(e quota.Event, spare bool) bool {
 	return err == nil
 }
 
-// connect reports whether it has logged in. If that is only a trial, a server that is
-// not running yet is no failure.
+// connect dials and logs in, and reports whether that has worked. isLoginOnly says that no request is waiting, as in the
+// check of the password at the start. A server that is not running yet is then no failure.
 func (l *link) connect(ctx context.Context, spare, isLoginOnly bool) bool {
 	l.disconnect()
 	login, err := l.readLogin()
@@ -131,7 +136,8 @@ func (l *link) disconnect() {
 	}
 }
 
-// noteResult draws the consequences of the result of a request or login.
+// noteResult updates the backoff after a request or a login. A broken connection is closed, and the pause is longer if the
+// venue limits the logins.
 func (l *link) noteResult(ctx context.Context, err error) {
 	refused, isRefusal := errors.AsType[*refusal](err)
 	switch {
@@ -151,6 +157,7 @@ func (l *link) noteResult(ctx context.Context, err error) {
 	}
 }
 
+// noteRefusal counts a refusal against the quota. A refused login stops the link, and a refused rate pauses the account.
 func (l *link) noteRefusal(r *refusal) {
 	if r.about == aboutLogon && l.spareLogons > 0 {
 		l.spareLogons--

@@ -9,6 +9,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file is the client of NYSE's request server. A request goes over TCP, where the server accepts or refuses it. The
+// messages arrive on a multicast group, which the source reads. A request must name the product and the channel. They come
+// from the configuration, or else from the sequence reset with which the recording begins.
+
 var errNoNYSEChannel = errors.New("the recording lacks the reset that names its product and channel; add ,product=N,channel=N to the address")
 
 // nyseSubjects has the statuses that are not about the range.
@@ -23,7 +27,8 @@ func nyseHeader(c *connection) recovery.NYSEHeader {
 	return recovery.NYSEHeader{Seq: c.sent.Add(1), Sent: now()}
 }
 
-// logInNYSE sends nothing, because each request has the source ID.
+// logInNYSE starts to read responses and to answer heartbeats. It sends no login, because each request carries the source
+// ID.
 func logInNYSE(_ context.Context, c *connection) error {
 	c.frames.Split(recovery.SplitNYSE)
 	c.listen(recovery.ParseNYSE, func(m recovery.Message) bool {

@@ -20,33 +20,38 @@ import (
 )
 
 const (
-	workers   = 16   // requests for gaps that are answered at one time
+	workers   = 16   // the most requests for gaps that are open at one time
 	maxQueued = 2048 // It has room for the outstanding requests of 255 units.
 	maxChecks = 256
 	readBatch = 16
 
-	// maxUnanswered is so many requests in a row that a loss is an unlikely cause.
+	// After maxUnanswered requests in a row without an answer, packet loss is an unlikely cause, and the source pauses.
 	maxUnanswered = 2 * gap.MaxTries
 
-	// A repair ends with the tries of all ranges that the server lacks. This is less than half of NYSE's rejects.
+	// maxInRepair replaces maxUnanswered in a repair, once the server has answered. A repair ends with a series of vain tries
+	// for all ranges that the server lacks, which is no fault. The value is less than half of the rejects that NYSE allows.
 	maxInRepair = 12 * gap.MaxTries
 )
 
-// A source is an open Server.
+// A source fetches the gaps of one channel from a venue's server. It implements receiver.VenueSource.
+//
+// Request only queues a request, so the receiver never waits. A worker sends it in the venue's protocol, collects the
+// packets of the answer in an exchange, and delivers them together. Other goroutines read the multicast groups on which
+// the answers arrive. Each request is sent once, because package gap decides about retries.
 type source struct {
 	*Server
-	shared  bool
-	groups  []mcast.Socket
+	shared  bool           // The answers to other customers are delivered too.
+	groups  []mcast.Socket // the multicast groups of the answers
 	running sync.WaitGroup
 	closing sync.Once
 
-	gaps, checks chan fill.Request
+	gaps, checks chan fill.Request // queue the requests for missing messages, and those for comparisons
 	pending      pending
-	backoff      backoff // of this channel alone
+	backoff      backoff // for failures of this channel alone; the link has its own
 	learned      atomic.Pointer[learnedField]
 
 	requests, refused, malformed atomic.Uint64
-	unanswered                   atomic.Int64
+	unanswered                   atomic.Int64 // counts the requests in a row without an answer
 	lastRefusal                  atomic.Pointer[refusal]
 }
 
@@ -209,7 +214,7 @@ func outcomeOf(err error) gap.Outcome {
 	return gap.Failed
 }
 
-// countUnanswered reports whether too many requests in a row have had no answer.
+// countUnanswered counts a request without an answer, and reports whether there were too many in a row.
 func (s *source) countUnanswered() bool {
 	n := s.unanswered.Add(1)
 	if isRepair := !s.shared; isRepair && s.hasAnswered.Load() {
@@ -278,13 +283,14 @@ func (s *source) parse(d *mcast.Datagram, p *fill.Answer) bool {
 	return p.Kind == moldcast.Data && !isOfGroup
 }
 
-// A learnedField is a field of the requests that a stored packet has shown.
+// A learnedField is a value that a request must contain and that was read from a stored packet, such as NYSE's channel.
 type learnedField struct {
 	from  fill.Sampler
 	value any
 }
 
-// learn reads a field from the recording of req. If that lacks it, the value of an earlier one counts.
+// learn reads such a value from the recording of req, and caches it. If this recording does not show it, the value from an
+// earlier recording is used.
 func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
 	var last learnedField
 	if learned := s.learned.Load(); learned != nil {
@@ -303,7 +309,8 @@ func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (v
 	return value, ok
 }
 
-// spentText names the limit of the day that is spent. Those of shorter periods come first in the list.
+// spentText describes a spent quota for the status. The limits are sorted by their period, so the last spent one is a
+// daily limit.
 func spentText(limits []quota.Left) string {
 	spent := "its quota for the day"
 	for _, l := range limits {

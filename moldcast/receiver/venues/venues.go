@@ -5,6 +5,10 @@
 //	   ▲                                                                          │
 //	   └───────────── groups of answers, or the request's socket ◄────────────────┘
 //
+// A source fetches the gaps of one channel. A link is the TCP connection, which all channels with the same login and address share.
+// A gate counts the requests of a login against the venue's quota, also across restarts. The venue first sends a response,
+// which accepts or refuses the request. The answer with the messages usually follows on a multicast group.
+//
 // Package gap decides what to request. Nothing here repeats a request. A link waits for each
 // response before it sends the next request, so a wrong setting costs one refusal.
 package venues
@@ -51,11 +55,11 @@ type query struct {
 // A protocol is what differs between the venues.
 type protocol struct {
 	framing     feed.Framing
-	outstanding int           // requests of one take
+	outstanding int           // the most open requests of one take
 	quiet       time.Duration // An answer is over after this time without a packet.
 	ownLimits   quota.Limits  // if the venue publishes none
 
-	hasFreeLogins bool // They count against no quota.
+	hasFreeLogins bool // Logins count against no quota.
 	marksAnswers  bool // Only packets that are marked as resent are answers. NYSE's group also has a reset.
 
 	// request sends a query, and waits for its response.
@@ -101,7 +105,8 @@ func (p *Pool) Next() Pool {
 	return next
 }
 
-// Server is a receiver.Venue.
+// Server is one venue's server as configured for one channel. It implements receiver.Venue, and outlives the sources that
+// are opened from it.
 type Server struct {
 	cfg       Config
 	protocol  protocol
@@ -110,9 +115,9 @@ type Server struct {
 	now       func() time.Time
 	link      *link // nil for a protocol on UDP
 
-	answerWait atomic.Int64 // replaces protocol.quiet if it is longer
+	answerWait atomic.Int64 // a time.Duration that replaces protocol.quiet if it is longer; see adaptAnswerWait
 
-	hasAnswered atomic.Bool // A repair opens one source after the other.
+	hasAnswered atomic.Bool // It is kept here, because a repair opens one source after the other.
 }
 
 // Server returns the server of cfg, and opens nothing. The feed must be one of recovery.Published,

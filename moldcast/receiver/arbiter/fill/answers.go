@@ -11,14 +11,24 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
+// This file decides whether the answer to a request is stored. The danger is a source that holds another take (another run
+// of the sender) with the same numbers. So a request for the gap 11 to 19 includes the stored neighbours 10 and 20:
+//
+//	the answer has 10 or 20 with equal bytes   it is of our take, and is stored
+//	it has one of them with other bytes        it is of another take, and is discarded
+//	it has neither                             it is stored only if its source is trusted
+//
+// A source is trusted for a short time after an equal answer. Messages that rest on trust alone get a discontinuity, a
+// doubt that lasts until further answers connect them to a stored message.
+
 // Answer holds messages from a source of repairs.
 type Answer struct {
 	merge.Packet
 	Source    int            // the index in gap.Config.Sources
-	Unchecked moldcast.Range // the discontinuities that a recovery stream has declared
+	Unchecked moldcast.Range // the range in which a recovery stream has declared discontinuities of its own
 	Time      moldcast.Stamp // when the source has received the messages, or 0
 
-	repairer *repairer // if the source has chosen its recording for that take
+	repairer *repairer // is set if the answer is known to be meant for this repairer's take
 }
 
 // AsRepair returns the messages of p as repaired ones, with the time of the source.
@@ -51,7 +61,7 @@ func (p *Answer) follows(before *Answer) bool {
 	return p.First == before.Range().Next && p.Unit == before.Unit && p.Sender == before.Sender
 }
 
-// IsShared reports whether p is from a venue's server, and belongs to no request of ours.
+// IsShared reports whether p is a venue's answer to another customer. Some venues send all answers to one multicast group.
 func (p *Answer) IsShared(ch *merge.Channel) bool {
 	return p.repairer == nil && ch.Gap.Sources[p.Source].IsBatch()
 }
@@ -60,7 +70,8 @@ func rangeOf(answer []Answer) moldcast.Range {
 	return answer[0].Range().Span(answer[len(answer)-1].Range())
 }
 
-// Deliver stores the missing messages of one answer.
+// Deliver stores the missing messages of one answer. The answer may not say which take it is for, so it is offered to each
+// take, newest first, and also to the router's probes.
 func (f *Filler) Deliver(answer []Answer) Receipt {
 	ch, first := f.channel, &answer[0]
 	for i := range answer {
@@ -132,8 +143,8 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 	return Continue
 }
 
-// checkSource requests the newest message after an answer was not believed. If that message is equal,
-// the refused range is requested again. A batch server is spared, because its requests cost quota.
+// checkSource requests the newest stored message from a source whose answer was refused for lack of trust. If that message
+// is equal, the refused range is requested again. A batch server gets no check, because its requests cost quota.
 func (rp *repairer) checkSource(source int, refused moldcast.Range) {
 	t := rp.take
 	ch := rp.channel
@@ -144,7 +155,7 @@ func (rp *repairer) checkSource(source int, refused moldcast.Range) {
 	}
 }
 
-// repeatRefused requests again what a source has sent before it was believed.
+// repeatRefused requests again what a source has sent before it was trusted.
 func (rp *repairer) repeatRefused(source int) {
 	t := rp.take
 	switch refused := t.Sources[source].Refused(); {
@@ -156,11 +167,11 @@ func (rp *repairer) repeatRefused(source int) {
 	}
 }
 
-// trusts reports whether p may be stored behind a discontinuity, although it repeats no stored message.
+// trusts reports whether p may be stored although it repeats no stored message.
 func (rp *repairer) trusts(p *Answer) bool {
 	t := rp.take
 	ch, source := rp.channel, &t.Sources[p.Source]
-	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.ActiveAt())
+	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.ActiveAt()) // The lines are live, or the session has ended.
 	switch {
 	case source.Continues(ch.Now, p.First):
 		return true
@@ -175,13 +186,13 @@ func (rp *repairer) trusts(p *Answer) bool {
 	case !t.HasMessages():
 		return true
 	}
-	// If the source has restarted, the lines show that while it ignores the checks.
+	// A source that ignores the checks holds none of our messages. If a restart were the reason, live lines would have shown it by then.
 	holdsNone := source.NoteUncompared(ch.Now)
 	return holdsNone && wouldSeeRestart
 }
 
-// trustLasts returns how long a source is believed after an equal answer. That is long
-// enough for one more request, so that the source has hardly time to restart.
+// trustLasts returns how long a source is trusted after an equal answer. That is just long enough for one more request, so
+// that the source has hardly time to restart.
 func (rp *repairer) trustLasts(source int) time.Duration {
 	switch limits := rp.channel.Gap.Sources[source]; {
 	case limits.IsBatch():
@@ -192,7 +203,8 @@ func (rp *repairer) trustLasts(source int) time.Duration {
 	return rp.channel.Gap.Pace.Retry(source, 1)
 }
 
-// storeAnswer stores the missing messages of an answer. An answer reveals no others.
+// storeAnswer stores the messages of an answer that are known to be missing. Unlike a packet of a line, an answer never
+// raises the high-water mark.
 func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	t := rp.take
 	ch, first := rp.channel, &answer[0]
@@ -231,7 +243,8 @@ func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	rp.show(shown, first)
 }
 
-// show passes a stored answer to the discontinuities.
+// show uses a stored answer as a proof: the messages of one answer are of one take, so no restart lies between them. That
+// holds only if none of them is still missing.
 func (rp *repairer) show(shown continuity.Shown, first *Answer) {
 	t := rp.take
 	shown.Range = shown.Intersect(t.Stored())
@@ -263,14 +276,15 @@ func (rp *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcas
 	}
 }
 
-// admit precedes the storing of the new messages r, which no line has delivered. by is nil for an answer to us.
+// admit is called before the messages r are stored, which no line has delivered. It opens a discontinuity unless shown
+// connects them to a stored message. by is their resender, or nil for the answer to our own request.
 func (rp *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 	t := rp.take
 	if !t.HasMessages() {
 		if rp.channel.Overdue(t.ActiveAt()) {
 			t.Continuity.NoteReplaced()
 		}
-		t.Continuity.Unlink() // Their first message is then compared with the source.
+		t.Continuity.Unlink() // The first message of each line then needs a proof against these messages.
 		return
 	}
 	hole := moldcast.Range{First: t.Head, Next: max(t.HighWaterMark, r.Next)}

@@ -1,5 +1,10 @@
 // Package fill requests what the takes of one session lack, and stores the answers.
 //
+// A take is the recording of one run of a sender's numbers. After a restart, a source of repairs may hold another take
+// with the same numbers, and its answer would put wrong messages into a hole. So each answer is compared with stored
+// messages. Where that is impossible, the take gets a discontinuity: a place of possible restart, which a later answer
+// can rule out. That answer is called a proof.
+//
 // # Requests
 //
 // Each take has two schedules of package gap. One requests missing messages, with their stored
@@ -16,12 +21,12 @@
 //	the answer                        its missing messages
 //	repeats a message with its bytes  are stored
 //	repeats one with other bytes      are not stored; the first such answer counts as a conflict
-//	repeats none                      are stored if its source is believed
+//	repeats none                      are stored if its source is trusted
 //
-// After an equal answer, a server is believed for two round trips, and a stream for 500 ms. After a different one, it is not.
-// If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that ignores
-// five checks in 100 ms holds none of our messages. It is believed if the lines are live and no other take is open.
-// A take without messages believes a source only if no other take is open.
+// After an equal answer, a server is trusted for two round trips, and a stream for 500 ms. After a different one, it is not.
+// If it is not trusted, the newest stored message is requested as a check. A MoldUDP64 source that ignores
+// five checks in 100 ms holds none of our messages. It is trusted if the lines are live and no other take is open.
+// A take without messages trusts a source only if no other take is open.
 // After a different answer, a source gets no request for a second, unless it is the only one.
 // A venue's answer to another customer is stored only if no answer to us is expected.
 // A venue's answer that repeats no stored message proves nothing.

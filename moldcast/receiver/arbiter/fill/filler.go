@@ -13,37 +13,44 @@ import (
 // CloseAfter is the silence after which a take is no longer repaired, and may be closed.
 const CloseAfter = time.Minute
 
-// Filler fetches what the takes of one session lack.
+// A Filler does the gap fill for one session. It creates the session's takes (each the recording of one run of a sender's
+// numbers), and gives each take a repairer.
+//
+// An answer names only the session and its numbers, and two takes may have the same numbers. The Filler therefore stores
+// an answer only where it is known to fit, or else records a doubt. The arbiter calls Poll to collect the requests that
+// are due, and Deliver with each answer. Retransmissions that we have not requested wait in the Filler until their take is
+// known.
 type Filler struct {
 	channel   *merge.Channel
 	router    *takes.Router
 	repairers []*repairer // one for each open take
-	requests  []Request   // until the next Poll
+	requests  []Request   // collects the requests of all repairers until the next Poll
 
-	answers  []merge.Packet // of a file; see QueueAnswer
-	resent   takes.Queue
-	resentAt moldcast.Instant // since when that queue has not moved, or 0
+	answers  []merge.Packet   // answers in an imported file, which wait for their take
+	resent   takes.Queue      // retransmissions on a line, which wait for their take
+	resentAt moldcast.Instant // since when resent has not moved, or 0
 }
 
-// A repairer fetches what one take lacks.
+// A repairer fetches what one take lacks: its missing messages, and the proofs for its discontinuities (the places where
+// the sender may have restarted).
 type repairer struct {
 	channel  *merge.Channel
 	router   *takes.Router
 	take     *merge.Take
 	unit     uint32
-	requests *[]Request
+	requests *[]Request // points to Filler.requests
 	isClosed bool
 
-	proofs     *gap.Schedule    // It misses the boundaries of discontinuities, and not messages.
+	proofs     *gap.Schedule    // schedules the proofs; its numbers stand for boundaries between messages
 	wanted     moldcast.Range   // includes what clients have requested below the take
-	forClients gap.ProbeLimiter // see requestBelow
+	forClients gap.ProbeLimiter // limits what such requests cost at a venue's server
 
 	// respondedAt is when a server has last answered or refused a request of ours, or any source has sent other bytes.
 	respondedAt moldcast.Instant
 
-	resenders  map[resenderID]*resender
-	fileServer resender       // of the answers in files
-	uncompared moldcast.Range // includes all that those have supplied without evidence
+	resenders  map[resenderID]*resender // the senders of retransmissions on the lines
+	fileServer resender                 // stands for the request servers in imported files
+	uncompared moldcast.Range           // includes all messages that resenders have supplied without a proof
 }
 
 // NewFiller returns a Filler for the takes of a router.
@@ -51,7 +58,7 @@ func NewFiller(ch *merge.Channel, router *takes.Router) *Filler {
 	return &Filler{channel: ch, router: router}
 }
 
-// NewTake returns an empty take whose gaps s repairs.
+// NewTake returns an empty take whose gaps f repairs.
 func (f *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.TakeWriter) *merge.Take {
 	rp := &repairer{channel: f.channel, router: f.router, unit: unit, requests: &f.requests, resenders: map[resenderID]*resender{}}
 	rp.take = merge.NewTake(f.channel, name, rec, rp)
@@ -106,7 +113,8 @@ func (rp *repairer) isBusy() bool {
 	return rp.take.Gaps.Busy(rp.channel.Now) || rp.proofs.Busy(rp.channel.Now)
 }
 
-// FirstWaiting returns the oldest answer of a file that waits for its take, or else such a resent packet, or nil.
+// FirstWaiting returns a packet that waits for its take, or nil: the oldest answer of a file, or else the oldest
+// retransmission.
 func (f *Filler) FirstWaiting() *merge.Packet {
 	switch {
 	case len(f.answers) > 0:

@@ -11,6 +11,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
+// This file builds the requests for one take (the recording of one run of a sender's numbers). Package gap decides when
+// they are due, and calls the repairer as its gap.Owner. There are three kinds:
+//
+//   - A repair requests missing messages.
+//   - A proof requests stored messages on both sides of a discontinuity, a place where the sender may have restarted. An
+//     equal answer rules that out.
+//   - A check belongs to no schedule. It requests a message to see which take a source holds, or passes on the request
+//     of a client.
+//
+// Nothing is sent here. The requests are queued until Filler.Poll returns them.
+
 // maxClientPause keeps a client from spending the quota on messages that nobody has.
 const maxClientPause = 10 * time.Minute
 
@@ -21,12 +32,12 @@ type Request struct {
 	Source  int        // the index in gap.Config.Sources
 	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // It belongs to no schedule, and is repeated if needed.
-	Spare   bool       // see gap.Quota
+	Spare   bool       // It is not urgent, and may use only a part of a venue's quota.
 
 	// A venue's feed needs these to describe the take to a peer.
 	Unit     uint32
 	From, To moldcast.Stamp // The take was received at least between these times.
-	Stored   Sampler        // or nil
+	Stored   Sampler        // shows a stored packet of the take; may be nil
 
 	repairer *repairer
 	schedule *gap.Schedule // nil for a check
@@ -38,7 +49,7 @@ type Sampler interface {
 	Sample() (moldcast.Piece, error)
 }
 
-// Answer returns an answer without messages.
+// Answer returns an empty answer to r, which the source fills with messages.
 func (r *Request) Answer() Answer {
 	p := Answer{Source: r.Source}
 	p.Session = r.Session
@@ -87,7 +98,8 @@ func (rp *repairer) Request(source int, missing moldcast.Range, spare bool) {
 
 func (rp *repairer) DiscontinuityEnded(r moldcast.Range) { rp.proofs.Forget(continuity.Boundaries(r)) }
 
-// A prover is the gap.Owner of the schedule of proofs.
+// A prover is the gap.Owner of the schedule of proofs. It differs from the repairer in three methods, because a proof that
+// fails loses no message.
 type prover struct{ *repairer }
 
 func (prover) Room(moldcast.Seq) bool { return true } // A proof stores no message.
@@ -156,8 +168,8 @@ func (rp *repairer) pollRefused() moldcast.Instant {
 	return next
 }
 
-// scheduleProofs requests what no answer has shown of a discontinuity. While the discontinuity has a hole,
-// the repair of that may still be the proof.
+// scheduleProofs schedules requests for the parts of each discontinuity that no answer has covered. It skips a
+// discontinuity that still has a hole, because the repair of that hole may be the proof.
 func (rp *repairer) scheduleProofs() {
 	t := rp.take
 	for _, open := range t.Discontinuities.Provable() {
@@ -176,8 +188,9 @@ func (rp *repairer) scheduleProofs() {
 	}
 }
 
-// checkServers requests the first message after a failover. The server of another take may ignore the proof,
-// which begins below that message. It must not count as dead then; see merge.Take.SettleFailovers.
+// checkServers requests q, the first message after a failover, from each request server. A server that holds another take
+// may ignore the proof, which begins below q. It would then seem dead, and merge.Take.SettleFailovers would end the doubt
+// wrongly.
 func (rp *repairer) checkServers(q moldcast.Seq) {
 	for source, limits := range rp.channel.Gap.Sources {
 		if !limits.IsStream() && !limits.IsBatch() {
@@ -211,8 +224,8 @@ func (rp *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
 	return !limits.IsStream() && inWindow && isFree && ch.Gap.Pace.Allow(ch.Now)
 }
 
-// requestBelow passes on the request of a client. Those messages have no stored
-// neighbour, so a check precedes them.
+// requestBelow passes on a client's request for messages below the take. They have no stored neighbour to compare, so a
+// check of the newest message goes first, and makes the source trusted.
 func (rp *repairer) requestBelow(source int, r moldcast.Range) {
 	t := rp.take
 	limits := rp.channel.Gap.Sources[source]

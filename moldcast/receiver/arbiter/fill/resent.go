@@ -12,10 +12,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file has the rules for retransmissions on a line or in a file, which we have not requested.
+// This file handles retransmissions that we have not requested: packets on a line that the venue has marked as resent, and
+// the answers of request servers in an imported file. They can fill our gaps for free.
+//
+// But they were cut for somebody else's gap, so they rarely include a stored message that would show their take (the run
+// of the sender that they belong to). Trust is therefore given to their sender, called a resender. Until it has repeated a
+// message that a line has delivered, what it supplies gets a discontinuity, which is a doubt about a restart. Its first
+// equal message ends those doubts. A different message stops its use.
 
 const (
-	maxResentBytes = 4 << 20 // that wait in one session
+	maxResentBytes = 4 << 20 // the most that waits in one session
 	maxResenders   = 64      // of one take
 )
 
@@ -31,8 +37,8 @@ type resenderID struct {
 	addr netip.Addr
 }
 
-// QueueResent copies a packet that the venue has marked as resent. Only the next packet of a line shows
-// that the venue has not restarted, and it may also reveal the gap that p fills.
+// QueueResent queues a copy of a packet that the venue has marked as resent. It waits for the next packet of a line. Only
+// that packet shows that the venue has not restarted, and it may also reveal the gap that p fills.
 func (f *Filler) QueueResent(p *merge.Packet) {
 	f.resent.Push(f.channel, p)
 	if f.resentAt == 0 {
@@ -98,7 +104,8 @@ func (rp *repairer) isNearRestart(at moldcast.Stamp) bool {
 	})
 }
 
-// acceptResent judges p. It returns false while the disk is being read, unless final is set.
+// acceptResent stores, ignores or refuses p. It returns false if p must keep waiting because the disk is being read, which
+// final forbids.
 func (rp *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	t := rp.take
 	ch, by := rp.channel, rp.resenderOf(p)
@@ -143,13 +150,14 @@ func (rp *repairer) proveResender(by *resender, p *merge.Packet) {
 	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.By == by && rp.isProvedFor(by, open.Range) })
 }
 
-// isProvedFor reports whether a resender has repeated a message of the take that r lies in.
+// isProvedFor reports whether a resender has repeated a stored message, and no possible restart lies between that message
+// and r.
 func (rp *repairer) isProvedFor(by *resender, r moldcast.Range) bool {
 	return by.equal != 0 && !rp.take.Discontinuities.Divides(r.Span(moldcast.Only(by.equal)))
 }
 
-// admitResent precedes the storing of new messages that we have not requested. Such answers lack
-// the neighbours of our gap. So their sender must repeat a stored message at any other time.
+// admitResent is called before the new messages r of a resender are stored. It opens a discontinuity unless the resender
+// is proved.
 func (rp *repairer) admitResent(by *resender, r moldcast.Range) {
 	by.filled = by.filled.Span(r)
 	if rp.isProvedFor(by, r) {
@@ -160,8 +168,8 @@ func (rp *repairer) admitResent(by *resender, r moldcast.Range) {
 	rp.admit(r, continuity.Shown{}, by)
 }
 
-// cutAtKnown removes the messages that no line has announced. Those of another channel
-// would take the place of the ones that the lines are about to deliver.
+// cutAtKnown removes the messages of p that no line has announced yet. If p were from another channel, they would take the
+// place of the messages that the lines are about to deliver.
 func (rp *repairer) cutAtKnown(p *merge.Packet) {
 	announced := p.Range().Intersect(moldcast.Range{Next: rp.take.HighWaterMark}).Len()
 	rp.channel.Counters.UnusedResent += p.Range().Len() - announced
@@ -203,7 +211,8 @@ func (rp *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
 	rp.fillGaps(p.AsRepair(), gap.Live, func(missing moldcast.Range) { rp.admitResent(by, missing) })
 }
 
-// beginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.
+// beginsFarAbove reports whether the take begins so far above p, after a late join, that storing p would open a large
+// hole.
 func (rp *repairer) beginsFarAbove(p *merge.Packet) bool {
 	return p.Range().Next+merge.MaxBack < rp.take.First
 }
@@ -238,7 +247,8 @@ func (f *Filler) StoreAnswers(force bool) {
 	}
 }
 
-// storeAnswerOfFile stores the messages in gaps like any repair. The others are duplicates, or extend the take.
+// storeAnswerOfFile stores the messages that fall into gaps like any repair. The others are duplicates, or extend the
+// take.
 func storeAnswerOfFile(t *merge.Take, rest *moldcast.Piece) {
 	if rest.First < t.First {
 		rest.Time = cmp.Or(t.History.From, rest.Time)
@@ -247,7 +257,7 @@ func storeAnswerOfFile(t *merge.Take, rest *moldcast.Piece) {
 		missing := t.Gaps.Missing(rest.Range())
 		if missing.First == rest.First {
 			part := rest.Cut(int(missing.Len()))
-			part.Time = 0 // It was only that of the answer.
+			part.Time = 0 // It was the time of the answer, and not that of the original messages.
 			t.StoreRepair(part, gap.Live)
 		} else {
 			next := cmp.Or(missing.First, rest.Range().Next)
@@ -256,8 +266,8 @@ func storeAnswerOfFile(t *merge.Take, rest *moldcast.Piece) {
 	}
 }
 
-// noteAnswerOfFile precedes the storing of a retransmission in a file. One that arrives
-// as promptly as a packet of a line needs no proof.
+// noteAnswerOfFile is called before an answer in a file is stored, and opens a discontinuity if it needs one. An answer
+// that arrives as promptly as a packet of a line needs no proof.
 func (rp *repairer) noteAnswerOfFile(p *merge.Packet) {
 	t := rp.take
 	if t.Compare(p) == merge.Same {

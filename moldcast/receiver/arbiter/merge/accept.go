@@ -9,8 +9,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// Accept stores the new messages of a packet that belongs to t. It returns false if the
-// packet has no number, or contradicts t.
+// This file stores messages in a Take, and keeps its list of missing ranges up to date. Accept runs for each datagram of a
+// line, so it must not allocate or wait. StoreRepair does the same for the answer to a request.
+//
+// The head is one past the highest stored message, and the high-water mark one past the highest known message. A
+// discontinuity is a place where the sender may have restarted. It is always recorded before the messages behind it, so
+// that a crash cannot leave those messages without their doubt.
+
+// Accept stores the new messages of a packet that the router has assigned to t. It returns false if the packet does not
+// continue the take, because it has no number or contradicts stored messages.
 func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	if p.First == 0 {
 		t.AcceptUnnumbered(snd, p)
@@ -33,7 +40,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.Packets++
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
-	t.noteTime(ch, p)
+	t.noteTime(p)
 	beginsAtFailover := p.First == t.failover.head
 	if beginsAtFailover {
 		t.noteFailover(snd)
@@ -70,8 +77,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	return true
 }
 
-// noteTime adds p to the times of t.
-func (t *arrivalTimes) noteTime(ch *Channel, p *Packet) {
+// noteTime notes the arrival of p, and whether a silence has preceded it.
+func (t *Take) noteTime(p *Packet) {
+	ch := t.channel
 	if t.FirstStamp == 0 {
 		t.FirstStamp = p.Stamp
 	}
@@ -101,7 +109,8 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 	return stored
 }
 
-// checkContinuity opens the discontinuity that p needs, if any. equal says that p repeats a stored message.
+// checkContinuity opens a discontinuity if the sender may have restarted before p. equal says that p repeats a stored
+// message.
 func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet, equal bool) {
 	if t.channel.Feed.Counts == feed.CountsArrivals {
 		return // The numbers are our own.
@@ -112,7 +121,8 @@ func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet
 	}
 }
 
-// advance notes that p continues the stream of snd.
+// advance moves the position of snd up to p. It withdraws a claim (an announcement by a heartbeat or an End of Session)
+// that p contradicts, and forgets a claim once the announced messages have arrived.
 func (t *Take) advance(snd *Sender, p *Packet) {
 	ch, next := t.channel, p.Range().Next
 	if snd.Line < len(t.lineWaits) {
@@ -136,8 +146,8 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	}
 }
 
-// RecordConflict counts a packet that contradicts stored messages. It may also hold new
-// messages of a standby, which are stored.
+// RecordConflict handles a packet that has other bytes for stored messages. The stored bytes stay, and the place becomes a
+// discontinuity. The packet may come from a standby that has taken over, so its messages above the head are still stored.
 func (t *Take) RecordConflict(snd *Sender, p *Packet) {
 	t.channel.File = p.File
 	snd.conflicts++
@@ -154,7 +164,8 @@ func (t *Take) RecordConflict(snd *Sender, p *Packet) {
 	}
 }
 
-// AcceptUnnumbered stores a packet without a sequence number as a control packet.
+// AcceptUnnumbered stores a packet without a sequence number as a control packet. It is placed at the number that its own
+// line has reached, which keeps it in order with the messages of that line.
 func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	t.channel.File = p.File
 	t.channel.Counters.Packets++
@@ -174,7 +185,8 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	t.Writer.AddControl(m)
 }
 
-// SkipTo notes that the messages below q exist. stamp is the time of q, or 0.
+// SkipTo raises the high-water mark to q, and lists the numbers in between as missing. stamp is the time of message q, or
+// 0.
 func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	if q > t.HighWaterMark {
 		hole := moldcast.Hole{Range: moldcast.Range{First: t.HighWaterMark, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
@@ -183,8 +195,9 @@ func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.HighWaterMark = max(t.HighWaterMark, q)
 }
 
-// Store appends a piece, updates what is missing, and returns the number of new
-// messages. It may change p.
+// Store appends the messages of p, updates what is missing, and returns the number of new messages. source is the index of
+// a source of repairs, or gap.Live. Messages that the writer refuses stay missing, so they are requested later. Store may
+// change p.
 func (t *Take) Store(p *moldcast.Piece, source int) int {
 	c := t.channel.Counters
 	if p.First < t.Floor() {
@@ -221,7 +234,8 @@ func (t *Take) keepRefused(p *moldcast.Piece) {
 	}
 }
 
-// StoreRefused stores that packet once there is room. It must precede the requests, because they include it.
+// StoreRefused stores the packet that keepRefused has kept, once the disk has room. Call it before any request is sent,
+// because a request includes the stored neighbours of its gap.
 func (t *Take) StoreRefused() {
 	if t.refused.Msgs.Len() == 0 || !t.Writer.Room(t.refused.First) {
 		return
@@ -234,7 +248,8 @@ func (t *Take) StoreRefused() {
 	}
 }
 
-// StoreRepair is Store for a piece of which all messages are missing. It gives them their times; see moldcast.Hole.Place.
+// StoreRepair stores messages from a source of repairs, all of which must be missing. Their arrival says nothing about
+// when they were sent, so moldcast.Hole.Place gives them times that fit between their stored neighbours.
 func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	hole := t.Gaps.Hole(p.First)
 	p.Skew = hole.Skew
@@ -288,8 +303,8 @@ func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, so
 	}
 }
 
-// ExtendDown lets the take begin at first if that is lower. The messages from
-// missing up to its old beginning become a gap.
+// ExtendDown moves the beginning of the take down to first, if that is lower. The messages from missing up to the old
+// beginning are listed as missing.
 func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	if first < t.First {
 		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.First}, Before: stamp, After: t.LowestStamp})
@@ -298,6 +313,7 @@ func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	}
 }
 
+// count adds a stored piece to the counters of the channel. stored is the number of its messages that were new.
 func (t *Take) count(p *moldcast.Piece, stored int) {
 	c := t.channel.Counters
 	c.Messages += uint64(stored)

@@ -10,13 +10,15 @@ import (
 )
 
 const (
-	MaxBack   = 1000 // A step back by up to this many messages is not a restart.
-	MaxRepeat = 100  // That is the limit in a short session, or after a pause.
+	MaxBack   = 1000 // A step back by up to this many messages is a repetition, and not a restart.
+	MaxRepeat = 100  // It replaces MaxBack in a short session, or after a pause.
 )
 
 const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
 
-// Channel holds what all sessions of an arbiter share. See arbiter.Config for the settings.
+// Channel is the context that all sessions and takes of one arbiter share: the settings, the time of the call in progress,
+// the counters, and the memory for waiting packets. Its methods define what "silent", "goes back" and "jumps" mean, so
+// that all rules agree on them. arbiter.Config documents the settings.
 type Channel struct {
 	From      moldcast.Seq
 	Lines     int
@@ -36,11 +38,12 @@ type Channel struct {
 	SawEnd   bool // An End of Session is confirmed.
 }
 
-// Limits holds the bounds that only a capture needs. A file is finite, and its parts come in any order.
+// Limits protects a live capture against stray packets and unbounded memory. An import has no limits, because a file is
+// finite and the parts of a session may come in any order.
 type Limits struct {
-	Sessions, Takes, Senders int
-	Jump                     moldcast.Seq // messages above the head that need no confirmation
-	Late                     uint64       // messages of a probation that may be only late, and no restart
+	Sessions, Takes, Senders int          // the most that are open at one time
+	Jump                     moldcast.Seq // A packet may skip this many messages without a confirmation by further packets.
+	Late                     uint64       // A series of up to this many messages below the take may be late packets, and no restart.
 }
 
 // Silence is the time after which a sender counts as silent.
@@ -52,7 +55,7 @@ func (c *Channel) Recent(at moldcast.Instant) bool { return at != 0 && c.Now.Sub
 // Overdue reports whether a sender would have sent a heartbeat since at.
 func (c *Channel) Overdue(at moldcast.Instant) bool { return c.Now.Sub(at) >= c.Heartbeat*5/4 }
 
-// Paused reports whether p has arrived after a silence that began at a time.
+// Paused reports whether more than Silence lies between the time since and the arrival of p.
 func (c *Channel) Paused(since moldcast.Stamp, p *Packet) bool {
 	return time.Duration(p.Stamp-since) > c.Silence()
 }
@@ -60,14 +63,15 @@ func (c *Channel) Paused(since moldcast.Stamp, p *Packet) bool {
 // Interval is the longest time between two packets of an idle sender.
 func (c *Channel) Interval() time.Duration { return max(c.Heartbeat, c.Feed.Quiet) }
 
-// Quiet is that interval with a margin.
+// Quiet is Interval plus a quarter. After a longer pause, at least one packet must have been lost.
 func (c *Channel) Quiet() time.Duration { return c.Interval() * 5 / 4 }
 
 // Venue reports whether the feed is not MoldUDP64.
 func (c *Channel) Venue() bool { return c.Feed.Name != moldcast.DefaultFeed }
 
-// GoesBack reports whether q is too far below high to be a standby's repetition.
-// The first packets of a restart may be lost, so "from 1" means nearer to 1.
+// GoesBack reports whether a sender that had reached high and now sends q seems to have restarted. A standby that takes
+// over repeats only the newest messages. A restart begins at 1, but its first packets may be lost, so any number that is
+// much nearer to 1 than to high counts too.
 func (c *Channel) GoesBack(q, high moldcast.Seq) bool {
 	if c.Feed.RollsOver && q > feed.Lap && q < high {
 		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
@@ -89,7 +93,8 @@ func (c *Channel) NameOf(p *Packet) moldcast.Session {
 	return c.Feed.TakeName(p.Session, p.Unit, p.Stamp)
 }
 
-// AnswersFor reports whether the packet of a source can be about the stream of snd, which may be nil.
+// AnswersFor reports whether the answer p of a source can be about the stream of snd, which may be nil. A request server
+// at the sender's address (source:PORT) only answers for the stream from that address.
 func (c *Channel) AnswersFor(source int, p *Packet, snd *Sender) bool {
 	return !c.Gap.Sources[source].AtSender || snd != nil && snd.Addr == p.Sender.Addr()
 }
@@ -112,8 +117,8 @@ func (c *Channel) Drop(p *Packet) {
 	}
 }
 
-// Counters of a channel only grow. Once it is judged, every datagram counts in
-// one of Packets, Malformed, Implausible and WrongSession.
+// Counters are the totals of a channel, and only grow. After the arbiter has decided about a datagram, it counts in
+// exactly one of Packets, Malformed, Implausible and WrongSession.
 type Counters struct {
 	Packets    uint64 `json:"packets"`    // packets received from lines and request servers, including heartbeats
 	Messages   uint64 `json:"messages"`   // messages stored

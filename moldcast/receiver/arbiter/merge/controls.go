@@ -8,20 +8,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file has the rules for heartbeats and ends. They have no bytes to compare. Those of an old
-// site mean nothing, but those of a standby show that it lacks messages.
+// This file has the rules for heartbeats and ends (End of Session packets). Both carry only the sender's next number, so
+// they cannot be compared with stored bytes. Their meaning depends on the head, which is one past the highest stored
+// message. With a head of 100:
+//
+//	next 105   Messages 100 to 104 were lost. That is a claim, and holds until a packet contradicts it.
+//	next 100   The sender is idle, or has ended.
+//	next 90    If another address is sending messages, this one is a stale sender: a site that the feed has left.
+//	          Otherwise it is a sequence regression: the sender lacks 90 to 99, and may use these numbers again.
+//
+// A stale sender is ignored. A regression leads to a discontinuity (a possible restart) at the head, unless the sender
+// repeats a stored message.
 
-// A claim is a heartbeat above the head, or an End of Session. It has no bytes
-// to compare, so it counts only until it is contradicted.
+// A claim is a heartbeat above the head, or an End of Session. Nothing can verify it, so the take remembers enough to
+// withdraw it when a later packet contradicts it.
 type claim struct {
-	by      *Sender
+	by      *Sender // nil if there is no claim
 	at      moldcast.Instant
 	control moldcast.ControlPacket
 	file    int32        // see Packet.File
-	from    moldcast.Seq // what was known before
+	from    moldcast.Seq // the high-water mark before the claim
 }
 
-// yieldsTo reports whether p lies below c, and is from another address on the same line.
+// yieldsTo reports whether p disproves c: another address on the same line sends messages below the claimed number.
 func (c *claim) yieldsTo(snd *Sender, p *Packet) bool {
 	return c.by != nil && c.by != snd && c.by.Line == snd.Line && p.Range().Next < c.control.Next
 }
@@ -79,12 +88,13 @@ func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	}
 }
 
-// withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
+// withdraw cancels the claim, which a packet of snd has contradicted. The messages that only the claim had announced are
+// no longer missing, and an End of Session no longer holds.
 func (t *Take) withdraw(snd *Sender) {
 	c := &t.claim
-	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.HighWaterMark {
-		t.forgetAbove(snd, real)
-		t.HighWaterMark = real
+	if certain := max(t.Head, t.First, c.from); c.by != nil && certain < t.HighWaterMark {
+		t.forgetAbove(snd, certain)
+		t.HighWaterMark = certain
 		t.Continuity.ContinueAt(t.Head, t.HeadStamp)
 	}
 	t.claim = claim{}
@@ -102,11 +112,12 @@ func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	t.Gaps.Forget(moldcast.Range{First: q, Next: t.HighWaterMark})
 }
 
-// ContinueAbove lets a take that is only loaded continue at q, which lies above its messages.
+// ContinueAbove lets a take that was loaded from the archive continue at q. The messages between its end and q were sent
+// while no capture ran, and become a gap.
 func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) {
 	skipped := moldcast.Range{First: t.HighWaterMark, Next: q}
 	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
-	t.Gaps.AllowFullQuota(skipped) // A restart is no late join.
+	t.Gaps.AllowFullQuota(skipped) // Unlike the messages before a late join, these belong to the recording.
 	t.claim = claim{by: snd, at: t.channel.Now, control: moldcast.ControlPacket{Next: q}, from: t.HighWaterMark}
 	t.HighWaterMark = q
 }
@@ -115,8 +126,8 @@ func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) 
 type report struct {
 	next     moldcast.Seq
 	since    moldcast.Instant // when the sender first sent this number
-	outvoted bool             // another address has gone on beside its heartbeats or ends
-	doubted  bool             // it has caused a discontinuity
+	outvoted bool             // Another address has continued the take while this one sent only heartbeats or ends.
+	doubted  bool             // This report has already opened a discontinuity.
 }
 
 // NoteReport notes the next number according to p.
@@ -126,8 +137,9 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 	}
 }
 
-// ScreenControl returns false if the heartbeat or end p must be ignored.
-// followsRestart says that p continues other messages than those of t, which still wait for their take.
+// ScreenControl inspects a heartbeat or end before it is routed, and records a stale sender or a sequence regression. It
+// returns false if p is from a stale sender, and must be ignored. followsRestart says that p continues packets which
+// contradict t and still wait for a take of their own.
 func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	ch := t.channel
 	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
@@ -159,13 +171,15 @@ func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	return !isStale
 }
 
-// mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.
+// mayBeStandby reports whether snd may be a standby that is about to take over: it has never sent messages, and lacks so
+// few that it may have lost their packets by chance.
 func (t *Take) mayBeStandby(snd *Sender) bool {
 	isNear := func(o *Sender) bool { return o.Near(snd.report.next, t.Head, continuity.NearPackets) }
 	return !snd.hasSent && slices.ContainsFunc(t.senders, isNear)
 }
 
-// Outvote notes that snd is a stale sender of t, which may be nil.
+// Outvote marks snd as a stale sender, because another address has continued the take beside its heartbeats. t is nil if
+// the session has no take.
 func (t *Take) Outvote(snd *Sender) {
 	snd.report.outvoted = true
 	if t == nil {
@@ -184,15 +198,16 @@ func (t *Take) HasOvertaken(snd *Sender) bool {
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.report.since })
 }
 
-// contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its line. Otherwise
-// that line may only be slow. Of a take that is only loaded, no earlier packet is known.
+// contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its own line. If it does not,
+// that line may only be slower than the others. The earlier packets of a dormant take are unknown, so there it always
+// counts as a contradiction.
 func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
 	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.reached })
 }
 
-// isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody
-// has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
-// Nor does the end of a session without messages, because nothing of it can be lost, or any packet of another day.
+// isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody has continued t.
+// Three cases do not count. The heartbeats of a restarted sender lead to another take. A session that ends at 1 has no
+// message that could be lost. A packet of another day says nothing about t.
 func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	unopposed := ch.Now.Sub(max(snd.report.since, t.active)) >= 2*ch.Interval()
@@ -202,8 +217,9 @@ func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 	return unopposed && !beginsAgain && !endsEmptySession && !isOfOtherDay && !snd.report.doubted
 }
 
-// noteSeqRegression reports a discontinuity if p continues or ends t at a head that is in doubt.
-// A packet that repeats a stored message removes the doubt. equal says that this is known already.
+// noteSeqRegression opens a discontinuity if p continues or ends t while the head is in doubt, after a sequence regression
+// or a change of address. A packet that repeats a stored message shows the same take, and removes the doubt. equal says
+// that the caller has already found such a message.
 func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
 	if !t.HasMessages() || !snd.HasRegressed(t) && t.unsureHead != t.Head {
 		return
@@ -221,8 +237,9 @@ func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
 	t.unsureHead = 0
 }
 
-// rangeAroundHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.
-// It includes the previous message too. Otherwise a copy of t could prove the discontinuity, since its answer would not end there.
+// rangeAroundHead returns the range of a discontinuity that puts the highest message in doubt. Unless isLast is set, the
+// range includes the next number. It always includes the message before the highest one. A server ends its answer at a
+// discontinuity of its own, so a mere copy of t then cannot deliver the whole range as a proof.
 func (t *Take) rangeAroundHead(isLast bool) moldcast.Range {
 	r := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
 	if !isLast {

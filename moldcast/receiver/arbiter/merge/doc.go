@@ -1,4 +1,10 @@
-// Package merge stores each message of one [Take] once, and decides how long a skipped one waits for another line.
+// Package merge does the line arbitration for one recording. A venue sends each packet on several redundant lines (A and B),
+// and each line may lose or reorder packets. A [Take] stores each message once, whichever line delivers it first,
+// and decides how long a skipped message waits for another line before it is requested.
+//
+// A take is one run of a sender's sequence numbers; a restart of the sender begins another. Package takes has already
+// decided that a packet belongs to the take. The head is one past the highest stored message. A discontinuity is a place
+// where the sender may have restarted. It counts against the recording until a proof ends it.
 //
 // # Messages
 //
@@ -14,8 +20,9 @@
 //
 // # Heartbeats and ends
 //
-// These have no bytes to compare. One above the head announces messages, which become a gap. That claim
-// is withdrawn if its sender goes back, or if another address on its line sends lower messages.
+// These packets have no bytes to compare. A heartbeat or end above the head announces messages,
+// which become a gap. That claim is withdrawn if its sender goes back, or if another address on its line
+// sends lower messages.
 //
 // An End of Session is confirmed after 1.25 heartbeat intervals. Heartbeats with its number
 // change nothing. Any packet with a higher number withdraws it, and the take continues.

@@ -9,8 +9,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file has the failover rule. If no server of the venue can be asked, two lines rule out a restart:
-// each has received the old address up to some number, and the new one from exactly there.
+// This file tells a failover from a restart when no server of the venue can be requested to prove it.
+//
+// When a new address continues a take after a silence, it may be a standby with the same messages, or a restarted sender
+// that has reached the same number. The take therefore gets a discontinuity, a place of possible restart. Two lines rule
+// the restart out if each has received the old address up to some number, and the new address from exactly that number:
+//
+//	line A   10.0.0.1: … 498 499   silence   10.0.0.2: 500 501 …
+//	line B   10.0.1.1: … 498 499   silence   10.0.1.2: 500 501 …
+//
+// A restarted sender would have sent 1 to 499 first, and both lines would have had to lose exactly those.
 
 // A failover is the latest change of address that needs a proof.
 type failover struct {
@@ -19,13 +27,14 @@ type failover struct {
 	lines uint64           // a bit for each line that has seen the new address begin there
 }
 
-// LinesAt says which lines have delivered or announced all messages below a number.
+// LinesAt says which lines have delivered or announced all messages below a number. It carries that evidence across a
+// reload, which replaces the arbiter.
 type LinesAt struct {
 	next  moldcast.Seq
 	lines uint64 // a bit for each
 }
 
-// LinesAtHead returns what a successor of the arbiter needs for this rule; see RecallLines.
+// LinesAtHead returns which lines have reached the head, for RecallLines in the next arbiter.
 func (t *Take) LinesAtHead() LinesAt {
 	at := LinesAt{next: t.Head}
 	for line := range t.channel.Lines {
@@ -36,7 +45,7 @@ func (t *Take) LinesAtHead() LinesAt {
 	return at
 }
 
-// RecallLines sets the positions of the lines at the predecessor of the arbiter. No packet may be lost between the two.
+// RecallLines restores the result of LinesAtHead. It is valid only if no packet was lost between the two arbiters.
 func (t *Take) RecallLines(at LinesAt) { t.earlierLines = at }
 
 // hasLineAt reports whether an address on a line has reached exactly the number next.
@@ -45,8 +54,8 @@ func (t *Take) hasLineAt(line int, next moldcast.Seq) bool {
 	return wasThere || slices.ContainsFunc(t.SendersOn(line), func(snd *Sender) bool { return snd.reached == next })
 }
 
-// BecomeUnsure makes the packet that continues or ends the take at its head open a discontinuity.
-// The new address has begun with the number first, at the instant began.
+// BecomeUnsure notes a change of address that may be a restart. The next packet that continues or ends the take at its
+// head opens a discontinuity. The new address has begun with the number first, at the instant began.
 func (t *Take) BecomeUnsure(first moldcast.Seq, began moldcast.Instant) {
 	t.unsureHead = t.Head
 	if first != t.failover.head { // A slow line shows the same failover again.
@@ -54,7 +63,8 @@ func (t *Take) BecomeUnsure(first moldcast.Seq, began moldcast.Instant) {
 	}
 }
 
-// noteFailover precedes a packet at the head of the failover. Without a server, there is no answer to wait for.
+// noteFailover is called before a packet at the number of the failover is stored, and counts its line as a witness. If no
+// server could give a better proof, the second line ends the doubt at once.
 func (t *Take) noteFailover(snd *Sender) {
 	head := t.failover.head
 	followsOld := snd.reached < head && t.hasLineAt(snd.Line, head)
@@ -69,7 +79,8 @@ func (t *Take) noteFailover(snd *Sender) {
 	}
 }
 
-// markFailover follows such a packet, which may have opened the discontinuity. The mark outlasts the next failover.
+// markFailover is called after that packet, which may have opened a discontinuity. It stores the evidence of the lines in
+// the discontinuity itself, because the next failover overwrites t.failover.
 func (t *Take) markFailover() {
 	open := t.Discontinuities.Provable()
 	for i := range open {
@@ -88,8 +99,9 @@ func (t *Take) IsAtFailover(d *continuity.Discontinuity) bool {
 	return d.Reason == moldcast.Skipped && d.Range.Len() == 2 && d.Range.Contains(t.failover.head-1)
 }
 
-// SettleFailovers ends the discontinuities that two lines have ruled out, and for which a proof was requested in vain.
-// A server that has responded since the failover is not dead. It has or may have another take, so the doubt stays.
+// SettleFailovers ends the discontinuities that two lines have ruled out, once the requests for a proof have timed out.
+// respondedAt is when a server last responded. A server that has responded since the failover is alive and yet gives no
+// proof. It may hold another take, so the doubt stays.
 func (t *Take) SettleFailovers(respondedAt moldcast.Instant) {
 	t.Discontinuities.End(func(d *continuity.Discontinuity) bool {
 		return d.IsOverdue && respondedAt < d.FailoverAt

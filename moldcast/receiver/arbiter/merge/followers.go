@@ -7,7 +7,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file says which senders follow a take.
+// This file says which senders follow a Take. A sender is one address on one line. It follows a take while its packets
+// continue that take, and stops counting after three silent heartbeat intervals. The followers decide whether a take is
+// still live, and whether a missing message may still arrive on a slower line.
 
 // FollowedBy reports whether snd has continued t recently.
 func (t *Take) FollowedBy(snd *Sender) bool { return snd.take == t && t.channel.Recent(snd.active) }
@@ -43,8 +45,9 @@ func (t *Take) SendersOn(line int) []*Sender {
 	return found
 }
 
-// reportAddress records the address with the first packet that snd delivers to t. While the head is
-// in doubt, a heartbeat is not enough, so that a restart of this node finds that doubt again.
+// reportAddress stores the address of snd when it first delivers a packet to t. A later process trusts the stored
+// addresses. So a heartbeat is not enough while the head is in doubt: after a restart of this node, the address must still
+// count as new, which raises the same doubt again.
 func (t *Take) reportAddress(snd *Sender, p *Packet) {
 	counts := p.Kind == moldcast.Data || p.First == t.Head && t.unsureHead != t.Head
 	if snd.reportedTo != t && counts {
@@ -53,8 +56,8 @@ func (t *Take) reportAddress(snd *Sender, p *Packet) {
 	}
 }
 
-// noteSender chooses the sender of t. It changes only when it has stopped, or
-// when another one delivers the new messages.
+// noteSender updates Take.Sender after a packet of snd; stored says that the packet had new messages. The choice changes
+// only when the old sender has stopped, or has delivered nothing new for 100 ms while snd does.
 func (t *Take) noteSender(snd *Sender, stored bool) {
 	ch, old := t.channel, t.Sender
 	if stored {
@@ -64,7 +67,7 @@ func (t *Take) noteSender(snd *Sender, stored bool) {
 	if snd.take != t {
 		return
 	}
-	t.Seniority = min(t.Seniority, snd.seniority) // Both get the seniority of the older one.
+	t.Seniority = min(t.Seniority, snd.seniority) // The take and its sender both get the older seniority.
 	snd.seniority = t.Seniority
 	stopped := old == nil || !t.FollowedBy(old)
 	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > continuity.ReorderWindow) {

@@ -8,6 +8,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file relates the numbers and times of a packet to those of a Take. Some venues send 32-bit sequence numbers, which
+// roll over after one lap (feed.Lap). A take keeps counting in 64 bits, so each number from the wire must be placed in the
+// right lap. An import also needs the distance in time, because files come in any order.
+
 const (
 	// maxRollOver is how many messages may be missing across a roll-over. After a
 	// longer gap, the low numbers count as a restart.
@@ -17,8 +21,8 @@ const (
 	maxLineLag = time.Minute
 )
 
-// Number converts a sequence to the count of t, which continues after a roll-over.
-// It accepts a number from the wire, or one in the count of any take. 0 stays 0, which means no number.
+// Number converts q to the numbering of t, by choosing the lap that fits the high-water mark. q may be from the wire or in
+// the numbering of any take. 0 means no number, and stays 0. t may be nil.
 func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
 	if t == nil || q == 0 || !t.channel.Feed.RollsOver {
 		return q
@@ -48,7 +52,8 @@ func (t *Take) BeginsAfterRollOver(p *Packet) bool {
 	return farAbove && !later
 }
 
-// TimeApart returns the time between a packet of a file and the packets of t.
+// TimeApart returns how long before or after t a packet of a file was received, or 0 if that was during t. A packet whose
+// number rules out t counts as at least 12 hours (continuity.NewDay) apart.
 func (t *Take) TimeApart(p *Packet) time.Duration {
 	before := time.Duration(t.History.From - p.Stamp)
 	switch {

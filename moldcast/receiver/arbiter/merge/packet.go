@@ -12,7 +12,8 @@ import (
 
 const packetCost = 272 // bytes of memory beside the messages
 
-// Packet is a parsed datagram with its origin.
+// Packet is a parsed datagram on its way through the arbiter, with the line, address and time of its arrival. Its bytes
+// belong to the caller, who reuses them. Whoever keeps a packet must Clone it.
 type Packet struct {
 	feed.Packet
 	Line   int // 0 to 254
@@ -24,11 +25,11 @@ type Packet struct {
 	QueuedAt moldcast.Instant // when it began to wait for a decision, or 0
 
 	File   int32 // the caller's number for the file that it is from
-	Proved bool  // It has waited in a probation, and repeats a stored message.
+	Proved bool  // While it waited for a decision, it was found to repeat a stored message.
 }
 
-// Times say what is stored in place of Packet.Stamp. No decision of the arbiter depends on them,
-// so no clock of a line can change a take or a doubt. See moldcast.Piece for the fields.
+// Times hold what a card's or switch's clock adds to Packet.Stamp. They are only stored. No decision of the arbiter
+// depends on them, so a wrong clock on a line cannot begin a take or raise a doubt. moldcast.Piece explains the fields.
 type Times struct {
 	Skew    moldcast.Stamp
 	Arrival moldcast.Stamp // 0 means Packet.Stamp
@@ -70,7 +71,7 @@ func (p *Packet) Cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.D
 func (p *Packet) Timed() bool { return p.Origin != nil && !p.Origin.Untimed }
 
 // Piece returns the messages of p as they are stored.
-// The compiler inlines this method and OnLine, so their results are neither allocated nor copied.
+// The compiler inlines this method and ForContinuity, so their results are neither allocated nor copied.
 func (p *Packet) Piece() *moldcast.Piece {
 	piece := new(moldcast.Piece)
 	p.copyTo(piece)
@@ -103,7 +104,7 @@ func (p *Packet) control(kind moldcast.Kind, next moldcast.Seq, datagram []byte)
 	return moldcast.ControlPacket{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
 }
 
-// ForContinuity returns p for the rule for lines.
+// ForContinuity returns the fields of p that package continuity needs.
 func (p *Packet) ForContinuity() *continuity.Packet {
 	return &continuity.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
 }

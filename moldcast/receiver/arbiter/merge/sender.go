@@ -8,14 +8,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// A position is where a sender is in a take. The zero value is in none.
+// A position is how far a sender has come in one take. The zero value is in no take.
 type position struct {
 	take   *Take
-	high   moldcast.Seq
-	passed moldcast.Seq // it has sent two packets at or above this
+	high   moldcast.Seq // one past its highest message
+	passed moldcast.Seq // It has sent two packets at or above this number, so lower ones are hardly just reordered.
 	newest moldcast.Seq // the first sequence of its newest packet
 	port   uint16
-	active moldcast.Instant
+	active moldcast.Instant // when it last continued the take
 }
 
 // Take returns the take that the sender follows, or nil.
@@ -24,13 +24,17 @@ func (at *position) Take() *Take { return at.take }
 // High returns one past the highest message of the sender.
 func (at *position) High() moldcast.Seq { return at.high }
 
-// Port returns its UDP port. A restarted sender usually has another one.
+// Port returns the UDP source port of the sender. A restarted sender usually has another one.
 func (at *position) Port() uint16 { return at.port }
 
 // ActiveAt returns when the sender last continued the take.
 func (at *position) ActiveAt() moldcast.Instant { return at.active }
 
-// A Sender is one address on one line. Each change of its state has one method:
+// A Sender is one address on one line. It follows at most one take, and the router judges each of its packets by its
+// position there. So a slow line can still deliver the old take while a fast one has begun the next.
+//
+// A Sender also remembers two earlier positions. After a pause, the last one shows whether it continues where it stopped.
+// After a restart, the previous one lets late packets still reach the old take. Each change of state has one method:
 //
 //	         Follow                 SwitchTo, ResetFor
 //	no take ────────► following ──────────────────────► following, with a previous take
@@ -45,19 +49,19 @@ type Sender struct {
 	last     position // before its last pause
 	previous position // before its last restart
 
-	seniority moldcast.Instant // its seniority; a lower instant is senior
-	hasSent   bool
-	conflicts int
-	reached   moldcast.Seq // the highest next number of its packets in its take
-	report    report
+	seniority moldcast.Instant // when it or its take was first seen; the take of a senior sender stays current
+	hasSent   bool             // see HasSent
+	conflicts int              // see Conflicts
+	reached   moldcast.Seq     // the highest next number of its packets in its take
+	report    report           // the next number according to its newest packet
 
 	storedAt   moldcast.Instant // when it last delivered a new message
 	messageAt  moldcast.Instant // when it last delivered messages to a take, new or not
-	reportedTo *Take            // see Take.reportAddress
+	reportedTo *Take            // the take that has stored its address
 }
 
-// NewSender returns the sender of p, which follows no take yet. If a stored take lists its
-// address, it is senior to all others.
+// NewSender returns the sender of p, which follows no take yet. isListed says that a stored take lists its address, which
+// makes it senior to all new senders.
 func NewSender(now moldcast.Instant, p *Packet, isListed bool) *Sender {
 	snd := &Sender{Line: p.Line, Addr: p.Sender.Addr(), hasSent: isListed}
 	if !isListed {
@@ -66,7 +70,7 @@ func NewSender(now moldcast.Instant, p *Packet, isListed bool) *Sender {
 	return snd
 }
 
-// StandIn returns a stand-in for packets below high that must not change the position of snd.
+// StandIn returns a temporary sender on the same line, for storing packets below high without moving the position of snd.
 func (snd *Sender) StandIn(high moldcast.Seq) *Sender {
 	return &Sender{Line: snd.Line, Continuity: continuity.NewSender(snd.Continuity.Size()), position: position{high: high}}
 }

@@ -8,14 +8,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file decides when skipped messages become a gap. A timer alone cannot, because the copy
-// of another line may wait in the kernel or in a queue while the timer runs.
+// This file decides when skipped messages become a gap, and are requested. Until then they "settle": they may only be
+// reordered, or arrive on another line. A request that is too early wastes a venue's quota, and one that is too late
+// delays the repair.
+//
+// A timer alone cannot decide, because the copy of another line may wait in the kernel or in a queue while the timer runs.
+// So the wait ends early when all lines have passed the messages, and is extended while a line has not reached them.
 
 // A skipped message may be out of order for this long, with one line or with several.
 const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
 
-// A lineWait counts the settle times that a take has waited for a line since its last packet.
-// So a dead line delays the repairs only once, and a pause of this process counts only once.
+// A lineWait counts the settle times that a take has waited for one line since that line's last packet. The count is
+// limited, so a dead line delays the repairs only once. It counts rounds instead of time, so that a suspension of this
+// process uses up only one round.
 type lineWait struct {
 	rounds int
 	at     moldcast.Instant // of the newest round
@@ -42,7 +47,8 @@ func (t *Take) expectsLine() bool {
 	return false
 }
 
-// awaits reports whether a line has not reached the end of r yet, and is worth another settle time.
+// awaits reports whether r should settle for another round, because a line has not reached its end. It counts that round
+// against the line.
 func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 	for line := range t.lineWaits {
 		hasPassed := slices.ContainsFunc(t.senders, func(snd *Sender) bool {
@@ -76,7 +82,8 @@ func (t *Take) settle() {
 	t.Gaps.Settle(t.channel.Now, passed)
 }
 
-// addBelow notes a range below the first packet of a line. A slower line may still deliver a short one.
+// addBelow lists a range as missing that lies before the first packet of a line, as after a late join. A short range
+// settles first, because a slower line may still deliver it.
 func (t *Take) addBelow(h moldcast.Hole) {
 	if h.Range.Empty() || h.Range.First == 0 {
 		return

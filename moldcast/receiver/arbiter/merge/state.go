@@ -2,37 +2,37 @@ package merge
 
 import "github.com/moldtape/moldtape/moldcast"
 
-// This file has the states of a take that its messages do not show.
-
-// A role is what the router has decided about a take.
-type role struct{ current, undecided bool }
+// This file has the state of a Take that its stored messages do not show: its role in the session, when its packets
+// arrived, and what heartbeats and ends have revealed. Package takes reads this state to tell a failover from a restart.
 
 // IsCurrent reports whether the take answers the requests for its session name.
-func (r *role) IsCurrent() bool { return r.current }
+func (t *Take) IsCurrent() bool { return t.current }
 
-// RecallCurrent notes that the archive lists the take as the current one.
-func (r *role) RecallCurrent() { r.current = true }
+// RecallCurrent notes that the archive already lists the take as the current one. Unlike SetCurrent, it writes nothing.
+func (t *Take) RecallCurrent() { t.current = true }
 
-// IsUndecided reports whether a kill would lose packets that wait for a decision about the take, or about its successor.
-func (r *role) IsUndecided() bool { return r.undecided }
+// IsUndecided reports whether packets wait in memory that may belong to the take or begin its successor. If the process
+// were killed now, they would be lost without a trace, so a capture records that state.
+func (t *Take) IsUndecided() bool { return t.undecided }
 
 // SetUndecided sets the result of IsUndecided.
-func (r *role) SetUndecided(undecided bool) { r.undecided = undecided }
+func (t *Take) SetUndecided(undecided bool) { t.undecided = undecided }
 
-// arrivalTimes says when the packets of a take have arrived. An instant of 0 means never.
+// arrivalTimes says when the packets of a take arrived. An Instant is on the monotonic clock of this process, and 0 means
+// never. A Stamp is on the wall clock, so it can be compared with stored messages.
 type arrivalTimes struct {
-	Began        moldcast.Instant // when it was created or loaded
-	active       moldcast.Instant // when a sender last continued it
-	lastAt       moldcast.Instant // of the packet with LastStamp
-	resumedAt    moldcast.Instant // when it last continued after a silence
+	Began        moldcast.Instant // when the take was created or loaded
+	active       moldcast.Instant // when a sender last continued the take
+	lastAt       moldcast.Instant // when the packet with LastStamp was received
+	resumedAt    moldcast.Instant // when the take last continued after a silence
 	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
 	StoredAt     moldcast.Instant // when a line last delivered a new message
-	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
-	Seniority    moldcast.Instant // the seniority of its oldest sender
+	UnnumberedAt moldcast.Instant // when the newest packet without a sequence number arrived
+	Seniority    moldcast.Instant // when the oldest sender of the take was first seen; 0 for a stored take
 
-	FirstStamp, LastStamp moldcast.Stamp // of its packets
+	FirstStamp, LastStamp moldcast.Stamp // of the first and the newest numbered packet
 	IdleUntil             moldcast.Stamp // of the last stored packet that continues a loaded take; see continuity.IdleUntil
-	UnnumberedStamp       moldcast.Stamp // of the newest one without a number that is no heartbeat
+	UnnumberedStamp       moldcast.Stamp // of the newest packet without a number that is no heartbeat
 }
 
 // IsDormant reports whether no sender has continued the take since it was loaded or created.
@@ -44,10 +44,14 @@ func (t *arrivalTimes) ActiveAt() moldcast.Instant { return t.active }
 // EndSilence notes that a sender continues the take after a silence of all lines.
 func (t *arrivalTimes) EndSilence(now moldcast.Instant) { t.resumedAt = now }
 
-// HasResumedSince reports whether such a silence has ended at or after an instant.
+// HasResumedSince reports whether EndSilence was called at or after an instant.
 func (t *arrivalTimes) HasResumedSince(at moldcast.Instant) bool { return t.resumedAt >= at }
 
-// controlEvidence holds what heartbeats and ends have shown about a take.
+// controlEvidence holds what heartbeats and ends have revealed about the senders of a take; controls.go has the rules. A
+// sequence regression is a heartbeat or end below the head (one past the highest stored message). Its sender lacks
+// messages that we have stored, and may use their numbers again.
+//
+// The fields store the head at that moment instead of a flag, so that they expire when the head moves on.
 type controlEvidence struct {
 	staleSenders      []moldcast.StaleSender   // that an earlier process has found
 	storedRegressions []moldcast.SeqRegression // that an earlier process has received
@@ -57,7 +61,7 @@ type controlEvidence struct {
 	unsureHead     moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
 
 	failover     failover
-	earlierLines LinesAt // see RecallLines
+	earlierLines LinesAt // the positions of the lines before a reload; see RecallLines
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.

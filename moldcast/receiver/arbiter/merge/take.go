@@ -10,32 +10,44 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// Take is an open recording. Only the owner of the arbiter may use it. Outside of this
-// package, its fields are only read.
+// A Take is an open recording: one run of a sender's sequence numbers, from its start to its end or restart.
+//
+// Its packets arrive on several redundant lines, late, twice or not at all. A Take stores each message once, as soon as
+// any line delivers it, and keeps track of the rest. Its invariant: each number from First up to HighWaterMark is either
+// stored or listed in Gaps. For example, with two lines:
+//
+//	line A: 1 2 5     1, 2 and 5 are stored; Head is 6; 3 and 4 are missing, but may only be late
+//	line B: 1 2 3 5   1, 2 and 5 count as duplicates; 3 is stored
+//	5 ms later        4 becomes a gap, and is requested
+//	heartbeat: 8      HighWaterMark is 8, while Head stays 6; 6 and 7 are missing
+//
+// This file has the life cycle of a Take. Packets enter through Accept (accept.go), and repairs through StoreRepair. Only
+// the goroutine that owns the arbiter may use a Take. Other packages only read its fields.
 type Take struct {
-	continuity.Extent
+	continuity.Extent // which messages are stored, and which are missing
 	arrivalTimes
-	role
+	controlEvidence
 	Name    moldcast.Session
 	Writer  TakeWriter
 	History History
-	Packets int // of the lines, with a sequence number
+	Packets int // counts the numbered packets of all lines
 
-	End   moldcast.Seq // from an End of Session, or 0
-	Ended bool         // The end is confirmed.
-	claim claim
+	End   moldcast.Seq // the number in an End of Session, or 0
+	Ended bool         // The end is confirmed; see ConfirmEnd.
+	claim claim        // the newest heartbeat above the head, or End of Session
 
-	controlEvidence
+	current   bool // see IsCurrent
+	undecided bool // see IsUndecided
 
-	refused moldcast.Piece // see keepRefused
+	refused moldcast.Piece // a packet that a full disk has refused; see keepRefused
 
-	Discontinuities *continuity.Table
-	Continuity      *continuity.Lines
-	Sources         []continuity.Source // one for each source of repairs
+	Discontinuities *continuity.Table   // the places where the sender may have restarted
+	Continuity      *continuity.Lines   // opens and ends the discontinuities between the packets of the lines
+	Sources         []continuity.Source // what is known of each source of repairs, by its index
 
 	Sender    *Sender    // receives the requests of --request-server source:PORT; may be nil
-	senders   []*Sender  // all that have followed it
-	sendersOn []*Sender  // is reused by SendersOn
+	senders   []*Sender  // all senders that have followed the take
+	sendersOn []*Sender  // the buffer for the result of SendersOn, which must not allocate
 	lineWaits []lineWait // for each line, if there are several
 
 	channel   *Channel
@@ -43,7 +55,7 @@ type Take struct {
 	lineStats *measure.Lines
 }
 
-// Repairs fetches what a take lacks.
+// Repairs fetches what a take lacks. Package fill implements it.
 type Repairs interface {
 	gap.Owner
 
@@ -89,7 +101,8 @@ func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.First, Next: q}, After: stamp})
 }
 
-// Resume continues a stored take. For idleUntil, which may be 0, see continuity.IdleUntil.
+// Resume makes t continue a take that an earlier process has stored. Its holes become gaps again, and its open
+// discontinuities can still be proved. idleUntil is the result of continuity.IdleUntil, or 0.
 func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp) {
 	t.Seniority = 0
 	t.History = history
@@ -147,7 +160,8 @@ func (t *Take) JoinAt(first moldcast.Seq) {
 	t.Gaps.Forget(moldcast.Range{First: 1, Next: t.First})
 }
 
-// reportDiscontinuity passes a new or ended discontinuity on.
+// reportDiscontinuity passes a new or proved discontinuity to the writer. All conflicts of a take form one doubt, so only
+// the first is counted.
 func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	if d.State == moldcast.Proved {
 		t.repairs.DiscontinuityEnded(d.Range)
@@ -161,7 +175,8 @@ func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	t.Writer.OpenDiscontinuity(d)
 }
 
-// Distrust makes each source repeat a stored message again, because the sender may have restarted.
+// Distrust is called when the sender may have restarted. A source of repairs may then hold the new take, so each source
+// must repeat a stored message before it is trusted again.
 func (t *Take) Distrust() {
 	for i := range t.Sources {
 		t.Sources[i].Forget()
@@ -183,12 +198,14 @@ func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
 	return t.Writer.Compare(first, m)
 }
 
-// SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
+// SkipsUnchecked reports whether p skips numbers in a way that may hide a restart, so that storing it would open a
+// discontinuity.
 func (t *Take) SkipsUnchecked(snd *Sender, p *Packet) bool {
 	return t.Continuity.SkipsUnchecked(&snd.Continuity, p.ForContinuity())
 }
 
-// Review applies the rules that depend on silence.
+// Review is called periodically. It confirms an End of Session that nothing has contradicted in time, and lets the
+// statistics of the lines advance during a silence.
 func (t *Take) Review() {
 	ch := t.channel
 	if ch.Overdue(t.claim.at) {
@@ -197,8 +214,8 @@ func (t *Take) Review() {
 	t.lineStats.Age(ch.Now)
 }
 
-// Close ends t. If the sender has continued with another take or session, next is that one, and else nil.
-// It returns the last measurements.
+// Close ends t, and returns its last measurements. next is the take or session with which the sender has continued, or
+// nil.
 func (t *Take) Close(next *Take) *measure.LineTotals {
 	t.ConfirmEnd()
 	t.lineStats.Close(t.End)

@@ -7,7 +7,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// TakeWriter stores the messages of one take.
+// TakeWriter is where the arbiter puts everything that it learns about one take (one run of a sender's numbers): messages,
+// lost ranges, and discontinuities, which are places of a possible restart. A capture implements it with a recording of
+// the archive, and package listener with memory.
+//
+// The arbiter calls it on the path of each datagram. So no method should wait for the disk; Compare returns Pending
+// instead.
 type TakeWriter interface {
 	// Append copies the messages that are not stored yet, and returns their
 	// number. After an error they stay missing.
@@ -20,7 +25,7 @@ type TakeWriter interface {
 	// stored ones. It runs for every duplicate, so it must use only memory.
 	CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int)
 
-	// Compare compares with all stored messages. It serves decisions about takes, and answers.
+	// Compare compares m with all stored messages, also those on disk. It shows which take a packet or an answer belongs to.
 	Compare(first moldcast.Seq, m moldcast.Messages) Match
 
 	// Start sets the first sequence, or lowers it.
@@ -38,7 +43,7 @@ type TakeWriter interface {
 	// OpenDiscontinuity records a discontinuity before the messages behind it are appended.
 	OpenDiscontinuity(d moldcast.Doubt)
 
-	// EndDiscontinuity receives the same reason and range when that discontinuity is proved.
+	// EndDiscontinuity records that a proof has ruled out the restart. d has the reason and range with which it was opened.
 	EndDiscontinuity(d moldcast.Doubt)
 
 	// AddSender receives each address that sends the take on a line, at least once.
@@ -65,7 +70,8 @@ type TakeWriter interface {
 	Close(t, next *Take)
 }
 
-// Match is the result of a comparison with stored messages.
+// Match is the result of a comparison with stored messages. The values are ordered, so max combines the results of several
+// packets.
 type Match uint8
 
 // The results of a comparison.

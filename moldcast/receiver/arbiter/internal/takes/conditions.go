@@ -10,8 +10,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file names the conditions of judge, judgePlace and judgeBack. Each one states
-// its rule. All need a probation that has a target, and none changes anything.
+// This file has the conditions of the rules in judge.go, in the order of their use. Each one asks a question about a
+// probation pr: a series of packets that did not simply continue a take, and waits for a decision. None changes anything.
+// They use these words:
+//
+//   - A take is the recording of one run of a sender's numbers. The target is the take that pr is compared with, and is
+//     never nil here.
+//   - The head of a take is one past its highest stored message. Its high-water mark is one past the highest known one.
+//   - A take is dormant if it was loaded from the archive, and no packet has continued it yet.
+//   - A rival is a packet that continues the target on the line of pr, and so shows that the old stream is alive.
+//   - A probe requests messages from the sources of repairs, to see whether pr and the target are of one take.
 
 // onlyEnds reports whether every packet of pr is an End of Session.
 func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
@@ -20,7 +28,7 @@ func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
 // Without bytes to compare, it cannot prove a restart.
 func (pr *probation) onlyLaterControls() bool { return pr.data == 0 && pr.First > 1 }
 
-// nextDay reports whether a long silence lies between pr and its target.
+// nextDay reports whether 12 hours or more lie between pr and its target, so that the session name may have been reused.
 func (pr *probation) nextDay() bool {
 	if pr.channel.Offline {
 		return pr.target.TimeApart(&pr.Packets[0].Packet) >= continuity.NewDay
@@ -78,7 +86,8 @@ func (pr *probation) continuesReset() bool {
 	return pr.reset && pr.streak >= 2 && pr.data > 0 && stopped
 }
 
-// endsTarget reports whether pr begins with a reset that its target does not contain.
+// endsTarget reports whether pr begins with an announced sequence reset that ends its target. It does not if the target
+// itself began with that reset, or already holds the packets of pr.
 func (pr *probation) endsTarget() bool {
 	t := pr.target
 	if !pr.reset || !t.HasStarted() || pr.First == t.HighWaterMark || pr.same > 0 {
@@ -93,9 +102,10 @@ func (pr *probation) endsTarget() bool {
 	return (isLater || pr.conflicts()) && pr.compareEnds(t) != merge.Same
 }
 
-// mayHideNewDay reports whether the target of pr is from an earlier day, and no message could show a restart.
-// Either none is stored, or one of the two has only those with which each day may begin. Today's messages
-// would then fill yesterday's hole or count as its duplicates, and today's packets would prove yesterday's hours.
+// mayHideNewDay reports whether the target is from an earlier day, and no comparison could show a restart. Either the
+// target has no message, or one of the two has only the first messages of a session, which may be equal every day. If pr
+// continued the target, today's messages would fill yesterday's hole or count as its duplicates, and today's packets would
+// seem to cover yesterday's trading hours.
 func (pr *probation) mayHideNewDay() bool {
 	t := pr.target
 	skips := pr.First > t.HighWaterMark
@@ -140,8 +150,8 @@ func (pr *probation) beginsBelow() bool {
 
 // The conditions of judgePlace.
 
-// controlsBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
-// contradict their line. They may be from a restart or from a late copy, so they are never accepted.
+// controlsBelowHead reports whether pr has only heartbeats or ends below the head, which follow a pause or contradict
+// their own line. They may be from a restart or be late copies. Nothing can tell which, so they are never accepted.
 func (pr *probation) controlsBelowHead() bool {
 	return pr.onlyLaterControls() && pr.Next < pr.target.Head && (!pr.targetLive || pr.sender.HasRegressed(pr.target))
 }
@@ -197,7 +207,8 @@ func (pr *probation) mayBeTestSender() bool { return pr.newAddress && pr.data > 
 
 // hasLivePredecessor reports whether another address on the line of pr has continued its target since pr began.
 func (pr *probation) hasLivePredecessor() bool {
-	return slices.ContainsFunc(pr.target.SendersOn(pr.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(pr.began) > continuity.ReorderWindow })
+	hasContinued := func(o *merge.Sender) bool { return o.LastActive().Sub(pr.began) > continuity.ReorderWindow }
+	return slices.ContainsFunc(pr.target.SendersOn(pr.sender.Line), hasContinued)
 }
 
 // skipsUnchecked reports whether pr would begin with a possible restart.
@@ -213,13 +224,13 @@ func (pr *probation) leadsOtherLines() bool {
 // onNewLine reports whether pr is on a line on which no sender follows its target.
 func (pr *probation) onNewLine() bool { return !pr.followsTarget && !pr.newAddress }
 
-// afterCut reports whether pr only follows a short loss of the same socket's packets.
+// afterCut reports whether pr only follows a short loss: the same address and port skip ahead while the target is live.
 func (pr *probation) afterCut() bool {
 	return pr.followsTarget && pr.targetLive && pr.port == pr.sender.Port() && pr.First > pr.expected
 }
 
-// changesAddressInSilence reports whether pr follows a silence, before which another address had sent.
-// Of a stored take, only the addresses and the time of its highest message are known.
+// changesAddressInSilence reports whether pr follows a silence, before which another address had sent the target. stored
+// lists the addresses of a dormant target, of which nothing more exact is known.
 func (pr *probation) changesAddressInSilence(stored []netip.Addr) bool {
 	snd, t := pr.sender, pr.target
 	if time.Duration(pr.Packets[0].Stamp-t.LastStamp) <= 3*pr.channel.Interval() {
@@ -231,7 +242,8 @@ func (pr *probation) changesAddressInSilence(stored []netip.Addr) bool {
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
 }
 
-// isUnlisted reports whether the stored take lists its senders, and the address of pr has never sent messages.
+// isUnlisted reports whether the stored take lists its senders, and the address of pr is neither among them nor has sent
+// messages since.
 func (pr *probation) isUnlisted(stored []netip.Addr) bool {
 	return len(stored) > 0 && !pr.sender.HasSent()
 }

@@ -10,9 +10,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file chooses the current take, and says how the takes of a session relate to each other.
-// Of two takes, the senior one is that whose sender was seen first. A stored take, and the
-// addresses that have sent it, are senior to all others.
+// This file chooses the current take of a session, and answers other questions about how its takes relate. A take is the
+// recording of one run of a sender's numbers. Several may be open under one session name, after a restart or when a test
+// sender uses the name. Only the current one answers requests for that name.
+//
+// After a restart, the new take must become current quickly. But a test sender must not displace the venue while the venue
+// still sends. Seniority tells these apart: of two takes, the senior one is that whose sender was seen first. A stored
+// take, and the addresses that have sent it, are senior to all others.
 
 // Elect changes the current take if another one replaces it.
 func (r *Router) Elect() {
@@ -38,20 +42,22 @@ func (r *Router) replaces(t, old *merge.Take) bool {
 	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
 }
 
-// announcesLaterDay reports whether the heartbeats of t lie above old, after 12 silent hours. A capture loads only the current take.
-// After a reload it would otherwise begin yet another one, and the hole of t would stay for good.
+// announcesLaterDay reports whether the heartbeats of t lie above old, after 12 silent hours. Such a take becomes current
+// even without messages, because a capture loads only the current take. After a reload, it would otherwise begin yet
+// another take, and the hole of t would never be repaired.
 func announcesLaterDay(t, old *merge.Take) bool {
 	isLongAfter := time.Duration(t.FirstStamp-old.LastStamp) >= continuity.NewDay
 	return isLongAfter && t.HighWaterMark > old.HighWaterMark
 }
 
-// yieldsTo reports whether o is senior to t, and still receives messages. If both have
-// received messages at the same time, t is no successor, so heartbeats are enough.
+// yieldsTo reports whether o is senior to t and still alive, so that t must not become current. Normally only new messages
+// keep o alive. But if o has received messages after t began, t is not its successor, and heartbeats are enough.
 func (r *Router) yieldsTo(t, o *merge.Take) bool {
 	isAlive := r.channel.Recent(o.StoredAt) || r.channel.Recent(o.ActiveAt()) && o.HeadStamp > t.FirstStamp
 	return o.Seniority < t.Seniority && isAlive
 }
 
+// isUnused reports whether t can be closed to make room: it is not current, and no sender follows it or waits for it.
 func (r *Router) isUnused(t *merge.Take) bool {
 	return !t.IsCurrent() && !slices.ContainsFunc(r.senders, func(snd *sender) bool {
 		return t.FollowedBy(snd.Sender) || snd.probation != nil && snd.probation.target == t
@@ -69,19 +75,21 @@ func (r *Router) Awaited(t *merge.Take) bool {
 
 // Alone reports whether t is the only take that answers could belong to.
 func (r *Router) Alone(t *merge.Take) bool {
-	return !t.IsDormant() && len(r.Takes) == 1 && !slices.ContainsFunc(r.senders, isSuspect)
+	return !t.IsDormant() && len(r.Takes) == 1 && !slices.ContainsFunc(r.senders, (*sender).hasSuspectProbation)
 }
 
-// MayRestart reports whether a sender of t seems to have restarted: a doubted probation
-// has gone back in t, or a newer take is being received.
+// MayRestart reports whether a sender of t seems to have restarted: a suspect probation (packets that wait for a decision)
+// goes back in t, or a newer take is being received.
 func (r *Router) MayRestart(t *merge.Take) bool {
 	return slices.ContainsFunc(r.senders, func(snd *sender) bool {
 		newer := snd.Take() != nil && snd.Take().Began > t.Began && snd.Take().FollowedBy(snd.Sender)
-		return newer || isSuspect(snd) && snd.probation.target == t && r.channel.GoesBack(snd.probation.First, snd.probation.expected)
+		pr := snd.probation
+		goesBack := snd.hasSuspectProbation() && pr.target == t && r.channel.GoesBack(pr.First, pr.expected)
+		return newer || goesBack
 	})
 }
 
-// AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
+// AtVenue reports whether a venue's own server can be expected to hold t. Such a server serves only the newest take.
 func (r *Router) AtVenue(t *merge.Take) bool {
 	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.HasStarted() }
 	inUse := t.Followers() > 0 || t.IsCurrent() && !slices.ContainsFunc(r.Takes, isNewer)

@@ -10,6 +10,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
+// This file ends probations. A probation is a series of packets of one sender that did not simply continue a take (the
+// recording of one run of a sender's numbers), and waits in memory. Its target is the take that it is compared with.
+//
+// decide runs after each packet of a probation and at each poll. It lets judge.go decide, and then does one of these:
+//
+//	suspectRestart   keeps waiting
+//	continueTarget   stores the packets in the target
+//	move             stores them in another open take, such as one that a faster line has begun
+//	beginTake        creates a take for them
+//	reject           discards and counts them
+
 const (
 	// undecidedAfter is longer than most decisions take.
 	undecidedAfter = 10 * time.Millisecond
@@ -18,7 +29,8 @@ const (
 	diskWait = 10 * time.Second
 )
 
-// DecideAll ends the probations about which enough is known, or all if force is set.
+// DecideAll ends the probations about which enough is known, or all if force is set. It then marks the takes whose packets
+// still wait.
 func (r *Router) DecideAll(force bool) {
 	for _, snd := range r.senders {
 		if snd.probation != nil {
@@ -30,9 +42,9 @@ func (r *Router) DecideAll(force bool) {
 	}
 }
 
-// isUndecided reports whether a kill could lose packets of t, or of its successor. That is so
-// while a probation with new messages or unsequenced packets has waited for 10 ms or more.
-// The first packets of another day do not count. The holes and hours of their own take show what a kill has cost.
+// isUndecided reports whether killing the process now could lose packets of t, or of its successor, without a trace. That
+// is so while a probation with new messages or unsequenced packets has waited for 10 ms or more. The first packets of
+// another day do not count, because the holes and hours of their own take would show the loss.
 func (r *Router) isUndecided(t *merge.Take) bool {
 	for _, snd := range r.senders {
 		pr := snd.probation
@@ -112,7 +124,8 @@ func (r *Router) judgeFirst(pr *probation, force bool) decision {
 	return evidence{final: force || !r.channel.Recent(pr.began)}.waitOrReject()
 }
 
-// suspectRestart makes the sources of a session repeat a stored message, because the probation may be a restart.
+// suspectRestart is called while pr waits. If pr may be a restart, the sources of repairs may already hold the new take.
+// So they are no longer trusted until they repeat a stored message.
 func (r *Router) suspectRestart(pr *probation) {
 	unexplained := pr.same == 0 && pr.fills == 0 && !pr.afterCut()
 	if !pr.isSuspect && (pr.different > 0 || unexplained) {
@@ -121,10 +134,12 @@ func (r *Router) suspectRestart(pr *probation) {
 	}
 }
 
-func isSuspect(snd *sender) bool { return snd.probation != nil && snd.probation.isSuspect }
+// hasSuspectProbation reports whether snd waits with packets that may be a restart.
+func (snd *sender) hasSuspectProbation() bool { return snd.probation != nil && snd.probation.isSuspect }
 
-// otherTake looks for an open take that holds the bytes of the probation of snd. After
-// a restart or a conflict, it also accepts a take that another line has just begun, or that expects its first message.
+// otherTake looks for an open take other than the target that holds the bytes of the probation of snd. If restarted is
+// set, it also accepts a newer take that another line has just begun, or that expects the probation's first message.
+// pending says that a comparison waits for the disk.
 func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
 	pr, newer := snd.probation, true
 	for _, t := range slices.Backward(r.Takes) {
@@ -165,8 +180,8 @@ func (r *Router) continueTarget(snd *sender) {
 	if snd.Take() != t {
 		high := min(pr.First, t.HighWaterMark)
 		first := &packets[0].Packet
-		part := r.channel.Offline && (pr.same == 0 || first.Timed() && t.TimeApart(first) <= r.channel.Silence())
-		if !pr.targetLive && !part {
+		isPartOfImport := r.channel.Offline && (pr.same == 0 || first.Timed() && t.TimeApart(first) <= r.channel.Silence())
+		if !pr.targetLive && !isPartOfImport {
 			// A sender that repeats the take is compared until it reaches the head.
 			high = pr.expected
 		}
@@ -212,7 +227,7 @@ func (r *Router) reject(snd *sender) {
 	}
 }
 
-// move lets snd follow another take, beginning with its probation.
+// move makes snd follow t instead of its target, and stores the packets of its probation there.
 func (r *Router) move(snd *sender, t *merge.Take) {
 	pr := snd.probation
 	packets := r.endProbation(snd)
@@ -259,7 +274,7 @@ func (r *Router) beginTake(snd *sender, cause decision) {
 
 var errTooManyTakes = errors.New("too many takes are open")
 
-// createTake adds an empty take for its first packet.
+// createTake adds an empty take for its first packet. If too many takes are open, it first closes an unused one.
 func (r *Router) createTake(first *merge.Packet, cause string) (*merge.Take, error) {
 	if len(r.Takes) >= r.channel.Limits.Takes {
 		i := slices.IndexFunc(r.Takes, r.isUnused)

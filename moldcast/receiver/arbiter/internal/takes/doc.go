@@ -1,6 +1,14 @@
 // Package takes decides whether a packet continues a take, also after a failover, or shows a restart of its sender.
 // A [Router] does that for one session.
 //
+// A take is the recording of one run of a sender's numbers. A restarted sender uses the same numbers for other messages.
+// If they went into the old take, they would count as duplicates and be lost. But a single late or damaged packet
+// must not begin a take either. So a packet that does not fit waits until more is known.
+//
+// router.go handles each packet, judge.go decides about the waiting ones by the rules below, and decide.go acts on that.
+//
+// # Probations
+//
 // A sender is an address on one line, and follows one take. Its packets are stored at once, even after
 // a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a probation,
 // as RTP calls it (RFC 3550, A.1). It waits in memory, with the packets that follow it, and is compared with one take, its target.
@@ -29,6 +37,8 @@
 // So does one among the first 1,000 numbers, if it is from the same address after a pause.
 // Another take is an open one with the same bytes, a newer one that expects exactly that number, or a new one. A new take begins with the whole probation.
 //
+// # Probes
+//
 // A probe requests the highest stored message and one of the probation, for up to 3 s. If a source holds
 // both, the probation continues the take. If the stored one differs, or a slower line delivers other bytes, the probation is
 // a new take. If no source has the stored one, the probation continues the take by the rules of package continuity, unless:
@@ -42,10 +52,14 @@
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
 // the head count if a source holds what they announce, if that is at most 100 messages, or after a cut.
 //
+// # The current take
+//
 // The current take answers the requests for its session name. Another one replaces it when all its
 // senders have moved there for 100 ms, or after three silent heartbeat intervals. The take of a new address is
 // not current while an older address sends messages of that session. Nor is a take of heartbeats or ends alone,
 // unless they announce higher numbers after 12 silent hours.
+//
+// # Other feeds, and files
 //
 // In a feed without session names, each take is named after the day on which it begins. An announced
 // reset begins another take, even if its number is higher. Two packets confirm it when the old stream pauses

@@ -12,7 +12,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file has the rules that MoldUDP64 does not need.
+// This file has the routing rules for feeds other than MoldUDP64. They differ in three ways:
+//
+//   - A dated feed has no session names. The venue announces a sequence reset instead, which begins another take (the
+//     recording of one run of its numbers). One line may lose that announcement, so a reset also applies to the other
+//     lines.
+//   - Some packets have no sequence number, or reuse the previous one. They are stored as control packets.
+//   - A raw feed has no numbers at all, so its datagrams are numbered by arrival.
+//
+// A probation is a series of packets that waits for the decision about its take.
 
 const day = moldcast.Stamp(24 * time.Hour)
 
@@ -39,7 +47,8 @@ func (r *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 		return false
 	}
 	match := t.Compare(p)
-	return match == merge.Same || match != merge.Different && r.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
+	hasJustBegunThere := r.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
+	return match == merge.Same || match != merge.Different && hasJustBegunThere
 }
 
 // resets reports whether p is a reset, or follows one that only another line has delivered.
@@ -62,11 +71,12 @@ func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
 	if q <= t.HighWaterMark || !snd.channel.Feed.Dated() {
 		return false
 	}
-	return snd.channel.Jumps(q, t.HighWaterMark) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.HighWaterMark, continuity.NearPackets) && t.Followers() > 1
+	mayResetUp := snd.channel.Feed.ResetsUp && !snd.Near(q, t.HighWaterMark, continuity.NearPackets)
+	return snd.channel.Jumps(q, t.HighWaterMark) || mayResetUp && t.Followers() > 1
 }
 
-// isOnSecondLine reports whether a slower line waits with the same first packet as pr. Only a
-// dated feed uses this, to store the beginning of a session at once.
+// isOnSecondLine reports whether a slower line waits with the same first packet as pr, so that it is no damaged packet.
+// Only a dated feed uses this, to store the beginning of a session at once.
 func (r *Router) isOnSecondLine(pr *probation) bool {
 	p := pr.Packets[0]
 	if !r.channel.Feed.Dated() || p.Kind != moldcast.Data || pr.same > 0 {
@@ -185,9 +195,8 @@ func (r *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
 	return t, 1
 }
 
-// Dropped reports that this host has dropped so many datagrams of a raw line. Their
-// numbers are skipped, so that the recording has a hole. It returns false if the line has
-// no recording yet.
+// Dropped skips the numbers of so many datagrams that this host has dropped on a raw line, so that the recording has a
+// hole. It returns false if the line has no recording yet.
 func (r *Router) Dropped(line int, datagrams uint64) (noted bool) {
 	for _, snd := range r.senders {
 		if snd.Line == line && snd.Take() != nil {

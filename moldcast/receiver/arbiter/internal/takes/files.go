@@ -5,10 +5,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// Files follow the same rules as the network. But they come in any order and more
-// than once, so the time of a packet selects the take that it is compared with.
+// This file has the rules for imports. Packets from files follow the same rules as those from the network, with three
+// differences. Files come in any order, so the time of a packet selects the take (the recording of one run of a sender's
+// numbers) that it is compared with. A file may be imported twice. And nothing that is discarded can be requested later.
 
-// Nearest returns the take that a new sender would continue with p, or nil.
+// Nearest returns the take that is nearest in time to a packet of a file. For any other packet it returns the current
+// take, which may be nil.
 func (r *Router) Nearest(p *merge.Packet) *merge.Take {
 	best := r.Current
 	for _, t := range r.Takes {
@@ -19,8 +21,9 @@ func (r *Router) Nearest(p *merge.Packet) *merge.Take {
 	return best
 }
 
-// routeIfImported moves snd to the take into which p was imported before, and reports
-// whether there is one. A repeated import thereby repeats its decisions.
+// routeIfImported looks for a take that holds p with the same bytes and time, because p was imported before. If there is
+// one, it moves snd there, passes p to it, and returns true. So a repeated import repeats its decisions, and begins no new
+// take.
 func (r *Router) routeIfImported(snd *sender, p *merge.Packet) bool {
 	if !p.Timed() || p.Kind != moldcast.Data || snd.probation != nil && snd.probation.data >= ConfirmPackets {
 		return false
@@ -48,8 +51,9 @@ func (r *Router) routeIfImported(snd *sender, p *merge.Packet) bool {
 	return false
 }
 
-// storeUnconfirmed ends an unconfirmed probation of a file. Its messages cannot be requested
-// later, so they are stored unless something contradicts them.
+// storeUnconfirmed ends a probation (packets that wait for a decision) which is too short to count as a stream. A capture
+// would discard it. The messages of a file cannot be requested later, so they are stored unless something contradicts
+// them.
 func (r *Router) storeUnconfirmed(snd *sender) {
 	pr, t := snd.probation, snd.probation.target
 	if other, _ := r.otherTake(snd, false); other != nil && pr.compareEnds(other) == merge.Same {

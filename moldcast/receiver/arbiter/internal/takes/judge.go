@@ -8,6 +8,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
+// This file decides where a probation belongs. A probation is a series of packets that did not simply continue a take, and
+// waits in memory. Its target is the take that it is compared with. It may continue the target, begin another take because
+// the sender has restarted, or be rejected as stray packets.
+//
+// The rules are switches in which the first case that fits wins. judge looks for restarts and strays, and judgePlace
+// handles the rest by where the numbers lie. conditions.go explains each condition, and decide.go carries the decision
+// out. In doubt, the rules prefer a needless take, which only stores messages twice, to the wrong take, which would
+// discard them.
+
 const (
 	// takeoverWait is how long a stream must pause before an announced reset replaces it.
 	takeoverWait = 20 * time.Millisecond
@@ -15,8 +24,6 @@ const (
 	// lineWait is how long a new line waits for slower lines to reach its first packet.
 	lineWait = 10 * time.Second
 )
-
-// This file decides where a probation belongs. It only reads the takes. decide.go carries the decision out.
 
 // A decision says what happens to a probation. Any value other than the first four
 // begins a take, and its text gives the reason.
@@ -32,12 +39,12 @@ const (
 	followsEnd decision = "messages follow the End of Session"
 )
 
-// evidence is what time and the other packets say about a probation.
+// evidence says how long a probation has waited, and whether it is a real stream.
 type evidence struct {
 	forced    bool // the decision cannot wait any longer
 	final     bool // the normal waiting time is over
 	unopposed bool // it is final, and the established stream has not continued
-	confirmed bool
+	confirmed bool // it has enough packets in a row to be a stream, and not a few stray ones
 }
 
 // ifConfirmed returns d for a confirmed probation, and finally rejects an unconfirmed one.
@@ -56,12 +63,13 @@ func (e evidence) waitOrReject() decision {
 	return wait
 }
 
-// orUnopposed also accepts a single packet that nothing contradicts.
+// orUnopposed lowers the bar: even a single packet counts as confirmed if the established stream has stopped.
 func (e evidence) orUnopposed() evidence {
 	e.confirmed = e.confirmed || e.unopposed
 	return e
 }
 
+// weighEvidence sums up the wait of pr. A rival is a packet that continues the established stream on the same line.
 func (pr *probation) weighEvidence(force bool) (e evidence) {
 	e.forced = force
 	e.final = force || pr.channel.Now >= pr.due || pr.rivals >= ConfirmPackets || pr.isOutvoted()
@@ -77,16 +85,17 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 	return e
 }
 
-// judge applies the table of the package documentation. It finds strays and restarts,
-// and leaves all other probations to judgePlace. For isEchoed, see Router.echoed.
-func (pr *probation) judge(e evidence, isEchoed bool) decision {
+// judge applies the table of the package documentation. It finds strays and restarts, and leaves all other probations to
+// judgePlace. isOnSecondLine says that another line has delivered the same first packet, which rules out damage.
+func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
 	back := pr.channel.GoesBack(pr.First, pr.expected)
 	restart := e
 	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
-	if pr.channel.Feed.Dated() && (back || pr.nextDay()) || pr.reset || isOwnRestart {
-		// No new name announces such a take, and nobody may send its packets again.
-		restart.confirmed = isEchoed || e.orUnopposed().confirmed || pr.continuesReset()
+	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay())
+	if isNextSession || pr.reset || isOwnRestart {
+		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.
+		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
 	}
 	switch {
 	case pr.isOutvoted() && !pr.followsTarget:
@@ -107,8 +116,8 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	return pr.judgePlace(e)
 }
 
-// judgeOutvoted judges the heartbeats or ends of a new address, beside which the old one continues. They are
-// from a stale sender, unless the messages that they announce exist, or may have been lost.
+// judgeOutvoted judges heartbeats or ends from a new address, while the old address continues the take. They are from a
+// stale sender (a site that the feed has left), unless the messages that they announce exist or may have been lost.
 func (pr *probation) judgeOutvoted(e evidence) decision {
 	t := pr.target
 	if pr.First <= t.Head || t.HasOvertaken(pr.sender.Sender) {
@@ -169,7 +178,8 @@ func (pr *probation) judgeOtherLine(e evidence) decision {
 	return e.ifConfirmed("the lines carry different sequence numbers")
 }
 
-// judgeBack judges a probation that goes back and has no conflict.
+// judgeBack judges a probation that goes back to lower numbers without contradicting a stored message. It is either a
+// repetition, late packets, or a restart whose numbers the take does not hold.
 func (pr *probation) judgeBack(e evidence) decision {
 	switch {
 	case pr.fromAnotherDay():
@@ -193,7 +203,9 @@ func (pr *probation) judgeBack(e evidence) decision {
 	return "the sequence numbers begin again"
 }
 
-// judgeAhead judges a probation that has no message in common with its target.
+// judgeAhead judges a probation that lies above its target, so that no message can be compared. A probe requests both
+// sides from the sources of repairs. Without a result, the probation usually continues the take, and package continuity
+// records the doubt.
 func (pr *probation) judgeAhead(e evidence) decision {
 	switch match := pr.probeSources(e.forced); {
 	case match == merge.Pending:

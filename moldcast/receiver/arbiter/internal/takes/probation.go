@@ -15,7 +15,17 @@ const (
 	maxEqual = 8 << 20 // bytes of a probation that only repeats stored messages
 )
 
-// A probation is a series of packets that does not simply continue a take.
+// A probation is a series of packets of one sender that does not simply continue a take (the recording of one run of a
+// sender's numbers). The word is RTP's (RFC 3550, A.1). The packets wait in memory, and none is stored until the Router
+// has decided where all of them belong.
+//
+// Meanwhile the probation collects evidence against one take, its target. Suppose that the target holds 1 to 5000:
+//
+//	1 2 3 … with other bytes       different and streak grow: the sender has restarted
+//	4990 4991 … with equal bytes   same grows: a standby repeats the newest messages
+//	900000, and then 5001 5002 …   rivals grows: the old stream continues, so 900000 was a stray packet
+//
+// This file collects the evidence. conditions.go interprets it, and judge.go decides.
 type probation struct {
 	Queue
 	moldcast.Range // from its lowest to its highest number
@@ -23,16 +33,16 @@ type probation struct {
 	channel    *merge.Channel
 	target     *merge.Take // the take that it would continue; nil in a new session
 	sender     *sender
-	expected   moldcast.Seq
-	port       uint16
-	began, due moldcast.Instant
+	expected   moldcast.Seq     // the number that the sender would have sent next in target
+	port       uint16           // the source port of its first packet
+	began, due moldcast.Instant // at due, the normal waiting time is over
 
-	followsTarget bool // its sender follows target
+	followsTarget bool // its sender followed target when the probation began
 	newAddress    bool // target has had only other senders on its line
 	newPort       bool // its sender used another port before a pause
 	targetLive    bool // target was receiving packets when the probation began
-	reset         bool // see Router.resets
-	isSuspect     bool // see Router.doubt
+	reset         bool // it begins with a sequence reset that the venue has announced
+	isSuspect     bool // it may be a restart; see Router.suspectRestart
 
 	// A rival is a packet that continues target on the same line.
 	rivals  int // since the last packet of the probation
@@ -41,17 +51,17 @@ type probation struct {
 	probe probe
 }
 
-// A packetCounts counts the packets of a probation by their comparison with its target.
+// packetCounts counts the packets of a probation by the result of their comparison with its target.
 type packetCounts struct {
-	compared, data, ends   int
-	same, different, fills int
+	compared, data, ends   int  // all packets so far; those with messages; the End of Session packets
+	same, different, fills int  // packets with equal bytes; with other bytes; that fit a hole
 	agreeing               int  // equal packets since the last conflict
 	streak                 int  // packets since the last equal or rival one
 	consecutive            bool // one packet has exactly continued another
 	unread                 bool // the stored messages for a packet could not be read in time
 }
 
-// isBrokenBy reports whether p lies too far from pr to belong to it.
+// isBrokenBy reports whether p cannot be part of pr, so that pr must be decided before p is routed.
 func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
 	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
@@ -65,8 +75,8 @@ func (pr *probation) isContradictedBy(p *merge.Packet) bool {
 	return p.Kind == moldcast.Data && own != nil && own.First == p.First && !sameFirstMessage(own.Msgs, p.Msgs)
 }
 
-// resumesTarget reports whether a sender of the target skips from the conflicts of pr back to the head.
-// After a pause its stream waits in a probation too, where it must not confirm damaged packets.
+// resumesTarget reports whether p returns from the conflicts in pr to the place where its sender had left the target.
+// After a pause, the real stream waits in a probation too. It must not join damaged packets there, and confirm them.
 func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
 	skipsToHead := snd.Near(p.First, pr.expected, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
@@ -124,23 +134,24 @@ func (pr *probation) compare(force bool) bool {
 	return true
 }
 
-// unproven reports whether pr repeats numbers, and none of them could be compared.
+// unproven reports whether pr repeats numbers of its target, but the disk was too slow to show that any of them is equal.
 func (pr *probation) unproven() bool { return pr.unread && pr.same == 0 }
 
+// agree counts a packet that equals stored messages.
 func (pr *probation) agree() {
 	pr.same++
 	pr.agreeing++
 	if pr.different < 2 {
 		pr.streak = 0
 	}
-	// A restarted sender may begin with the same messages. They are kept for its
-	// take, and nothing new waits behind them. Those of another day are new themselves.
+	// A restarted sender may begin with the same messages, and its new take would need them. So the wait is extended while
+	// all packets are equal, which delays nothing new. Equal messages of another day are new themselves, and must not wait.
 	if pr.same == pr.data && pr.Bytes < maxEqual && !pr.mayHideNewDay() {
 		pr.due = pr.channel.Now.Add(2 * pr.channel.Heartbeat)
 	}
 }
 
-// compareEnds compares both ends of pr with a take.
+// compareEnds compares the first and the last 16 packets of pr with t. That bounds the cost for a long probation.
 func (pr *probation) compareEnds(t *merge.Take) (result merge.Match) {
 	n := min(len(pr.Packets), ConfirmPackets)
 	for _, p := range slices.Concat(pr.Packets[:n], pr.Packets[max(n, len(pr.Packets)-n):]) {

@@ -10,10 +10,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
+// This file asks the sources of repairs whether a sender has restarted. Suppose that a take holds 1 to 5000, and that
+// packets from 7000 on arrive after a pause. They wait in a probation, whose target is that take. No message is in both,
+// so nothing can be compared locally. A probe therefore requests 5000 and 7000 from each source:
+//
+//	both are equal to ours    one take holds both, so the probation continues the target
+//	5000 has other bytes      the source holds a later take, so the sender has restarted
+//	no answer, or only one    nothing is known; the requests are repeated for up to 3 s
+//
+// The Router sends nothing itself. Package fill collects the requests with Checks, and returns the answers with
+// NoteAnswer.
+
 const (
-	checkEvery   = 10 * time.Millisecond
-	checkLimit   = time.Second // after this time without an answer, no comparison is possible
-	serverRounds = 8           // If a source sends only other messages so often, it lacks the stored ones.
+	checkEvery   = 10 * time.Millisecond // the shortest time between two rounds of requests
+	checkLimit   = time.Second           // after this time without an answer, no comparison is possible
+	serverRounds = 8                     // A source that has answered so often, but only for the probation, lacks the target.
 )
 
 // A Check is a request for one message of a take, with which a probe compares a source.
@@ -27,14 +38,15 @@ type Check struct {
 // A probe finds out whether a source holds both a probation and its target. A source that
 // holds only the target proves nothing, because it may have missed the restart too.
 type probe struct {
-	due     moldcast.Instant
+	due     moldcast.Instant // when the next round may begin
 	rounds  int
 	limiter gap.ProbeLimiter
-	sources []probeResult
+	sources []probeResult // by the index of the source; nil until the probe has begun
 
 	isAwaited bool // A decision has waited for it since its last round.
 }
 
+// A probeResult says how the answers of one source compare with the target and with the probation.
 type probeResult struct {
 	target, probation merge.Match // target is Pending while the disk is read, until that answer is delivered again
 	probationAnswers  int
@@ -89,8 +101,8 @@ func (pr *probation) conclusion() (match merge.Match, open bool) {
 	return match, open
 }
 
-// newest returns a message of pr that its target does not hold, or 0. In a probation
-// without messages, it is the last one that a heartbeat announces.
+// newest returns the message of pr that the probe requests: the first one of its latest data packet. If pr has no
+// messages, it is the last one that a heartbeat announces above the head, or 0.
 func (pr *probation) newest() moldcast.Seq {
 	if p := pr.dataAt(pr.Next); p != nil {
 		return p.First
@@ -136,6 +148,7 @@ func (pr *probation) appendRound(checks []Check) []Check {
 	return checks
 }
 
+// noteAnswer compares the answer p with the target or with the probation, whichever has its number.
 func (pr *probation) noteAnswer(source int, p *merge.Packet) {
 	result, live := &pr.probe.sources[source], pr.dataAt(p.First)
 	switch {

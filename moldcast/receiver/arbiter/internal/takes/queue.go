@@ -4,7 +4,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// A Queue holds copies of packets.
+// A Queue holds copies of packets that cannot be stored yet, because their take is not loaded or not decided. All queues
+// of a channel share one memory limit, so each method that adds or removes packets takes the channel.
 type Queue struct {
 	Packets []*waitingPacket
 	Bytes   int
@@ -13,11 +14,11 @@ type Queue struct {
 // A waitingPacket is a copy in a queue.
 type waitingPacket struct {
 	merge.Packet
-	match merge.Match // with the target of its probation
+	match merge.Match // the result of its comparison with the take that it may continue
 }
 
-// Push copies p. If memory is short it keeps only the first packet of a
-// queue, so that the dropped ones become a gap.
+// Push appends a copy of p. If the memory limit is reached, p is dropped and counted, and later becomes a gap. An empty
+// queue always accepts a packet, because the decisions rely on the first one.
 func (q *Queue) Push(ch *merge.Channel, p *merge.Packet) {
 	if ch.IsFull() && len(q.Packets) > 0 {
 		ch.Drop(p)

@@ -31,30 +31,41 @@ type Host interface {
 // ErrUnwanted is the error of a Host that refuses a take for good. After any other error, the call is repeated.
 var ErrUnwanted = errors.New("the recording is not wanted")
 
-// Router passes the packets of one session to its takes. Others only read its fields, except RetryAt.
+// A Router assigns each packet of one session to a take, which is the recording of one run of a sender's numbers.
+//
+// A packet that does not fit may be late or damaged, or the first one after a restart. Only later packets show which. So
+// the Router stores a packet at once if it certainly continues the take of its sender, and keeps any other in a probation
+// until decide has enough evidence. A sender has at most one probation, and the established stream is stored meanwhile:
+//
+//	5000 5001   continue take 1, and are stored at once
+//	1           goes back with other bytes, and begins a probation
+//	2 … 16      join the probation, and confirm it; take 2 begins with all 16 packets
+//
+// Had 5002, 5003, … followed instead of 2, they would have been stored, and packet 1 discarded as a conflict. Other
+// packages only read the fields, except RetryAt.
 type Router struct {
 	Takes      []*merge.Take    // the open ones, oldest first
 	Current    *merge.Take      // nil before the first take
-	Probations int              // that wait for a decision
+	Probations int              // the number of probations that wait for a decision
 	Loaded     bool             // The stored takes are known.
 	RetryAt    moldcast.Instant // Nothing is decided before this instant, because the archive has failed.
 
 	channel       *merge.Channel
 	host          Host
 	senders       []*sender
-	storedSenders []netip.Addr // of the stored take that was current
-	reset         reset
-	checks        []Check
+	storedSenders []netip.Addr // the addresses that the current stored take lists
+	reset         reset        // the newest sequence reset that the venue has announced
+	checks        []Check      // the buffer for the result of Checks
 }
 
-// A sender is one address on one line.
+// A sender is one address on one line, with the state that only the Router needs.
 type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
 	stamp      moldcast.Stamp // of its newest packet
-	repeatable bool           // of that packet; see feed.Packet
+	repeatable bool           // Repeatable of its newest packet; see feed.Packet
 	probation  *probation     // nil unless packets wait for a decision
-	rejected   *probation     // the last one, without its packets
+	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
 }
 
 // NewRouter returns a Router without takes. Call Begin before the first packet.
@@ -120,6 +131,8 @@ func (r *Router) Route(p *merge.Packet) {
 	r.routeNumbered(snd, p)
 }
 
+// routeNumbered routes a packet with a sequence number. Nearly all packets take the first exit after the checks for a
+// pause, because they continue the take of their sender.
 func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 	if !r.screen(snd, p) {
 		r.channel.Counters.Packets++
@@ -206,18 +219,21 @@ func (r *Router) senderOf(p *merge.Packet) *sender {
 func (r *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 	old := snd.Previous()
 	q, samePort := old.Take().Number(p.First), old.Port() == snd.Port()
+	fitsOld := p.Sender.Port() == old.Port() && snd.Near(q, old.High(), ConfirmPackets)
+	isNearerToNew := continuity.Distance(p.First, snd.High()) < continuity.Distance(q, old.High())
+	fitsNew := isNearerToNew || snd.Near(p.First, snd.High(), continuity.NearPackets)
 	switch {
 	case !r.channel.Recent(old.ActiveAt()), samePort && snd.Near(snd.High(), old.High(), continuity.NearPackets):
 		snd.ForgetPrevious() // The two takes cannot be distinguished any more.
-	case p.Sender.Port() != old.Port(), !snd.Near(q, old.High(), ConfirmPackets):
-	case samePort && (snd.Near(p.First, snd.High(), continuity.NearPackets) || continuity.Distance(p.First, snd.High()) < continuity.Distance(q, old.High())):
+	case !fitsOld, samePort && fitsNew: // p stays with the new take.
 	case merge.MatchOf(old.Take().Writer.CompareRecent(q, p.Msgs)) != merge.Different:
 		p.First = q
 		snd.ReturnToPrevious()
 	}
 }
 
-// probationClaims reports whether p belongs to the probation of snd rather than to its take.
+// probationClaims reports whether p belongs to the probation of snd rather than to its take. One address may send both
+// streams at once. The source port tells them apart if it differs, and else the nearer number does.
 func (snd *sender) probationClaims(p *merge.Packet) bool {
 	pr, port := snd.probation, p.Sender.Port()
 	switch {
@@ -251,9 +267,10 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	return !r.channel.Jumps(p.First, t.HighWaterMark)
 }
 
-// contradictsOlder reports whether snd goes back further than a standby, and has other bytes.
+// contradictsOlder reports whether p goes back further than a standby would, and has other bytes than the stored messages.
 func (snd *sender) contradictsOlder(p *merge.Packet) bool {
-	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High() && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+	isOlder := p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High()
+	return isOlder && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // addToProbation adds p to the probation of snd, and begins one if necessary.
@@ -339,8 +356,9 @@ func (r *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket)
 	}
 }
 
-// noteRival notes in each probation on a line that the established stream continues with p. An old
-// site may still send heartbeats, so those say nothing against the messages of another address.
+// noteRival tells the probations on the line of rival that the established stream has continued with p, which speaks
+// against a restart. A site that the feed has left may still send heartbeats, so those do not count against the messages
+// of another address.
 func (r *Router) noteRival(rival *sender, p *merge.Packet) {
 	for _, snd := range r.senders {
 		pr := snd.probation
