@@ -19,17 +19,19 @@ import (
 // cursor cannot describe a recording. The Ledger keeps a set of sequences for each of these states, and computes every
 // position from the sets and the Facts. In this example, 20..29 were given up as lost, and 40..49 are still requested:
 //
-//		1        10       20       30       40       50       60       70
-//		| pruned | synced |  lost  | synced |  gap   | memory |  gap   |
-//		^        ^        ^                 ^                 ^        ^
-//		Origin   |        FirstMissing      FirstUnsettled    Head     HighWaterMark
-//		         |        FirstUnsynced
-//		         FirstRetained, Floor
+//	1        10       20       30       40       50       60       70
+//	| pruned | synced |  lost  | synced |  gap   | memory |  gap   |
+//	^        ^        ^                 ^                 ^        ^
+//	Origin   |        FirstMissing      FirstUnsettled    Head     HighWaterMark
+//	         |        FirstUnsynced
+//	         FirstRetained, Floor
 //
-//	  - Origin is where the recording began, and FirstRetained is where it begins now. Floor is 0 until something is pruned.
-//	  - FirstMissing stops at the first message that cannot be read. FirstUnsynced also stops at one that is only in memory.
-//	  - FirstUnsettled passes the losses that are recorded on disk. Users see it as the durable watermark.
-//	  - Head is one past the highest stored message. HighWaterMark is higher if, for example, a heartbeat has announced more.
+// The positions differ as follows:
+//
+//   - Origin is where the recording began, and FirstRetained is where it begins now. Floor is 0 until something is pruned.
+//   - FirstMissing stops at the first message that cannot be read. FirstUnsynced also stops at one that is only in memory.
+//   - FirstUnsettled passes the losses that are recorded on disk. Users see it as the durable watermark.
+//   - Head is one past the highest stored message. HighWaterMark is higher if, for example, a heartbeat has announced more.
 //
 // Three stored Facts supply what the messages cannot show: WantedFrom lowers the Origin, AnnouncedNext raises the
 // HighWaterMark, and End fixes the HighWaterMark.
