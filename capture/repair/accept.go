@@ -19,7 +19,7 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 	}
 	err := j.withResult(ctx, a, func(v *store.View, found verify.Report) error {
 		r.noteRemaining(found)
-		proved, unproved := found.Sort(v, proof)
+		proved, unproved := found.Classify(v, proof)
 		if err := verify.Settle(ctx, v, proved, j.By, ""); err != nil {
 			return err
 		}

@@ -96,7 +96,7 @@ func (c *auditCopy) advance(ctx context.Context) error {
 	var last s3.Object
 	end := c.end
 	c.room = unlimited
-	for _, piece := range spansOf(l) {
+	for _, piece := range logObjectsIn(l) {
 		if piece.offset > end {
 			c.room = piece.offset - end
 			break

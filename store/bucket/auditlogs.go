@@ -17,9 +17,9 @@ import (
 
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
 type auditLogs struct {
-	spans   []span
+	objects []logObject
 	nodes   map[string]*nodeLog
-	copies  []span             // those of the spans that are copies
+	copies  []logObject        // those of the objects that are copies
 	entries []store.AuditEntry // in order of time
 	notes   []store.Fault
 	holds   history.Holds          // by the directory of a part
@@ -29,14 +29,14 @@ type auditLogs struct {
 }
 
 // readAudit checks the audit log of each node, and applies the holds of all.
-func (c *catalog) readAudit(l listing) error {
-	spans := spansOf(l)
-	if slices.Equal(spans, c.logs.spans) {
+func (c *backend) readAudit(l listing) error {
+	objects := logObjectsIn(l)
+	if slices.Equal(objects, c.logs.objects) {
 		return nil
 	}
-	logs := auditLogs{spans: spans, nodes: map[string]*nodeLog{}, holds: history.Holds{}, settled: inventory.Settled{}, pruned: map[string]bool{}}
-	pieces := map[string][]span{}
-	for _, s := range spans {
+	logs := auditLogs{objects: objects, nodes: map[string]*nodeLog{}, holds: history.Holds{}, settled: inventory.Settled{}, pruned: map[string]bool{}}
+	pieces := map[string][]logObject{}
+	for _, s := range objects {
 		if s.isCopy {
 			logs.copies = append(logs.copies, s)
 		} else {
@@ -71,9 +71,9 @@ func (c *catalog) readAudit(l listing) error {
 }
 
 // readNodeLogs adds the log of each node to logs. Of a log that has only grown, it reads the new pieces.
-func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[string]*nodeLog) error {
+func (c *backend) readNodeLogs(l listing, pieces map[string][]logObject, logs map[string]*nodeLog) error {
 	bundled := map[string][]byte{}
-	var unread []span
+	var unread []logObject
 	for node, all := range pieces {
 		log := c.logs.of(node)
 		if !slices.Equal(log.pieces, all[:min(len(all), len(log.pieces))]) {
@@ -86,7 +86,7 @@ func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[str
 			bundled[node] = c.readBundles(l, all)
 		}
 	}
-	contents, err := c.readSpans(unread, bundled)
+	contents, err := c.readLogObjects(unread, bundled)
 	if err != nil {
 		return err
 	}
@@ -101,12 +101,12 @@ func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[str
 	return nil
 }
 
-func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, error) {
-	contents := make([][]byte, len(spans))
-	return contents, inParallel(len(spans), func(i int) (err error) {
-		contents[i] = spans[i].within(bundled[spans[i].node])
+func (c *backend) readLogObjects(objects []logObject, bundled map[string][]byte) ([][]byte, error) {
+	contents := make([][]byte, len(objects))
+	return contents, inParallel(len(objects), func(i int) (err error) {
+		contents[i] = objects[i].within(bundled[objects[i].node])
 		if contents[i] == nil {
-			contents[i], err = readLines(c.client.ctx, c.bucket, c.uncachedForCheck(spans[i].object))
+			contents[i], err = readLines(c.client.ctx, c.bucket, c.uncachedForCheck(objects[i].object))
 		}
 		return err
 	})
@@ -114,8 +114,8 @@ func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, 
 
 // addCopiedHolds adds the holds that only a copy has to the entries of their node. They come
 // last, so only a release on the bucket ends them. The hold of a date joins the entries of all nodes, in which store.DateHolds finds it.
-func (c *catalog) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
-	contents, err := c.readSpans(logs.copies, nil)
+func (c *backend) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
+	contents, err := c.readLogObjects(logs.copies, nil)
 	logged := map[string]bool{} // A line has the hash of the one before, so that identifies it.
 	for _, e := range logs.entries {
 		logged[e.Prev+string(e.Event)] = true
@@ -147,7 +147,7 @@ func (l *auditLogs) of(node string) *nodeLog {
 	return newNodeLog(node)
 }
 
-func (c *catalog) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []store.Break, _ error) {
+func (c *backend) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []store.Break, _ error) {
 	err := c.refresh()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +170,7 @@ type ownLog struct {
 }
 
 // Write stores findings and holds in their own way. A bucket has no other lines.
-func (c *catalog) Write(e *store.AuditEntry, v *store.View, line *history.Entry) error {
+func (c *backend) Write(e *store.AuditEntry, v *store.View, line *history.Entry) error {
 	switch {
 	case line == nil:
 		return c.audit(*e)
@@ -183,7 +183,7 @@ func (c *catalog) Write(e *store.AuditEntry, v *store.View, line *history.Entry)
 }
 
 // audit uploads the entry even after an interruption.
-func (c *catalog) audit(e store.AuditEntry) error {
+func (c *backend) audit(e store.AuditEntry) error {
 	l := &c.own
 	l.mu.Lock()
 	defer l.mu.Unlock()

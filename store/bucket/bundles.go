@@ -48,7 +48,7 @@ func (c *auditCopy) createBundles(ctx context.Context, log io.ReaderAt, before i
 
 // readBundles returns the beginning of the log that has these pieces, as far as bundles have it.
 // It returns nil if they would save no request.
-func (c *catalog) readBundles(l listing, pieces []span) (log []byte) {
+func (c *backend) readBundles(l listing, pieces []logObject) (log []byte) {
 	var size int64
 	for _, p := range pieces {
 		size += p.object.Size
@@ -71,7 +71,7 @@ func (c *catalog) readBundles(l listing, pieces []span) (log []byte) {
 }
 
 // within returns the content of a span from the bundles of its log, or nil.
-func (s span) within(log []byte) []byte {
+func (s logObject) within(log []byte) []byte {
 	if s.end() > int64(len(log)) {
 		return nil
 	}

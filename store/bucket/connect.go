@@ -68,7 +68,7 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.node = node
 	u.audit = auditCopy{bucket: b, node: node}
 	u.statements = statementCopy{bucket: b, node: node, done: map[string]bool{}}
-	if len(spansOf(l)) == 0 {
+	if len(logObjectsIn(l)) == 0 {
 		_ = u.logUploads(a, nil) // The entry of the first segments names the bucket too.
 	}
 	u.findLost(a, l)

@@ -53,9 +53,9 @@ func (l lastFindings) of(parts []*part) (last numberedObject) {
 }
 
 // storeFindings stores nothing about one node alone, because another may have the same messages.
-func (c *catalog) storeFindings(v *store.View, found *history.Found) error {
+func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 	parts := c.partsOf(v)
-	if parts == nil || c.only != "" {
+	if parts == nil || c.onlyNode != "" {
 		return nil
 	}
 	existing := listing{}
@@ -81,14 +81,14 @@ func (c *catalog) storeFindings(v *store.View, found *history.Found) error {
 
 // addFindings reads the findings of a recording. A damaged object has none, so the next
 // verification stores them again.
-func (c *catalog) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error {
-	if o.Size == 0 || c.only != "" {
+func (c *backend) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error {
+	if o.Size == 0 || c.onlyNode != "" {
 		return nil
 	}
 	content, err := readLines(c.client.ctx, c.bucket, o)
 	var found history.Found
 	if history.Intact(bytes.TrimSpace(content)) && json.Unmarshal(content, &found) == nil {
-		s.Found = named(found.Faults, ref.String())
+		s.Found = withSession(found.Faults, ref.String())
 		s.FoundAt = moldcast.Stamp(o.Stored)
 	}
 	return err

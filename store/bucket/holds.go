@@ -61,7 +61,7 @@ func heldByName(holds history.Holds) map[store.Ref][]string {
 }
 
 // holdOf returns the hold of a part of a recording, or else one that it borrows.
-func (c *catalog) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bool) {
+func (c *backend) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bool) {
 	if own := c.firstHold(dirsOf(t.parts)); own != nil {
 		return own, false
 	}
@@ -72,8 +72,8 @@ func (c *catalog) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bo
 // lenders returns the directories on hold that may have the messages of a recording. These
 // are all of its name that are not proved to differ. Their node may not have uploaded the
 // common messages yet, or its segment with them may be pruned, damaged or deleted.
-func (c *catalog) lenders(ref store.Ref, t take) []string {
-	if c.only != "" {
+func (c *backend) lenders(ref store.Ref, t take) []string {
+	if c.onlyNode != "" {
 		return nil // The parts of the other nodes are hidden on purpose.
 	}
 	dirs := slices.Clone(c.logs.held[nameOf(ref)])
@@ -84,7 +84,7 @@ func (c *catalog) lenders(ref store.Ref, t take) []string {
 	return slices.DeleteFunc(slices.Compact(dirs), func(dir string) bool { return slices.Contains(t.differsFrom, dir) })
 }
 
-func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {
+func (c *backend) firstHold(dirs []string) (hold *store.Hold) {
 	for _, dir := range dirs {
 		hold = cmp.Or(hold, c.logs.holds[dir])
 	}
@@ -103,7 +103,7 @@ func dirsOf(parts []*part) (dirs []string) {
 
 // readNewHolds refreshes the catalog at once if a hold has arrived since the last listing.
 // Each hold adds a copy, so that costs one request, and a whole listing may cost thousands.
-func (c *catalog) readNewHolds(ctx context.Context) error {
+func (c *backend) readNewHolds(ctx context.Context) error {
 	l, err := c.bucket.List(ctx, holdsFolder+"/")
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (c *catalog) readNewHolds(ctx context.Context) error {
 	c.mu.Lock()
 	known := c.logs.copies
 	c.mu.Unlock()
-	if slices.Equal(spansOf(l), known) {
+	if slices.Equal(logObjectsIn(l), known) {
 		return nil
 	}
 	return c.refreshNow()
@@ -119,7 +119,7 @@ func (c *catalog) readNewHolds(ctx context.Context) error {
 
 // setHold places or releases a hold on each node's part of a recording. A release ends only
 // the hold that the recording shows: its own one, or else the borrowed ones.
-func (c *catalog) setHold(v *store.View, e store.AuditEntry) (err error) {
+func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	on := e.Event == history.AuditHold
 	dirs := dirsOf(c.partsOf(v))
 	if !on && v.Protection().Borrowed {
@@ -151,7 +151,7 @@ func (c *catalog) setHold(v *store.View, e store.AuditEntry) (err error) {
 
 // unshownLenders returns the lenders of a recording, which have no other way to be released
 // on the bucket. It fails if one of them belongs to a recording that can be named.
-func (c *catalog) unshownLenders(v *store.View) ([]string, error) {
+func (c *backend) unshownLenders(v *store.View) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	dirs := c.lenders(v.Ref(), c.shown[v])
@@ -164,7 +164,7 @@ func (c *catalog) unshownLenders(v *store.View) ([]string, error) {
 }
 
 // checkEffect fails unless a hold or a release of dirs has had its effect on a recording.
-func (c *catalog) checkEffect(v *store.View, event history.AuditEvent, dirs []string) error {
+func (c *backend) checkEffect(v *store.View, event history.AuditEvent, dirs []string) error {
 	c.mu.Lock()
 	isOn := c.firstHold(dirs) != nil
 	c.mu.Unlock()

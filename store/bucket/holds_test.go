@@ -166,7 +166,7 @@ func TestAReplacedViewIsNotPruned(t *testing.T) {
 	for _, o := range objects {
 		s.Remove(s3test.Plain, o.Key)
 	}
-	Check(errors.Join(second.hold(Day1), a.Backend().(*catalog).refreshNow()))
+	Check(errors.Join(second.hold(Day1), a.Backend().(*backend).refreshNow()))
 	EqualText(t, "replaced, kept", []bool{a.Loaded(Day1) != old, old.Protection().Damaged != nil}, "[true true]")
 	Equal(t, "the new one is held", a.Loaded(Day1).Protection().Hold != nil, true)
 }
@@ -477,7 +477,7 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 
 		a := openURL(t, n.url, Options{})
 		before := a.Loaded(Day2).Info()
-		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Sort(a.Loaded(Day1), verify.Proof{})
+		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(a.Loaded(Day1), verify.Proof{})
 		Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "me", "case 17"))
 		after := openURL(t, n.url, Options{}).Loaded(Day2).Info()
 		EqualText(t, prefix+": the other recording", []any{after.Verdict, after.Faults}, []any{store.Incomplete, before.Faults})

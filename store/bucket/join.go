@@ -28,7 +28,7 @@ type grouping struct {
 
 // show gives each recording its new value. A View only ever gains parts. Otherwise it is
 // replaced, so that a running reader never continues in another take.
-func (c *catalog) show() error {
+func (c *backend) show() error {
 	takes, err := c.takes()
 	if err != nil {
 		return err
@@ -40,12 +40,12 @@ func (c *catalog) show() error {
 			delete(c.shown, v)
 		}
 	}
-	findings := findingsIn(c.survey.listing)
+	findings := findingsIn(c.checked.listing)
 	for ref, t := range takes {
 		sealed := c.sealedOf(t.parts)
 		sealed.Differences = c.differencesOf(ref, t.parts)
 		sealed.Settled = c.logs.settled
-		sealed.IsPending = slices.ContainsFunc(t.parts, func(p *part) bool { return c.survey.pending[nameOf(p.ref)] })
+		sealed.IsPending = slices.ContainsFunc(t.parts, func(p *part) bool { return c.checked.pending[nameOf(p.ref)] })
 		sealed.Hold, sealed.HoldIsBorrowed = c.holdOf(ref, t)
 		if err := c.addFindings(&sealed, ref, findings.of(t.parts).object); err != nil {
 			return err
@@ -56,8 +56,8 @@ func (c *catalog) show() error {
 }
 
 // takes returns the recordings of the last survey.
-func (c *catalog) takes() (map[store.Ref]take, error) {
-	sessions := c.survey.sessions()
+func (c *backend) takes() (map[store.Ref]take, error) {
+	sessions := c.checked.sessions()
 	names := slices.Collect(maps.Keys(sessions))
 	groupings := make([]grouping, len(names))
 	err := inParallel(len(names), func(i int) (err error) {
@@ -76,7 +76,7 @@ func (c *catalog) takes() (map[store.Ref]take, error) {
 		for ref, dirs := range groupings[i].takes {
 			var t take
 			for _, dir := range dirs {
-				t.parts = append(t.parts, c.survey.parts[dir])
+				t.parts = append(t.parts, c.checked.parts[dir])
 				t.differsFrom = append(t.differsFrom, groupings[i].differs[dir]...)
 			}
 			takes[ref] = t
@@ -86,7 +86,7 @@ func (c *catalog) takes() (map[store.Ref]take, error) {
 }
 
 // join divides the parts of one session into takes. Each take gets the name of its first upload.
-func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
+func (c *backend) join(all []*part, earlier grouping) (grouping, error) {
 	g := grouping{takes: map[store.Ref][]string{}, differs: map[string][]string{}}
 	for _, p := range all {
 		g.fingerprint += p.fingerprint()
@@ -155,7 +155,7 @@ func (p pair) mayBeOfTwoDays() bool {
 }
 
 // group returns a candidate with its final label for each part. It fills differs.
-func (c *catalog) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
+func (c *backend) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
 	var pairs []pair
 	for i, p := range parts {
 		x := &candidate{part: p, view: c.archive.Private(p.ref, c.sealedOf([]*part{p})), label: i}
@@ -202,7 +202,7 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 }
 
 // agree is compare.Agree with what the seals already say.
-func (c *catalog) agree(x, y *candidate) (compare.Agreement, error) {
+func (c *backend) agree(x, y *candidate) (compare.Agreement, error) {
 	a, b := x.part, y.part
 	_, headOfA := x.view.Bounds()
 	_, headOfB := y.view.Bounds()

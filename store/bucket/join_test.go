@@ -91,7 +91,7 @@ func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 					want[sender].Add(Between(q, q+5))
 				}
 			}
-			Check(errors.Join(r.Close(), nodes[node].Seal(Ctx, nil), Upload(Ctx, nodes[node], nil), follower.Backend().(*catalog).refreshNow()))
+			Check(errors.Join(r.Close(), nodes[node].Seal(Ctx, nil), Upload(Ctx, nodes[node], nil), follower.Backend().(*backend).refreshNow()))
 			for _, v := range follower.Views() {
 				senderOf(t, v)
 			}

@@ -33,8 +33,8 @@ var (
 
 	statementPattern = regexp.MustCompile(`^([0-9a-f]{32})/` + disk.EvidenceDir + `/([^/]+)$`)
 
-	// spanPattern matches the keys of pieces of an audit log, and of their copies.
-	spanPattern = regexp.MustCompile(`^(?:([0-9a-f]{32})/audit-(\d{1,18})\.log|holds/([0-9a-f]{32})-(\d{1,18})-\d+\.copy)$`)
+	// logObjectPattern matches the keys of pieces of an audit log, and of their copies.
+	logObjectPattern = regexp.MustCompile(`^(?:([0-9a-f]{32})/audit-(\d{1,18})\.log|holds/([0-9a-f]{32})-(\d{1,18})-\d+\.copy)$`)
 )
 
 // parsedKey describes an object of a segment: its file, its seal, or the note of its prune.
@@ -87,27 +87,27 @@ func holdCopyKey(node string, offset int64, size int) string {
 	return fmt.Sprintf("%s/%s-%012d-%012d.copy", holdsFolder, node, offset, size)
 }
 
-// A span is an object with bytes of the audit log of a node: a piece, or the copy of one.
-type span struct {
+// A logObject is an object with bytes of the audit log of a node: a piece, or the copy of one.
+type logObject struct {
 	object s3.Object
 	node   string
 	offset int64
 	isCopy bool
 }
 
-func (s span) end() int64 { return s.offset + s.object.Size }
+func (s logObject) end() int64 { return s.offset + s.object.Size }
 
-// spansOf returns the spans of a listing by key, so those of one kind and node are in order.
+// logObjectsIn returns the objects of a listing by key, so those of one kind and node are in order.
 // It takes their oldest versions, which object lock protects.
-func spansOf(l listing) (spans []span) {
+func logObjectsIn(l listing) (objects []logObject) {
 	for key, versions := range l {
-		if m := spanPattern.FindStringSubmatch(key); m != nil {
+		if m := logObjectPattern.FindStringSubmatch(key); m != nil {
 			offset, _ := strconv.ParseInt(m[2]+m[4], 10, 64) // The pattern limits the digits.
-			spans = append(spans, span{object: versions[0], node: m[1] + m[3], offset: offset, isCopy: m[3] != ""})
+			objects = append(objects, logObject{object: versions[0], node: m[1] + m[3], offset: offset, isCopy: m[3] != ""})
 		}
 	}
-	slices.SortFunc(spans, func(a, b span) int { return strings.Compare(a.object.Key, b.object.Key) })
-	return spans
+	slices.SortFunc(objects, func(a, b logObject) int { return strings.Compare(a.object.Key, b.object.Key) })
+	return objects
 }
 
 // A listing has the versions of each key, oldest first.

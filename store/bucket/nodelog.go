@@ -14,7 +14,7 @@ import (
 type nodeLog struct {
 	*inventory.Log
 	node    string
-	pieces  []span             // that it was made from, in order
+	pieces  []logObject        // that it was made from, in order
 	entries []store.AuditEntry // the intact ones, in order
 	breaks  []store.Break
 	chain   history.Chain
@@ -31,7 +31,7 @@ func newNodeLog(node string) *nodeLog {
 }
 
 // add appends a piece.
-func (l *nodeLog) add(piece span, content []byte) {
+func (l *nodeLog) add(piece logObject, content []byte) {
 	l.pieces = append(l.pieces, piece)
 	l.newest = max(l.newest, piece.object.Stored)
 	offset, breaks := l.chain.Offset, len(l.chain.Breaks)
@@ -61,7 +61,7 @@ func (l *nodeLog) addConfirmation(e store.AuditEntry, stored int64) {
 	}
 }
 
-func (l *nodeLog) addBreak(b store.Break, piece span) {
+func (l *nodeLog) addBreak(b store.Break, piece logObject) {
 	b.Problem = fmt.Sprintf("of node %s %s (%s)", l.node, b.Problem, piece.object.Key)
 	b.At = l.newest // An earlier piece that was uploaded again has a later time, but precedes the break.
 	if b.ID == "" { // Audit logs store this ID, so its text must not change.
@@ -70,22 +70,22 @@ func (l *nodeLog) addBreak(b store.Break, piece span) {
 	l.breaks = append(l.breaks, b)
 }
 
-// A gap is one in the log of a node. Its Fault has the ID under which a repair of the bucket settles it.
-type gap struct {
+// A logGap is one in the log of a node. Its Fault has the ID under which a repair of the bucket settles it.
+type logGap struct {
 	inventory.Gap
 	log      *nodeLog
 	idOnNode string // under which the node itself settles it
 }
 
 // gaps returns the places at which the log has lost entries.
-func (l *nodeLog) gaps() (gaps []gap) {
+func (l *nodeLog) gaps() (gaps []logGap) {
 	for _, g := range l.Gaps(l.breaks) {
 		idOnNode := g.ID
 		g.ID = l.idInBucket(g.ID)
 		if g.Kind == inventory.LostBeginning {
 			g.Fault = inventory.Objects.Fault(g.Kind, auditKey(l.node, 0))
 		}
-		gaps = append(gaps, gap{g, l, idOnNode})
+		gaps = append(gaps, logGap{g, l, idOnNode})
 	}
 	return gaps
 }

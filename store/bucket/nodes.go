@@ -22,7 +22,7 @@ type Node struct {
 	IsNamed     bool             // the bucket was opened with this URL
 	First, Last store.AuditEntry // of its audit log, or zero
 
-	catalog *catalog
+	backend *backend
 	listing listing
 	pruned  map[string]bool
 }
@@ -30,20 +30,20 @@ type Node struct {
 // Nodes lists the archives that have uploaded to a bucket, without the commands that have changed it.
 // A directory has none.
 func Nodes(a *store.Archive) (nodes []Node) {
-	c, isBucket := a.Backend().(*catalog)
+	c, isBucket := a.Backend().(*backend)
 	if !isBucket {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.survey.listing
+	l := c.checked.listing
 	for _, id := range nodesIn(l) {
 		log := c.logs.of(id)
 		hasRecorded := log.LastJournal() > 0 || l[id+"/"+disk.IdentityFile] != nil
 		if log.IsPatch || !hasRecorded {
 			continue
 		}
-		n := Node{ID: id, URL: c.bucket.URL(id), IsNamed: id == c.only, catalog: c, listing: l, pruned: c.logs.pruned}
+		n := Node{ID: id, URL: c.bucket.URL(id), IsNamed: id == c.onlyNode, backend: c, listing: l, pruned: c.logs.pruned}
 		if len(log.entries) > 0 {
 			n.First = log.entries[0]
 			n.Last = log.entries[len(log.entries)-1]
@@ -56,13 +56,13 @@ func Nodes(a *store.Archive) (nodes []Node) {
 // AuditLog returns the bytes of the log at their offsets. A lost piece becomes one damaged line.
 // The copy of a piece with a hold counts too, because it is uploaded first.
 func (n Node) AuditLog() (log []byte, err error) {
-	spans := slices.DeleteFunc(spansOf(n.listing), func(s span) bool { return s.node != n.ID })
-	slices.SortStableFunc(spans, func(a, b span) int { return cmp.Compare(a.offset, b.offset) })
-	contents, err := n.catalog.readSpans(spans, nil)
+	objects := slices.DeleteFunc(logObjectsIn(n.listing), func(s logObject) bool { return s.node != n.ID })
+	slices.SortStableFunc(objects, func(a, b logObject) int { return cmp.Compare(a.offset, b.offset) })
+	contents, err := n.backend.readLogObjects(objects, nil)
 	if err != nil {
 		return nil, err
 	}
-	for i, s := range spans {
+	for i, s := range objects {
 		lost := s.offset - int64(len(log))
 		if lost >= history.MaxLine {
 			return nil, fmt.Errorf("%s lacks %d bytes of its audit log; restore from a backup", n.URL, lost)
@@ -79,7 +79,7 @@ func (n Node) AuditLog() (log []byte, err error) {
 
 // Statements returns the folder of the node's statements.
 func (n Node) Statements() disk.Reader {
-	files := nodeFiles{catalog: n.catalog, objects: map[string]s3.Object{}}
+	files := statementFolder{backend: n.backend, objects: map[string]s3.Object{}}
 	for key, versions := range n.listing {
 		if name, found := strings.CutPrefix(key, path.Join(n.ID, disk.EvidenceDir)+"/"); found {
 			files.objects[name] = versions[0]
@@ -116,7 +116,7 @@ func (n Node) Segments() ([]Segment, error) {
 }
 
 func (n Node) segment(key string) (Segment, error) {
-	c := n.catalog
+	c := n.backend
 	k, _ := parseKey(key)
 	s := Segment{Ref: k.ref, IsPruned: n.pruned[key]}
 	seal, err := c.client.sealOf(c.bucket, n.listing, key, c.readLine)

@@ -75,7 +75,7 @@ func Open(name string, o Options) (*store.Archive, error) {
 	if !IsURL(name) {
 		return openDirectory(name, o, store.Open)
 	}
-	c, err := openCatalog(name, o)
+	c, err := openBackend(name, o)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func openDirectory(dir string, o Options, open func(string, store.Options) (*sto
 // bucket can be repaired. The archive begins with the segments of v. What is added is
 // uploaded under a new node ID, and readers join it with v.
 func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
-	c, ok := v.Archive().Backend().(*catalog)
+	c, ok := v.Archive().Backend().(*backend)
 	if !ok {
 		return nil, fmt.Errorf("%s is no bucket, so it can be repaired in place", v.Archive().Dir())
 	}

@@ -162,7 +162,7 @@ func tailHash(ctx context.Context, v *store.View, next moldcast.Seq) string {
 }
 
 // sealedOf describes the segments of the parts of one take, which are sorted by rank.
-func (c *catalog) sealedOf(parts []*part) store.Sealed {
+func (c *backend) sealedOf(parts []*part) store.Sealed {
 	sealed := store.Sealed{Facts: new(ledger.Facts)}
 	var covered []ledger.TimedRange // by each part so far
 	for i, p := range parts {
@@ -186,7 +186,7 @@ func (c *catalog) sealedOf(parts []*part) store.Sealed {
 }
 
 // partsOf returns the parts of a View by rank, or nil if it was replaced.
-func (c *catalog) partsOf(v *store.View) []*part {
+func (c *backend) partsOf(v *store.View) []*part {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.shown[v].parts

@@ -15,9 +15,9 @@ import (
 const abandonedAfter = 24 * time.Hour
 
 // versionsOf returns the versions of a segment that still exist, or says which lock one has.
-func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.Object, locked string, err error) {
+func (c *backend) versionsOf(ctx context.Context, f store.File) (versions []s3.Object, locked string, err error) {
 	c.mu.Lock()
-	listed := c.survey.listing[f.Name]
+	listed := c.checked.listing[f.Name]
 	c.mu.Unlock()
 	for _, o := range listed {
 		switch status, err := c.bucket.Stat(ctx, o); {
@@ -33,8 +33,8 @@ func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 
 // Keeps returns the lock of any version of a segment. It also makes the Change that follows
 // see the newest holds, because no lock keeps other machines from placing one.
-func (c *catalog) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
-	if c.only != "" {
+func (c *backend) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
+	if c.onlyNode != "" {
 		return "", fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
 	}
 	_, locked, err := c.versionsOf(ctx, f)
@@ -47,7 +47,7 @@ func (c *catalog) Keeps(ctx context.Context, f store.File, dryRun bool) (reason 
 
 // Remove deletes every version of a segment. The seal stays, so that readers can
 // distinguish pruned messages from lost ones.
-func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry, _ disk.Reason) error {
+func (c *backend) Remove(ctx context.Context, f store.File, e store.AuditEntry, _ disk.Reason) error {
 	versions, locked, err := c.versionsOf(ctx, f)
 	if err != nil {
 		return err

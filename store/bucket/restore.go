@@ -27,7 +27,7 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 		return nil, err
 	}
 	l, err := b.List(c.ctx, node+"/"+auditPrefix)
-	for _, s := range spansOf(l) {
+	for _, s := range logObjectsIn(l) {
 		open := func() (vfs.File, error) {
 			content, err := b.Open(c.ctx, s.object)
 			return objectFile{content: content}, err
@@ -69,7 +69,7 @@ func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
 
 // IsPatch reports whether a repair of a bucket has added a file to it.
 func IsPatch(f store.File) bool {
-	c, isBucket := f.View.Archive().Backend().(*catalog)
+	c, isBucket := f.View.Archive().Backend().(*backend)
 	if !isBucket {
 		return false
 	}

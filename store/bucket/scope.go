@@ -19,7 +19,7 @@ func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
 // scopeOf finds dates with the times in the audit logs, so it reads no seal. It hides
 // nothing if a name selects nothing, because that may be the name of a channel.
-func (c *catalog) scopeOf(parts map[string]*part, void map[string]bool) scope {
+func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	times := map[store.Ref]store.Times{}
 	hidden := scope{}
 	names := c.client.opts.Names

@@ -123,13 +123,13 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 
 // absentStatements returns a note for each node whose audit log names a statement that the
 // bucket lacks. The log is uploaded first, so that proves no deletion. The caller holds c.mu.
-func (c *catalog) absentStatements() (notes []store.Fault) {
+func (c *backend) absentStatements() (notes []store.Fault) {
 	for _, node := range slices.Sorted(maps.Keys(c.logs.nodes)) {
 		for _, e := range slices.Backward(c.logs.nodes[node].entries) {
 			if e.Event != history.AuditStatement {
 				continue
 			}
-			if key := node + "/" + e.File; c.shows(node) && c.survey.listing[key] == nil {
+			if key := node + "/" + e.File; c.shows(node) && c.checked.listing[key] == nil {
 				notes = append(notes, store.Fault{File: key, Problem: "the audit log names this statement, but it was deleted, or is not uploaded yet"})
 			}
 			break
@@ -139,19 +139,19 @@ func (c *catalog) absentStatements() (notes []store.Fault) {
 }
 
 // Statements refuses several nodes, because their takes and times differ from the joined ones.
-func (c *catalog) Statements() (disk.Reader, error) {
+func (c *backend) Statements() (disk.Reader, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	files := nodeFiles{catalog: c, objects: map[string]s3.Object{}}
+	files := statementFolder{backend: c, objects: map[string]s3.Object{}}
 	signers := map[string]bool{}
-	for key, versions := range c.survey.listing {
+	for key, versions := range c.checked.listing {
 		if m := statementPattern.FindStringSubmatch(key); m != nil && c.shows(m[1]) {
 			signers[m[1]] = true
 			files.objects[m[2]] = versions[0]
 		}
 	}
 	nodes := maps.Clone(signers)
-	for _, k := range c.segmentsIn(c.survey.listing) {
+	for _, k := range c.segmentsIn(c.checked.listing) {
 		nodes[k.node] = true
 	}
 	if len(signers) > 0 && len(nodes) > 1 {
@@ -164,18 +164,20 @@ func (c *catalog) Statements() (disk.Reader, error) {
 	return files, nil
 }
 
-// nodeFiles is the folder of statements of one node, and has no other folder.
-type nodeFiles struct {
-	catalog *catalog
+// statementFolder is the folder of statements of one node, and has no other folder.
+type statementFolder struct {
+	backend *backend
 	objects map[string]s3.Object // by their names in that folder
 }
 
-func (n nodeFiles) List(string) ([]string, error) { return slices.Sorted(maps.Keys(n.objects)), nil }
+func (n statementFolder) List(string) ([]string, error) {
+	return slices.Sorted(maps.Keys(n.objects)), nil
+}
 
-func (n nodeFiles) Open(name string) (vfs.File, error) {
+func (n statementFolder) Open(name string) (vfs.File, error) {
 	object, ok := n.objects[strings.TrimPrefix(name, disk.EvidenceDir+"/")]
 	if !ok {
 		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 	}
-	return n.catalog.client.Open(withObject(history.Upload{URL: n.catalog.bucket.URL("")}, n.catalog.uncachedForCheck(object)))
+	return n.backend.client.Open(withObject(history.Upload{URL: n.backend.bucket.URL("")}, n.backend.uncachedForCheck(object)))
 }

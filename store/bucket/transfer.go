@@ -90,9 +90,9 @@ func (t *transfer) send(ctx context.Context) error {
 	return t.sendSeal(ctx)
 }
 
-// ofOneObject is for a read that has failed although the bucket has just been listed. Its
+// withoutOutage is for a read that has failed although the bucket has just been listed. Its
 // error must not pass for an outage, which would stop the work on all later segments.
-func ofOneObject(ctx context.Context, err error) error {
+func withoutOutage(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -109,7 +109,7 @@ func (t *transfer) checkSeals(ctx context.Context, l listing) error {
 	for key := range tables {
 		seal, err := t.client.sealOf(t.bucket, l, key, readNow)
 		if err != nil {
-			return ofOneObject(ctx, err)
+			return withoutOutage(ctx, err)
 		}
 		if seal != nil && (seal.Magic != t.file.Magic || seal.Totals != t.file.Totals) {
 			return fmt.Errorf("%s %w %d, so both are kept; run `moldtape verify` here and on the bucket", t.bucket.URL(path.Dir(key)), errOtherSegment, t.file.Number)
@@ -205,7 +205,7 @@ func (t *transfer) readBack(ctx context.Context) error {
 func (t *transfer) compare(ctx context.Context) error {
 	uploaded, err := t.bucket.Hash(ctx, objectOf(t.upload))
 	if err != nil && !disk.NotExist(err) {
-		return ofOneObject(ctx, err)
+		return withoutOutage(ctx, err)
 	}
 	if uploaded == t.file.SHA256 {
 		return nil

@@ -244,7 +244,7 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	Equal(t, "the stored verdict", late.Loaded(Day1).Info().Verdict, store.Incomplete)
 	readers := map[string]*store.Archive{"early": early, "late": late, "verifier": verifier}
 	for _, a := range readers {
-		Check(a.Backend().(*catalog).refreshNow())
+		Check(a.Backend().(*backend).refreshNow())
 	}
 
 	awaitNextSecond(t, s)
@@ -252,7 +252,7 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	readers["new"] = openURL(t, n.url, Options{})
 	for name, a := range readers {
 		for range 2 { // The stored findings must not return.
-			Check(a.Backend().(*catalog).refreshNow())
+			Check(a.Backend().(*backend).refreshNow())
 			EqualText(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), "[1..300]")
 			Equal(t, name+": verdict", a.Loaded(Day1).Info().Verdict, store.Complete)
 		}

@@ -74,7 +74,7 @@ func (u *uploader) start(a *store.Archive) {
 	u.started = true
 	u.running.Go(func() {
 		background.Schedule{Every: uploadEvery, Longest: maxUploadDelay}.Run(ctx, func() (failed bool) {
-			err := u.pass(ctx, a, nil)
+			err := u.uploadOnce(ctx, a, nil)
 			if err == nil || err == store.ErrLocked || ctx.Err() != nil || errors.Is(err, store.ErrClosed) {
 				return false
 			}
@@ -92,7 +92,7 @@ func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)
 		return nil
 	}
 	for {
-		if err := u.pass(ctx, a, progress); err != store.ErrLocked {
+		if err := u.uploadOnce(ctx, a, progress); err != store.ErrLocked {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -104,8 +104,8 @@ func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)
 	}
 }
 
-// pass does all that is due. It returns store.ErrLocked if another pass is running.
-func (u *uploader) pass(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
+// uploadOnce does all that is due. It returns store.ErrLocked if another pass is running.
+func (u *uploader) uploadOnce(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
 	if !u.mu.TryLock() {
 		return store.ErrLocked
 	}

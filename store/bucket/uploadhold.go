@@ -57,7 +57,7 @@ func addUploadedDirs(dirs map[string][]string, v *store.View) {
 // checkHeld checks the recordings of a bucket that have a part in one of dirs. They must be
 // on hold if want is true, and else released.
 func checkHeld(url string, o Options, dirs []string, want bool) error {
-	c, err := openCatalog(url, o)
+	c, err := openBackend(url, o)
 	if err != nil {
 		return err
 	}

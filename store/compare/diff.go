@@ -85,29 +85,29 @@ type side struct {
 	within moldcast.Range
 	cursor *store.Cursor
 	piece  moldcast.Piece
-	lack   moldcast.Hole
+	absent moldcast.Hole
 	read   uint64 // messages
 }
 
 func newSide(name string, v *store.View, within moldcast.Range) *side {
 	origin := moldcast.Seq(v.Info().NeverRecorded + 1)
 	late := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
-	return &side{name: name, view: v, within: within, cursor: v.Scan(max(origin, within.First)), lack: late}
+	return &side{name: name, view: v, within: within, cursor: v.Scan(max(origin, within.First)), absent: late}
 }
 
 func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }
 
-// reach reads what lies at a sequence, and returns the end of that packet or hole.
-func (s *side) reach(at moldcast.Seq) (moldcast.Seq, error) {
-	if !s.holds() && at >= s.lack.Range.Next {
+// advanceTo reads what lies at a sequence, and returns the end of that packet or hole.
+func (s *side) advanceTo(at moldcast.Seq) (moldcast.Seq, error) {
+	if !s.holds() && at >= s.absent.Range.Next {
 		p, err := s.cursor.Next()
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole:
-			s.lack = hole.Hole
+			s.absent = hole.Hole
 		case err == io.EOF && s.view.Info().State == store.Live:
-			s.lack = moldcast.Hole{Range: ledger.Onward(at), Reason: StillLive}
+			s.absent = moldcast.Hole{Range: ledger.Onward(at), Reason: StillLive}
 		case err == io.EOF:
-			s.lack = moldcast.Hole{Range: ledger.Onward(at), Reason: AfterEnd}
+			s.absent = moldcast.Hole{Range: ledger.Onward(at), Reason: AfterEnd}
 		case err != nil:
 			return 0, fmt.Errorf("the recording %s cannot be read: %w", s.name, err)
 		case p.First != at:
@@ -118,15 +118,15 @@ func (s *side) reach(at moldcast.Seq) (moldcast.Seq, error) {
 	if s.holds() {
 		return s.piece.Range().Next, nil
 	}
-	return s.lack.Range.Next, nil
+	return s.absent.Range.Next, nil
 }
 
 func (s *side) errChanged() error {
 	return fmt.Errorf("the recording %s has changed during the comparison; repeat the command", s.name)
 }
 
-// take removes the messages of r from the packet, if the side holds them.
-func (s *side) take(r moldcast.Range) (messages moldcast.Messages) {
+// consume removes the messages of r from the packet, if the side holds them.
+func (s *side) consume(r moldcast.Range) (messages moldcast.Messages) {
 	if s.holds() {
 		messages, s.piece.Msgs = s.piece.Msgs.Split(int(r.Len()))
 		s.piece.First = r.Next
@@ -137,14 +137,14 @@ func (s *side) take(r moldcast.Range) (messages moldcast.Messages) {
 
 // awaitedOf counts the lacking messages r if the side may yet receive them.
 func (s *side) awaitedOf(r moldcast.Range) uint64 {
-	if s.lack.Reason == StillLive {
+	if s.absent.Reason == StillLive {
 		return r.Len()
 	}
 	return 0
 }
 
-// doubt returns why the messages that were read may not be the whole recording, or nil.
-func (s *side) doubt(summary *store.Summary) error {
+// checkWhole returns why the messages that were read may not be the whole recording, or nil.
+func (s *side) checkWhole(summary *store.Summary) error {
 	isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
 	switch {
 	case summary.Fault != "" || slices.ContainsFunc(summary.HoleList, isDamaged):
@@ -174,11 +174,11 @@ func (w *walk) run(ctx context.Context, seqs moldcast.Range) error {
 				return err
 			}
 		}
-		edgeHere, err := w.here.reach(at)
+		edgeHere, err := w.here.advanceTo(at)
 		if err != nil {
 			return err
 		}
-		edgeThere, err := w.there.reach(at)
+		edgeThere, err := w.there.advanceTo(at)
 		if err != nil {
 			return err
 		}
@@ -190,17 +190,17 @@ func (w *walk) run(ctx context.Context, seqs moldcast.Range) error {
 }
 
 func (w *walk) step(r moldcast.Range) {
-	x := w.here.take(r)
-	y := w.there.take(r)
+	x := w.here.consume(r)
+	y := w.there.consume(r)
 	w.meter.Done += uint64(len(x.Framed()) + len(y.Framed()))
 	switch {
 	case x.Len() == 0 && y.Len() == 0:
-		w.result.Neither.add(r, w.here.lack.Reason, w.there.lack.Reason)
+		w.result.Neither.add(r, w.here.absent.Reason, w.there.absent.Reason)
 	case y.Len() == 0:
-		w.result.OnlyHere.add(r, "", w.there.lack.Reason)
+		w.result.OnlyHere.add(r, "", w.there.absent.Reason)
 		w.awaited += w.there.awaitedOf(r)
 	case x.Len() == 0:
-		w.result.OnlyThere.add(r, w.here.lack.Reason, "")
+		w.result.OnlyThere.add(r, w.here.absent.Reason, "")
 		w.awaited += w.here.awaitedOf(r)
 	case bytes.Equal(x.Framed(), y.Framed()):
 		w.addEqual(r)
@@ -249,7 +249,7 @@ func (w *walk) judge(err error) Result {
 	if err != nil { // The ranges and counts would be wrong.
 		return Result{Outcome: Unknown, Here: r.Here, There: r.There, Doubts: []string{err.Error()}}
 	}
-	for _, doubt := range []error{w.here.doubt(r.Here), w.there.doubt(r.There)} {
+	for _, doubt := range []error{w.here.checkWhole(r.Here), w.there.checkWhole(r.There)} {
 		if doubt != nil {
 			r.Doubts = append(r.Doubts, doubt.Error())
 		}

@@ -135,7 +135,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 
 // reportLosses names the messages that no auditor can get. Those that were never listed are
 // named only once, because no prune can end their state.
-func (s *signer) reportLosses(x *subject, now state) {
+func (s *signer) reportLosses(x *subject, now recordingState) {
 	var vanished, pruned moldcast.Set
 	for _, line := range now.lines {
 		wasListed := x.stated.Listed.Contains(line.Range.First)

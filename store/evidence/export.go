@@ -294,9 +294,9 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		return err
 	}
 	var written uint64
-	holdings := verify.HoldingsOf(v)
+	available := verify.AvailabilityOf(v)
 	for _, want := range stated.Stored {
-		isWritten, err := x.writeRange(ctx, v, want, holdings.FateOf(want))
+		isWritten, err := x.writeRange(ctx, v, want, available.FateOf(want))
 		if err != nil {
 			return err
 		}
@@ -357,7 +357,7 @@ func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement
 	switch {
 	case err != nil:
 	case got.Range != want.Range:
-		now := verify.HoldingsOf(v) // Only the reading may have shown a prune.
+		now := verify.AvailabilityOf(v) // Only the reading may have shown a prune.
 		x.reportAbsent(v, want, now.FateOf(want))
 		return false, errors.Join(os.Remove(x.path(messages)), os.Remove(x.path(times)))
 	case got.Hash != want.Messages:

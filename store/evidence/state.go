@@ -13,8 +13,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// A state is what a statement says about a recording, besides its new ranges.
-type state struct {
+// A recordingState is what a statement says about a recording, besides its new ranges.
+type recordingState struct {
 	verdict store.Verdict
 	lines   []statement.Line
 	isIdle  bool // it never had a message, and nothing is wrong
@@ -24,7 +24,7 @@ type state struct {
 //
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is
 // not complete unless they are the whole recording.
-func stateOf(v *store.View, stated statement.Recording) (s state) {
+func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
 	info := store.Info{Assessment: store.Assessment{Verdict: store.Incomplete}}
 	var listed moldcast.Set
 	for _, r := range stated.Stored {
@@ -54,7 +54,7 @@ func stateOf(v *store.View, stated statement.Recording) (s state) {
 }
 
 // add stores a line in the form in which it is read back, so that the two can be compared.
-func (s *state) add(k statement.Kind, r moldcast.Range, text string) {
+func (s *recordingState) add(k statement.Kind, r moldcast.Range, text string) {
 	if r.Empty() {
 		r = moldcast.Range{}
 	}
@@ -63,12 +63,12 @@ func (s *state) add(k statement.Kind, r moldcast.Range, text string) {
 
 // addFates adds what has become of the messages that statements name. A prune lasts until a
 // restore gives the archive that file again. The View may not know that of a bucket, while the bucket cannot be reached.
-func (s *state) addFates(v *store.View, stated statement.Recording) {
-	holdings := verify.HoldingsOf(v)
-	pruned := (&state{lines: stated.State}).rangesOf(statement.Pruned)
+func (s *recordingState) addFates(v *store.View, stated statement.Recording) {
+	available := verify.AvailabilityOf(v)
+	pruned := (&recordingState{lines: stated.State}).rangesOf(statement.Pruned)
 	isLocal := localSegments(v)
 	for _, r := range stated.Stored {
-		fate := holdings.FateOf(r)
+		fate := available.FateOf(r)
 		if fate != statement.Vanished && pruned.Contains(r.Range.First) && !isLocal[r.Segment] {
 			fate = statement.Pruned
 		}
@@ -76,7 +76,7 @@ func (s *state) addFates(v *store.View, stated statement.Recording) {
 			s.add(fate, r.Range, "")
 		}
 	}
-	for _, lost := range holdings.Forgotten(stated.Unhashed()) {
+	for _, lost := range available.Forgotten(stated.Unhashed()) {
 		s.add(statement.Vanished, lost, "before they were listed")
 	}
 }
@@ -93,7 +93,7 @@ func localSegments(v *store.View) map[uint64]bool {
 	return isLocal
 }
 
-func (s *state) addDoubts(holes []moldcast.Hole, info store.Info) {
+func (s *recordingState) addDoubts(holes []moldcast.Hole, info store.Info) {
 	for _, h := range holes {
 		reason := fmt.Sprint(h.Reason)
 		if h.Awaited {
@@ -120,7 +120,7 @@ func (s *state) addDoubts(holes []moldcast.Hole, info store.Info) {
 }
 
 // addOutside adds a line for each part of some ranges that is not listed.
-func (s *state) addOutside(k statement.Kind, ranges []moldcast.Range, listed *moldcast.Set) {
+func (s *recordingState) addOutside(k statement.Kind, ranges []moldcast.Range, listed *moldcast.Set) {
 	for _, r := range ranges {
 		for _, outside := range listed.Missing(r) {
 			s.add(k, outside, "")
@@ -162,14 +162,14 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 }
 
 // hasChanged reports whether a statement has something to say after an earlier state.
-func (s *state) hasChanged(earlier []statement.Line, stored []statement.Stored) bool {
+func (s *recordingState) hasChanged(earlier []statement.Line, stored []statement.Stored) bool {
 	if s.isIdle && earlier == nil {
 		return false
 	}
 	return len(stored) > 0 || !slices.Equal(s.lines, earlier)
 }
 
-func (s *state) rangesOf(k statement.Kind) (ranges moldcast.Set) {
+func (s *recordingState) rangesOf(k statement.Kind) (ranges moldcast.Set) {
 	for _, l := range s.lines {
 		if l.Kind == k {
 			ranges.Add(l.Range)
@@ -179,7 +179,7 @@ func (s *state) rangesOf(k statement.Kind) (ranges moldcast.Set) {
 }
 
 // summary returns the state without the count of its messages.
-func (s *state) summary(ref store.Ref) Stated {
+func (s *recordingState) summary(ref store.Ref) Stated {
 	unlisted := s.rangesOf(statement.Unlisted)
 	pruned := s.rangesOf(statement.Pruned)
 	return Stated{Session: ref.String(), Verdict: s.verdict, Unlisted: unlisted.Count(), Pruned: pruned.Count()}

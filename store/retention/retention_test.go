@@ -263,7 +263,7 @@ func TestAGapInTheAuditLogKeepsWhatItMayConcern(t *testing.T) {
 		EqualText(t, "pruned", pruned(d), wantPruned)
 
 		a := d.Reader()
-		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Sort(a.Loaded(refs[0]), verify.Proof{})
+		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Classify(a.Loaded(refs[0]), verify.Proof{})
 		Check(errors.Join(verify.Settle(Ctx, a.Loaded(refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
 		wantVerdicts[0] = store.Intact
 		EqualText(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)

@@ -75,7 +75,7 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 	r.shared = append(r.shared, q.Faults...)
 	r.sum()
 	if len(q.Names) == 0 {
-		r.leaveOutStrangers()
+		r.leaveOutVoid()
 	}
 	if q.Period == nil && len(r.Days) > 0 {
 		p.storeResults(r)
@@ -333,7 +333,7 @@ func missingOn(day hours.Day, views []*store.View) (missing uint64) {
 
 func (r *Report) addAbsence(absent store.Absence) {
 	r.Absences = append(r.Absences, absent)
-	r.Strangers = append(r.Strangers, absent.Strangers...)
+	r.FromUnknownSenders = append(r.FromUnknownSenders, absent.Strangers...)
 	r.Deleted = append(r.Deleted, absent.Deleted...)
 	r.Redundant = append(r.Redundant, absent.Redundant...)
 	r.Uncovered = append(r.Uncovered, absent.Channels...)

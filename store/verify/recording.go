@@ -18,8 +18,8 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
-// A check is the verification of one recording.
-type check struct {
+// A recordingCheck is the verification of one recording.
+type recordingCheck struct {
 	*verifier
 	view   *store.View
 	sealed *store.Sealed
@@ -28,7 +28,7 @@ type check struct {
 
 // checkRecording fails only if a file cannot be reached.
 func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
-	k := &check{verifier: c, view: v}
+	k := &recordingCheck{verifier: c, view: v}
 	if err := k.checkFiles(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	return nil
 }
 
-func (k *check) checkFiles(ctx context.Context) error {
+func (k *recordingCheck) checkFiles(ctx context.Context) error {
 	// The journals come first, because one may become a segment meanwhile.
 	for f := range k.view.Files() {
 		if f.State != store.InJournal {
@@ -74,7 +74,7 @@ func (k *check) checkFiles(ctx context.Context) error {
 
 // checkManifest reports the breaks of its chain. They cost nothing by themselves, because
 // the audit log shows each segment and hold that they have lost.
-func (k *check) checkManifest() {
+func (k *recordingCheck) checkManifest() {
 	name := k.view.Ref().File(disk.ManifestFile)
 	breaks, err := k.view.ManifestBreaks()
 	if err != nil {
@@ -90,7 +90,7 @@ func (k *check) checkManifest() {
 
 // read decodes a file, and reports its damaged unsequenced packets. The result is not ok
 // if the file cannot be read, which is a fault, or if it was sealed or pruned meanwhile.
-func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
+func (k *recordingCheck) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
 	before := k.meter.Done
 	found, err = f.Check(ctx, &k.meter)
 	k.report.Bytes += k.meter.Done - before
@@ -108,7 +108,7 @@ func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok
 	return found, err == nil, nil
 }
 
-func (k *check) checkSegment(ctx context.Context, f store.File) error {
+func (k *recordingCheck) checkSegment(ctx context.Context, f store.File) error {
 	found, ok, err := k.read(ctx, f)
 	if !ok {
 		return err
@@ -144,7 +144,7 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 // checkDescription compares what the manifest or the bucket says about an unchanged segment with the seal inside it.
 // The hash of the segment covers only that seal, so an edited description could hide a doubt.
 // In a bucket, the seal comes from the cache, because the end of the object has just been read.
-func (k *check) checkDescription(f store.File) error {
+func (k *recordingCheck) checkDescription(f store.File) error {
 	sealed, err := segment.ReadSummary(f.Open)
 	if errors.Is(err, store.ErrUnavailable) {
 		return err
@@ -161,7 +161,7 @@ func (k *check) checkDescription(f store.File) error {
 
 // checkNodes compares all common messages of the nodes that have recorded the session. Their
 // parts were joined because the last ones are equal.
-func (k *check) checkNodes(ctx context.Context) error {
+func (k *recordingCheck) checkNodes(ctx context.Context) error {
 	parts := k.view.Parts()
 	for i, x := range parts {
 		for _, y := range parts[:i] {
@@ -194,7 +194,7 @@ func describeDifference(f store.File, found store.Checked, want string) string {
 	return "the file differs from its SHA-256 in the manifest"
 }
 
-func (k *check) checkSnapshots(ctx context.Context) {
+func (k *recordingCheck) checkSnapshots(ctx context.Context) {
 	for _, info := range snapshot.List(k.view) {
 		if ctx.Err() != nil {
 			return
@@ -206,11 +206,11 @@ func (k *check) checkSnapshots(ctx context.Context) {
 	}
 }
 
-func (k *check) fault(file, problem string) store.Fault {
+func (k *recordingCheck) fault(file, problem string) store.Fault {
 	return store.NewFault(k.view.Ref(), file, moldcast.Range{}, problem)
 }
 
-func (k *check) add(f store.Fault, isSettled bool) {
+func (k *recordingCheck) add(f store.Fault, isSettled bool) {
 	if isSettled {
 		k.report.Notes = append(k.report.Notes, f)
 	} else {

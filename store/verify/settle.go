@@ -36,14 +36,14 @@ func (r Report) Needs() (messages moldcast.Set, all bool) {
 }
 
 // NeedsRepair is false if there is no fault, or if all concern only the chain of statements.
-func (r Report) NeedsRepair() bool { return len(r.Faults) > r.ofChain }
+func (r Report) NeedsRepair() bool { return len(r.Faults) > r.chainFaults }
 
 // NeedsItsFile reports whether no comparison with a source can end a fault.
 func NeedsItsFile(f store.Fault) bool { return f.Remedy == verdict.AcceptOnly }
 
-// Sort divides the faults of the report on one recording. The unproved ones can only be
+// Classify divides the faults of the report on one recording. The unproved ones can only be
 // accepted. Faults in neither list need other files or messages.
-func (r Report) Sort(v *store.View, p Proof) (proved, unproved []store.Fault) {
+func (r Report) Classify(v *store.View, p Proof) (proved, unproved []store.Fault) {
 	for _, f := range verdict.Union(r.Faults, r.unassigned) {
 		switch {
 		case f.Remedy == verdict.NoRemedy:
@@ -87,7 +87,7 @@ func overlaps(v *store.View, name string) bool {
 	return slices.ContainsFunc(own.Ranges(), others.Overlaps)
 }
 
-// Settle records in the audit log that some faults from Sort have ended, and adds the lines that
+// Settle records in the audit log that some faults from Classify have ended, and adds the lines that
 // the manifest or that log lack. With a reason they are accepted, and without one they are proved.
 // The caller has recorded a doubt for accepted ones, so that the recording is never complete.
 // A gap in the audit log ends only for this recording, because the others have no such doubt.

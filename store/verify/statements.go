@@ -50,7 +50,7 @@ func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
 			statement.Path(differs, statement.AuditSuffix))
 		r.shared = append(r.shared, store.Fault{File: disk.AuditFile, Problem: problem})
 	}
-	r.ofChain = len(r.shared)
+	r.chainFaults = len(r.shared)
 	r.describeChain(c.chain)
 	return nil
 }
@@ -113,18 +113,18 @@ func (r *Report) countVanished() {
 }
 
 // checkListed compares the recording with the hashes in the statements.
-func (k *check) checkListed(ctx context.Context) error {
+func (k *recordingCheck) checkListed(ctx context.Context) error {
 	recording := k.chain.Recordings[k.view.Ref()]
 	if recording == nil {
 		return nil
 	}
-	holdings := HoldingsOf(k.view)
+	available := AvailabilityOf(k.view)
 	info := k.view.Info()
 	for _, want := range recording.Stored {
-		switch fate := holdings.FateOf(want); fate {
+		switch fate := available.FateOf(want); fate {
 		case statement.Pruned:
 		case statement.Vanished:
-			if !holdings.holes.Overlaps(want.Range) { // A hole is a fault already.
+			if !available.holes.Overlaps(want.Range) { // A hole is a fault already.
 				k.addListed(want, listedVanished, nil)
 			}
 		default:
@@ -134,14 +134,14 @@ func (k *check) checkListed(ctx context.Context) error {
 			k.meter.Add(bytesOf(info, want.Range.Len()))
 		}
 	}
-	for _, lost := range holdings.Forgotten(recording.Unhashed()) {
+	for _, lost := range available.Forgotten(recording.Unhashed()) {
 		named := statement.Stored{Range: lost, Statement: recording.LastUnlisted}
 		k.addListed(named, namedVanished, nil)
 	}
 	return nil
 }
 
-func (k *check) checkHashes(ctx context.Context, want statement.Stored, fate statement.Kind) error {
+func (k *recordingCheck) checkHashes(ctx context.Context, want statement.Stored, fate statement.Kind) error {
 	got, err := compare.DigestOf(ctx, k.view, want.Range)
 	switch {
 	case ctx.Err() != nil || errors.Is(err, store.ErrUnavailable):
@@ -162,13 +162,13 @@ func (k *check) checkHashes(ctx context.Context, want statement.Stored, fate sta
 	return nil
 }
 
-func (k *check) listedFault(want statement.Stored, problem string) store.Fault {
+func (k *recordingCheck) listedFault(want statement.Stored, problem string) store.Fault {
 	return k.fault(statement.Path(want.Statement, statement.TextSuffix), problem).At(want.Range)
 }
 
 // addListed adds a difference from a statement, with the hash that was found. No source can
 // disprove it. Its acceptance ends when the hash changes again.
-func (k *check) addListed(want statement.Stored, kind verdict.Kind, found []byte) {
+func (k *recordingCheck) addListed(want statement.Stored, kind verdict.Kind, found []byte) {
 	f := k.listedFault(want, listedTerms[kind].problem)
 	f.Kind = kind
 	f.Remedy = verdict.AcceptOnly
@@ -176,14 +176,14 @@ func (k *check) addListed(want statement.Stored, kind verdict.Kind, found []byte
 	k.add(f, k.sealed.Settled.Has(f.ID))
 }
 
-// Holdings say what a recording held at one moment.
-type Holdings struct {
+// Availability say what a recording held at one moment.
+type Availability struct {
 	held, pruned, holes moldcast.Set
 	files               ledger.Places[*store.File]
 }
 
-// HoldingsOf returns the holdings of a View, which may be nil.
-func HoldingsOf(v *store.View) (h Holdings) {
+// AvailabilityOf returns the available of a View, which may be nil.
+func AvailabilityOf(v *store.View) (h Availability) {
 	if v == nil {
 		return h
 	}
@@ -203,7 +203,7 @@ func HoldingsOf(v *store.View) (h Holdings) {
 
 // FateOf says what has become of a listed range: it has Vanished, it was Pruned or Replaced,
 // or the result is "".
-func (h *Holdings) FateOf(listed statement.Stored) (fate statement.Kind) {
+func (h *Availability) FateOf(listed statement.Stored) (fate statement.Kind) {
 	for _, absent := range h.held.Missing(listed.Range) {
 		if len(h.pruned.Missing(absent)) > 0 {
 			return statement.Vanished
@@ -220,7 +220,7 @@ func (h *Holdings) FateOf(listed statement.Stored) (fate statement.Kind) {
 }
 
 // Forgotten returns the parts of some ranges that are not held, not pruned, and not in a hole.
-func (h *Holdings) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
+func (h *Availability) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
 	kept := ledger.Onward(h.pruned.Bounds().Next) // A prune also ends the holes below it.
 	for _, r := range ranges {
 		absent := h.held.Missing(r.Intersect(kept))

@@ -36,20 +36,20 @@ type Report struct {
 	Days     []*Day `json:"days,omitempty"`   // for each name that means a day, by date and channel
 	IsClosed bool   `json:"closed,omitempty"` // there was nothing to judge, because no channel has traded
 
-	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
-	Deleted    []string    `json:"deleted,omitempty"`    // likewise
-	Redundant  []string    `json:"redundant,omitempty"`  // likewise
-	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
-	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
+	FromUnknownSenders []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
+	Deleted            []string    `json:"deleted,omitempty"`    // likewise
+	Redundant          []string    `json:"redundant,omitempty"`  // likewise
+	Uncovered          []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
+	Statements         *Statements `json:"statements,omitempty"` // nil if the archive has none
 
 	Absences []store.Absence `json:"-"` // the reasons for Uncovered, for each day
 
-	shared     []store.Fault   // those of Faults that no recording has
-	unassigned []store.Fault   // see store.Shared
-	isPending  bool            // likewise
-	awaited    []store.Awaited // likewise
-	vanished   []store.Fault   // see countVanished
-	ofChain    int             // how many of Faults concern only the statements
+	shared      []store.Fault   // those of Faults that no recording has
+	unassigned  []store.Fault   // see store.Shared
+	isPending   bool            // likewise
+	awaited     []store.Awaited // likewise
+	vanished    []store.Fault   // see countVanished
+	chainFaults int             // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
 }
@@ -157,9 +157,9 @@ func bytesOf(info store.Info, messages uint64) uint64 {
 	return uint64(share * float64(info.BytesDisk))
 }
 
-// leaveOutStrangers keeps what strangers have sent or a user has deleted out of the verdict, unless the
+// leaveOutVoid keeps what strangers have sent or a user has deleted out of the verdict, unless the
 // archive has damaged it or has nothing else. One stray packet would otherwise spoil the verdict for good.
-func (r *Report) leaveOutStrangers() {
+func (r *Report) leaveOutVoid() {
 	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.IsVoid() }) {
 		return
 	}
@@ -175,7 +175,7 @@ func (r *Report) leaveOutStrangers() {
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
 		isLeftOut := x.UnknownSender && x.Fault == "" && !hasDamage
 		if isLeftOut {
-			r.Strangers = append(r.Strangers, x.Ref().String())
+			r.FromUnknownSenders = append(r.FromUnknownSenders, x.Ref().String())
 		}
 		return isLeftOut
 	})

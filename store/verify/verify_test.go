@@ -26,7 +26,7 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 		a := d.Writer()
 		Repair(a, Day1)
 		if file == disk.AuditFile { // Without a copy, its line can only be accepted.
-			_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Sort(a.Loaded(Day1), verify.Proof{})
+			_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(a.Loaded(Day1), verify.Proof{})
 			Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "test", "no backup"))
 		}
 		Check(a.Close())
@@ -124,7 +124,7 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		reader := d.Reader()
 		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
 		Equal(t, "verdict", report.Verdict, want)
-		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.UnknownSender)
+		Equal(t, "it is named as left out", len(report.FromUnknownSenders) == 1, by.UnknownSender)
 		EqualText(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
 }

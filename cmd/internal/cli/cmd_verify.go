@@ -240,7 +240,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
 	}
-	strangers := explain.FullClause("not judged, because their sender is unknown", r.Strangers)
+	strangers := explain.FullClause("not judged, because their sender is unknown", r.FromUnknownSenders)
 	strangers += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
 	strangers += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
 	strangers += unreadClause(r.Unread)

@@ -195,7 +195,7 @@ func Repair(a *store.Archive, ref store.Ref) {
 // Acknowledge ends the faults that a proof covers.
 func Acknowledge(a *store.Archive, ref store.Ref, proof verify.Proof) {
 	v := a.Loaded(ref)
-	proved, _ := Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)).Sort(v, proof)
+	proved, _ := Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)).Classify(v, proof)
 	Check(verify.Settle(Ctx, v, proved, "test", ""))
 	Must(verify.Run(Ctx, a, []store.Ref{ref}, nil))
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// A survey is the comparison of one listing with the audit logs.
-type survey struct {
+// A checkedListing is the comparison of one listing with the audit logs.
+type checkedListing struct {
 	listing listing
 	parts   map[string]*part // by directory; one without segments is not shown
-	gaps    []gap            // of the logs of the nodes that are shown
+	gaps    []logGap         // of the logs of the nodes that are shown
 	shared  store.Shared
 	pending map[store.Ref]bool // the names with segments that are neither here nor lost; the take is 0
 
@@ -26,8 +26,8 @@ type survey struct {
 }
 
 // compare compares the audit logs, the seals and the objects.
-func (c *catalog) compare(l listing, parts map[string]*part, previous *survey) *survey {
-	s := &survey{listing: l, parts: parts, pending: map[store.Ref]bool{}}
+func (c *backend) compare(l listing, parts map[string]*part, previous *checkedListing) *checkedListing {
+	s := &checkedListing{listing: l, parts: parts, pending: map[store.Ref]bool{}}
 	hashes := map[string]bool{} // of the segments that have a seal
 	for _, seal := range c.seals {
 		if seal != nil {
@@ -64,7 +64,7 @@ func (c *catalog) compare(l listing, parts map[string]*part, previous *survey) *
 }
 
 // partsIn returns the parts that have an object, or that a log names.
-func (c *catalog) partsIn(keys []string) map[string]*part {
+func (c *backend) partsIn(keys []string) map[string]*part {
 	parts := map[string]*part{}
 	for node, log := range c.logs.nodes {
 		for ref, recorded := range log.Refs {
@@ -85,7 +85,7 @@ func (c *catalog) partsIn(keys []string) map[string]*part {
 }
 
 // evidenceOfObjects describes the segments of a part that have any object.
-func (c *catalog) evidenceOfObjects(p *part, l listing) (list []inventory.Evidence) {
+func (c *backend) evidenceOfObjects(p *part, l listing) (list []inventory.Evidence) {
 	for _, key := range p.keys {
 		k, _ := parseKey(key)
 		e := c.evidenceOf(p, k.number, key)
@@ -118,7 +118,7 @@ func hasNumber(list []inventory.Evidence, number uint64) bool {
 }
 
 // evidenceOf describes a segment that has no object.
-func (c *catalog) evidenceOf(p *part, number uint64, key string) inventory.Evidence {
+func (c *backend) evidenceOf(p *part, number uint64, key string) inventory.Evidence {
 	return inventory.Evidence{
 		Number: number, File: key, SealFile: sibling(key, sealSuffix),
 		IsRemoved: c.logs.pruned[key], IsPruneLogged: true,
@@ -127,7 +127,7 @@ func (c *catalog) evidenceOf(p *part, number uint64, key string) inventory.Evide
 }
 
 // evidenceOfAbsent describes the other segments that the log has, and that concern this bucket.
-func (c *catalog) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes map[string]bool) (list []inventory.Evidence) {
+func (c *backend) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes map[string]bool) (list []inventory.Evidence) {
 	log := c.logs.of(p.node)
 	for number, logged := range p.recorded.Segments {
 		e := c.evidenceOf(p, number, segmentKey(p.dir, number, logged.Bounds))
@@ -154,7 +154,7 @@ func (c *catalog) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 }
 
 // add enters the results of a part.
-func (s *survey) add(p *part) {
+func (s *checkedListing) add(p *part) {
 	s.isUnsure = s.isUnsure || p.IsUnsure
 	s.shared.Notes = append(s.shared.Notes, p.Notes...)
 	if p.IsUnsure || len(p.Awaited) > 0 {
@@ -166,12 +166,12 @@ func (s *survey) add(p *part) {
 		s.shared.Awaited = append(s.shared.Awaited, store.Awaited{Ref: p.ref, Times: p.times})
 	}
 	if len(p.segments) == 0 { // No recording would show its faults, so the archive does.
-		s.shared.Unassigned = append(s.shared.Unassigned, named(p.Faults, "")...)
+		s.shared.Unassigned = append(s.shared.Unassigned, withSession(p.Faults, "")...)
 	}
 }
 
-// named returns a copy of some faults for a recording. Its take may have another number than on its node.
-func named(faults []store.Fault, name string) []store.Fault {
+// withSession returns a copy of some faults for a recording. Its take may have another number than on its node.
+func withSession(faults []store.Fault, name string) []store.Fault {
 	faults = slices.Clone(faults)
 	for i := range faults {
 		faults[i].Session = name
@@ -180,7 +180,7 @@ func named(faults []store.Fault, name string) []store.Fault {
 }
 
 // sessions groups the parts that may be one take. Each group is listed under one of its names, with the take 0.
-func (s *survey) sessions() map[store.Ref][]*part {
+func (s *checkedListing) sessions() map[store.Ref][]*part {
 	var shown []*part
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
 		if p := s.parts[dir]; len(p.segments) > 0 {
@@ -220,8 +220,8 @@ func aliasesOf(parts []*part) map[store.Ref]store.Ref {
 }
 
 // differencesOf returns the faults of a recording, and those that may hide a loss of it.
-func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fault) {
-	for _, g := range c.survey.gaps {
+func (c *backend) differencesOf(ref store.Ref, parts []*part) (faults []store.Fault) {
+	for _, g := range c.checked.gaps {
 		isOpen := func(p *part) bool {
 			return g.Concerns(&p.recorded, p.Segments) && !g.log.Settled.HasFor(g.idOnNode, p.ref.String())
 		}
@@ -230,7 +230,7 @@ func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fa
 		}
 	}
 	for _, p := range parts {
-		faults = append(faults, named(p.Faults, ref.String())...)
+		faults = append(faults, withSession(p.Faults, ref.String())...)
 	}
 	return faults
 }

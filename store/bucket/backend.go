@@ -30,14 +30,14 @@ const (
 	parallelReads = 32
 )
 
-// A catalog is the store.Backend of a bucket. The seals take the place of manifests.
-type catalog struct {
-	archive *store.Archive
-	client  *client
-	bucket  *s3.Bucket
-	only    string // the one node that is shown, or ""
-	own     ownLog
-	cleanUp sync.Once // see Keeps
+// A backend is the store.Backend of a bucket. The seals take the place of manifests.
+type backend struct {
+	archive  *store.Archive
+	client   *client
+	bucket   *s3.Bucket
+	onlyNode string // the one node that is shown, or ""
+	own      ownLog
+	cleanUp  sync.Once // see Keeps
 
 	mu        sync.Mutex                // held during a refresh; it guards the rest
 	next      time.Time                 // of the next listing
@@ -46,14 +46,14 @@ type catalog struct {
 	groupings map[store.Ref]grouping    // the take is 0
 	shown     map[*store.View]take
 	logs      auditLogs
-	survey    *survey // of the last listing
-	scope     scope   // likewise
+	checked   *checkedListing // of the last listing
+	scope     scope           // likewise
 }
 
-// openCatalog opens s3://BUCKET/PREFIX, which may end with the ID of a node.
-func openCatalog(url string, o Options) (_ *catalog, err error) {
+// openBackend opens s3://BUCKET/PREFIX, which may end with the ID of a node.
+func openBackend(url string, o Options) (_ *backend, err error) {
 	o.URL = ""
-	c := &catalog{client: newClient(o), survey: &survey{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
+	c := &backend{client: newClient(o), checked: &checkedListing{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -62,7 +62,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 	url = strings.TrimSuffix(url, "/")
 	if parent, last := path.Split(url); nodePattern.MatchString(last) && CheckURL(parent) == nil {
 		url = parent
-		c.only = last
+		c.onlyNode = last
 	}
 	c.bucket, err = c.client.bucket(url)
 	if err != nil {
@@ -73,9 +73,9 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 	return c, c.refreshNow()
 }
 
-func (c *catalog) Name() string { return c.bucket.URL(c.only) }
+func (c *backend) Name() string { return c.bucket.URL(c.onlyNode) }
 
-func (c *catalog) List(s disk.Selection) ([]store.Ref, error) {
+func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
@@ -83,32 +83,32 @@ func (c *catalog) List(s disk.Selection) ([]store.Ref, error) {
 }
 
 // Load always reads everything, because each listing is compared with the audit logs.
-func (c *catalog) Load(_ []*store.View, depth store.Depth) (store.Shared, error) {
+func (c *backend) Load(_ []*store.View, depth store.Depth) (store.Shared, error) {
 	if err := c.refresh(); err != nil || depth < store.Audited {
 		return store.Shared{}, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	shared := c.survey.shared
+	shared := c.checked.shared
 	shared.Hidden = c.scope
 	isShown := func(a store.Awaited) bool { return c.groupings[nameOf(a.Ref)].takes != nil }
 	shared.Awaited = slices.DeleteFunc(slices.Clone(shared.Awaited), isShown)
 	absent := c.absentStatements()
 	shared.Notes = slices.Concat(shared.Notes, c.logs.notes, absent)
-	shared.IsPending = len(c.survey.pending)+len(absent) > 0
+	shared.IsPending = len(c.checked.pending)+len(absent) > 0
 	return shared, nil
 }
 
 // refresh reads what has changed in the bucket from time to time. In between it repeats
 // its last result.
-func (c *catalog) refresh() error {
+func (c *backend) refresh() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	began := time.Now()
 	if !began.After(c.next) {
 		return c.err
 	}
-	isFirst := c.survey.listing == nil
+	isFirst := c.checked.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
 	hasReadAllSeals := isFirst && len(c.scope) == 0 // Later rounds are much faster then.
@@ -118,27 +118,27 @@ func (c *catalog) refresh() error {
 	return c.err
 }
 
-func (c *catalog) refreshNow() error {
+func (c *backend) refreshNow() error {
 	c.mu.Lock()
 	c.next = time.Time{}
 	c.mu.Unlock()
 	return c.refresh()
 }
 
-func (c *catalog) read() error {
-	s, err := c.list(c.survey)
+func (c *backend) read() error {
+	s, err := c.list(c.checked)
 	if err == nil && s.isUnsure {
 		s, err = c.list(s)
 	}
 	if err != nil {
 		return err
 	}
-	c.survey = s
+	c.checked = s
 	return c.show()
 }
 
 // list lists the bucket, reads its new logs and seals, and compares them.
-func (c *catalog) list(previous *survey) (*survey, error) {
+func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 	l, err := c.bucket.List(c.client.ctx, "")
 	if err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 
 // compareInScope reads and compares what the caller needs. Only its seals show that a part is void.
 // Such a part is no neighbour of a date, so the scope then grows. void has their directories.
-func (c *catalog) compareInScope(l listing, previous *survey, void map[string]bool) (*survey, error) {
+func (c *backend) compareInScope(l listing, previous *checkedListing, void map[string]bool) (*checkedListing, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
 	parts := c.partsIn(keys)
@@ -182,7 +182,7 @@ func (c *catalog) compareInScope(l listing, previous *survey, void map[string]bo
 
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds
 // and doubts of that node concern the others too.
-func (c *catalog) checkFormats(l listing, nodes []string) error {
+func (c *backend) checkFormats(l listing, nodes []string) error {
 	return inParallel(len(nodes), func(i int) error {
 		versions := l[nodes[i]+"/"+disk.IdentityFile]
 		if versions == nil {
@@ -194,7 +194,7 @@ func (c *catalog) checkFormats(l listing, nodes []string) error {
 }
 
 // uncachedForCheck returns o. With Options.ChecksLogs, its next read comes from the bucket.
-func (c *catalog) uncachedForCheck(o s3.Object) s3.Object {
+func (c *backend) uncachedForCheck(o s3.Object) s3.Object {
 	if c.client.opts.ChecksLogs {
 		c.bucket.Forget(o)
 	}
@@ -202,7 +202,7 @@ func (c *catalog) uncachedForCheck(o s3.Object) s3.Object {
 }
 
 // readLine returns an object with one line. It fails if that declares a newer format.
-func (c *catalog) readLine(o s3.Object) ([]byte, error) {
+func (c *backend) readLine(o s3.Object) ([]byte, error) {
 	content, err := readLines(c.client.ctx, c.bucket, c.uncachedForCheck(o))
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (c *catalog) readLine(o s3.Object) ([]byte, error) {
 }
 
 // segmentsIn returns each segment of a shown node that has any object, by the key of its file.
-func (c *catalog) segmentsIn(l listing) map[string]parsedKey {
+func (c *backend) segmentsIn(l listing) map[string]parsedKey {
 	segments := map[string]parsedKey{}
 	for key := range l {
 		if k, ok := parseKey(key); ok && c.shows(k.node) {
@@ -224,7 +224,7 @@ func (c *catalog) segmentsIn(l listing) map[string]parsedKey {
 	return segments
 }
 
-func (c *catalog) shows(node string) bool { return c.only == "" || node == c.only }
+func (c *backend) shows(node string) bool { return c.onlyNode == "" || node == c.onlyNode }
 
 // inParallel hides the latency of requests.
 func inParallel(n int, do func(i int) error) error {
@@ -238,7 +238,7 @@ func inParallel(n int, do func(i int) error) error {
 
 // readSeals reads the seals of some segments, if they are new. It takes their oldest
 // versions, which object lock protects.
-func (c *catalog) readSeals(keys []string, l listing) error {
+func (c *backend) readSeals(keys []string, l listing) error {
 	var objects []s3.Object
 	for _, key := range keys {
 		if versions := l[sibling(key, sealSuffix)]; versions != nil {

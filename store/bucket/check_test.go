@@ -346,7 +346,7 @@ func TestTheWorkForAPieceDoesNotGrowWithTheLog(t *testing.T) {
 	s := startBucket(t)
 	a := uploadingNode(t, plainURL)
 	sealDay(a, Day1, func() { Check(Upload(Ctx, a, nil)) })
-	follower := openURL(t, plainURL, Options{}).Backend().(*catalog)
+	follower := openURL(t, plainURL, Options{}).Backend().(*backend)
 	before := slices.Collect(maps.Values(follower.logs.nodes))
 	pieces := len(s.Objects(s3test.Plain, ".log"))
 
