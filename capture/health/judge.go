@@ -14,13 +14,13 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-// Node has the facts that Judge needs. A zero field is no problem.
+// Node has the facts about a running process that Judge needs. A zero field is no problem.
 type Node struct {
 	Now        time.Time
 	Channels   []Channel
-	Problems   []Problem // that no rule can find, such as Reload
+	Problems   []Problem // that the process has found itself, such as a failed Reload
 	Unreadable string    // why the archive cannot be read
-	Statements string    // why their chain is broken
+	Statements string    // why the chain of statements is broken
 	Disk       *store.Space
 	Upload     *bucket.Backlog
 	Clock      store.Clock
@@ -66,7 +66,7 @@ type Recording struct {
 	Verdict store.Verdict
 	Fault   string
 	Lost    uint64 // messages in holes
-	Detail  string // follows the number
+	Detail  string // follows the number of lost messages in the text
 }
 
 // Report is the judgement of a node.
@@ -77,7 +77,7 @@ type Report struct {
 	Channels []Tile   `json:"channels"`
 }
 
-// Tile is the judgement of a channel.
+// Tile is the judgement of a channel, as the console shows it in one tile.
 type Tile struct {
 	Channel  string   `json:"channel"`
 	Severity Severity `json:"severity"`
@@ -85,7 +85,9 @@ type Tile struct {
 	Lost     uint64   `json:"lost,omitempty"` // messages in holes
 }
 
-// Judge finds the problems of a node.
+// Judge turns the facts of a node into one Report. It adds the problems of the host and of the recordings to those of the
+// channels. It leaves out those that are too short to matter or only follow from another one, and groups the rest by their
+// cause. The most urgent group gives the headline. It does no I/O.
 func Judge(n Node) *Report {
 	r := &Report{Severity: Idle, Headline: "the archive has no recording yet", Channels: make([]Tile, len(n.Channels))}
 	problems := n.ownProblems()
@@ -101,7 +103,7 @@ func Judge(n Node) *Report {
 	problems = slices.DeleteFunc(problems, func(p Problem) bool { return !p.HasLasted(n.Now) })
 	r.Problems = Grouped(withoutEffects(problems))
 
-	// The most urgent word is written last.
+	// The loops below run backwards, so that the most urgent entry overwrites the others.
 	for _, a := range slices.Backward(activities) {
 		for _, tile := range doing[a.Activity] {
 			tile.Severity = a.severity

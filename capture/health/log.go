@@ -13,15 +13,16 @@ import (
 
 var levels = map[Severity]slog.Level{Critical: slog.LevelError, Warning: slog.LevelWarn, Notice: slog.LevelWarn}
 
-// Log writes one line for each Group that begins or ends, however many channels it has.
-// Channels with one clock may share it.
+// Log writes the beginnings and ends of problems to the log. One cause, such as a dead interface, may hit hundreds of
+// channels. So a change waits for those of other channels, and each Group gets one line. Channels that notice the same cause
+// later are collected for spreadTime. Channels with one clock may share a Log.
 type Log struct {
 	To     *slog.Logger
 	Gather time.Duration // how long a change waits for those of other channels
 
 	mu           sync.Mutex
-	begun, ended []Problem
-	due          moldcast.Instant
+	begun, ended []Problem               // are not written yet
+	due          moldcast.Instant        // when they are written
 	recent       map[Problem]*causePause // by Kind and Cause
 }
 
@@ -66,6 +67,7 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 	}
 }
 
+// origin is the key of Log.recent.
 func (p Problem) origin() Problem { return Problem{Kind: p.Kind, Cause: p.Cause} }
 
 // release ends the pause of a cause.
@@ -112,7 +114,7 @@ func (l *Log) write() {
 	l.begun, l.ended = nil, nil
 }
 
-// about names all channels, so that a search for one finds the line.
+// about returns a logger that names all channels of g, so that a search for one of them finds the line.
 func (l *Log) about(g Group) *slog.Logger {
 	return l.To.With("kind", g.Kind, "channel", strings.Join(slices.SortedFunc(slices.Values(g.Channels()), CompareNames), ","))
 }

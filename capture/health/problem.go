@@ -13,7 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/ordered"
 )
 
-// Problem is one thing that is wrong now.
+// Problem is one thing that is wrong now, on one channel or line, or on the node. An operator wants to read each cause once,
+// and not each of its symptoms. So Grouped combines the problems that share a cause.
 type Problem struct {
 	Kind      Kind      `json:"kind"`
 	Channel   string    `json:"channel,omitempty"` // empty for the node
@@ -112,6 +113,7 @@ func groupOf(problems []Problem) Group {
 	return g
 }
 
+// fill replaces the placeholders of a Class.Title.
 func (p Problem) fill(title string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(title, "LINE", p.Line), "CAUSE", p.Cause)
 }
@@ -138,7 +140,8 @@ func withoutEffects(problems []Problem) []Problem {
 	})
 }
 
-// merged keeps the last problem, so that the size of a report does not depend on the number of recordings.
+// merged combines the problems of one channel and line. It keeps only the last one and counts the others, so that the size of
+// a report does not depend on the number of recordings.
 func merged(problems []Problem) Problem {
 	others := len(problems) - 1
 	p := problems[others]

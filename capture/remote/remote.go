@@ -30,7 +30,7 @@ type Recording struct {
 	waiting  []Piece      // are not sent yet
 	bytes    int          // of waiting
 	isStale  bool         // the view lacks a change
-	appended moldcast.Set // the messages that the view lacks
+	appended moldcast.Set // the messages that were appended since the view was last refreshed
 	isSilent bool         // the lines were silent when Open was called
 	err      error
 }
@@ -99,7 +99,8 @@ func (r *Recording) change(method string, argument any) {
 // Ref names the recording.
 func (r *Recording) Ref() store.Ref { return r.view.Ref() }
 
-// View returns the recording with all changes of r. It does not follow the capture in between.
+// View returns the recording with all changes of r. After a change, it makes the capture sync, and reads the archive again. It
+// does not follow the capture's own changes in between.
 func (r *Recording) View() *store.View {
 	if r.isStale {
 		r.isStale = false
@@ -113,7 +114,8 @@ func (r *Recording) View() *store.View {
 	return r.view
 }
 
-// Compare is compare.Messages. Unlike View, it needs no sync.
+// Compare is compare.Messages. For messages that the view lacks, the capture compares, which saves the sync that View would
+// need.
 func (r *Recording) Compare(p moldcast.Piece) (c compare.Comparison, err error) {
 	if !r.appended.Overlaps(p.Range()) {
 		return compare.Messages(r.view, p.First, p.Msgs, true)

@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has the calls to a running capture that change no single recording, and so need no Recording. If no capture runs,
+// they do nothing.
+
 // sealLimit is how long Seal waits for a busy capture.
 const sealLimit = 10 * time.Minute
 
@@ -32,7 +35,7 @@ func Seal(ctx context.Context, a *store.Archive) (err error) {
 	return err
 }
 
-// A Session names the takes between which a capture decides.
+// A Session names a session of one unit of a channel, with all its takes.
 type Session struct {
 	Name moldcast.Session // is ignored in a feed without session names
 	Unit uint32

@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has the Unix sockets through which another process reaches a capture. Each channel has one, in the archive's
+// directory, so whoever has the archive needs no address. Only the archive's owner may connect, and that is all the access
+// control. Repairs of one channel take turns.
+
 const (
 	service      = "Capture1" // A change of an existing method needs a new name.
 	socketSuffix = ".sock"

@@ -10,8 +10,12 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// settle ends the faults that are proved to cost nothing, and what the user accepts. It
-// adds the state afterwards to the report. The argument before is the last verification.
+// This file is the last step of a Job. It ends faults, which are damaged, replaced or missing files, once the repair has
+// proved that no message is lost or changed. With --accept, it also records that a person accepts the faults and doubts that
+// nothing could prove. The audit log names that person and the reason.
+
+// settle ends the faults that proof covers, and what the user accepts. It adds the resulting state to the report. The argument
+// before is the verification that preceded the fill.
 func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report, proof verify.Proof, r *Report) error {
 	if len(before.Faults) == 0 && j.Accept == "" && !j.isPatch(a) { // The seal has checked what was added.
 		r.Doubts = openDoubts(a.Loaded(j.ours.Ref()).Info())
@@ -43,8 +47,8 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 	})
 }
 
-// accept records that the user accepts the open doubts. For faults the recording keeps
-// an accepted doubt, so it is never complete.
+// accept records that the user accepts the open doubts. If faults are accepted too, it adds an accepted doubt over the whole
+// recording, so that its verdict is never complete.
 func (j *Job) accept(ctx context.Context, a *store.Archive, hasFaults bool, r *Report) error {
 	err := withWriter(ctx, remote.DialerOf(a), a.Loaded(j.ours.Ref()), func(_ context.Context, w writer) error {
 		err := j.acceptDoubts(w, r)

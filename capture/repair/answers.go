@@ -9,9 +9,18 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file applies the rule of package continuity. Each answer is compared, admitted, stored and shown.
+// This file stores the answers of a source. The danger is a source with another take, whose messages have the same numbers but
+// other content. One answer is always of one take, so an answer that repeats a stored neighbour of its hole shows that its new
+// messages fit:
+//
+//	stored    1 2 3 - - - 7 8
+//	answer        3 4 5 6 7       repeats 3 and 7, so 4..6 are stored without a doubt
+//	answer          4 5           repeats nothing, so 4..5 are stored behind a discontinuity (a possible restart)
+//
+// Package continuity has the exact rule. Each answer passes four steps: checkEqual compares it with the stored messages, admit
+// opens a discontinuity if it needs one, storeWanted stores it, and noteShown ends the discontinuities that it rules out.
 
-// A target is what one fetch may store.
+// A target is the holes that one fetch may fill.
 type target struct {
 	holes      []moldcast.Hole
 	wanted     *moldcast.Set // the part of them that is still missing
@@ -29,8 +38,8 @@ func (f *filler) loadDiscontinuities() {
 	}
 }
 
-// recordDiscontinuity stores a discontinuity that has begun or ended. One of the current source ends without a trace.
-// An older one has a time, and is left to prove.
+// recordDiscontinuity stores that a discontinuity has begun or ended. If the current source has both caused and ended it, it
+// is removed without a trace. An older one, which has a time, is left to prove, which records that it was proved.
 func (f *filler) recordDiscontinuity(d moldcast.Doubt) {
 	switch {
 	case d.State != moldcast.Proved:
@@ -41,15 +50,15 @@ func (f *filler) recordDiscontinuity(d moldcast.Doubt) {
 	}
 }
 
-// settle ends a stored doubt.
+// settle records that a stored doubt is proved.
 func (f *filler) settle(d moldcast.Doubt) {
 	d.State = moldcast.Proved
 	f.w.SettleDoubt(d)
 	f.Proved = append(f.Proved, d)
 }
 
-// compare fetches the stored messages that the source has not delivered yet, without their neighbours.
-// It returns a *ConflictError if one differs. The source must answer for them, or for the holes.
+// compare fetches stored messages from the source, and returns a *ConflictError if one differs. It skips those that are
+// confirmed already. It also fails if the source answers neither for them nor for the holes.
 func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
 	return f.fetchStored(ctx, query{want: f.confirmed.Missing(stored...)}, holes)
 }
@@ -65,7 +74,7 @@ func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Rang
 	return f.src.Fetch(ctx, q, f.compareAnswer)
 }
 
-// compareAnswer uses an answer without storing any of it.
+// compareAnswer compares an answer with the recording, and stores none of it.
 func (f *filler) compareAnswer(a answer) error {
 	if err := f.checkEqual(a.pieces, f.held); err != nil {
 		return err
@@ -96,7 +105,8 @@ func (f *filler) checkEqual(pieces []moldcast.Piece, stored *moldcast.Set) error
 	return nil
 }
 
-// storeAnswers stores answers in their order. They have matched what was stored when they arrived.
+// storeAnswers stores answers in their order. Each was compared with the recording when it arrived, but is compared again with
+// what the earlier ones of the batch have added.
 func (f *filler) storeAnswers(batch []answer, to *target) error {
 	var bytes int
 	for _, a := range batch {
@@ -124,7 +134,8 @@ func (f *filler) storeAnswers(batch []answer, to *target) error {
 	return nil
 }
 
-// admit precedes the storing of the missing messages r, and opens a discontinuity if they need one.
+// admit opens a discontinuity if the missing messages r need one. It must precede their storing, so that a crash cannot leave
+// the messages without their doubt.
 func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 	fill := continuity.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
 	if f.held.Len() == 0 {
@@ -169,7 +180,8 @@ func (f *filler) storeWanted(p moldcast.Piece, to *target) error {
 	return nil
 }
 
-// appendPiece stores a piece that lies in a hole. A packet of another archive's lines stays as it is.
+// appendPiece stores a piece that lies in a hole. A packet that the lines of another archive have delivered keeps its time.
+// For any other one, Hole.Place chooses a time that fits between the neighbours of the hole.
 func (f *filler) appendPiece(p moldcast.Piece, hole moldcast.Hole) error {
 	if p.Flags&moldcast.Repaired == 0 && p.Time != 0 {
 		_, err := f.w.Append(p)
@@ -192,7 +204,8 @@ func (f *filler) recordSource(to *target) {
 	f.logProgress()
 }
 
-// noteShown notes an answer whose messages equal all stored ones, and ends the discontinuities that it completes.
+// noteShown notes which stored messages an equal answer has confirmed and shown to be of one take. That may end
+// discontinuities.
 func (f *filler) noteShown(a answer) {
 	for _, run := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
 		shown := continuity.Shown{Range: run, Declared: a.shown.Declared}

@@ -14,15 +14,15 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// An archiveSource is a recording of another archive. Its packets keep their
-// times, boundaries, lines and flags.
+// An archiveSource is a source that reads a recording of another archive. Unlike those of a server, its packets keep their
+// times, boundaries, lines and flags. It counts as one long answer (see answers.go), except across its own holes and doubts.
 type archiveSource struct {
 	site string
 	*listing.Recording
 }
 
-// matchingTake searches all channels of a for the recording that can repair ours. Unlike a pairing, it needs
-// no times, so it also serves a damaged recording. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// matchingTake searches all channels of a for the recording that can repair ours. Unlike a pairing, it needs no times, so it
+// also serves a damaged recording. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Refs("")
@@ -58,7 +58,8 @@ func (s *archiveSource) Coverage() []moldcast.Range {
 	return intersect(s.View.Coverage(), setOf([]moldcast.Range{s.offered()}))
 }
 
-// offered may be only a part of the View; see partsOf.
+// offered returns the range that the source may supply. That is less than its View has if it is a part of a mixed recording;
+// see partsOf.
 func (s *archiveSource) offered() moldcast.Range { return setOf(s.Held).Bounds().Intersect(s.Extent) }
 
 func (s *archiveSource) Describe(context.Context) *listing.Recording { return s.Recording }
@@ -67,7 +68,8 @@ func (*archiveSource) Edge() uint64 { return edgeMessages }
 
 func (*archiveSource) Close() {}
 
-// checkDay fails if the message q was received on another day than ours. Each time may be unknown.
+// checkDay fails if the source has received its message q on another day than the time ours. It passes if either time is
+// unknown.
 func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
 	theirs := pieceAt(s.View, q).Time
 	if !areOfTwoDays(ours, theirs) {
@@ -111,7 +113,7 @@ func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(ans
 		for _, p := range block {
 			shown := p.Range()
 			if previous.Next == p.First {
-				shown.First--
+				shown.First-- // The answer continues, so it also shows the boundary to the previous piece.
 			}
 			previous = p.Range()
 			if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.Declared(shown)}); err != nil {

@@ -13,6 +13,12 @@ import (
 	"github.com/moldtape/moldtape/store/restore"
 )
 
+// This file fetches the messages before a late join. A capture that began with message 500 has no hole, but a source may still
+// have 1..499. These have a stored neighbour on one side only, so the source must match all of our first messages.
+//
+// They are stored backwards, from 499 down to 1, in steps. So the recording has no hole at any time, wherever the source ends
+// or the repair is killed.
+
 // fillBeginning fetches the messages before a late join, unless retention has
 // deleted the beginning of the recording.
 func (f *filler) fillBeginning(ctx context.Context) {
@@ -52,7 +58,7 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 	return nil
 }
 
-// compareBeginning requires all of the first messages that the source may hold, because only one side can be compared.
+// compareBeginning fails unless the source has our first messages, as many as its Edge, with equal bytes.
 func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
 	var edge moldcast.Set
 	for _, r := range intersect(f.src.Coverage(), f.held) {
@@ -75,8 +81,9 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 	return nil
 }
 
-// checkOwnPast refuses a beginning that cannot be compared, unless this archive has recorded it before its disk went
-// back in time. The capture would have continued those messages, with the doubt that the join gets now.
+// checkOwnPast refuses a source that has none of our messages to compare. The exception is an earlier state of this same
+// archive, whose disk has since gone back in time. The capture would have continued those messages too, with the same doubt
+// that the join gets now.
 func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
 	archive, isArchive := f.src.(*archiveSource)
 	theirs := setOf(f.src.Coverage()).Bounds()
@@ -86,7 +93,8 @@ func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
 	return archive.checkDay(theirs.Next-1, joined)
 }
 
-// fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.
+// fetchEnd fetches a step. It returns the answers, and the longest range at the upper end of the step that they cover without
+// a gap.
 func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, err error) {
 	lacking := setOf([]moldcast.Range{step})
 	var cut moldcast.Range

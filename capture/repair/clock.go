@@ -12,11 +12,15 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file compares the clock of a source with ours, because its times may prove our trading hours.
+// The verdict of a date may rely on the times of another site, to prove that the trading hours were covered while our capture
+// was down. That is only sound if we know how its clock differs from ours. So this file compares the times of messages that
+// both sites have received on their own lines, and stores the offset with the recording, as a store.Witness.
 
+// Offsets that differ by at most sameOffset count as equal, because the delays of two lines differ by so much.
 const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
 
-// sitesOf returns the sites of a source that can tell the times of their own lines from those that they have copied.
+// sitesOf returns, for each site behind a source, a function that finds the packets which that site has received on its own
+// lines. A bucket may have several sites. A server without a list has none.
 func sitesOf(of source) map[string]listing.ReceivedFunc {
 	sites := map[string]listing.ReceivedFunc{}
 	switch src := of.(type) {
@@ -34,7 +38,8 @@ func sitesOf(of source) map[string]listing.ReceivedFunc {
 	return sites
 }
 
-// lastReceived needs a list, because a stream does not mark the messages that its site has fetched.
+// lastReceived is the listing.ReceivedFunc of a peer. It requests a list, because a recovery stream does not mark the messages
+// that its site has only copied.
 func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none store.Observation, _ error) {
 	probe := listing.Probe{Recording: s.listed.Ref().String(), Below: below}
 	list, err := PeerSite(s.config, s.timeout).List(ctx, listing.Query{Channel: s.listed.Channel, Times: s.listed.Times, IsBrief: true, Probe: probe})
@@ -46,7 +51,8 @@ func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none sto
 	return none, err
 }
 
-// storeOffsets measures the clock of the current source if that adds something now, or has done so without a measurement.
+// storeOffsets measures and stores the offsets of the current source's clocks. It does so if the source adds something now, as
+// adds says, or if it has added something earlier without a measurement.
 func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	clocks := sitesOf(f.src)
 	if len(clocks) == 0 {
@@ -61,7 +67,8 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	if !adds && !wasUsed {
 		return nil
 	}
-	if f.isListed() { // Its times must prove the hours with the same offsets as at the source.
+	// The source's own offsets are copied too, so that its times prove the hours here just as they do there.
+	if f.isListed() {
 		f.addOffsets(filter(f.pair.theirs.Relayed, func(w store.Witness) bool { return w.Offset != nil }))
 	}
 	if wasMeasured && !adds {
@@ -87,7 +94,7 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	return nil
 }
 
-// addOffsets stores those that the recording does not have yet.
+// addOffsets stores the offsets that the recording does not have yet.
 func (f *filler) addOffsets(offsets []store.Witness) {
 	var stored []store.Witness
 	for _, w := range store.Witnesses(f.w.View()) {

@@ -9,7 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file keeps a copy from being better than its source.
+// This file keeps a copy from being better than its source. If a source doubts its own messages, our copy of them must be in
+// doubt too. Otherwise copying would turn an unverified recording into a complete one.
 //
 // Most doubts precede their messages, so each answer declares them (answers.go). Two kinds do not fit that rule. A loss
 // of unknown size lies after the last message. And a conflict concerns messages that another site may have copied already:
@@ -31,6 +32,8 @@ func (f *filler) inheritDoubts() {
 	}
 }
 
+// concernsOurCopy reports whether a doubt of the source applies to our recording. A conflict does if we have copied one of its
+// outermost messages. A loss does if our last message is from that source, and we know nothing of what followed it.
 func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	v := f.w.View()
 	if d.IsDiscontinuity() {
@@ -41,7 +44,8 @@ func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	return !knowsMore && f.added.Contains(f.held.Bounds().Next-1)
 }
 
-// conflictingMessages returns the first and the last one. The range of a conflict begins with their lower neighbour.
+// conflictingMessages returns the first and the last message of a conflict. Its range begins one earlier, with their lower
+// neighbour.
 func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
 	last := d.Range.Next - 1
 	return []moldcast.Seq{min(d.Range.First+1, last), last}
@@ -104,8 +108,9 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	return false
 }
 
-// isOurPacket recognizes our backup, also after a restore has changed our ID: two captures never measure the same nanosecond.
-// Two imported files may have equal times, so there the ID decides.
+// isOurPacket reports whether the source's packet is only a copy of ours, as in our own backup. An equal time shows that even
+// after a restore has changed our ID, because two captures never measure the same nanosecond. Two imported files may have
+// equal times, so there the ID decides.
 func (f *filler) isOurPacket(seen store.Observation) bool {
 	v := f.w.View()
 	received, ours := listing.Received(v), pieceAt(v, seen.First)

@@ -12,10 +12,14 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file learns from a source where a take ends.
+// If a capture stops early, its recording has no hole: nothing shows that further messages exist. This file learns from a
+// source where the take really ends. The missing messages then become an ordinary hole, which the filler fills.
+//
+// Later numbers may also be those of another take. So the source is normally believed only if it has our last messages too. An
+// archive or a peer says where it ends. A request server does not, so it gets requests for as long as it answers.
 
-// findEnd learns what follows the last known message. A server that does not say where it ends gets
-// requests as long as it sends more. Those for a venue's feed cost quota, so they need a known loss.
+// findEnd learns what follows the last known message. Blind requests to a venue's server cost quota, so they need a known
+// loss.
 func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
 	_, isFileLost := f.verified.Needs()
@@ -107,8 +111,10 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 
 func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
 
-// adoptEnd makes the further messages of a source holes. A loss ends if that source has seen
-// the end, or has received a packet after the loss, or its next take explains the loss. A stream without a list does not show its own losses.
+// adoptEnd turns the further messages of a source into a hole, and copies its End of Session.
+//
+// It also settles our losses of unknown size, if the source has seen the end, or has received a packet after the loss, or if
+// its next take explains the loss. A recovery stream without a list settles none, because it does not show its own losses.
 func (f *filler) adoptEnd(theirs *listing.Recording) {
 	ours := f.w.View().Info()
 	if ours.HeadSeq == 0 {
@@ -122,7 +128,7 @@ func (f *filler) adoptEnd(theirs *listing.Recording) {
 	if hasEnded {
 		f.addEnd(theirs.End, theirs.To)
 	}
-	showsLosses := theirs.Take != 0
+	showsLosses := theirs.Take != 0 // Only a source with a list sets the take.
 	for _, d := range ours.Doubts {
 		isExplained := hasEnded || theirs.To > d.Time || f.pair.wasOfSuccessor(d)
 		if isLoss(d) && showsLosses && isExplained {
@@ -144,7 +150,7 @@ func (f *filler) addEnd(next moldcast.Seq, at moldcast.Stamp) {
 	f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: next, Stamp: max(at, last), Line: moldcast.AnswerLine})
 }
 
-// noteEndMessage ends the session if its last message says so.
+// noteEndMessage stores an End of Session if the last message announces the end, as it does in some feeds.
 func (f *filler) noteEndMessage() {
 	v := f.w.View()
 	last := pieceAt(v, v.Extent().Next-1)
@@ -164,7 +170,8 @@ func (f *filler) extendForwards(ctx context.Context) error {
 	if !hasLast {
 		return err
 	}
-	// A running session grows during the repair. So the last turn begins when less than one turn is left.
+	// A running session grows during the repair, so the repair must not follow it for ever. It works in turns, and begins the
+	// last one when the server is ahead by less than one turn has fetched.
 	for isBehind := true; isBehind; {
 		from := f.held.Bounds().Next
 		if isDone, err := f.extendFor(ctx, turnTime, held.HeadTime); isDone {
@@ -189,7 +196,8 @@ func (f *filler) extendForwards(ctx context.Context) error {
 // turnTime is much longer than a request waits for a message that the server lacks.
 const turnTime = 5 * time.Second
 
-// extendFor stores further messages with the time at. It is done if the server ends or fails within the limit.
+// extendFor stores the messages after the head, with the time at, for at most the limit. It is done if the server has no more,
+// or fails.
 func (f *filler) extendFor(ctx context.Context, limit time.Duration, at moldcast.Stamp) (isDone bool, _ error) {
 	turn, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

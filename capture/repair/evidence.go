@@ -12,10 +12,14 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file copies what a listed source and its own sources have seen of a take, because a verdict may need that to prove the hours.
-// The evidence of each site stays apart, and comes with that site's restarts and offsets. So a copy is judged like its source.
+// Messages alone do not prove that a date is complete. If our capture was down in a quiet hour, only another site can show
+// that the venue sent nothing then. So this file copies the evidence of a listed source: which packets it has seen at which
+// times, and when its capture was running. That is a store.Witness.
+//
+// The source may hold the evidence of further sites. Each site's stays apart, with that site's restarts and clock offsets. So
+// a copy is judged like its source.
 
-// nameSites gives a listed recording the site names that our archive stores.
+// nameSites converts the site names in a listed recording to those that our archive stores. self is the ID of our archive.
 func nameSites(r *listing.Recording, self string) {
 	if r.Site == self { // This is our backup, or a clone of our disk on a host with another clock.
 		r.Site = ""
@@ -27,7 +31,8 @@ func nameSites(r *listing.Recording, self string) {
 	r.Relayed = slices.DeleteFunc(r.Relayed, func(w store.Witness) bool { return w.Offset != nil && w.Site == store.ThisSite })
 }
 
-// withoutUptimes returns the evidence that also holds for a part of the take.
+// withoutUptimes removes the times in which a capture was running or an end was repeated. What remains also holds for a part
+// of the take.
 func withoutUptimes(all []store.Witness) (kept []store.Witness) {
 	for _, w := range all {
 		w.Watched = nil
@@ -45,8 +50,9 @@ func (f *filler) addWitness(w store.Witness) {
 	}
 }
 
-// storeTimed stores whose times the messages have that the current source has added, also if it has failed afterwards.
-// The messages of a stream need none, because they are stored as repaired ones.
+// storeTimed records for the messages that the current source has added which site's clock has given them their times. It runs
+// even if the source has failed afterwards. The messages of a recovery stream need no record, because they are marked as
+// repaired.
 func (f *filler) storeTimed() {
 	f.addWitness(store.Witness{Site: store.ThisSite, Timed: slices.Clone(f.ownTimes.Ranges())})
 	if !f.isListed() || f.pair.theirs.View == nil {
@@ -93,8 +99,9 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	return nil
 }
 
-// mayHaveJoinedLate reports whether the hole before the first packet of both sites may exist only because our receiver has hoped for the peer.
-// In a copy, that hole is a loss of its source, or of the recording that it replaces.
+// mayHaveJoinedLate reports whether our hole before the first packet of both sites may be only a late join. Our receiver has
+// then opened it because the peer might have had those messages. In a copy, that hole is a real loss of its source, or of the
+// recording that it replaces.
 func (f *filler) mayHaveJoinedLate() bool {
 	ours, theirs := f.pair.ours, f.pair.theirs
 	isPeer := theirs.View == nil
@@ -125,7 +132,8 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 	return w
 }
 
-// needs reports whether the new evidence of a site is worth storing. On a day without a fault, a peer has seen only what we have.
+// needs reports whether the new evidence w of a site is worth storing, given what is stored of that site. On a day without a
+// fault it is not, because a peer has seen only what we have.
 func (f *filler) needs(w, stored store.Witness) bool {
 	ours := f.pair.ours.Witnessed()
 	if w.Site == store.ThisSite { // We still have our own evidence, unless the disk was restored or the recording was split.
@@ -187,7 +195,7 @@ func hasSamePacket(list []store.Observation, other store.Observation) bool {
 	return slices.ContainsFunc(list, isNear(other, continuity.ReorderWindow))
 }
 
-// isNear returns a test for the same packet, with a time that differs by at most a tolerance.
+// isNear returns a function that recognizes the packet a, with a time that differs by at most a tolerance.
 func isNear(a store.Observation, tolerance time.Duration) func(store.Observation) bool {
 	return func(b store.Observation) bool {
 		return a.Seqs() == b.Seqs() && a.IsEnd == b.IsEnd && time.Duration(a.Time-b.Time).Abs() <= tolerance

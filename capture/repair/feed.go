@@ -30,7 +30,7 @@ func (e *OtherFeedError) Error() string {
 		e.Recording.Ref(), e.Site, cmp.Or(brief.List(e.Recording.Lines, 4, ", "), "unknown groups"))
 }
 
-// groupsOf returns one empty name for a recording without lines, such as an imported file of messages.
+// groupsOf returns the groups of r. A recording without lines, such as an imported file of messages, has one empty group.
 func groupsOf(r *listing.Recording) []string {
 	if len(r.Lines) == 0 {
 		return []string{""}
@@ -42,6 +42,7 @@ func (f *FeedCheck) refuses(r *listing.Recording) bool {
 	return !slices.ContainsFunc(groupsOf(r), func(group string) bool { return slices.Contains(f.Groups, group) })
 }
 
+// learnFrom adds the groups of each of their recordings that has messages in common with one of ours.
 func (f *FeedCheck) learnFrom(found *pairing) {
 	for _, p := range found.pairs {
 		if p.IsSameTake() && f.refuses(p.theirs) {
@@ -67,7 +68,8 @@ func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
 	return err
 }
 
-// searchCommonMessage compares earlier days too, until the FeedCheck knows the groups of all listed recordings.
+// searchCommonMessage teaches the FeedCheck the groups of the peer. If the listed days have no common message, as when our
+// capture was down, it goes back through earlier days.
 func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
 	const maxDays = 10 // with recordings; the days between them cost nothing
 	found := c.pairing

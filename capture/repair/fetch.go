@@ -18,8 +18,15 @@ const (
 	stepEvery      = 50 * time.Millisecond
 )
 
-// A fetch requests ranges from one source, as a schedule decides. It is the gap.Owner of
-// that schedule, and the receiver.Consumer of the source.
+// A fetch gets some ranges from one server over the network. It is a small receiver without lines: it reuses the schedule and
+// the protocol clients of a live capture, so a repair has the same retries, pace and quota.
+//
+//	gap.Schedule ─ Request ─► due ─► receiver.Sources ─► server
+//	gap.Schedule ◄─ Fill ─ Deliver ◄─ receiver.Sources ◄─ answers
+//	                          └─► deliver
+//
+// So it is the gap.Owner of the schedule, and the receiver.Consumer of the sources. The goroutine of run makes all these
+// calls.
 type fetch struct {
 	request fill.Request // has the fields that all requests share
 	query   query
@@ -27,14 +34,14 @@ type fetch struct {
 	timeout time.Duration // of a range without progress
 	deliver func(answer) error
 
-	source     *continuity.Source
-	lacksQuota bool // a range is lost for that reason
+	source     *continuity.Source // says which packets belong to one answer
+	lacksQuota bool               // a range was given up because the quota is spent
 
 	schedule   *gap.Schedule
 	clock      mcast.Clock
-	due        []fill.Request
-	quietSince time.Time
-	err        error // of deliver
+	due        []fill.Request // that the schedule has chosen in this step
+	quietSince time.Time      // when the last answer has arrived
+	err        error          // of deliver
 }
 
 // run requests ranges from the one source of cfg, until each has arrived or has used up its timeout.
@@ -109,6 +116,7 @@ func (f *fetch) Deliver(now moldcast.Instant, packets []fill.Answer) fill.Receip
 	return fill.Continue
 }
 
+// pass tells the schedule what has arrived, and passes the packets to deliver.
 func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	answers := collector{deliver: f.deliver}
 	for i := range packets {
@@ -155,7 +163,8 @@ func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 
 func (f *fetch) Stored() moldcast.Range { return f.query.stored }
 
-// A repair has no lines, and its filler compares the source.
+// The other methods of gap.Owner have fixed results. A repair has no lines that could still deliver a range,
+// and its filler checks both the source and the room on the disk.
 
 func (*fetch) Usable(int) bool              { return true }
 func (*fetch) Room(moldcast.Seq) bool       { return true }

@@ -21,10 +21,11 @@ import (
 )
 
 const (
-	stepMessages = 16384 // of the messages before a late join, so many are in memory at a time
+	stepMessages = 16384 // that are fetched at a time before a late join, or after the head
 	logEvery     = 5 * time.Second
 
-	// Answers wait in a batch. In their order they need fewer discontinuities, and fewer records of fills.
+	// Answers may arrive in any order. They wait in a batch and are sorted, because they then need fewer discontinuities, and
+	// fewer records of fills.
 	batchBytes = 4 << 20
 	batchTime  = time.Second
 )
@@ -42,35 +43,46 @@ type Result struct {
 	failures []error // of sources
 }
 
-// A filler stores messages in one recording.
+// A filler completes one recording from a list of sources. Both a Job and a Sync use it.
+//
+// A stored message never changes, so a wrong one could not be taken back. And a source may hold another take: the same session
+// name and numbers, but other messages. So no message is stored unless the source has matched stored ones, or a doubt is
+// recorded first. Each source passes these steps, and the first difference ends its use:
+//
+//	stored              - - 3 4 5 - - 8 9
+//	findEnd                               10 11   become a hole if the source has them (end.go)
+//	fillHoles                     6 7     10 11   after a comparison of their neighbours (answers.go)
+//	fillBeginning       1 2                       precede a late join (beginning.go)
+//	prove               compares what is still in doubt (prove.go)
+//	adoptEvidence       copies when the other site was receiving (evidence.go)
 type filler struct {
 	Result
 	w            writer
 	archive      *store.Archive // of w
-	by           string
-	verified     verify.Report // before the repair
+	by           string         // the user, for the audit log
+	verified     verify.Report  // the faults before the repair
 	beginning    Beginning
-	proof        verify.Proof
+	proof        verify.Proof // what the comparisons have shown, with which a Job ends faults
 	log          *slog.Logger
 	progress     rate.Sometimes
 	fatal        error    // ends the repair; other errors end only the use of one source
-	otherTakeErr error    // of a source that has another take before a late join
+	otherTakeErr error    // of a source whose end or beginning is of another take
 	silent       []string // the sources that could not be reached
 
 	hasOnlyPeers bool // see Sync.HasOnlyPeers
 
-	held  *moldcast.Set // the stored messages
-	shown moldcast.Set  // the boundaries that equal answers of any source have covered
+	held  *moldcast.Set // the messages that the recording has now
+	shown moldcast.Set  // the boundaries between two messages that any source has shown to lie within one take
 
 	// These describe the use of the current source.
 	src             source
 	pair            pair // zero unless a pairing has chosen the source
-	isSameTake      bool
+	isSameTake      bool // its last messages or its list have shown that it holds our take
 	discontinuities *continuity.Table
-	confirmed       moldcast.Set   // it has these messages as they are stored now
+	confirmed       moldcast.Set   // the stored messages that it has too, with equal bytes
 	lastTime        moldcast.Stamp // its time for the last compared message, or 0
-	added           moldcast.Set   // the part of them that it has added
-	ownTimes        moldcast.Set   // the part of those for which we have stored our own packets; see original
+	added           moldcast.Set   // the part of them that it has supplied
+	ownTimes        moldcast.Set   // the part of those for which we have stored our own packets; see split.go
 }
 
 // after adds an earlier result for the same recording.
@@ -83,7 +95,7 @@ func (r Result) after(earlier Result) Result {
 	return r
 }
 
-// isListed reports whether a pairing has chosen the current source.
+// isListed reports whether the current source is a recording from the list of a site, which a pairing has chosen.
 func (f *filler) isListed() bool { return f.pair.theirs != nil }
 
 // listedSource describes the recording of an archive or a peer. It returns nil for any other source.
@@ -107,7 +119,7 @@ func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 	return f
 }
 
-// runOn opens a recording for run, and closes it. If a capture starts meanwhile, it continues through that one.
+// runOn opens a recording for run, and closes it. If a capture starts meanwhile, the repair continues through that capture.
 // What was filled before an error is kept, and is named in the audit log.
 func (f *filler) runOn(ctx context.Context, dial remote.Dialer, v *store.View, sources []source) error {
 	err := withWriter(ctx, dial, v, func(ctx context.Context, w writer) error { return f.run(ctx, w, sources) })
@@ -164,8 +176,7 @@ func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 	return holes
 }
 
-// useSource runs the steps that need the same source. A failure to prove something only
-// leaves the doubt.
+// useSource runs all steps with one source.
 func (f *filler) useSource(ctx context.Context, src source) error {
 	p, isListed := src.(pair)
 	f.src = cmp.Or(p.source, src)
@@ -209,6 +220,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	return errors.Join(endErr, f.adoptEvidence(ctx))
 }
 
+// fillHoles compares the messages around the holes with the source, and then fetches the holes.
 func (f *filler) fillHoles(ctx context.Context) error {
 	holes := mergeAdjacent(f.w.View().Held().Holes)
 	if len(holes) == 0 {
@@ -231,8 +243,9 @@ func (f *filler) fillHoles(ctx context.Context) error {
 	return f.fill(ctx, holes)
 }
 
-// mayOnlyBeginAlike reports whether a source of another day has shown only messages with which each day may begin.
-// A pairing has ruled that out for a listed source. The server of a feed without session names holds today's session.
+// mayOnlyBeginAlike reports whether the source is of another day, and has matched only the first messages, which may be the
+// same on each day. A pairing has ruled that out for a listed source. A server gives no times, but in a feed without session
+// names it holds today's session.
 func (f *filler) mayOnlyBeginAlike() bool {
 	if f.isListed() || f.confirmed.Len() == 0 {
 		return false
@@ -259,7 +272,8 @@ func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
 	return few.Ranges()
 }
 
-// judgeUncompared refuses a source without any of our messages, if it is likely to hold another take.
+// judgeUncompared decides about a source that has none of our messages to compare. It fails if the source is likely to hold
+// another take.
 func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
 	if f.w.View().Feed().Name != moldcast.DefaultFeed && !f.pair.hasOneNameAndGroup() {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
@@ -313,7 +327,7 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 	return cmp.Or(storeErr, err)
 }
 
-// reportFills ends the use of a source.
+// reportFills adds what the current source has supplied to the Result.
 func (f *filler) reportFills() {
 	for _, r := range f.added.Ranges() {
 		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name()})

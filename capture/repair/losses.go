@@ -11,8 +11,12 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file keeps the losses that only a redundant recording shows. Otherwise a split could let a lossy day pass.
-// The takes that replace it have their own holes between their messages, so only their beginnings and ends need care.
+// A recording that mixes takes is redundant: a repair replaces it with one recording for each take, and it leaves the verdict.
+// But it may be the only record of a loss, and a lossy day would then pass. For example, a heartbeat has shown that the first
+// take reached message 100, but no site has stored more than 1..90.
+//
+// This file keeps such losses. Holes between messages need no care, because the new recordings have them too. A lost beginning
+// becomes a hole of its take. A lost end that no take accounts for gets a recording that consists only of the hole.
 
 // A lostEnd says that some take has reached a number, although its last messages were not stored.
 type lostEnd struct {
@@ -45,7 +49,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 	return ends
 }
 
-// isOf reports whether a take ends with that number, or has passed it at that time.
+// isOf reports whether a take accounts for e. It must end with that number, or have passed it at about that time.
 func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
 	if next := take.View.Extent().Next; next <= e.next {
 		return next == e.next
@@ -79,8 +83,8 @@ func toleranceOf(takes []*listing.Recording) moldcast.Stamp {
 	return tolerance
 }
 
-// keepLosses lets each take begin where the redundant recording does, because its source may have joined later than we.
-// An end of an unknown take gets a recording without messages.
+// keepLosses stores the losses of a redundant recording elsewhere. Each take must begin no later than it does, because the
+// source of that take may have joined later than we. An end of an unknown take gets a recording without messages.
 func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recording) error {
 	for _, take := range c.pairing.takesBeside(redundant) {
 		if overlap(take, redundant) < 0 || take.View.Extent().First <= redundant.Extent.First {
@@ -102,8 +106,8 @@ func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recordi
 	return nil
 }
 
-// asRecording describes a recording that consists of the hole. Two heartbeats stand for its times, because a loss without a time
-// would fail no date. No site fills it: one with its take adds another recording, and this one is then retired.
+// asRecording describes a recording that consists of the hole. Two heartbeats stand for its times, because a loss without a
+// time would fail no date. It is never filled. A site that has its take adds another recording, and this one is then retired.
 func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 	r := partOf(redundant, moldcast.Range{})
 	r.Extent = moldcast.Range{First: redundant.View.Extent().First, Next: e.next}
@@ -119,7 +123,7 @@ func isKeptEnd(r *listing.Recording) bool {
 	return strings.HasSuffix(r.CopyOf, listing.PartMark+"0") && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
 }
 
-// isNeedlessEnd reports whether a source has since shown the loss that r has kept.
+// isNeedlessEnd reports whether r only keeps a loss, and one of our takes now accounts for that.
 func (s *pairing) isNeedlessEnd(r *listing.Recording) bool {
 	return isKeptEnd(r) && len(s.unknownEndsOf(r)) == 0
 }

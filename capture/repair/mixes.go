@@ -10,7 +10,18 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
+// This file finds the recordings that mix two takes. That happens if a capture misses a restart of the sender, and continues
+// its recording with the new messages. Only another site can reveal it:
+//
+//	other site   take 1: a1 a2 a3 a4      take 2: b1 b2 b3 b4 b5 b6
+//	ours                 a1 a2 [         down             ] b5 b6      one recording, with a doubt between 2 and 5
+//
+// A mix of ours is split, and a mix of theirs is not copied. Both sites apply these rules to each other, and must get the same
+// result. The best sign is equal messages with one partner and then with another. Where takes begin alike, or have no common
+// message, the times must help. A run is a stretch of messages within which the take cannot change; see
+// listing.Recording.Runs.
+
+// mixesTakes reports whether r, of either site, has continued across a change of take that the other site has seen. The times
 // alone do not show that, because a line may lag.
 func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	pairs := filter(s.pairs, func(p pair) bool { return p.has(r) })
@@ -34,8 +45,9 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	return wasInterrupted && !isWithinOneTake && isShownByTimes
 }
 
-// mayBeWithin returns the partners of r, except those that only a lag or a clock lets overlap with it:
-// a take that begins before r must fit its first messages. Any other one must have those, or fit its last message.
+// mayBeWithin returns the partners whose messages r may contain. It leaves out those that only a lag or a wrong clock lets
+// overlap with r. A partner that begins before r must not differ from its first run. Any other one must have that run, or not
+// differ from its last message.
 func mayBeWithin(r *listing.Recording, pairs []pair) (partners []*listing.Recording) {
 	var first moldcast.Range
 	if runs := r.Runs(); len(runs) > 0 {
@@ -103,8 +115,8 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 	return false
 }
 
-// areTwoTakes judges two partners of r, if no message shows a difference. Both sites must get the same
-// result. Otherwise one of them refuses r for good, while the other one never splits it.
+// areTwoTakes reports whether two partners of r count as different takes, although no message shows a difference. Both sites
+// must get the same result. Otherwise one of them refuses r for good, while the other one never splits it.
 func areTwoTakes(r *listing.Recording, earlier, later pair) bool {
 	mayBeginAlike := min(overlap(earlier.ours, earlier.theirs), overlap(later.ours, later.theirs)) < 0
 	wouldHideHole := later.partnerOf(r).Extent.First > earlier.partnerOf(r).Extent.Next // Neither partner knows of the messages between them.
@@ -141,7 +153,8 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 	return hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First) || len(replaced) > 0
 }
 
-// mayHoldBeginning returns their recordings. If ours begins with a message, it leaves out those that have another one in its place.
+// mayHoldBeginning returns those of their recordings in which ours may begin. If ours begins with a message, it leaves out
+// those that have a different one under that number.
 func (s *pairing) mayHoldBeginning(ours *listing.Recording) []*listing.Recording {
 	first := pieceAt(ours.View, setOf(ours.Held).Bounds().First)
 	return filter(s.theirs, func(theirs *listing.Recording) bool {
@@ -150,6 +163,7 @@ func (s *pairing) mayHoldBeginning(ours *listing.Recording) []*listing.Recording
 	})
 }
 
+// isReplaced reports whether d says that a source has supplied all messages, so that nothing could be compared.
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
 
 // spansChange reports whether one take of another site has ended during r, and another one has then begun.

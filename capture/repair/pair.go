@@ -12,18 +12,25 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A pair is a source that may hold the take of one of our recordings.
+// A pair is one of our recordings and one of another site, with the result of comparing them. Each is meant to hold one take:
+// one run of a session's numbers, between two restarts of the sender. A pairing (pairing.go) has a pair for each combination
+// that could be the same take. The methods here answer its questions about a single pair.
+//
+// Equal bytes are the best evidence, but they are not always there or conclusive. The two may have no common number, retention
+// may have deleted ours, and different takes often begin alike. The times and the numbers of the packets then decide.
+//
+// A pair is also a source, which reads theirs. So a filler that gets one knows what the pairing has found.
 type pair struct {
 	ours, theirs *listing.Recording
-	source
-	since moldcast.Stamp // Their earlier packets are of another take that begins alike.
+	source                      // reads theirs
+	since        moldcast.Stamp // Their packets up to this time may be of an earlier take that begins alike; see endOfEarlier.
 	compare.Match
 
 	isAtMissedChange bool // see pairing.isAtMissedChange
-	continuesPruned  bool // see pair.outlastsPruned
+	continuesPruned  bool // theirs continues the take that retention has deleted here; see outlastsPruned
 
 	// sourcesOf sets these.
-	originals  []*original
+	originals  []*original   // may have our own packets of their take
 	successors []store.Times // see pairing.successorsOf
 }
 
@@ -62,6 +69,7 @@ func (p pair) cannotBeFilled() bool {
 	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0 || mayBeLaterTake)
 }
 
+// endsBefore reports whether a has an End of Session below the last message of b.
 func endsBefore(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
 
 // isTail reports whether theirs consists of the heartbeats or ends after our last message, as after a late start.
@@ -115,12 +123,13 @@ func (p pair) hasOurLastPacket(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// haveOneSession reports whether a capture would have to decide between two recordings.
+// haveOneSession reports whether two recordings may be takes of the same session. In a feed without session names, all
+// recordings of a unit may be.
 func haveOneSession(a, b *listing.Recording) bool {
 	return a.Channel == b.Channel && a.Feed == b.Feed && (a.Session == b.Session || feed.IsDated(a.Feed))
 }
 
-// overlap returns how long both were received. If it is negative, they were that far apart.
+// overlap returns for how long both were received at the same time. If it is negative, they were that far apart.
 func overlap(a, b *listing.Recording) moldcast.Stamp { return a.Overlap(b.Times) }
 
 // skipBetween returns how many numbers the later recording skips. It is negative if they go back, and 0 for recordings of the same time.

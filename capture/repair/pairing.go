@@ -13,26 +13,33 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file pairs the recordings of two sites. compare.Takes says which are the same take. The times then
-// choose among equally good partners, and show a recording that has continued across a change of take.
-
 const (
-	skew       = moldcast.Stamp(moldcast.ClockSkew)
-	newDay     = moldcast.Stamp(continuity.NewDay)
-	longestLag = moldcast.Stamp(moldcast.LongestLag)
+	skew       = moldcast.Stamp(moldcast.ClockSkew)  // by which the clocks of two sites may differ
+	newDay     = moldcast.Stamp(continuity.NewDay)   // a silence after which a session name counts as reused
+	longestLag = moldcast.Stamp(moldcast.LongestLag) // by which the lines of one site may lag behind those of another
 )
 
-// A pairing compares the recordings of one channel at both sites.
+// A pairing finds out which recordings of another site ("theirs") hold the same takes as ours, in one channel. A take is one
+// run of a session's numbers, and a restart of the sender begins another. Names cannot decide that, because each site numbers
+// the takes that it has seen:
+//
+//	theirs   DAY1 (09:00-09:30)   DAY1@2 (09:31-16:00)
+//	ours     (down)               DAY1   (09:45-16:00)     is filled from their DAY1@2, and we lack their DAY1
+//
+// So it compares the messages of each possible pair (pair.go), and the times choose among equally good partners. It also sets
+// aside the recordings that mix takes (mixes.go) or repeat one (repeated.go), so that no error spreads between the sites.
+//
+// A pairing only reads. A Sync acts on its results: sourcesOf, lacks and redundant.
 type pairing struct {
 	ours, theirs []*listing.Recording
-	pairs        []pair // of one session; the best one first
+	pairs        []pair // each has two recordings of one session; the best match is first
 
-	// Neither of these is in the lists above.
+	// These are set aside, and so are not in the lists above.
 	redundant []*listing.Recording // ours that mix takes, or repeat the take of a better one
 	refused   []*listing.Recording // theirs that mix takes
 
-	parts    []*listing.Recording // of the redundant ones
-	compared []pair               // also those of the removed recordings
+	parts    []*listing.Recording // the pieces into which the redundant ones are cut
+	compared []pair               // all pairs, also those of the recordings that are set aside
 	copies   map[string]int       // counts our recordings by their CopyOf, also the retired ones
 }
 
@@ -102,6 +109,7 @@ func (s *pairing) remove(list []*listing.Recording) {
 	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.ContainsFunc(list, p.has) })
 }
 
+// addPairs compares each recording of a list with those of ours that may be the same take.
 func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
 	for _, theirs := range list {
 		for _, ours := range s.ours {
@@ -137,8 +145,9 @@ func mayReachBack(a, b *listing.Recording) bool {
 	return len(later.Held) > 0 && !slices.ContainsFunc(later.Witnessed().Packets, hasFirst)
 }
 
-// endOfEarlier returns when we last received an earlier take of the same session, or 0. It skips a take that the
-// other site holds apart too. Their packets cannot be of that one, even if a slow clock gives them its times.
+// endOfEarlier returns when we last received an earlier take of the same session, or 0. Until then, the packets of p.theirs
+// may be of that take. It skips a take that the other site holds in a separate recording too. The packets cannot be of that
+// one, even if a slow clock gives them its times.
 func (s *pairing) endOfEarlier(p pair) (last moldcast.Stamp) {
 	for _, o := range s.ours {
 		if !haveOneSession(p.ours, o) || o.To >= p.ours.From {
@@ -151,8 +160,8 @@ func (s *pairing) endOfEarlier(p pair) (last moldcast.Stamp) {
 	return last
 }
 
-// holdsApart reports whether the other site has one of our takes in another recording than theirs, and only there.
-// While that site splits a mixed recording, it lists both that one and its takes.
+// holdsApart reports whether the other site has the take of ours in another recording than theirs, and only there. It may be
+// in both, because a site that is splitting a mixed recording lists the mix and its takes.
 func (s *pairing) holdsApart(ours, theirs *listing.Recording) bool {
 	match := s.matchOf(ours)
 	if match == nil || match == theirs || !slices.Contains(s.theirs, theirs) {
@@ -182,7 +191,8 @@ func (s *pairing) isAtMissedChange(theirs *listing.Recording) bool {
 	})
 }
 
-// isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
+// isSecondCopy reports whether r is redundant because we have begun a later recording within the same take of the other site.
+// The later one is kept, because a capture continues that.
 func (s *pairing) isSecondCopy(r *listing.Recording) bool {
 	theirs := s.takeOf(r)
 	if theirs == nil || len(theirs.Held) == 0 { // Without a message, it fits any take of its time.
@@ -208,7 +218,8 @@ func (s *pairing) fillsTwoFromOne() bool {
 	return false
 }
 
-// takeOf returns the best match for one of our recordings, if that is of the same time, and has no doubt or a narrower one. Otherwise it returns nil.
+// takeOf returns the recording of the other site that can be trusted to be the take of r, or nil. That is the best match, if
+// it is of the same time, and has no doubt or a narrower one than r.
 func (s *pairing) takeOf(r *listing.Recording) *listing.Recording {
 	pairs := s.pairsOf(r.Ref())
 	if pairs == nil || pairs[0].ours != r || overlap(r, pairs[0].theirs) < 0 {
@@ -221,9 +232,10 @@ func (s *pairing) takeOf(r *listing.Recording) *listing.Recording {
 	return best.theirs
 }
 
-// pairsOf returns the recordings with the same messages as one of ours, or else the nearest one that may have.
+// pairsOf returns the pairs from which one of our recordings may be filled, the best first. These are all with equal messages.
+// If there is none, it is the nearest in time that has no message to compare.
 func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
-	above := compare.Different
+	above := compare.Different // After the first pair, only equal messages count.
 	for _, p := range s.pairs {
 		if p.ours.Ref() != ref || p.Agreement <= above || p.cannotBeFilled() {
 			continue
@@ -277,8 +289,8 @@ func (s *pairing) successorsOf(old *listing.Recording) (times []store.Times) {
 	return times
 }
 
-// lacks reports whether none of our recordings stands for one of theirs. If we have recorded something else
-// in its place, the sites do not receive the same feed.
+// lacks reports whether one of their recordings needs a new one of ours, because none of ours stands for it. It does not if we
+// have recorded other messages in its place, because the sites then do not receive the same feed.
 func (s *pairing) lacks(theirs *listing.Recording) bool {
 	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
 		chosen := s.pairsOf(p.ours.Ref())

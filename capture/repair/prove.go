@@ -12,10 +12,18 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file ends discontinuities and faults. The proof is always that overlapping answers
-// have the same messages as the recording.
+// This file ends discontinuities (possible restarts of the sender), and collects the proof that ends faults (damaged or
+// missing files). Both need a source that has the same messages, and shows them to be of one take.
+//
+// A boundary lies between two neighbouring messages, and an equal answer shows each boundary within it. A discontinuity ends
+// when all its boundaries are shown. That may take several answers, which must overlap:
+//
+//	discontinuity   3 4 5 6 7
+//	answer          3 4 5
+//	answer              5 6 7       after 6 7 alone, the boundary between 5 and 6 would stay in doubt
 
-// verifySource makes an archive find its own faults, if it may have to prove something.
+// verifySource verifies a source that is an archive, if it may have to prove something. Its faults then count as doubts, so a
+// damaged source proves nothing there.
 func (f *filler) verifySource(ctx context.Context) error {
 	archive, isArchive := f.src.(*archiveSource)
 	if !isArchive {
@@ -118,14 +126,15 @@ func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
 	return s
 }
 
-// A linker says what the proof of a discontinuity needs.
+// A linker says which range must be shown to be of one take to end a discontinuity.
 type linker struct {
 	extent  moldcast.Range
 	trusted []moldcast.Range // the stored messages that are in no discontinuity
 }
 
-// of returns the ranges of which one must be shown to be of one take. Some discontinuities have no message
-// of the lines. A source that holds only such a discontinuity may be where its wrong messages came from.
+// of returns some ranges, of which any one suffices. Usually that is the range of d, whose ends our own lines have delivered.
+// But in some discontinuities any message may be wrong, and the source may be where those came from. The range then reaches to
+// a trusted message on either side.
 func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	r := d.Range.Intersect(l.extent) // One side may be pruned, or may never have existed.
 	switch {
@@ -140,7 +149,8 @@ func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	return links
 }
 
-// showBoundaries requests the boundaries of some ranges that no answer has shown. The ranges may be in any order.
+// showBoundaries fetches and compares the messages around those boundaries of some ranges that no answer has shown yet. The
+// ranges may be in any order.
 func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) error {
 	var boundaries moldcast.Set
 	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
@@ -169,9 +179,9 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	return theirs.To
 }
 
-// combineLines shows the boundaries at which our lines and those of another site take turns. If each site
-// has missed one of two neighbouring messages, their skips share just those two. Together
-// their lines have then delivered exactly the next number, which needs no proof.
+// combineLines shows the boundaries at which our lines and those of another site take turns. For example, we have received
+// 1..5 and 9..12, and they 1..2 and 6..12. Our skip 5..9 and their skip 2..6 then share just the two messages 5 and 6.
+// Together the lines have delivered exactly the next number there, which needs no proof.
 func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 	for _, ours := range skipsOf(f.w.View()) {
 		for _, theirs := range skipsOf(src.View) {
@@ -197,8 +207,9 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 	return nil
 }
 
-// combineSites shows the boundaries that no answer can. A listed recording is one take up to its doubts, also across its holes.
-// And two sites settle a failover that both have seen. A copy of our own archive has our time for that doubt.
+// combineSites shows two kinds of boundaries that no answer can. A listed recording is of one take wherever it has no doubt,
+// even across a hole that both sites have. And two sites settle a failover that both have seen. An equal time for that doubt
+// means that the other site has only a copy of our own.
 func (f *filler) combineSites() {
 	if !f.isListed() {
 		return

@@ -7,7 +7,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// All lists of ranges in this file are sorted and disjoint, except that of setOf.
+// This file has the arithmetic on ranges of sequence numbers that the package needs. Each list of ranges is sorted and
+// disjoint, except the argument of setOf.
 
 func setOf(ranges []moldcast.Range) *moldcast.Set { return new(moldcast.SetOf(ranges)) }
 

@@ -1,6 +1,8 @@
 // Package repair fills the holes and the damaged ranges of a recording from request
 // servers, recovery streams, the venues' own servers and other archives.
 //
+// A [Job] repairs one recording, and a [Sync] fetches all that another site has and we lack. Both store through a filler (fill.go).
+//
 // A session name does not identify its messages, because a sender may restart under
 // the same name. So each source is first compared with up to 4,096 stored messages
 // on each side of every hole. One difference ends its use. For a venue's feed, a source
@@ -14,9 +16,12 @@
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
 // logged. A source with another take is a failure, unless another source has them.
 //
-// An archive or one of our nodes also lists what it holds (site.go). A pairing then finds the same takes (pairing.go), and
-// a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (evidence.go).
-// A copy keeps the doubts of its source (doubts.go), and a split keeps our own packets (split.go).
+// An archive or one of our nodes is a site: it also lists what it holds (site.go). "Ours" and "theirs" are the recordings of
+// the two sites. A pairing finds those that are the same take (pairing.go), and a Sync creates the others (sync.go).
+// A site also shows when it has received the feed (evidence.go). A copy keeps the doubts of its source (doubts.go).
+//
+// One of our recordings may turn out to mix two takes (mixes.go), or to repeat another one (repeated.go). It is then
+// redundant: its messages are copied into one recording for each take (split.go), and it leaves the verdict (retire.go).
 //
 // Beside a capture, the changes go through that process (writer.go).
 //
@@ -51,8 +56,15 @@ import (
 // ErrSameArchive means that a source is the archive that is to be repaired.
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
-// A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Accept, Silent, Synced and KeepsOpen are optional.
+// A Job repairs one recording for the command repair. It runs these steps:
+//
+//  1. Verify the recording, which turns each damaged block into a hole.
+//  2. Replace damaged files with exact copies from other archives.
+//  3. Fill the holes from each source in turn, and compare what is in doubt.
+//  4. Seal, and end the faults that are proved harmless or that the user accepts.
+//
+// Call Select, add the sources in the order of their use, and call Run and Close. Only Accept, Silent, Synced and KeepsOpen
+// are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -60,14 +72,14 @@ type Job struct {
 	// Accept, if set, is the reason for which the user accepts what cannot be proved.
 	Accept string
 
-	// Silent is the Report.Silent of the job before. Such a server is down, or has other channels. It
-	// gets a tenth of its timeout.
+	// Silent is the Report.Silent of the previous job. A server that has not answered there is down, or has other channels.
+	// It gets only a tenth of its timeout, so that it does not delay each of many recordings.
 	Silent []string
 
 	// Synced is what a Sync has done just before. The report includes it.
 	Synced Result
 
-	// Hurry limits the last seal, which also runs after an interruption.
+	// Hurry is the context of the last seal and of the upload. These also run after an interruption, so they need their own.
 	Hurry context.Context
 
 	// Progress begins to show the progress of a step.
@@ -98,7 +110,7 @@ type Report struct {
 	OK           bool               `json:"ok"`
 	Verdict      store.Verdict      `json:"verdict"`                // after the repair
 	Segments     []restore.Restored `json:"segments,omitempty"`     // replaced by their exact copies
-	AuditLog     []restore.Restored `json:"audit_log,omitempty"`    // runs of damaged lines, replaced likewise
+	AuditLog     []restore.Restored `json:"audit_log,omitempty"`    // runs of damaged lines, replaced by their exact copies
 	Snapshots    []Restored         `json:"snapshots,omitempty"`    // copied from another archive
 	Acknowledged []store.Fault      `json:"acknowledged,omitempty"` // faults that are proved to cost no message
 	Accepted     []string           `json:"accepted,omitempty"`     // faults and doubts without a proof
@@ -134,8 +146,9 @@ func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 	return nil
 }
 
-// restoreLog runs before the archive is opened for writing. A writer would overwrite a damaged
-// end of the log. After a failure the verification reports the lines that are still damaged.
+// restoreLog replaces damaged lines of the audit log with those of source. It must run before the archive is opened for
+// writing, because a writer would overwrite a damaged end of the log. After a failure, the verification reports the lines that
+// are still damaged.
 func (j *Job) restoreLog(a, source *store.Archive) {
 	lines, err := restore.AuditLog(a, source, j.By)
 	j.restoredLines = append(j.restoredLines, lines...)
@@ -157,8 +170,9 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 	j.sources = append(j.sources, s)
 }
 
-// addListed adds the recordings of a site that hold our take. It reports whether that has settled the choice.
-// If not, the site may be an older node, or have another name for the channel. The repair then also reports why it cannot be used.
+// addListed adds the recordings of a site that hold our take. It returns false if the list does not decide which these are, as
+// with an older node or another name for the channel. The caller then adds the site as a source without a list, and the repair
+// reports why that cannot be used.
 func (j *Job) addListed(ctx context.Context, site Site) bool {
 	a, ours := j.ours.Archive(), listing.Describe(j.ours)
 	calendars, _ := a.Calendars(a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
@@ -184,7 +198,8 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 			j.archives = append(j.archives, archive)
 		}
 	}
-	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours) // Any take of that name would fit its hole.
+	// A recording that only keeps a loss must not be filled without a list, because any take of that name would fit its hole.
+	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours)
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
@@ -228,6 +243,7 @@ func (j *Job) Close() {
 	}
 }
 
+// release closes a unless KeepsOpen is set, and returns its error.
 func (j *Job) release(a *store.Archive) error {
 	if j.KeepsOpen {
 		return a.Err()
@@ -295,7 +311,8 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	return report, j.settle(ctx, a, found, f.proof, report)
 }
 
-// restoreFiles copies segments, schemas and snapshots from other archives. It returns what is then found.
+// restoreFiles copies segments, schemas and snapshots from other archives. It returns found, or a new verification if it has
+// restored a segment.
 func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.Report, r *Report) (_ verify.Report, err error) {
 	v := a.Loaded(j.ours.Ref())
 	var sources []*store.View
@@ -349,8 +366,8 @@ func (j *Job) verify(ctx context.Context, a *store.Archive) (verify.Report, erro
 	return verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 }
 
-// isPatch reports whether a only collects what is added to a bucket. It has the segments of
-// the recording, but not the audit logs, so only the bucket itself shows all faults.
+// isPatch reports whether a is a patch: a local archive that only collects what a repair adds to a bucket. It has the segments
+// of the recording, but not the audit logs, so only the bucket itself shows all faults.
 func (j *Job) isPatch(a *store.Archive) bool { return a.Dir() != j.oursDir }
 
 // uploadPatch makes the bucket show what a patch has sealed.
@@ -400,7 +417,8 @@ func auditFills(v *store.View, by string, filled []store.Fill) error {
 // HasReached reports after Run whether any source has answered. Otherwise nothing shows that no source holds more.
 func (j *Job) HasReached() bool { return j.hasReached }
 
-// reaches requests one message from a server that the repair has not needed. At a venue's server, that would cost quota.
+// reaches reports whether a source works. If the repair has not needed a server, it requests one message from it. A venue's
+// server gets no such request, because that would cost quota.
 func (f *filler) reaches(ctx context.Context, src source) bool {
 	if v, isVenue := src.(*venue); isVenue {
 		return v.hasAnswered || !v.wasRequested

@@ -11,11 +11,16 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file compares our own recordings with each other. A receiver, an import and a repair each see only one
-// source at a time, so any of them may store a message that another recording of the date has already.
+// This file finds the messages that two of our own recordings hold twice. A receiver, an import and a repair each see only one
+// source at a time, so any of them may begin a second recording of a take that we have already. The date would then have those
+// messages twice.
+//
+// So it compares our recordings with each other, as a pair whose "theirs" is ours too. One of two copies becomes redundant:
+// its messages move to the other one, and it leaves the verdict (retire.go). The difficulty is that different takes often
+// begin with equal messages, and those must both stay.
 
-// setAsideRepeated leaves each message in one of our recordings, whoever has stored it twice.
-// A recording that may mix takes gives way to one that cannot.
+// setAsideRepeated makes recordings redundant until each message is in only one of ours. A recording that may mix takes gives
+// way to one that cannot.
 func (s *pairing) setAsideRepeated(ctx context.Context, self Site) error {
 	all := slices.SortedFunc(slices.Values(s.ours), func(a, b *listing.Recording) int { return a.Ref().Compare(b.Ref()) })
 	for i, older := range all {
@@ -44,9 +49,10 @@ func (s *pairing) setAsideRepeated(ctx context.Context, self Site) error {
 	return nil
 }
 
-// worseCopy chooses the older of two copies of a take, because a capture continues the newer one.
-// But one that only repairs have filled, and that no capture continues, must not replace our own packets.
-// Neither must one that is set aside itself for hiding our times, because no copy would then be left.
+// worseCopy returns the one of two copies of a take that becomes redundant. That is the older one, because a capture continues
+// the newer. There are two exceptions. A newer one that only repairs have filled, and that no capture continues, must not
+// replace our own packets. And one that will be set aside itself (hidesOurTimes) must not replace anything, because no copy
+// would be left.
 func (s *pairing) worseCopy(ctx context.Context, older, newer *listing.Recording) *listing.Recording {
 	hasOurPackets := func(r *listing.Recording) bool { return new(listing.Received(r.View)).Len() > 0 }
 	isOnlyFilled := newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older)
@@ -56,7 +62,8 @@ func (s *pairing) worseCopy(ctx context.Context, older, newer *listing.Recording
 	return older
 }
 
-// isStoredTwice reports whether two of our recordings have a common message with one time. Takes that only begin alike have not.
+// isStoredTwice reports whether two of our recordings have a common message with the same time. In takes that only begin
+// alike, the times differ.
 func (p pair) isStoredTwice() bool {
 	hasOneTime := func(q moldcast.Seq) bool {
 		return haveOneTime(pieceAt(p.ours.View, q).Time, pieceAt(p.theirs.View, q).Time)
@@ -119,7 +126,8 @@ func (p pair) mayHaveSwitched(r *listing.Recording) bool {
 	return !p.Unequal.Empty() && !r.Declared(between).Empty()
 }
 
-// mustSplit reports whether r has messages of the other one of two of our recordings, and further ones beyond a doubt.
+// mustSplit reports whether r, which is one side of p, mixes takes: it has messages of the other side, and further ones beyond
+// a doubt.
 func (p pair) mustSplit(r *listing.Recording) bool {
 	if r.IsPart() && p.IsSameTake() { // A source has joined them again after a split, and would do so after the next one.
 		return false

@@ -11,7 +11,10 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// ForRestore is the backup.Repairer. Our archive is open for writing, and no capture uses it.
+// ForRestore lends the methods of a repair to `moldtape restore`, which needs them where two copies of a recording differ. It
+// implements backup.Repairer, because package backup lies below this one and cannot import it.
+//
+// Our archive is open for writing, and no capture uses it.
 type ForRestore struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -33,7 +36,7 @@ func (r ForRestore) Sync(ctx context.Context, a *store.Archive, v *store.View) e
 	return errors.Join(err, c.failure)
 }
 
-// Fill runs a Job with one source. What remains is no error.
+// Fill runs a Job with theirs as its only source. Holes and doubts that remain are no error.
 func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 	if len(theirs.Info().Faults) > 0 { // A repair may have ended them, and the copy would still get their doubts.
 		if _, err := verify.Inspect(ctx, theirs.Archive(), []store.Ref{theirs.Ref()}); err != nil {
@@ -50,7 +53,7 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 	return errors.Join(report.failures...)
 }
 
-// CopyUnsequenced treats theirs like a recording that was split into the takes.
+// CopyUnsequenced copies each unsequenced packet of theirs into the take of its time, as after a split.
 func (r ForRestore) CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error {
 	c := &channelSync{Sync: NewSync(takes[0].Archive(), r.By, r.Log), pairing: new(pairing)}
 	for _, v := range takes {

@@ -14,15 +14,19 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file replaces a redundant recording. Until it is retired, the date has its messages twice. So each message
-// finds a place, even if no source knows its take. The first of these that fits is used:
+// This file retires a redundant recording: one of ours that mixes two takes, or repeats another recording. Retiring deletes
+// nothing, but takes the recording out of the verdict. That is safe only once our other recordings hold all its messages.
+//
+// Until then, the date has those messages twice. So each message must find a place, even if no source knows its take.
+// The recording is cut into parts wherever its take may change, and a message goes to the first of these that fits:
 //
 //	1. the take for which the other site has that message
 //	2. the take that has a common message with its part
 //	3. a new recording for its part
 //	4. within a doubt: the take of its neighbour, or else a new recording
 
-// partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
+// partsOf cuts a redundant recording wherever its take may change: at its doubts, and where a take of the other site begins.
+// The parts become sources, because they may have messages that the other site lacks.
 func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts []*listing.Recording) {
 	redundant := withNarrowDoubts(ctx, listed, listed.Doubts...)
 	var cuts moldcast.Set
@@ -44,7 +48,8 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 	return parts
 }
 
-// withNarrowDoubts returns a copy of r with other doubts. It leaves out the heartbeats within them, which may still be of any take.
+// withNarrowDoubts returns a copy of r that has only the given doubts, each reduced by narrow. It leaves out the heartbeats
+// within the doubts of r, because those may still be of any take.
 func withNarrowDoubts(ctx context.Context, r *listing.Recording, doubts ...moldcast.Range) *listing.Recording {
 	narrowed := *r
 	narrowed.Doubts = nil
@@ -102,6 +107,7 @@ func needsSource(d moldcast.Doubt) bool {
 	return !isAcrossGap && d.Reason != moldcast.Source && d.Reason != moldcast.Replaced
 }
 
+// haveOneTime reports whether two times differ by no more than two clocks may.
 func haveOneTime(a, b moldcast.Stamp) bool { return max(a-b, b-a) <= skew }
 
 // hasOnlyJoined reports whether theirs begins late, in a take that ours continues without a pause at its message q.
@@ -197,8 +203,8 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 	return contained.Count(), nil
 }
 
-// awaitsPeer reports whether the lines of the peer may not have delivered the last messages of r yet. A capture then
-// looks again instead of guessing their take, because the peer would copy that guess.
+// awaitsPeer reports whether the lines of the peer may not have delivered the last messages of r yet. A running capture then
+// waits for its next search instead of guessing their take, because the peer would copy that guess.
 func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
 	isCapture := c.Feed != nil
 	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < moldcast.LongestLag
@@ -247,8 +253,9 @@ func isOfPrunedPart(redundant *listing.Recording, p moldcast.Piece, oldest moldc
 	return p.Range().Next <= oldest && (isFetched || isLinked)
 }
 
-// unmatchedParts returns the parts that have no message in common with any of our takes, after those are filled. Both sites have then lost
-// the messages that would link them. Each keeps the hole before it, so its day cannot pass until another source fills that.
+// unmatchedParts returns the parts that have no message in common with any of our takes, after those are filled. Both sites
+// have then lost the messages that would link them. Each keeps the hole before it, so its day cannot pass until another source
+// fills that.
 func (s *pairing) unmatchedParts() (unmatched []*listing.Recording) {
 	for _, part := range filter(s.parts, s.lacks) {
 		unmatched = append(unmatched, asOwnRecording(part))

@@ -19,16 +19,18 @@ import (
 )
 
 // A request server is silent both if it is down and if it lacks the messages.
-// A request for a message that it has sent before distinguishes the two.
+// A check distinguishes the two: it requests a message that the server has sent before.
 const (
-	checkAfter     = 250 * time.Millisecond // of silence
-	checksPerRange = 4                      // After so many, the server lacks the range.
+	checkAfter     = 250 * time.Millisecond // the silence after which a server gets such a check
+	checksPerRange = 4                      // If it answers so many checks but not the range, it lacks the range.
 )
 
-// streamThrough is the number of unwanted messages that cost less than a login.
+// A recovery stream needs a new login for each range. Reading up to streamThrough unwanted messages between two ranges is
+// cheaper.
 const streamThrough = 10_000
 
-// A server is a request server or a recovery stream.
+// A server is a source on the network: a MoldUDP64 request server, or a recovery stream (SoupBinTCP), such as that of a peer.
+// Unless a list describes it, nothing is known of what it holds. So this type mainly decides what a silence means.
 type server struct {
 	session moldcast.Session
 	config  receiver.Config    // names one server or one peer
@@ -38,12 +40,12 @@ type server struct {
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
 
-	knownSeq  moldcast.Seq // a message that it has sent; the highest one that began an answer
-	source    continuity.Source
-	streamErr error // of the last connection, unless a message has arrived since
+	knownSeq  moldcast.Seq      // a message that it has sent, for the checks; the highest one that began an answer
+	source    continuity.Source // says which packets belong to one answer
+	streamErr error             // of the last connection, unless a message has arrived since
 }
 
-// newServer returns the one server of cfg as a source without a list. It chooses the take itself.
+// newServer returns the one server of cfg as a source without a list. The server then chooses which of its takes it sends.
 func newServer(ours *store.View, cfg receiver.Config, timeout time.Duration) *server {
 	cfg.Peers.Channel = ours.Ref().Channel
 	if f, times := ours.Feed(), ours.Activity(); f.Name != moldcast.DefaultFeed {
@@ -69,7 +71,7 @@ func (s *server) failure() error {
 	return fmt.Errorf("the server %s %w within %v; it is down, lacks the messages, or is a recovery stream and needs tcp://", s.Name(), errSilent, s.timeout)
 }
 
-// unauthorised reports whether more tries are useless. They would also lock this host out.
+// unauthorised reports whether the server has rejected our login. More tries are then useless, and would lock this host out.
 func (s *server) unauthorised() bool {
 	rejected, ok := errors.AsType[*soup.RejectedError](s.streamErr)
 	return ok && rejected.Code == soup.NotAuthorised
@@ -186,7 +188,8 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 	})
 }
 
-// Describe requests the newest message from a stream without a list.
+// Describe returns the entry of the list. Without one, a recovery stream shows its end by sending its newest message. A
+// request server cannot, so the result is nil.
 func (s *server) Describe(ctx context.Context) *listing.Recording {
 	if s.listed != nil || !s.isStream() {
 		return s.listed
@@ -218,7 +221,7 @@ func (s *server) Describe(ctx context.Context) *listing.Recording {
 	return head
 }
 
-// rangesFor returns the ranges to request.
+// rangesFor returns the ranges to request. For a stream, it joins those that are close; see streamThrough.
 func (s *server) rangesFor(wanted *moldcast.Set) (ranges []moldcast.Range) {
 	for _, r := range wanted.Ranges() {
 		last := len(ranges) - 1

@@ -15,11 +15,13 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A Site is a source that lists its recordings. It has the same channel names as we do.
+// A Site is another archive or another moldtape node. Unlike a plain server, it lists its recordings, with their times, holes
+// and doubts. So a repair can choose the right take, and find sessions that we lack altogether. It must use the same channel
+// names as we do.
 type Site struct {
 	Name string
 	List func(context.Context, listing.Query) ([]*listing.Recording, error)
-	open func(*listing.Recording) source
+	open func(*listing.Recording) source // returns a listed recording as a source of messages
 }
 
 // ArchiveSite returns an open archive as a Site. The name is recorded with each fill.
@@ -57,8 +59,9 @@ func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
 	return site
 }
 
-// queryFor requests the packets that enclose our dates and trading hours of a channel within some time.
-// A verdict needs both, because a loss fails each date on which it may lie.
+// queryFor returns the query for a channel within some time. It also requests the packets on both sides of each border: where
+// our dates begin, and where the trading hours open and close. A verdict needs both kinds, because a loss fails each date on
+// which it may lie.
 func queryFor(cs store.Calendars, channel string, within store.Times) listing.Query {
 	const longest = moldcast.Stamp(28 * 24 * time.Hour) // The query must fit a login, and each day adds 60 bytes.
 	q := listing.Query{Channel: channel, Times: within}

@@ -16,8 +16,9 @@ type Restored struct {
 	Source string       `json:"source"`
 }
 
-// restoreSnapshots copies the snapshots that are missing or damaged in a, except
-// deleted ones. It skips those that are damaged in the source or differ from ours.
+// restoreSnapshots copies the stored snapshots (the state of a feed at one sequence number) that are missing or damaged in a,
+// from the sources that are archives. It does not bring back deleted ones. It skips those that are damaged in the source, or
+// differ from ours.
 func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored []Restored, err error) {
 	for _, src := range j.archives {
 		for _, info := range snapshot.List(src.View) {
@@ -38,7 +39,8 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 	return restored, nil
 }
 
-// restoreSnapshot gets an earlier snapshot if seq is beyond the end of the session. That one is stored already.
+// restoreSnapshot copies the snapshot at seq. If seq lies beyond the end of the session, snapshot.Open returns an earlier one.
+// That one is stored already, so nothing is copied.
 func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast.Seq) (copied bool, err error) {
 	r, err := snapshot.Open(src.View, seq)
 	if err != nil {

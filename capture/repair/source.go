@@ -28,25 +28,30 @@ func (e *ConflictError) Error() string {
 
 func (e *ConflictError) Unwrap() error { return errOtherTake }
 
-// A source holds messages of the session. Lists of ranges are sorted and disjoint.
+// A source supplies messages of a session to a filler. It is another archive (archive.go), a request server or a recovery
+// stream (server.go), or a venue's own server (venue.go). It may hold another take than ours, with the same numbers but other
+// messages, so the filler compares it before it stores anything.
+//
+// Lists of ranges are sorted and disjoint.
 type source interface {
 	// Name is recorded with each fill.
 	Name() string
 
-	// Reach precedes Fetch. It fails if the source answers for none of the ranges.
+	// Reach must precede Fetch. It fails if the source answers neither for the stored messages (edges) nor for the holes.
 	Reach(ctx context.Context, edges, holes []moldcast.Range) error
 
 	// Fetch passes answers to fn until it has all that is wanted and that the source holds.
 	// An error of fn ends the call.
 	Fetch(ctx context.Context, q query, fn func(answer) error) error
 
-	// Edge is a power of 2. The messages from a hole to its next multiple are compared.
+	// Edge limits how many messages are compared on each side of a hole: those up to the next multiple of it. It is a power of
+	// 2.
 	Edge() uint64
 
 	// Coverage lists what the source may hold.
 	Coverage() []moldcast.Range
 
-	// Describe says where the source ends, or returns nil. Only a source with a list sets the take.
+	// Describe says where the source ends, or returns nil if it cannot. Only a source with a list sets the field Take.
 	Describe(context.Context) *listing.Recording
 
 	Close()
@@ -57,15 +62,16 @@ type query struct {
 	want   []moldcast.Range
 	stored moldcast.Range // Requests include the neighbours that lie within these bounds.
 
-	// isForBoundaries says that a message counts only if its answer also has the one before it.
+	// isForBoundaries says that a message counts as received only if its answer also has the one before it. Only such an
+	// answer shows that no restart lies between the two.
 	isForBoundaries bool
 }
 
-// An answer holds consecutive messages of one take.
+// An answer holds consecutive messages that the source has sent together, so they are of one take.
 type answer struct {
 	pieces []moldcast.Piece // Their Time is 0 if it is unknown.
-	shown  continuity.Shown
-	bytes  int // of memory
+	shown  continuity.Shown // the range that it shows to be of one take, and the source's own doubts in that
+	bytes  int              // of memory
 }
 
 // A collector groups packets into answers.

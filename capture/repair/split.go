@@ -15,22 +15,28 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file keeps what our own lines have delivered when a redundant recording is replaced.
-// The other site decides which message belongs to which take. But where we have received the same
-// message, our packet is stored instead of theirs, with its time and its line.
+// A redundant recording mixes two takes or repeats one, so a repair replaces it with one recording for each take. Those are
+// filled from another site, which decides which message belongs to which take. A plain copy would lose what only we have:
+//
+//   - The times and lines of our own packets. So where we have received the same message, our packet is stored instead of
+//     theirs.
+//   - Our unsequenced packets, which no source sends. They are copied into the take of their time.
+//
+// This file keeps both.
 
 // An original is a redundant recording that may have our own packets of one of their takes.
 type original struct {
 	recording *listing.Recording
-	received  moldcast.Set
-	take      *listing.Recording
-	rivals    []pair // compare it with their other takes
+	received  moldcast.Set       // the messages that our own lines have delivered to it
+	take      *listing.Recording // theirs, which is being copied
+	rivals    []pair             // compare the recording with their other takes
 
 	cursor *store.Cursor
 	unread moldcast.Piece // the rest of the piece that the cursor has returned last
 }
 
-// originalsOf returns the oldest one first, because a later one may be from an imported file.
+// originalsOf returns the originals for one of their recordings. The oldest is first, because a later one may be from an
+// imported file.
 func (s *pairing) originalsOf(theirs *listing.Recording) (all []*original) {
 	for _, p := range s.compared {
 		if p.theirs == theirs && slices.Contains(s.redundant, p.ours) {
@@ -56,7 +62,8 @@ func (o *original) read(r moldcast.Range) moldcast.Piece {
 	return o.unread.Cut(min(o.unread.Msgs.Len(), int(r.Len())))
 }
 
-// find returns our packet for the first messages of theirs. If we have none, the result is the part of theirs that needs no further search.
+// find returns our packet for the first messages of theirs, and true. If we have none, it returns those first messages of
+// theirs, and false. The caller continues with the rest.
 func (o *original) find(theirs moldcast.Piece) (_ moldcast.Piece, isOurs bool) {
 	r, isReceived := o.received.Cut(theirs.Range())
 	if !isReceived {
@@ -71,7 +78,8 @@ func (o *original) find(theirs moldcast.Piece) (_ moldcast.Piece, isOurs bool) {
 	return ours, true
 }
 
-// isOfRival decides by the time between takes that begin alike.
+// isOfRival reports whether our packet belongs to another take that has an equal message under that number. The nearer time
+// decides.
 func (o *original) isOfRival(ours moldcast.Piece) bool {
 	return slices.ContainsFunc(o.rivals, func(rival pair) bool {
 		mayBeEqual := rival.Equal.Contains(ours.First) && !rival.Unequal.Contains(ours.First)
@@ -84,7 +92,8 @@ func distance(r *listing.Recording, at moldcast.Stamp) moldcast.Stamp {
 	return max(r.From-at, at-r.To, 0)
 }
 
-// appendPreferringOurs stores the messages of a piece that lies in a hole.
+// appendPreferringOurs stores the messages of a piece that lies in a hole. Where an original has our own packet for them, it
+// stores that.
 func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole) error {
 	for theirs.Msgs.Len() > 0 {
 		p, isOurs := theirs, false
@@ -102,8 +111,9 @@ func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole)
 	return nil
 }
 
-// hidesOurTimes reports whether a capture or an import has begun r as a second copy, and has other times for messages for which a
-// redundant recording has our own packets. A stored message never changes, so only a new recording can keep their times.
+// hidesOurTimes reports whether r would lose us the times of our own packets. That is so if a capture or an import has begun r
+// as a second copy, with other times for messages that a redundant recording has from our lines. A stored message never
+// changes, so r must become redundant too, and only a new recording can keep those times.
 func (s *pairing) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 	if isFilledByRepair := sourceOf(r.View, setOf(r.Held).Bounds().First) != ""; isFilledByRepair {
 		return false

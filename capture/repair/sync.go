@@ -26,8 +26,20 @@ const decisionTime = 5 * time.Second
 // ErrLeftOut is wrapped by each error that keeps a Sync from creating recordings. Our archive then does not show what it lacks.
 var ErrLeftOut = errors.New("missed sessions are left out")
 
-// A Sync fetches the difference between a Site and our archive. Unlike a Job, it also creates
-// recordings, and it neither verifies nor seals. One goroutine owns it.
+// A Sync fetches the difference between a Site (another archive or node) and our archive. It serves `repair DATE`, the healer
+// of a running node, and imports. Unlike a Job, it also creates the recordings that we lack, and it neither verifies nor
+// seals.
+//
+// It works in rounds. Each compares both sites anew (pairing.go), because what one round has stored may let the next one
+// compare more. An ordinary day needs only the first step:
+//
+//  1. Fill our recordings from those that hold the same take.
+//  2. Create and fill a recording for each take that we lack.
+//  3. Make a running capture continue the right take.
+//  4. Retire our recordings that mix or repeat takes (retire.go).
+//
+// It may be interrupted at any point. A new recording begins as a hole, and an old one is retired only when others hold all
+// its messages. One goroutine owns a Sync.
 type Sync struct {
 	Archive *store.Archive
 	Dial    remote.Dialer // nil if no capture can use the archive
@@ -45,7 +57,7 @@ type Sync struct {
 
 	// These collect the results.
 	Results    map[store.Ref]Result // of each recording that a source holds too
-	Redundant  []store.Ref          // have left the verdict
+	Redundant  []store.Ref          // the recordings that were retired
 	HasReached bool                 // Days has received the list of a site
 }
 
@@ -56,7 +68,7 @@ func NewSync(a *store.Archive, by string, log *slog.Logger) *Sync {
 
 // A Beginning says how a capture wants the messages before its late join. With the zero value, they are fetched if a source has them.
 type Beginning struct {
-	IsUnwanted bool
+	IsUnwanted bool // They are not fetched.
 	IsOptional bool // They are no hole if the site has started after them too.
 }
 
@@ -107,7 +119,7 @@ type channelSync struct {
 	*Sync
 	site    Site
 	query   listing.Query
-	created []*listing.Recording // theirs, for which we have created one
+	created []*listing.Recording // theirs, for which we have created a recording
 	latest  []*listing.Recording // those of them that a capture must continue
 
 	// These describe the latest round.
@@ -116,7 +128,7 @@ type channelSync struct {
 	failure error                // of single recordings, which the next round may not have
 }
 
-// run needs one round on an ordinary day. Each round compares the sites anew, and fills our recordings.
+// run runs the steps that Sync describes.
 func (c *channelSync) run(ctx context.Context) error {
 	if err := c.round(ctx, false); err != nil || c.isSettled() {
 		return err
@@ -136,7 +148,7 @@ func (c *channelSync) run(ctx context.Context) error {
 	return nil
 }
 
-// createAll ends with a round that creates nothing. That one is short, so it leaves little between its last message and the reload.
+// createAll runs rounds until one creates nothing. That last round is short, so few messages arrive between it and the reload.
 func (c *channelSync) createAll(ctx context.Context) error {
 	for {
 		before := len(c.created)
@@ -146,12 +158,14 @@ func (c *channelSync) createAll(ctx context.Context) error {
 	}
 }
 
-// isSettled is false if two of our recordings are filled from one take, because only the next pairing may show that they repeat each other.
+// isSettled reports whether no further round is needed. One is if two of our recordings were filled from one take, because
+// only the next pairing may show that they repeat each other.
 func (c *channelSync) isSettled() bool {
 	needsRound := c.pairing.fillsTwoFromOne() || slices.ContainsFunc(c.pairing.ours, c.pairing.isNeedlessEnd)
 	return len(c.missing)+len(c.pairing.redundant) == 0 && !needsRound
 }
 
+// round compares the sites, and fills our recordings. If mayCreate is set, it first creates the missing ones.
 func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	if err := c.Archive.Health().Err; err != nil {
 		return fmt.Errorf("%w: nothing more is fetched from %s: %w", ErrLeftOut, c.site.Name, err)
@@ -202,7 +216,8 @@ func (c *channelSync) createMissing() {
 	}
 }
 
-// createEach leaves a recording to the next round if it may repeat the take of a new one. That round can compare the two.
+// createEach creates a recording for each of missing. It leaves one to the next round if it may repeat the take of one that it
+// has just created, because that round can compare the two.
 func (c *channelSync) createEach(site Site, missing []*listing.Recording) {
 	before := len(c.created)
 	for _, theirs := range missing {
@@ -226,7 +241,8 @@ const maxCopies = 2
 // originOf names the recording from which r was copied first, or else r itself.
 func originOf(r *listing.Recording) string { return cmp.Or(r.CopyOf, r.Site+":"+r.Ref().String()) }
 
-// checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A pairing would not recognize that recording.
+// checkUndamaged fails if a recording of the channel has damaged messages. A pairing would not recognize that recording, so a
+// Job must restore its files first.
 func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 	infos, err := store.Around(s.Archive, channel, within.From, within.To)
 	for _, info := range infos {

@@ -13,16 +13,18 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
+// venueEdge is the result of Edge. Both edges and a short hole then fit the smallest request of any venue.
 const venueEdge = 32 // Both edges and a short hole fit the smallest request of any venue.
 
-// A venue is a server in a venue's own protocol. Each request costs quota, so it
-// gets none that only shows whether it is running.
+// A venue is a source that speaks a venue's own recovery protocol, such as that of Cboe or CME. Each request costs some of a
+// daily quota. So unlike a server, it gets no request that only checks whether it is running, and only few messages are
+// compared.
 type venue struct {
 	config  receiver.Config
 	client  receiver.VenueSource // keeps the connection and the groups between two fetches
 	request fill.Request
 	timeout time.Duration
-	first   moldcast.Seq // of the recording
+	first   moldcast.Seq // the lowest stored message of the recording
 
 	wasRequested, hasAnswered bool
 }
@@ -73,7 +75,9 @@ func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error
 	}
 	v.wasRequested = true
 	cfg := v.config
-	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first // Only a late join is spare.
+	// Without OldestFirst, the messages before a late join are requested as optional ones, which may use only half of the
+	// quota.
+	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first
 	var status receiver.VenueStatus
 	err := f.run(ctx, cfg, q.want, func(sources *receiver.Sources) error {
 		status = sources.Venues()[0]

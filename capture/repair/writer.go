@@ -16,13 +16,15 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
-// A writer changes the recording. It is a local, or a remote.Recording while a capture has the recording open.
+// A writer changes the recording that is repaired. A recording has only one writer at a time. So this is a localWriter if the
+// repair can open the recording itself, and a remote.Recording, which passes each change on, while a capture has it open. Most
+// methods are those of store.Recording.
 type writer interface {
 	Ref() store.Ref
 	View() *store.View
 	Compare(moldcast.Piece) (compare.Comparison, error)
 	Append(moldcast.Piece) (stored int, err error)
-	MayExtend() bool
+	MayExtend() bool // The repair may raise the head, because no line delivers the take now.
 	Start(first moldcast.Seq)
 	Expect(next moldcast.Seq)
 	AddControl(moldcast.ControlPacket)
@@ -88,6 +90,8 @@ func withWriter(ctx context.Context, dial remote.Dialer, v *store.View, use func
 	}
 }
 
+// openWriter opens the recording, or else connects to its capture. If a capture wants the opened recording, it calls onWanted
+// and gives way.
 func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted func()) (writer, error) {
 	a, ref := v.Archive(), v.Ref()
 	w, err := a.Record(ref)
