@@ -2,8 +2,8 @@ package moldcast
 
 import "slices"
 
-// A deque is a sorted list in one slice. A change moves only the items up to the
-// nearer end, because gaps open at the back and close at the front.
+// A deque is the storage of a Set: a list in one slice, with spare room at both ends. A change moves only the items up to
+// the nearer end. That keeps the usual case cheap, in which gaps open at the back and close at the front.
 type deque[T any] struct {
 	buf []T
 	lo  int // buf[:lo] is room at the front
@@ -27,7 +27,7 @@ func (d *deque[T]) reuseFront() {
 	}
 }
 
-// replace replaces items()[i:j]. The list may grow by at most one item.
+// replace replaces items()[i:j] with other items. The list may grow by at most one item.
 func (d *deque[T]) replace(i, j int, with ...T) {
 	if i >= d.len()-j {
 		d.reuseFront()

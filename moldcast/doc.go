@@ -1,5 +1,5 @@
 // Package moldcast implements the MoldUDP64 protocol, and has the types that all packages share:
-// sequence numbers, times, holes and doubts. It has the wire format, a Sender, and a Ring of the newest messages.
+// sequence numbers, times, holes and doubts. It also has the wire format, a Sender, and a Ring of the newest messages.
 // Its types take the time as an argument. They own no socket, goroutine or lock.
 //
 // # Wire format (NASDAQ MoldUDP64 1.00; all integers big-endian)

@@ -6,14 +6,16 @@ import (
 	"time"
 )
 
-// A Doubt is something that a receiver has seen, and that the stored messages do not show.
-// It is a possible restart, or a loss of unknown size.
+// A Doubt is a reason not to call a recording complete, although no sequence number may be missing. The receiver has seen
+// something that the stored messages do not show, so the archive remembers it until it is proved or accepted. There are
+// two kinds.
 //
-// A possible restart is a place where nothing shows that both sides belong to one take. Its
-// Range begins with a message of one side, and ends with a message of the other side.
-// The code calls that place a discontinuity.
+// A possible restart, which the code calls a discontinuity, is a place where the sender may have begun its numbers again.
+// The messages on its two sides would then be from different runs of the sender, or takes. Its Range begins with a message
+// of one side, and ends with a message of the other.
 //
-// The Range of a loss has one message: the first one that was not known to exist.
+// A loss of unknown size means that packets were lost whose numbers nobody has seen. Its Range has one message: the first
+// one that was not known to exist.
 type Doubt struct {
 	Reason DoubtReason
 	Range  Range
@@ -51,8 +53,8 @@ func (d Doubt) IsDiscontinuity() bool {
 	return false
 }
 
-// HasTwoSides reports whether d is a discontinuity that its first and its last message can prove.
-// In the others, any message may be wrong, so the two ends prove nothing.
+// HasTwoSides reports whether d is a discontinuity that a source can rule out by holding its first and its last message.
+// In the other kinds, any message in between may be wrong, so the two ends prove nothing.
 func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }

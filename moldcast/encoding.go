@@ -2,9 +2,17 @@ package moldcast
 
 import "encoding/binary"
 
-// A Ring and the journal of an archive store a piece in the same big-endian form:
-// size u32 of the framed messages, count u16, line u8, flags u8, time u64, an
-// optional arrival time u64, an optional Header, and the framed messages.
+// This file encodes a Piece. A Ring and the journal of an archive use the same form, so the memory of a ring can be
+// written to the journal as it is. All integers are big-endian:
+//
+//	u32  size of the framed messages; its two highest bits announce the optional fields
+//	u16  count of messages
+//	u8   line
+//	u8   flags
+//	u64  time
+//	u64  arrival time, if it differs from the time
+//	     Header, if it is not zero
+//	     the framed messages
 const (
 	pieceHeader = 16
 	arrivalSize = 8

@@ -3,8 +3,8 @@ package moldcast
 // DefaultFeed is the name of the MoldUDP64 framing.
 const DefaultFeed = "moldudp64"
 
-// Feed says from which packets the messages of a recording came. Package feed
-// needs it to write these packets again.
+// Feed says in which packet format, or framing, the messages of a recording arrived. It is stored with the recording,
+// because a replay or an export must write the same packets again.
 type Feed struct {
 	Name string `json:"name"`           // of the framing
 	Unit uint32 `json:"unit,omitempty"` // see feed.Packet
@@ -13,8 +13,8 @@ type Feed struct {
 	// LineCopy marks a raw recording of one line, beside the repaired recording.
 	LineCopy bool `json:"line_copy,omitempty"`
 
-	// LoopOf and LoopSpec are the Name and Spec of the venue's feed, if this is a raw recording
-	// of one of its loops. See feed.Loop.
+	// LoopOf and LoopSpec are the Name and Spec of the venue's feed, if this is a raw recording of one of its loops.
+	// A loop is a side channel that repeats snapshots or definitions; see feed.Loop.
 	LoopOf   string `json:"loop_of,omitempty"`
 	LoopSpec string `json:"loop_row,omitempty"`
 }
@@ -27,7 +27,7 @@ func (f Feed) Venue() Feed {
 	return Feed{Name: f.LoopOf, Spec: f.LoopSpec}
 }
 
-// WithoutLoop returns f as version 1.1 stores it, for which a loop is any raw feed.
+// WithoutLoop returns f as version 1.1 stores it. That version knows no loops, and records one like any raw feed.
 func (f Feed) WithoutLoop() Feed {
 	f.LoopOf = ""
 	f.LoopSpec = ""

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Hole is a missing range of an archive.
+// A Hole is a range of messages that is known to exist, and that a recording lacks. It keeps the times of the messages on
+// both sides. They say which period is affected, and where messages that are repaired later belong in time.
 type Hole struct {
 	Range  Range
 	Reason HoleReason
@@ -21,7 +22,8 @@ type Hole struct {
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
 
-	// Skew converts Before and After to stored times by addition; see Piece.Skew. Only an arbiter sets it.
+	// Skew is added to Before and After to get stored times. It is 0 except in an arbiter, which works with the
+	// host's times even if a card or a switch takes the stored ones; see Piece.Skew.
 	Skew Stamp
 }
 
@@ -56,9 +58,11 @@ const (
 	timeGrain = time.Millisecond
 )
 
-// Place removes the first messages from p, which fills a part of h, and returns them with their time.
-// A time from the source is kept if it fits between the neighbours of h. Otherwise, the
-// messages are spread evenly between them. Call Place until p is empty.
+// Place gives repaired messages their time. It removes the first messages from p, which fills a part of h, and returns
+// them with that time. Call it until p is empty.
+//
+// A replay is paced by these times, so they must lie between those of the neighbours of h. A time from the source is kept
+// if it fits there. Otherwise the messages are spread evenly over the hole.
 func (h Hole) Place(p *Piece) Piece {
 	earliest, latest := h.Before, cmp.Or(h.After, p.Arrival)
 	fits := p.Time != 0 && p.Time >= earliest-Stamp(ClockSkew) && p.Time <= latest+Stamp(ClockSkew)

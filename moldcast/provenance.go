@@ -2,13 +2,14 @@ package moldcast
 
 import "net/netip"
 
-// Provenance says why a recording may not be the venue's. It is zero for a known sender, and for
-// a file. Only version 1.0 has written the members about senders.
+// Provenance says why a recording may not count as the venue's. It is stored with the recording, and is zero for an
+// ordinary one. Only version 1.0 wrote the three fields about senders; they are still read, because its archives stay
+// valid.
 type Provenance struct {
-	// Sender has begun the recording, and was not a known sender then.
+	// Sender is the address that began the recording, if that was not a known sender of the venue then.
 	Sender netip.Addr `json:"sender,omitzero"`
 
-	// Substitute is the first substitute that has added a message or an End of Session.
+	// Substitute is the first unknown address that added a message or an End of Session in place of the venue's.
 	Substitute netip.Addr `json:"substitute,omitzero"`
 
 	// UnknownSender means that the recording came from an address that was not known to be the venue's.
@@ -18,7 +19,8 @@ type Provenance struct {
 	// Deleted means that a user has deleted the whole recording, such as a wrong import.
 	Deleted bool `json:"deleted,omitempty"`
 
-	// Redundant means that the recording mixes or repeats takes, and that a repair has stored these takes with all its messages.
+	// Redundant means that the recording mixes or repeats several runs of the sender (takes), and is no longer needed:
+	// a repair has stored each of these takes on its own, and together they hold all its messages.
 	Redundant bool `json:"redundant,omitempty"`
 }
 

@@ -12,15 +12,21 @@ import (
 // piece gets a page of its own.
 const ringPage = 16 << 10
 
-// Ring holds the most recently added messages and finds them by sequence. It
-// grows on demand up to a size, and then reuses its oldest memory. It is not
-// safe for concurrent use, not even by readers.
+// Ring holds the most recently added messages, and finds them by sequence. A Sender answers requests from it, a receiver
+// compares duplicates with it, and an archive uses it as its write buffer.
+//
+// Repairs arrive out of order, so the place of a message cannot be computed from its number. Pieces are appended to pages
+// in the order of their arrival. Consecutive pieces in one page form a run, and a tree finds the run for a number.
+// Messages in order only extend the open run, so they do not touch the tree.
+//
+// A Ring grows on demand up to a size, and then reuses its oldest page. It is not safe for concurrent use, not even by
+// readers.
 type Ring struct {
 	oldest, newest *page
 	size, limit    int      // bytes of all pages
 	pages          uint64   // the number of the newest page
 	pinned         uint64   // pages from this number on stay, whatever the limit
-	floor          Seq      // a page below it is reused before the ring grows
+	floor          Seq      // a page with only messages below it is reused before the ring grows
 	spare          PagePool // set by Pin, or nil
 
 	open   ringRun                // ends the newest page, and still grows

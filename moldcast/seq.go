@@ -3,7 +3,6 @@ package moldcast
 import (
 	"math"
 	"strconv"
-	"time"
 )
 
 // Seq is the sequence number of a message in its session, from 1 to 2^64-2. The
@@ -39,7 +38,7 @@ func (r Range) Overlaps(o Range) bool { return !r.Intersect(o).Empty() }
 // Includes reports whether o lies within r.
 func (r Range) Includes(o Range) bool { return r.First <= o.First && o.Next <= r.Next }
 
-// Widen adds one number to each end of r.
+// Widen adds one number to each end of r, as far as the valid numbers reach.
 func (r Range) Widen() Range {
 	return Range{First: max(r.First, 2) - 1, Next: min(r.Next, math.MaxUint64-1) + 1}
 }
@@ -66,19 +65,6 @@ func (r Range) String() string {
 	}
 	return strconv.FormatUint(uint64(r.First), 10) + ".." + strconv.FormatUint(uint64(r.Next-1), 10)
 }
-
-// Instant is a monotonic time in ns with an arbitrary origin. Use it only for
-// timers. Do not store it or compare it with a wall clock.
-type Instant int64
-
-// Never is the instant of a timer that is not set.
-const Never Instant = 1<<63 - 1
-
-// Add returns the instant d after i, or Never if that is later. d must not be negative.
-func (i Instant) Add(d time.Duration) Instant { return i + min(Instant(d), Never-max(i, 0)) }
-
-// Sub returns the time from earlier to i.
-func (i Instant) Sub(earlier Instant) time.Duration { return time.Duration(i - earlier) }
 
 // MinNonZero returns the lower of two numbers or times, of which 0 means none.
 func MinNonZero[T ~uint64 | ~int64](a, b T) T {

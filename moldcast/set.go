@@ -72,8 +72,8 @@ func (s *Set) AddAll(o *Set) {
 	s.count += merged.count
 }
 
-// AddBounded is Add for a set that may hold more than was added. Beyond so many ranges,
-// it merges the two nearest.
+// AddBounded is Add with bounded memory, for a set that may safely hold more than was added. If s then has more than so
+// many ranges, it merges the two nearest.
 func (s *Set) AddBounded(r Range, ranges int) {
 	s.Add(r)
 	if s.Len() > ranges {

@@ -2,6 +2,9 @@ package moldcast
 
 import "time"
 
+// This file has the rules for comparing the wall-clock times of packets. They are here so that all packages agree on when
+// a time is wrong, and on when a silence means another day.
+
 // A TimeFault says what is wrong with one time in a series that should not decrease.
 type TimeFault uint8
 
@@ -12,11 +15,11 @@ const (
 	StepBack                  // The clock was set back, and the series continues from this time.
 )
 
-// JudgeTime is the one rule for wrong times. It compares a time with the latest right one
-// before it, and with the next one. Disorder of up to the tolerance is no fault.
+// JudgeTime decides whether the time own is wrong. before is the latest right time that precedes it, and after is the next
+// time. Disorder of up to the tolerance is no fault.
 //
-// A time is an outlier if it is far from both neighbours, and the next one returns to the
-// previous one. Any other time that lies back is a step.
+// A time is an outlier if it is far from both neighbours, and the next one returns to the previous one, as 500 in 100,
+// 500, 101. Any other time that lies back is a step, as 40 in 100, 40, 41.
 func JudgeTime(before, own, after Stamp, tolerance time.Duration) TimeFault {
 	isFar := func(a, b Stamp) bool { return distance(a, b) > uint64(tolerance) }
 	neighboursAgree := after >= before || !isFar(after, before)
@@ -38,8 +41,9 @@ func distance(a, b Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) 
 // NewDay is the silence after which a session name is assumed to be reused.
 const NewDay = 12 * time.Hour
 
-// LongestAlike is the number of messages with which the takes of two days may begin alike, such as a Unit Clear
-// and the first Time messages of Cboe. Across a silence of NewDay, only a later common message shows one take.
+// LongestAlike is the number of messages that may be equal at the start of two days, such as a Unit Clear and the first
+// Time messages of Cboe. So after a silence of NewDay, only an equal message with a higher number shows that the sender
+// has not restarted.
 const LongestAlike Seq = 100
 
 // SameDay reports whether two times are less than NewDay apart.

@@ -22,7 +22,9 @@ func (s TimeSource) IsSwitch() bool {
 	return slices.Contains([]TimeSource{FromMetamako, FromHPT, FromArista}, s)
 }
 
-// Timestamps says where arrival times are taken. The zero value selects the host.
+// Timestamps says which device takes the arrival times of packets. A network card or a switch is more exact than the host,
+// but its clock may count in TAI, be wrong, or never have been set. Times therefore checks each of its times against the
+// host's. The zero value selects the host.
 type Timestamps struct {
 	Source TimeSource
 	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
@@ -35,7 +37,8 @@ func (t Timestamps) IsHost() bool { return t.Source == "" || t.Source == FromHos
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival, unless its clock was never set.
 const MaxSkew = 10 * time.Minute
 
-// NotableSkew is the difference from the host's time from which a user is told about it. TAI is 37 s ahead of UTC.
+// NotableSkew is the difference from the host's time that is worth a warning. It catches a clock on TAI, which is 37 s
+// ahead of UTC.
 const NotableSkew = 30 * time.Second
 
 // IsSet reports whether s is from a clock that was set. Other clocks count from 1970, or stand there.

@@ -35,8 +35,8 @@ type Config struct {
 	RequestServer string
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
-	// Session is the name, of 1 to 10 characters. The default is the first of which a message
-	// arrives, or that ends before any message.
+	// Session is the name, of 1 to 10 characters. The default is the first session from which a message
+	// arrives, or which ends before any message has arrived.
 	Session string
 
 	// From is the first wanted message. Set it to 1 for the whole session. With 0, the
@@ -55,8 +55,10 @@ type Config struct {
 	Flush func() error
 
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
-	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again. A full buffer ends the wait
-	// if there is no RequestServer, or if that is dead and OnLoss is set. A server is dead after about 4 s, or later with a long GapTimeout.
+	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again.
+	//
+	// A full buffer gives up the oldest gap instead if there is no RequestServer, or if that is dead and OnLoss is set.
+	// A server is dead after about 4 s without an answer, or later with a long GapTimeout.
 	Unordered   bool
 	BufferBytes int
 

@@ -17,6 +17,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
+// This file puts the messages in order. The arbiter, which merges the lines and requests the gaps, writes each new message
+// at once and in any order, as it would to an archive. Here a delivery takes the place of that archive. A take is one run
+// of the sender's numbers, and a Listener delivers only one.
+
 const (
 	recentBytes = 4 << 20 // of each ring that duplicates are compared with
 	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
@@ -42,7 +46,7 @@ func (l *Listener) wants(s moldcast.Session) bool {
 func (l *Listener) mayChangeSession() bool { return l.take.isEmpty() && l.cfg.Advanced.Snapshot == nil }
 
 // selectTake makes d the take that is delivered.
-func (l *Listener) selectTake(d *delivered) {
+func (l *Listener) selectTake(d *delivery) {
 	l.take = d
 	l.session = &d.session
 	l.totals.Doubts = d.doubts
@@ -65,7 +69,7 @@ func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
 	}
-	d := &delivered{
+	d := &delivery{
 		listener: l.Listener, session: id.Session, paused: true,
 		newest: moldcast.NewRing(recentBytes), repaired: moldcast.NewRing(recentBytes),
 		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
@@ -76,23 +80,33 @@ func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	return d, nil
 }
 
-// delivered is the recording of a Listener.
-type delivered struct {
+// A delivery is the merge.TakeWriter of a Listener. It passes a message to the application when all lower ones are
+// delivered or given up, and buffers it until then:
+//
+//	1 2 arrive      both are delivered, and next is 3
+//	5 6 arrive      both are buffered, and the arbiter requests 3 and 4
+//	3 arrives       it is delivered
+//	4 is given up   OnLoss reports it; 5 and 6 are delivered, and next is 7
+//
+// It also remembers the newest messages, because the arbiter compares duplicates and answers with them.
+type delivery struct {
 	listener *Listener
 	session  moldcast.Session
-	doubts   int
+	doubts   int // counts the possible restarts that are not ruled out
 
-	// Sources of repairs are checked with the highest message. A long repair must
-	// not displace it, so the messages below head have their own ring.
+	// The arbiter checks a source of repairs by comparing the highest message. A long repair must
+	// not push that out of memory, so the messages below head have their own ring.
 	newest, repaired *moldcast.Ring
 	head             moldcast.Seq
 
-	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
-	passed           moldcast.Seq // With ordered delivery, the application has each message below it, or its loss.
-	done             moldcast.Set // is delivered, buffered or lost
-	paused           bool         // until it is selected, and the snapshot has arrived
+	first  moldcast.Seq // where the delivery begins
+	next   moldcast.Seq // Nothing below it is wanted any more. It is 0 until the beginning is known.
+	end    moldcast.Seq // the number in a confirmed End of Session, or 0
+	passed moldcast.Seq // With ordered delivery, the application has each message below it, or its loss.
+	done   moldcast.Set // the messages that are delivered, buffered or given up
+	paused bool         // Nothing is delivered until this take is selected, and the snapshot has arrived.
 
-	expired moldcast.Set // is lost, but not given up yet
+	expired moldcast.Set // the gaps whose time is over, until reviewGaps gives them up
 	passage passage
 
 	buffer *btree.BTreeG[moldcast.Piece]
@@ -101,7 +115,9 @@ type delivered struct {
 
 var errBufferFull = errors.New("the buffer is full")
 
-func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
+// Append delivers or buffers the new messages of p. If the buffer is full and a source can send them again, it refuses
+// them.
+func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 	if l := d.listener; l.mayChangeSession() && d.session != *l.session {
 		l.take.paused = true
 		l.selectTake(d)
@@ -115,7 +131,7 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		d.done.Clear()
 		d.startAt(p.First)
 	}
-	for !d.immediate(p.First) && d.full() {
+	for !d.deliversAtOnce(p.First) && d.isFull() {
 		if d.listener.expectsAnswers() || d.paused {
 			return 0, errBufferFull
 		}
@@ -132,7 +148,7 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		}
 		stored += piece.Msgs.Len()
 		d.remember(piece)
-		if d.immediate(piece.First) {
+		if d.deliversAtOnce(piece.First) {
 			d.deliver(piece)
 		} else {
 			piece.Msgs = piece.Msgs.Clone()
@@ -145,9 +161,9 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 }
 
 // isEmpty reports whether no message has arrived.
-func (d *delivered) isEmpty() bool { return d.head == 0 }
+func (d *delivery) isEmpty() bool { return d.head == 0 }
 
-func (d *delivered) remember(p moldcast.Piece) {
+func (d *delivery) remember(p moldcast.Piece) {
 	if next := p.Range().Next; next > d.head {
 		d.head = next
 		d.newest.Add(p)
@@ -156,11 +172,11 @@ func (d *delivered) remember(p moldcast.Piece) {
 	}
 }
 
-func (d *delivered) immediate(q moldcast.Seq) bool {
+func (d *delivery) deliversAtOnce(q moldcast.Seq) bool {
 	return !d.paused && (q <= d.next || d.listener.cfg.Unordered)
 }
 
-func (d *delivered) buffered(q moldcast.Seq) (found bool) {
+func (d *delivery) isBuffered(q moldcast.Seq) (found bool) {
 	d.buffer.DescendLessOrEqual(moldcast.Piece{First: q}, func(p moldcast.Piece) bool {
 		found = p.Range().Contains(q)
 		return false
@@ -168,15 +184,15 @@ func (d *delivered) buffered(q moldcast.Seq) (found bool) {
 	return found
 }
 
-func (d *delivered) full() bool {
+func (d *delivery) isFull() bool {
 	return d.bytes >= d.listener.cfg.BufferBytes
 }
 
-func (d *delivered) count(p moldcast.Piece, sign int) {
+func (d *delivery) count(p moldcast.Piece, sign int) {
 	d.bytes += sign * (pieceCost + len(p.Msgs.Framed()))
 }
 
-func (d *delivered) deliver(p moldcast.Piece) {
+func (d *delivery) deliver(p moldcast.Piece) {
 	next := p.Range().Next
 	if next <= d.first {
 		return
@@ -218,7 +234,7 @@ func (l *Listener) pass(p moldcast.Piece) (done error) {
 }
 
 // advance marks r as done, and delivers the buffered messages that follow.
-func (d *delivered) advance(r moldcast.Range) {
+func (d *delivery) advance(r moldcast.Range) {
 	d.done.Add(r)
 	if d.paused {
 		return
@@ -232,7 +248,7 @@ func (d *delivered) advance(r moldcast.Range) {
 	d.skipTo(d.next)
 }
 
-func (d *delivered) Start(first moldcast.Seq) {
+func (d *delivery) Start(first moldcast.Seq) {
 	if d.isEmpty() {
 		d.expired.Clear() // The arbiter has withdrawn what a stale sender had announced.
 	}
@@ -241,17 +257,17 @@ func (d *delivered) Start(first moldcast.Seq) {
 	}
 }
 
-func (d *delivered) startAt(first moldcast.Seq) {
+func (d *delivery) startAt(first moldcast.Seq) {
 	d.first = first
 	d.passed = first
 	d.advance(moldcast.Range{Next: first})
 }
 
-func (d *delivered) Room(first moldcast.Seq) bool {
-	return d.next != 0 && (d.immediate(first) || !d.full())
+func (d *delivery) Room(first moldcast.Seq) bool {
+	return d.next != 0 && (d.deliversAtOnce(first) || !d.isFull())
 }
 
-func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
+func (d *delivery) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
 	same, different = d.newest.Compare(first, m)
 	if same+different < m.Len() {
 		moreSame, moreDifferent := d.repaired.Compare(first, m)
@@ -260,46 +276,47 @@ func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same
 	return same, different
 }
 
-func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
+func (d *delivery) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	return merge.MatchOf(d.CompareRecent(first, m))
 }
 
-func (d *delivered) AddControl(m moldcast.ControlPacket) {
+func (d *delivery) AddControl(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.End {
 		d.end = m.Next
 	}
 }
 
-func (d *delivered) Withdraw() { d.end = 0 }
+func (d *delivery) Withdraw() { d.end = 0 }
 
-func (d *delivered) OpenDiscontinuity(discontinuity moldcast.Doubt) {
+func (d *delivery) OpenDiscontinuity(discontinuity moldcast.Doubt) {
 	if discontinuity.Reason != moldcast.Source { // Each long repair has such a discontinuity for a moment.
 		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", discontinuity)
 	}
 	d.countDoubt(1)
 }
 
-func (d *delivered) EndDiscontinuity(moldcast.Doubt) { d.countDoubt(-1) }
+func (d *delivery) EndDiscontinuity(moldcast.Doubt) { d.countDoubt(-1) }
 
-func (d *delivered) countDoubt(sign int) {
+func (d *delivery) countDoubt(sign int) {
 	d.doubts += sign
 	d.listener.totals.Doubts = d.listener.take.doubts
 }
 
 // A listener does not continue after a restart, so it needs no history.
-func (*delivered) AddSender(netip.Addr)                    {}
-func (*delivered) AddStaleSender(moldcast.StaleSender)     {}
-func (*delivered) AddSeqRegression(moldcast.SeqRegression) {}
-func (*delivered) AddLineStats(measure.Second)             {}
-func (*delivered) Refuse(*merge.Packet)                    {}
+func (*delivery) AddSender(netip.Addr)                    {}
+func (*delivery) AddStaleSender(moldcast.StaleSender)     {}
+func (*delivery) AddSeqRegression(moldcast.SeqRegression) {}
+func (*delivery) AddLineStats(measure.Second)             {}
+func (*delivery) Refuse(*merge.Packet)                    {}
 
-func (d *delivered) SetCurrent(current bool) {
+// SetCurrent ends Run with ErrRestart if another take replaces the delivered one before its end.
+func (d *delivery) SetCurrent(current bool) {
 	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {
 		l.fail(fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, d.next))
 	}
 }
 
 // Close gives up the open gaps, so that the buffered messages are delivered.
-func (d *delivered) Close(t, _ *merge.Take) {
+func (d *delivery) Close(t, _ *merge.Take) {
 	d.giveUp(moldcast.Range{Next: cmp.Or(d.end, t.HighWaterMark)})
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// proofLimit ends the wait for proofs. After Config.Count, new gaps could keep the arbiter busy.
+// proofLimit is the longest wait, after the last message, for answers that rule out a possible restart. Without it, new
+// gaps could keep the arbiter busy for good after Config.Count is reached.
 const proofLimit = 15 * time.Second
 
 // ErrUnverified means that no number was missing, but that the messages may be from before and
@@ -49,7 +50,8 @@ type Loss struct{ First, Last uint64 }
 // Error names the range.
 func (l Loss) Error() string { return fmt.Sprintf("the messages %d..%d are lost", l.First, l.Last) }
 
-// A Listener receives one session.
+// A Listener receives one session. It uses the same line arbitration and gap fill as a capture, but passes the messages to
+// the callbacks of its Config instead of an archive. Open it, and then call Run once.
 type Listener struct {
 	cfg      Config
 	receiver *receiver.Receiver
@@ -57,21 +59,21 @@ type Listener struct {
 	clock    mcast.Clock
 	sources  receiver.Config
 
-	sourceCount int // of repairs
+	sourceCount int // the number of sources of repairs
 
 	isUsed   atomic.Bool // by Run or Close; the first of them closes the inbox
 	isClosed atomic.Bool
 
 	// Run owns the rest.
 	session *moldcast.Session // nil until it is known
-	take    *delivered        // nil before the first packet
+	take    *delivery         // the run of the sender that is delivered; nil before the first packet
 	totals  Summary           // without the counters of the receiver
-	err     error
+	err     error             // ends the delivery; it is receiver.ErrDone after Config.Count
 	began   moldcast.Instant
 	doneAt  moldcast.Instant // when the last message was delivered
 
-	received    uint64           // messages up to lastMessage
-	lastMessage moldcast.Instant // from a line or a source of repairs
+	received    uint64           // the count of stored messages at lastMessage
+	lastMessage moldcast.Instant // when a line or a source of repairs last supplied a new message
 
 	warned       bool // about the current silence
 	wrongSession sync.Once
@@ -182,7 +184,8 @@ func (l *Listener) fail(err error) {
 	}
 }
 
-// flush also follows the last messages. If it fails, they have not arrived, even if Config.Count is reached.
+// flush calls Config.Flush. Its error replaces a successful end, because the last messages may not have reached their
+// destination.
 func (l *Listener) flush() {
 	if l.cfg.Flush == nil {
 		return
@@ -194,6 +197,7 @@ func (l *Listener) flush() {
 
 func (l *Listener) hasFailed() bool { return l.err != nil && l.err != receiver.ErrDone }
 
+// step runs after each batch of packets. It gives up hopeless gaps, and returns an error when Run must end.
 func (l *Listener) step(now moldcast.Instant) error {
 	l.closeUnwanted()
 	l.watchLine(now)
@@ -221,7 +225,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 	return l.awaitProofs(now)
 }
 
-// awaitProofs ends Run after the last message, unless a proof is expected soon.
+// awaitProofs ends Run after the last message. It delays that while a request may still rule out a possible restart.
 func (l *Listener) awaitProofs(now moldcast.Instant) error {
 	if l.doneAt == 0 {
 		l.doneAt = now
@@ -250,13 +254,13 @@ func (l *Listener) lastPacket() moldcast.Instant {
 	return max(l.receiver.LastPacket(0), l.receiver.LastPacket(1))
 }
 
-func (l *Listener) silent(now moldcast.Instant) bool {
+func (l *Listener) isSilent(now moldcast.Instant) bool {
 	return now.Sub(max(l.lastPacket(), l.began)) > l.receiver.Arbiter.Silence() && !l.receiver.Arbiter.Ending()
 }
 
 // watchLine warns once for each silence.
 func (l *Listener) watchLine(now moldcast.Instant) {
-	silent := l.silent(now)
+	silent := l.isSilent(now)
 	if silent && !l.warned {
 		l.warnSilent()
 	}
@@ -275,7 +279,8 @@ func (l *Listener) warnSilent() {
 	l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
 }
 
-// forgetDelivered ends the requests for lost messages that delivery has passed. It returns the take, or nil if that is closed.
+// forgetDelivered stops the requests for lost messages that the delivery has already passed. It returns the arbiter's
+// take, or nil if that is closed.
 func (l *Listener) forgetDelivered() *merge.Take {
 	for t := range l.receiver.Arbiter.Takes {
 		if t.Writer == l.take {

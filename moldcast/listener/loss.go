@@ -10,19 +10,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file decides when a gap is given up, and reports it.
+// This file decides when a gap is given up, and reports the loss. An ordered delivery stands still behind a gap, so it
+// should not wait in vain. With a source of repairs, a gap is given up when its requests have timed out. Without one, only
+// another line can still fill it, so it is given up 100 ms after all lines have passed it.
 
-// A passage says when all lines had passed the gaps below a number.
+// A passage notes that all lines had passed the gaps below a number at an instant.
 type passage struct {
 	below moldcast.Seq
 	at    moldcast.Instant
 }
 
-// Lose notes a gap whose time is over. It waits for reviewGaps.
-func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) { d.expired.Add(r) }
+// Lose notes a gap whose time is over. The next reviewGaps gives it up.
+func (d *delivery) Lose(r moldcast.Range, _ moldcast.HoleReason) { d.expired.Add(r) }
 
-// reviewGaps gives up the gaps that nothing can fill any more. Heartbeats alone cause
-// no loss, because they may be from a stale sender.
+// reviewGaps gives up the gaps that nothing can fill any more. It does nothing while only heartbeats have arrived, because
+// they may be from a site that the feed has left.
 func (l *Listener) reviewGaps(now moldcast.Instant) {
 	d := l.take
 	if d.isEmpty() && d.end == 0 {
@@ -49,15 +51,16 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 	}
 }
 
-// knowsAllLines reports whether t shows where each line is. A timer alone cannot give up a gap:
-// after a pause of this process, its messages may wait in the kernel, or for a decision.
+// knowsAllLines reports whether the positions of the lines in t are up to date. A timer alone must not give up a gap:
+// after a pause of this process, its messages may still wait in the kernel, or in the arbiter for a decision.
 func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
 	mayStillBegin := t.Followers() < l.sources.Lines && now.Sub(t.Began) <= l.receiver.Arbiter.Silence()
 	return t.Followers() > 0 && !mayStillBegin && !t.IsUndecided() && l.inbox.Idle()
 }
 
-// expectsAnswers reports whether a source may send again what a full buffer drops. With dead
-// sources, each drop would be the next gap. But without OnLoss, a longer wait cannot lose more.
+// expectsAnswers reports whether a full buffer should drop new messages, because a source may send them again. If all
+// sources are dead, each drop would only be the next gap, so the oldest gap is given up instead. Without OnLoss, giving up
+// would end Run, so waiting is never worse.
 func (l *Listener) expectsAnswers() bool {
 	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10)) // A server that only lacks the gap answers a probe meanwhile.
 	gaps := &l.sources.Arbiter.Gap
@@ -73,7 +76,7 @@ func (l *Listener) expectsAnswers() bool {
 }
 
 // giveUp lets the delivery pass over what is missing in r.
-func (d *delivered) giveUp(r moldcast.Range) {
+func (d *delivery) giveUp(r moldcast.Range) {
 	if d.listener.cfg.Unordered && !d.paused {
 		for _, missing := range d.done.Missing(r) {
 			d.listener.reportLoss(missing)
@@ -83,7 +86,7 @@ func (d *delivered) giveUp(r moldcast.Range) {
 }
 
 // skipTo reports each number that an ordered delivery passes over, whatever the reason is.
-func (d *delivered) skipTo(q moldcast.Seq) {
+func (d *delivery) skipTo(q moldcast.Seq) {
 	if q > d.passed && !d.listener.cfg.Unordered {
 		d.listener.reportLoss(moldcast.Range{First: d.passed, Next: q})
 		d.passed = q

@@ -21,10 +21,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
+// This file uses the peers of a Listener, which are recovery servers on SoupBinTCP, for two jobs besides gap fill. It
+// fetches a snapshot, so that a late joiner need not begin with message 1. And while the lines are silent, it learns from
+// a peer how far the session has come.
+//
+// All of it runs on its own goroutine, and reaches the state of the Listener only through Receiver.Do.
+
 const (
 	snapshotTries = 20
-	peerLine      = 2 // A Listener treats the position of a peer like heartbeats of this line.
-	lastSeq       = moldcast.Seq(math.MaxInt64)
+	peerLine      = 2                           // A Listener treats the position of a peer like heartbeats of this line.
+	lastSeq       = moldcast.Seq(math.MaxInt64) // A login at this number begins at the peer's newest message.
 )
 
 // Snapshot receives an application's state after all messages below a sequence.
@@ -55,7 +61,7 @@ func (l *Listener) usePeers(ctx context.Context) {
 		var session *moldcast.Session
 		running := l.receiver.Do(ctx, func() {
 			session = l.session
-			silent = session != nil && l.silent(l.clock.Now())
+			silent = session != nil && l.isSilent(l.clock.Now())
 			needsSnapshot = l.take != nil && l.take.paused
 		})
 		if !running {
@@ -101,7 +107,7 @@ func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Ses
 			// The second packet confirms a long jump.
 			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
 			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
-			more = l.silent(l.clock.Now()) && (l.take == nil || !l.take.paused)
+			more = l.isSilent(l.clock.Now()) && (l.take == nil || !l.take.paused)
 		}
 		if !l.receiver.Do(ctx, offer) {
 			break
@@ -159,8 +165,8 @@ func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 	l.forgetDelivered()
 }
 
-// fetchSnapshot returns the sequence of a snapshot, or a failure of the peer, or
-// an error of the Snapshot.
+// fetchSnapshot fetches a snapshot from one peer, and returns its sequence. failed is a failure of the peer, after which
+// another try may work. err is an error of the application's Snapshot, and ends the Listener.
 func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast.Seq, failed, err error) {
 	if l.contradicts(ctx, addr) {
 		return 0, errors.New("the recovery server holds other messages than the live stream"), nil
@@ -200,7 +206,8 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 	return 0, nil, err
 }
 
-// contradicts reports whether a peer holds another take than the live stream.
+// contradicts reports whether a peer holds another run of the sender than the live stream, so that its snapshot would be
+// wrong. It compares the lowest buffered message. If that is impossible, the result is false.
 func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 	var live moldcast.Piece
 	if !l.receiver.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
@@ -225,7 +232,7 @@ func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 func (l *Listener) connects(ctx context.Context, conn *receiver.Connection, seq moldcast.Seq) bool {
 	var buffered, forgotten bool
 	running := l.receiver.Do(ctx, func() {
-		buffered = l.take.buffered(seq)
+		buffered = l.take.isBuffered(seq)
 		forgotten = seq < l.take.next
 	})
 	if !running || forgotten {

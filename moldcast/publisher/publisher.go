@@ -25,9 +25,9 @@ import (
 
 const (
 	warnEvery  = 10 * time.Second
-	readAhead  = 256                   // messages of a live input
+	readAhead  = 256                   // the most messages that are read ahead from an input that may block
 	batchBytes = 16 << 10              // a larger batch is sent at once
-	stopGap    = 50 * time.Millisecond // between the Ends of Session of a stopped publisher
+	stopGap    = 50 * time.Millisecond // between the repeated Ends of Session after a stop
 )
 
 // MinRate and MaxRate limit Config.Rate, in messages per second.
@@ -52,7 +52,10 @@ func (c channelInput) Next() ([]byte, error) {
 	return data, nil
 }
 
-// A Publisher publishes one session. Its methods are safe for concurrent use.
+// A Publisher publishes one session. Open it, and then call Run once. Its methods are safe for concurrent use.
+//
+// Run packs the messages with a moldcast.Sender, and sends the packets in batches. Two more goroutines answer requests
+// from the sender's ring and receive the acknowledgements of archives, if those are configured.
 type Publisher struct {
 	cfg   Config
 	clock mcast.Clock
@@ -66,14 +69,14 @@ type Publisher struct {
 
 	mu     sync.Mutex // never held during I/O
 	sender *moldcast.Sender
-	line   *impair.Line
+	line   *impair.Line   // loses or reorders packets on purpose; see Advanced.Impair
 	quorum *quorum.Quorum // may be nil
-	totals Summary        // without the counters of these three
+	totals Summary        // without the counters that sender, line and quorum keep
 
 	// Run owns the rest.
 	timer         *time.Timer
 	packet, arena []byte
-	batch         [][]byte // in arena
+	batch         [][]byte // the packets of the next send; their bytes are in arena
 	sendErr       error    // set while the newest packets could not be sent
 	dropWarning   rate.Sometimes
 }
@@ -161,7 +164,8 @@ type message struct {
 	err  error
 }
 
-// readLive copies the input to out, until it has passed on an error or ctx is done.
+// readLive copies the input to out, until it has passed on an error or ctx is done. It runs on its own goroutine, so that
+// heartbeats continue while Input.Next blocks.
 func readLive(ctx context.Context, in Input, out chan<- message) {
 	buffers := make([][]byte, cap(out)+2) // Each end of the channel holds one more.
 	for i := 0; ; i = (i + 1) % len(buffers) {

@@ -14,13 +14,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
+// Multicast does not tell a publisher whether anybody has stored its messages. With Advanced.Quorum, archives acknowledge
+// what they have on disk. This file receives those acknowledgements, and implements Advanced.Gate: End of Session is held
+// back until K archives hold every message. Meanwhile they can still request what they lack from the publisher's ring.
+
 // Errors of a Publisher with Advanced.Gate.
 var (
 	errGate     = errors.New("stopped before the quorum held everything; no End of Session was sent")
 	errGateLost = errors.New("the quorum cannot hold everything: archives lack messages that have left the ring; no End of Session was sent")
 )
 
-// gatePoll is the interval at which archives acknowledge progress.
+// gatePoll is how often the gate checks the quorum. Archives acknowledge their progress at the same interval.
 const gatePoll = moldcast.Instant(5 * time.Millisecond)
 
 // quorumStatus is the progress of a quorum.
@@ -82,16 +86,17 @@ func (p *Publisher) receiveAcks() {
 	}
 }
 
-// waitForQuorum returns nil when the session may end.
+// waitForQuorum sends heartbeats until the session may end, and then returns nil. Without Advanced.Gate, that is at once.
+// GateTimeout runs only while too few archives can be completed from the ring, and none makes progress.
 func (p *Publisher) waitForQuorum(ctx context.Context) error {
 	var ring moldcast.Seq
 	p.locked(func() { ring = p.sender.Kept().First })
 	report := rate.Sometimes{Interval: warnEvery}
-	lastHope, lastHeld := time.Now(), uint64(0)
+	lastProgress, lastHeld := time.Now(), uint64(0)
 	for q := p.quorumStatus(); p.cfg.Advanced.Gate && q.Seq < q.Sent; q = p.quorumStatus() {
-		able, held, stuck := q.outlook(ring)
+		able, held, stuck := q.countAble(ring)
 		if able >= q.K || held != lastHeld {
-			lastHope, lastHeld = time.Now(), held
+			lastProgress, lastHeld = time.Now(), held
 		}
 		report.Do(func() {
 			p.cfg.Log.Info("End of Session waits for the quorum", "quorum", q.K, "archives_complete", q.Complete(),
@@ -104,7 +109,7 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return errGate
-		case able < q.K && p.cfg.Advanced.GateTimeout > 0 && time.Since(lastHope) >= p.cfg.Advanced.GateTimeout:
+		case able < q.K && p.cfg.Advanced.GateTimeout > 0 && time.Since(lastProgress) >= p.cfg.Advanced.GateTimeout:
 			return fmt.Errorf("%w after %v without progress", errGateLost, p.cfg.Advanced.GateTimeout)
 		}
 		p.idle(ctx, q.At+gatePoll, nil)
@@ -112,9 +117,9 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 	return nil
 }
 
-// outlook counts the archives that can still become complete from the ring, and
-// the messages of all archives. It names those that need an older message.
-func (q quorumStatus) outlook(ring moldcast.Seq) (able int, held uint64, stuck []string) {
+// countAble counts the archives that can still become complete from the ring, whose lowest message is ring. held is the
+// sum of the messages of all archives, and stuck names the archives that need an older message.
+func (q quorumStatus) countAble(ring moldcast.Seq) (able int, held uint64, stuck []string) {
 	able = max(0, q.K-len(q.Archives)) // An unknown archive may hold everything.
 	for _, a := range q.Archives {
 		held += a.Held.Len()

@@ -238,10 +238,11 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 		}
 		return
 	}
-	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
+	nowhere := bits.OnesCount64(p.lacking) == len(s.sources) // Every source has reported that it lacks p.
 	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused
 	// Three tries are needed besides the timeout. Otherwise a process that was suspended would give up at once.
-	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
+	hasTimedOut := expired && p.tries > 2
+	if hasTimedOut || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
 		s.becomeLost(p)
 	}
 	wait := Backoff(firstWait, max(maxRetry, 2*firstWait), doublings)

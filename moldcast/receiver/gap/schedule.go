@@ -267,7 +267,7 @@ func (s *Schedule) split(q moldcast.Seq) {
 // becomes a gap after the time settle, or earlier through Settle.
 func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
 	// A range that adjoins a part extends that part. Otherwise a full disk would open a gap for every packet.
-	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batchTries == 0 {
+	if p := s.below(h.Range.First); p != nil && s.canGrow(p) {
 		s.remove(p)
 		p.Next, p.after = h.Range.Next, h.After
 		p.lacking = 0
@@ -281,6 +281,12 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 	p.due = now.Add(settle)
 	s.settledBelow = min(s.settledBelow, p.First)
 	s.insert(p)
+}
+
+// canGrow reports whether p may be extended: it is a live gap, waits for no stream or batch server, and has had no failed
+// try at a batch server.
+func (s *Schedule) canGrow(p *part) bool {
+	return !p.lost && !p.gap.old && !s.streaming(p) && p.batchTries == 0
 }
 
 // AddOld notes a gap from before the start, such as a stored hole. It does not settle, and must not overlap another one.

@@ -10,10 +10,9 @@ import (
 	"testing"
 )
 
-// RepeatFinding runs the calling test once more with a MOLDTAPE_SEED that has found a fault. A subtest
-// other than "" selects only the one with that name, which must exist. It is a part of the long tests.
-//
-// The seed belongs to a whole process, so that is a new one.
+// RepeatFinding makes a regression test of a random search that has found a fault. It runs the calling test once more with
+// that MOLDTAPE_SEED, in a child process, because the seed belongs to a whole process. If subtest is not "", only that
+// subtest runs, and it must exist. RepeatFinding does nothing outside the long tests, or if a seed is already set.
 func RepeatFinding(t testing.TB, seed uint64, subtest string) {
 	t.Helper()
 	if !Long() || Seed() != 0 {

@@ -14,8 +14,9 @@ import (
 // nested marks the child process that runs a test in new namespaces.
 const nested = "MOLDTAPE_TEST_NESTED"
 
-// InNamespace runs the test again in new user and network namespaces, where it has
-// all privileges. It returns true only within them.
+// InNamespace lets a test create network interfaces without being root. It runs the test again as a child process in new
+// user and network namespaces, where it has all privileges, and reports that result. It returns true only in the child, so
+// the test should return at once if the result is false.
 func InNamespace(t *testing.T) (ok bool) {
 	t.Helper()
 	if os.Getenv(nested) != "" {

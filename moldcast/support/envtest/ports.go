@@ -21,8 +21,8 @@ var portsTried atomic.Int32
 // with the same number is the lock that keeps other test processes away.
 func ReservePort(t *testing.T) string {
 	t.Helper()
-	// A trial bind is not safe here. A process that another test starts at that
-	// moment would keep the socket open until its exec.
+	// Binding the port to test it would not be safe. A process that another test starts at that
+	// moment would inherit the socket, and keep it open until its exec.
 	bound, err := os.ReadFile("/proc/net/udp")
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,8 @@ const (
 	buckets = (topBits - subBits + 1) << subBits
 )
 
+// bucket returns the index of the bucket for v. The highest set bit selects the power of two, and the next subBits bits
+// the bucket within it.
 func bucket(v int64) int {
 	v = min(v, 1<<topBits-1)
 	shift := max(0, bits.Len64(uint64(v))-1-subBits)

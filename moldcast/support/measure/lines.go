@@ -7,7 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const maxSkipped = 4096 // ranges of one line
+const maxSkipped = 4096 // the most skipped ranges that are tracked for one line
 
 // LineCounters describe the accepted packets of one line. All except Missing
 // only grow.
@@ -63,21 +63,27 @@ type Arrival struct {
 
 // LinesConfig configures Lines.
 type LinesConfig struct {
-	Expected int  // The number of lines that must deliver the take. Any other counts once it has delivered a packet.
-	Patient  bool // Each second waits for its full time, because a line that is not known yet may deliver it.
+	Expected    int  // The number of lines that must deliver the take. Any other counts once it has delivered a packet.
+	WaitsInFull bool // No second is reported early, because a line that is not known yet may still deliver it.
 
 	// Report receives each second in which a message was stored, in the order of the sequences. It may keep it.
 	Report func(Second)
 }
 
-// Lines measures all lines of one take, in total and for each second. One goroutine owns it.
+// Lines measures the quality of the redundant lines (A, B, …) of one take, which is one recording of a feed. The recording
+// keeps only the first copy of each message, so it cannot show later which line lost packets or was slower. Lines
+// therefore sees every accepted packet, including the duplicates.
+//
+// This file keeps the totals of each line. A message that a line skips counts as missing, and as lost if the line has not
+// delivered it a second later. seconds.go has the same for each second, and lag.go compares the arrival times. One
+// goroutine owns a Lines.
 type Lines struct {
-	cfg   LinesConfig
-	lines []line
-	race  race
+	cfg           LinesConfig
+	lines         []line
+	firstArrivals firstArrivals
 
-	seconds        [maxOpen]openSecond
-	opened, closed uint // count the seconds
+	seconds        [maxOpen]openSecond // a ring of the seconds that still wait for a slow line
+	opened, closed uint                // count the seconds; those in between are in the ring
 
 	began, latest moldcast.Stamp // of the first and the last packet
 	ticks         int            // Age counts one each second, and only one for a pause of the process.
@@ -87,15 +93,15 @@ type Lines struct {
 // A line measures one line of a take.
 type line struct {
 	LineStats
-	takesPart bool // It carries this take. Other lines may carry only other units.
+	carriesTake bool // It is false for a line that carries only other units.
 
-	next    moldcast.Seq // one past its highest message
-	reached moldcast.Seq // the same, or the number of a later heartbeat or end
-	aged    moldcast.Seq // reached at the last tick
-	skipped moldcast.Set
-	latest  moldcast.Stamp // of its last packet
-	owed    moldcast.Range // see edge
-	tallies [maxOpen]tally // for Lines.seconds
+	next     moldcast.Seq // one past its highest message
+	reached  moldcast.Seq // like next, but a heartbeat or an end raises it too
+	aged     moldcast.Seq // the value of reached at the last tick
+	skipped  moldcast.Set
+	latest   moldcast.Stamp      // of its last packet
+	expected moldcast.Range      // the messages that it should have delivered; see edge
+	counts   [maxOpen]lineCounts // one for each of Lines.seconds
 }
 
 // NewLines returns Lines that have measured nothing.
@@ -107,7 +113,7 @@ func NewLines(cfg LinesConfig) *Lines {
 
 func (ls *Lines) grow(lines int, areExpected bool) {
 	for len(ls.lines) < lines {
-		ls.lines = append(ls.lines, line{takesPart: areExpected, owed: moldcast.Range{Next: math.MaxUint64}})
+		ls.lines = append(ls.lines, line{carriesTake: areExpected, expected: moldcast.Range{Next: math.MaxUint64}})
 	}
 }
 
@@ -130,20 +136,20 @@ func (ls *Lines) Add(p *Arrival) {
 	}
 	ls.latest = max(ls.latest, p.Stamp) // The packets of one line may have waited for their take.
 	l.latest = p.Stamp
-	l.takesPart = true
+	l.carriesTake = true
 	l.reached = max(l.reached, r.Next)
 	l.Packets++
 	if r.Empty() {
 		l.Heartbeats++
 		return
 	}
-	if p.Stamp-ls.began < edge && l.owed.First == 0 {
-		l.owed.First = r.First
+	if p.Stamp-ls.began < edge && l.expected.First == 0 {
+		l.expected.First = r.First
 	}
 	fresh := l.add(p)
 	if r.Next > ls.second(ls.opened-1).Next {
 		ls.extend(p)
-		ls.race.add(leader{r.Next, p.Stamp, p.Line}, ls.second(ls.closed).First)
+		ls.firstArrivals.add(leader{r.Next, p.Stamp, p.Line}, ls.second(ls.closed).First)
 		ls.count(p, ls.opened-1, fresh)
 		return
 	}
@@ -203,13 +209,13 @@ func (ls *Lines) Age(now moldcast.Instant) {
 	ls.ticks++
 	settled := moldcast.Seq(math.MaxUint64) // Each line has delivered or lost the messages below it.
 	for i := range ls.lines {
-		if l := &ls.lines[i]; l.takesPart {
+		if l := &ls.lines[i]; l.carriesTake {
 			l.Lost += l.remove(moldcast.Range{Next: l.aged})
 			settled = min(settled, l.aged)
 			l.aged = l.reached
 		}
 	}
-	if ls.cfg.Patient {
+	if ls.cfg.WaitsInFull {
 		settled = 0
 	}
 	ls.closeDue(settled)
@@ -225,7 +231,7 @@ func (ls *Lines) Close(end moldcast.Seq) {
 		}
 		l.Lost += l.remove(l.skipped.Bounds())
 		if ls.latest-l.latest < edge {
-			l.owed.Next = l.reached
+			l.expected.Next = l.reached
 		}
 	}
 	if last := *ls.second(ls.opened - 1); end > last.Next { // All lines have lost the last messages.

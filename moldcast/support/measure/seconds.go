@@ -10,13 +10,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file divides the measurements of the redundant lines into seconds, which are stored with the recording. A second
+// stands for the messages that first arrived in it, on any line. It stays open until each line has delivered or lost them,
+// or for about 10 s. So a slow line counts as late for that second, and not as lossy.
+
 const (
-	maxOpen    = 16  // seconds that wait for a line
+	maxOpen    = 16  // the most seconds that wait for a line
 	maxWait    = 12  // ticks after which a second waits no longer; its last message has then waited at least 10 s
 	maxSamples = 256 // for the median of one line in one second
 
-	// A line that is active so near to the start or the end has lost nothing before its first
-	// packet or after its last one. Those messages have passed while nobody was listening.
+	// If the first packet of a line arrives within edge of the start, the messages before it do not count as lost.
+	// They passed on that line before the capture was listening. The same holds at the end.
 	edge = moldcast.Stamp(time.Second)
 )
 
@@ -52,8 +56,8 @@ type openSecond struct {
 	stored   int // messages
 }
 
-// A tally counts the packets of one line for an openSecond.
-type tally struct {
+// lineCounts counts the packets of one line for an openSecond.
+type lineCounts struct {
 	packets, messages uint64
 	lag               samples // of the packets that were not first
 	latency           samples
@@ -80,7 +84,8 @@ func (s *samples) add(d time.Duration) {
 	}
 }
 
-// drain describes the durations together with so many zeros, and empties s. With zeros, no duration may be negative.
+// drain returns the spread of the added durations and of so many further durations of 0, and empties s. If zeros is not 0,
+// no added duration may be negative.
 func (s *samples) drain(zeros uint64) Spread {
 	spread := Spread{Packets: s.n + zeros, Max: s.max}
 	if s.n > zeros {
@@ -123,11 +128,12 @@ func (ls *Lines) find(q moldcast.Seq) (number uint, isOpen bool) {
 	return ls.opened - 1 - uint(newer), uint(newer) < ls.opened-ls.closed
 }
 
-// count counts p for the second of its last message. So many of its messages are new on its line.
+// count counts p for the second with this number, which has its last message. fresh is how many of its messages are new on
+// its line.
 func (ls *Lines) count(p *Arrival, number uint, fresh uint64) {
 	l := &ls.lines[p.Line]
 	ls.second(number).stored += p.Stored
-	t := &l.tallies[number%maxOpen]
+	t := &l.counts[number%maxOpen]
 	t.packets++
 	if p.Sent != 0 {
 		t.latency.add(time.Duration(p.Stamp - p.Sent))
@@ -135,7 +141,7 @@ func (ls *Lines) count(p *Arrival, number uint, fresh uint64) {
 	// If the lines pack differently, the messages may belong to several seconds.
 	for next := number + 1; fresh > 0 && next > ls.closed; next-- {
 		part := min(fresh, p.Range.Intersect(ls.second(next-1).Range).Len())
-		l.tallies[(next-1)%maxOpen].messages += part
+		l.counts[(next-1)%maxOpen].messages += part
 		fresh -= part
 	}
 }
@@ -155,8 +161,8 @@ func (ls *Lines) closeOldest() {
 	s := ls.second(ls.closed)
 	result := Second{From: s.from, To: s.to}
 	for i := range ls.lines {
-		if l := &ls.lines[i]; l.takesPart {
-			measured := l.tallies[ls.closed%maxOpen].drain(s.Intersect(l.owed).Len())
+		if l := &ls.lines[i]; l.carriesTake {
+			measured := l.counts[ls.closed%maxOpen].drain(s.Intersect(l.expected).Len())
 			measured.Line = uint8(i)
 			l.Latency = measured.Latency
 			result.Lines = append(result.Lines, measured)
@@ -169,11 +175,11 @@ func (ls *Lines) closeOldest() {
 	}
 }
 
-// drain describes a line that should have delivered so many messages, and empties t.
-func (t *tally) drain(owed uint64) LineSecond {
+// drain returns the result for a line that should have delivered the expected number of messages, and empties t.
+func (t *lineCounts) drain(expected uint64) LineSecond {
 	s := LineSecond{Packets: t.packets}
 	s.First = t.packets - min(t.packets, t.lag.n)
-	s.Lost = owed - min(owed, t.messages)
+	s.Lost = expected - min(expected, t.messages)
 	s.Lag = t.lag.drain(s.First)
 	s.Latency = t.latency.drain(0)
 	t.packets = 0

@@ -164,7 +164,7 @@ func TestSecondsAgreeWithANaiveCount(t *testing.T) {
 		}
 		slices.SortFunc(packets, byStamp)
 		got := map[int64][]LineSecond{}
-		for _, s := range play(LinesConfig{Patient: seed%2 == 0}, 0, packets) {
+		for _, s := range play(LinesConfig{WaitsInFull: seed%2 == 0}, 0, packets) {
 			got[int64(s.From/1e9)] = s.Lines
 		}
 		if diff := gocmp.Diff(naiveSeconds(lines, packets), got, isAsExpected); diff != "" {
@@ -257,7 +257,7 @@ func BenchmarkLines(b *testing.B) {
 
 // The arbiter may hold packets until it knows their take, and then passes them on line by line.
 func TestHeldPacketsInventNoWinner(t *testing.T) {
-	const packets, every = 2 * raceLength, 300 * time.Microsecond
+	const packets, every = 2 * maxLeaders, 300 * time.Microsecond
 	for _, lagOfA := range []time.Duration{-3 * time.Millisecond, -200 * time.Microsecond, 200 * time.Microsecond, 3 * time.Millisecond} {
 		var seconds []Second
 		ls := NewLines(LinesConfig{Expected: 2, Report: func(s Second) { seconds = append(seconds, s) }})

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// Earliest holds one time for each of a fixed number of sources, and knows the lowest.
-// A source without a time has math.MaxInt64. It does not allocate after NewEarliest.
+// Earliest tells a merge which of a fixed number of sources is next. It holds one time for each source, and knows the
+// lowest. A source without a time has math.MaxInt64. It does not allocate after NewEarliest.
 type Earliest[T ~int64] struct {
 	// A tournament tree: node i has the winner of the nodes 2i and 2i+1. The second half holds the sources.
 	nodes []timed[T]

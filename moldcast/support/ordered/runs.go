@@ -2,7 +2,7 @@ package ordered
 
 import "slices"
 
-// Runs divides items where their key changes.
+// Runs splits items into the longest runs of neighbours with an equal key. The runs share the memory of items.
 func Runs[T any, K comparable](items []T, key func(T) K) (runs [][]T) {
 	for len(items) > 0 {
 		first := key(items[0])

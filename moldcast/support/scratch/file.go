@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A File gets its name only from Keep. Until then it has none, so even kill -9 leaves
-// nothing behind. Where a file system cannot do that, as with NFS, it lies in a Dir.
+// A File is an output that appears under its name only when it is complete. Until Keep it has no name at all (O_TMPFILE),
+// so even kill -9 leaves nothing behind. Where a file system cannot do that, as with NFS, it lies in a Dir.
 type File struct {
 	*os.File
 	target    string

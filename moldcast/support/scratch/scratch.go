@@ -39,8 +39,8 @@ func Dir(parent string) (dir string, remove func(), err error) {
 	return dir, remove, nil
 }
 
-// claim names the lock only once it is held, so that a new folder never looks abandoned.
-// If it fails, the folder has no lock, and only its owner removes it.
+// claim locks the folder top for this process. The lock file gets its name only once it is held, so that a new folder
+// never looks abandoned. If that fails, the folder has no lock, and only its owner removes it.
 func claim(top string) *os.File {
 	lock, err := os.Create(filepath.Join(top, "new"))
 	if err == nil && tryLock(lock) {

@@ -59,8 +59,9 @@ func (f *Filler) StoreResent(force bool) {
 		p := &q.Packets[0].Packet
 		final := force || f.channel.Now.Sub(f.resentAt) > 2*f.channel.Quiet() || q.Bytes > maxResentBytes
 		t := f.takeAt(p.Stamp)
+		hasLineContinued := t != nil && f.of(t).lastReceived() > p.Stamp && f.router.Probations == 0
 		switch {
-		case t != nil && (final || f.of(t).lastReceived() > p.Stamp && f.router.Probations == 0):
+		case hasLineContinued, t != nil && final:
 			if !f.of(t).acceptResent(p, final) {
 				return
 			}

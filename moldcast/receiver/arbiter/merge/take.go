@@ -78,7 +78,7 @@ func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs
 		t.lineWaits = make([]lineWait, ch.Lines)
 		schedule.Awaited = t.awaits
 	}
-	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.AddLineStats}
+	measuring := measure.LinesConfig{WaitsInFull: ch.Offline, Report: rec.AddLineStats}
 	if ch.Feed.Covers == feed.CoversChannel {
 		measuring.Expected = ch.Lines
 	}

@@ -7,15 +7,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file measures how far each line lags behind the fastest one. The first packet that reaches a sequence number, on
+// any line, is the leader for that number. Its arrival time is remembered. When another line delivers the same number, the
+// difference is the lag of that line.
+
 const (
-	raceLength = 1 << 14
-	maxSkew    = (maxWait + 2) * time.Second // No second waits so long, so a larger one means that the clock was set.
+	maxLeaders = 1 << 14                     // the most leaders in one ring
+	maxSkew    = (maxWait + 2) * time.Second // No second stays open so long, so a larger lag means that the clock was set.
 )
 
-// A race remembers when the sequences were first reached.
-type race struct {
+// firstArrivals remembers the leaders of the recent sequence numbers, in bounded memory.
+type firstArrivals struct {
 	packets leaders // one for each packet
-	millis  leaders // one for each millisecond, for a line that is more than raceLength packets behind
+	millis  leaders // one for each millisecond, for a line that is more than maxLeaders packets behind
 }
 
 // A leader is the first packet that has reached a sequence.
@@ -33,12 +37,13 @@ type leaders struct {
 
 func (l *leaders) at(i uint) *leader { return &l.ring[i&uint(len(l.ring)-1)] }
 
-// push replaces the oldest leader. The ring grows instead if a sequence above closed still needs that one.
+// push adds a leader in place of the oldest. If the oldest is still needed, because it lies above closed (the end of the
+// reported seconds), the ring grows instead, up to maxLeaders.
 func (l *leaders) push(lead leader, closed moldcast.Seq) {
 	if l.n == 0 {
 		l.ring = make([]leader, 1)
 	}
-	if len(l.ring) < raceLength && l.at(l.n).next > closed {
+	if len(l.ring) < maxLeaders && l.at(l.n).next > closed {
 		old := *l
 		l.ring = make([]leader, 2*len(old.ring))
 		for age := range uint(len(old.ring)) {
@@ -49,16 +54,16 @@ func (l *leaders) push(lead leader, closed moldcast.Seq) {
 	l.n++
 }
 
-// find returns the first leader that has reached next, which the newest one must have.
-// If that is the oldest in a full ring, an earlier one may be forgotten.
+// find returns the first leader that has reached next. The newest leader must have reached it. isSure is false if the
+// result is the oldest in a full ring, because an earlier one may have been overwritten.
 func (l *leaders) find(next moldcast.Seq) (lead *leader, isSure bool) {
 	behind := l.at(l.n-1).next - next // Each leader has at least one message.
 	candidates := int(min(behind+1, moldcast.Seq(len(l.ring))))
 	reached := sort.Search(candidates, func(i int) bool { return l.at(l.n-1-uint(i)).next < next })
-	return l.at(l.n - uint(reached)), reached < raceLength
+	return l.at(l.n - uint(reached)), reached < maxLeaders
 }
 
-func (r *race) add(lead leader, closed moldcast.Seq) {
+func (r *firstArrivals) add(lead leader, closed moldcast.Seq) {
 	r.packets.push(lead, closed)
 	if m := &r.millis; m.n > 0 && time.Duration(lead.stamp-m.at(m.n-1).stamp).Abs() < time.Millisecond {
 		m.at(m.n - 1).next = lead.next
@@ -68,7 +73,7 @@ func (r *race) add(lead leader, closed moldcast.Seq) {
 }
 
 // find returns the leader for a sequence, and how exact its stamp is.
-func (r *race) find(next moldcast.Seq) (lead *leader, resolution time.Duration) {
+func (r *firstArrivals) find(next moldcast.Seq) (lead *leader, resolution time.Duration) {
 	lead, isSure := r.packets.find(next)
 	if isSure {
 		return lead, time.Nanosecond
@@ -80,7 +85,7 @@ func (r *race) find(next moldcast.Seq) (lead *leader, resolution time.Duration) 
 // compare compares the arrival of p with that of its last message on the fastest line, and counts
 // the lag for a second. It uses arrival times, because sockets are read in batches.
 func (ls *Lines) compare(p *Arrival, second uint) {
-	lead, resolution := ls.race.find(p.Range.Next)
+	lead, resolution := ls.firstArrivals.find(p.Range.Next)
 	first, later := &ls.lines[lead.line], &ls.lines[p.Line]
 	skew := time.Duration(p.Stamp - lead.stamp).Truncate(resolution) // A smaller difference is a tie.
 	switch {
@@ -95,12 +100,12 @@ func (ls *Lines) compare(p *Arrival, second uint) {
 	default:
 		return // The leader has further messages, which it may still have delivered first.
 	}
-	later.tallies[second%maxOpen].lag.add(skew.Abs())
+	later.counts[second%maxOpen].lag.add(skew.Abs())
 	if first == later {
 		return // The line has delivered its packets out of order.
 	}
 	if skew == 0 {
-		first.tallies[second%maxOpen].lag.add(0) // Otherwise the order of reading would decide a tie.
+		first.counts[second%maxOpen].lag.add(0) // Otherwise the order of reading would decide a tie.
 	}
 	first.Compared++
 	first.First++
