@@ -71,7 +71,8 @@ type job struct {
 	report  Report // of the last attempt
 }
 
-// attempt copies the present moment. After errChanged, the next attempt uses the segments of this one.
+// attempt copies the present moment. It returns errChanged if the original has changed meanwhile. The next attempt then reuses
+// the segments that this one has copied.
 func (j *job) attempt(ctx context.Context) error {
 	m := &moment{}
 	defer m.close()
@@ -95,7 +96,8 @@ func (j *job) attempt(ctx context.Context) error {
 		return err
 	}
 	j.report.Faults = verdict.Union(j.report.Faults)
-	if !slices.Equal(j.report.Faults, earlier) { // A missing file may have been pruned meanwhile.
+	// A file that seems to be missing may only have been pruned meanwhile. So a fault counts only if two attempts find it.
+	if !slices.Equal(j.report.Faults, earlier) {
 		return errChanged
 	}
 	return j.commit(ctx, m)
@@ -151,8 +153,8 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 	return j.removeSealedJournals(m)
 }
 
-// removeSealedJournals deletes the journals of the copy whose segments it has now.
-// It keeps one whose segment was pruned before any backup had it, for a restore of what was pruned.
+// removeSealedJournals deletes the journals of the copy whose segments it has now. It keeps a journal whose segment was pruned
+// before any backup had it, because that journal is the last copy, and a restore of pruned messages needs it.
 func (j *job) removeSealedJournals(m *moment) error {
 	objection := j.checkHasJournals()
 	for _, number := range slices.Sorted(maps.Keys(j.to.journals)) {

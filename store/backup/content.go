@@ -9,7 +9,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A content passes the bytes of a file to read. It may be called several times.
+// A content is the source of a file that is copied or compared: a file of an archive, an open journal, or bytes in memory. It
+// opens that source, passes it to read, and closes it. It may be called several times, because the same bytes are often hashed
+// first and copied afterwards.
 type content func(read func(io.Reader) error) error
 
 func contentOf(open disk.Opener) content {
@@ -27,7 +29,7 @@ func contentAt(r io.ReaderAt) content {
 	return func(read func(io.Reader) error) error { return read(io.NewSectionReader(r, 0, math.MaxInt64)) }
 }
 
-// fileOf is empty for a missing file.
+// fileOf returns the content of a file, which is empty if the file is missing.
 func fileOf(d disk.Dir, name string) content {
 	if d.Missing(name) {
 		return contentAt(strings.NewReader(""))
@@ -35,7 +37,8 @@ func fileOf(d disk.Dir, name string) content {
 	return contentOf(d.Opener(name))
 }
 
-// readableOf has zeros in the place of unreadable sectors. The checksums of the file must show that damage.
+// readableOf returns a file with zeros in the place of unreadable sectors. Use it only for files whose checksums show that
+// damage.
 func readableOf(d disk.Dir, name string) content {
 	return func(read func(io.Reader) error) error {
 		f, err := d.Open(name)

@@ -18,6 +18,10 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+// This file copies the files of each recording (segments, snapshots and the manifest that lists them), and the signed
+// statements. A backup must not spread damage. So each file is checked before it is copied, and a damaged one only becomes a
+// fault in the report. The copy then keeps the good form that it may have from an earlier backup.
+
 func (j *job) addFault(r recording, file, problem string) {
 	j.report.Faults = append(j.report.Faults, store.NewFault(r.view.Ref(), file, moldcast.Range{}, problem))
 }
@@ -42,7 +46,8 @@ func (j *job) copyRecording(ctx context.Context, r recording) error {
 	return j.copyManifest(ctx, r, name)
 }
 
-// copySegment never replaces a file. It copies a changed one only if a repair has dealt with that change.
+// copySegment copies a segment that the copy lacks, and never replaces one. It copies a changed file only if a repair has
+// settled that change.
 func (j *job) copySegment(ctx context.Context, r recording, f store.File) error {
 	switch {
 	case f.State == store.Moved && j.from.Missing(f.Name): // The original may be a backup, which keeps such a file.
@@ -76,7 +81,8 @@ func (j *job) copyChecked(ctx context.Context, name string, open disk.Opener) er
 	return j.to.add(ctx, name, contentAt(f))
 }
 
-// copySnapshot replaces a file if the snapshot was stored again. The file then begins with another magic.
+// copySnapshot copies a snapshot unless the copy has it. A snapshot that was stored again begins with another random magic,
+// and then replaces the file of the copy.
 func (j *job) copySnapshot(ctx context.Context, r recording, s *history.Snapshot) error {
 	if s == nil { // It was removed.
 		return nil
@@ -93,7 +99,8 @@ func (j *job) copySnapshot(ctx context.Context, r recording, s *history.Snapshot
 	return j.copyChecked(ctx, name, j.from.Opener(name))
 }
 
-// copyManifest leaves a manifest alone that has all lines of the original. Further ones are the findings of the copy.
+// copyManifest copies the manifest, unless that of the copy has all its lines. Any further lines there are the findings of a
+// verification of the copy.
 func (j *job) copyManifest(ctx context.Context, r recording, name string) error {
 	lines := linesOf(j.from, name, r.sealed.ManifestSize)
 	isCurrent, err := startsWith(ctx, fileOf(j.to.dir, name), lines)
@@ -109,7 +116,7 @@ func (j *job) copyManifest(ctx context.Context, r recording, name string) error 
 	return j.to.appendTo(name, j.corrections(r), j.archive.Now().UTC())
 }
 
-// corrections returns the lines for what the manifest of the original says, and what is not true of the copy.
+// corrections returns lines that cancel what the manifest says of the original, but what is not true of the copy.
 func (j *job) corrections(r recording) (lines []history.Entry) {
 	if len(r.sealed.Found) > 0 { // These findings would turn good files of the copy into holes.
 		lines = append(lines, history.Entry{Found: &history.Found{}})

@@ -18,6 +18,10 @@ import (
 var errChanged = errors.New("the archive changes faster than it can be listed; run the backup again after the import or prune")
 
 // A moment is what an archive consists of between two lines of its audit log.
+//
+// A backup takes no lock, so a seal or a prune may change the original while it is listed. The result could be a mix of two
+// states, such as a sealed journal that is missing and its segments that were not listed yet. But such changes add a line to
+// the audit log. So if the log has the same length before and after the listing, the listing shows one state.
 type moment struct {
 	recordings []recording
 	statements []uint64
@@ -25,6 +29,7 @@ type moment struct {
 	journals   []io.Closer        // They stay open, because a seal may remove them.
 }
 
+// A recording is the sealed files of one recording at that moment.
 type recording struct {
 	view   *store.View
 	sealed *store.Sealed
@@ -66,7 +71,8 @@ func (m *moment) read(a *store.Archive, d disk.Dir) error {
 	return nil
 }
 
-// openJournals needs no sizes. The slots of a journal come first, so a reader gets all records that they count.
+// openJournals opens the journals, which may still grow, but needs no sizes. The header slots of a journal come first in the
+// file, so a copy that reads from the start gets all records that those slots count.
 func (m *moment) openJournals(d disk.Dir) error {
 	numbers, err := d.Numbers(disk.JournalDir, "")
 	if err != nil {

@@ -10,7 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// checkNames fails if the file system refuses or changes the name of a new recording, or takes two names for one.
+// A backup disk may have a file system such as FAT, which refuses some characters or ignores case. Two recordings could then
+// end up in one folder. This file tries all new folder names before anything is copied.
+
+// checkNames fails if the file system refuses or changes the name of a new recording, or treats two names as the same.
 func (t *target) checkNames(refs []store.Ref) error {
 	folders := map[string][]string{} // by their parent
 	for _, ref := range refs {
@@ -28,7 +31,8 @@ func (t *target) checkNames(refs []store.Ref) error {
 	return nil
 }
 
-// tryFolders creates, in the stage, those folders of one parent that the copy lacks.
+// tryFolders creates, in the stage, those folders of one parent that the copy lacks. It fails unless each then has exactly its
+// name.
 func (t *target) tryFolders(parent string, names []string) error {
 	names, err := t.unlisted(parent, names)
 	if err != nil {

@@ -52,7 +52,7 @@ type Restored struct {
 // The newest audit log says what the archive has had, and each file comes from any source that has it intact.
 // After an error or a crash, dir has all or nothing, and the next call uses the files that were copied.
 func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOptions) (_ Restored, err error) {
-	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*rebuilt{}, damaged: map[string]store.Ref{}, lost: map[store.Ref][]store.Fault{}}
+	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*restoredRecording{}, damaged: map[string]store.Ref{}, lostMessages: map[store.Ref][]store.Fault{}}
 	r.FS = from[0].Options().FS
 	r.now = from[0].Now().UTC()
 	r.sources, err = readSources(from)
@@ -78,6 +78,19 @@ func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOp
 }
 
 // A restoration is one call of Restore.
+//
+// Its sources are states of one archive at different times, and each may be damaged. The newest audit log decides what the
+// archive has had: it names each segment with its hash, and each prune and hold. A source whose log is a beginning of that one
+// is an ancestor, and supplies files as they are. A source with other lines has diverged, as after a disk that went back in
+// time. Only a repair can add its messages.
+//
+//	addLog           the newest audit log                      restore_log.go
+//	addRecordings    the segments and snapshots that it names  restore_segments.go, restore_pruned.go
+//	addJournals      the messages that were not sealed yet     restore_journals.go
+//	addManifests     the lists of those files                  restore_manifest.go
+//	mergeSources     what only other histories have            restore_merge.go
+//
+// All that happens in the stage, a folder that readers ignore. The last step publishes it with one rename.
 type restoration struct {
 	RestoreOptions
 	now     time.Time
@@ -86,14 +99,16 @@ type restoration struct {
 	to      *target
 	report  Restored
 
-	log         logged
-	lastJournal uint64
-	recordings  map[store.Ref]*rebuilt
-	damaged     map[string]store.Ref        // by the name of a file without an intact copy
-	lost        map[store.Ref][]store.Fault // see noteLost
-	overlaps    []looseFile                 // see mergeOverlaps
+	log          restoredLog
+	lastJournal  uint64 // the highest number in use so far; the archive must continue above it
+	recordings   map[store.Ref]*restoredRecording
+	damaged      map[string]store.Ref        // by the name of a file without an intact copy
+	lostMessages map[store.Ref][]store.Fault // see noteLost
+	overlaps     []looseFile                 // pruned files whose messages another take has; see mergeOverlaps
 }
 
+// openTarget opens the empty folder root. If a source or the archive Beside shares its disk, the restore leaves that one its
+// reserve.
 func (r *restoration) openTarget(root string) (err error) {
 	dir := disk.Dir{FS: r.FS, Root: root}
 	recordings, _ := dir.List(disk.RecordingsDir) // The target reports an error.
@@ -111,14 +126,14 @@ func (r *restoration) openTarget(root string) (err error) {
 	if err != nil {
 		return err
 	}
-	r.to.room = &room{dir: dir, reserve: uint64(r.MinFree), advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
+	r.to.space = &spaceGuard{dir: dir, reserve: uint64(r.MinFree), advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
 	others := []string{r.Beside}
 	for _, s := range r.directories() {
 		others = append(others, s.name)
 	}
 	for _, name := range others {
 		if other := (disk.Dir{FS: r.FS, Root: name}); !other.Missing(disk.AuditFile) {
-			r.to.room.reserve = max(r.to.room.reserve, newRoom(other, dir, r.MinFree).reserve)
+			r.to.space.reserve = max(r.to.space.reserve, newSpaceGuard(other, dir, r.MinFree).reserve)
 		}
 	}
 	return nil
@@ -207,7 +222,8 @@ func (r *restoration) addStatements(ctx context.Context) error {
 	return nil
 }
 
-// addIdentity makes the stage an archive.
+// addIdentity writes the identity file, which makes the stage an archive, and records the restore in the audit log. The
+// archive keeps the ID of its newest ancestor that has one.
 func (r *restoration) addIdentity(ctx context.Context) error {
 	id := identity.New()
 	var names []string
@@ -266,7 +282,7 @@ func (r *restoration) check(ctx context.Context, a *store.Archive) error {
 	found := slices.Concat(shared.Faults, shared.Unassigned, chain.Faults)
 	for _, v := range a.Views() {
 		found = append(found, slices.Concat(v.Sealed().Differences, v.JournalFaults())...)
-		for _, f := range r.lost[v.Ref()] {
+		for _, f := range r.lostMessages[v.Ref()] {
 			if slices.ContainsFunc(v.Holes(), func(h moldcast.Hole) bool { return h.Range.Overlaps(f.Seqs()) }) {
 				found = append(found, f)
 			}

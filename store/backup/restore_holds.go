@@ -11,6 +11,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
+// A legal hold keeps a recording from being deleted, so a restore must not lose one. This file adds the holds that the
+// restored audit log lacks, because they were placed on the bucket or in another history of the archive. The same name may
+// mean another take there, so each hold goes to every recording that may have its messages.
+
 // placeHolds gives the hold of a source's recording to each one that may have its messages.
 func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	hold := theirs.Protection().Hold
@@ -28,6 +32,7 @@ func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	return m.placeHold(hold, distinct(views))
 }
 
+// hasLogged reports whether the restored audit log has that hold on a recording.
 func (m merge) hasLogged(hold *store.Hold, ref store.Ref) bool {
 	isItsLine := func(e store.AuditEntry) bool {
 		return e.Event == history.AuditHold && e.Reason == hold.Reason && !e.Time.Before(hold.Time)
@@ -35,7 +40,8 @@ func (m merge) hasLogged(hold *store.Hold, ref store.Ref) bool {
 	return slices.ContainsFunc(m.log.actions[ref.String()], isItsLine)
 }
 
-// placeHold leaves out a hold that the restored audit log has, because that log may also have its release.
+// placeHold places a hold on some recordings. It skips those for which the restored audit log has it, because that log may
+// also have its release.
 func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
 	for _, v := range views {
 		if m.hasLogged(hold, v.Ref()) {
@@ -52,7 +58,7 @@ func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
 	return nil
 }
 
-// placeDateHolds does the same for dates, whose holds also cover what a repair adds later.
+// placeDateHolds copies the holds of whole dates that the restored audit log lacks. Those also cover what a repair adds later.
 func (m merge) placeDateHolds(from *store.Archive) error {
 	holds, holdsErr := from.DateHolds()
 	theirs, theirErr := from.Decisions()

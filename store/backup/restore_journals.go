@@ -16,14 +16,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
+// This file restores journals, which hold the newest messages until they are sealed into segments. Only backups have them, and
+// each has a journal as long as it was at that time. If the restored audit log has not sealed a journal, its longest copy is
+// restored. If it has, an old copy may still save messages whose segments no source has.
+
 // A journalCopy is a journal of a backup.
 type journalCopy struct {
 	header journal.Header
 	file   content
 }
 
-// addJournals copies the longest form of each journal that was not sealed. It leaves out one without
-// a header, which could never be sealed. That journal is then missing, which a repair can settle.
+// addJournals copies the longest form of each journal that was not sealed. It leaves out a journal without a header, which
+// could never be sealed. That journal is then reported as missing, which a repair can settle.
 func (r *restoration) addJournals(ctx context.Context) error {
 	longest := map[uint64]journalCopy{}
 	for _, s := range r.directories() {
@@ -66,7 +70,7 @@ func (r *restoration) reportIdleJournals() {
 
 // blocksItsJournal reports whether a segment is damaged or of another archive, while its source still has the
 // journal with that number. The segment is left out, so that the journal can be sealed.
-func (r *rebuilt) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
+func (r *restoredRecording) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
 	number := c.Info.Number
 	if c.source.isBucket() || r.log.isSealed[disk.JournalName(number)] || r.recorded.Pruned[number] {
 		return false
@@ -82,8 +86,8 @@ func (r *rebuilt) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
 	return sum != c.Info.SHA256 && c.Upload.URL == "" // The number of an uploaded segment must not be used again.
 }
 
-// findJournals adds those that are longer than the known ones, or as long and intact.
-// A journal without any intact header gets the zero value.
+// findJournals puts each journal of s into longest if it is longer than the copy there, or as long and intact. A journal
+// without any intact header gets the zero value.
 func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	isDamaged := map[string]bool{}
 	for _, v := range s.archive.Views() {
@@ -111,8 +115,8 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	return err
 }
 
-// salvage keeps the messages of a journal whose segments were lost, or pruned by mistake. They get a new
-// number, so that the audit log still shows what else those segments had.
+// salvage saves the messages of a sealed journal whose segments were lost, or pruned by mistake. It seals the journal again
+// under a new number, so that the audit log still shows what else the old segments had.
 func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	runs := slices.DeleteFunc(slices.Clone(j.header.Runs), func(run journal.SlotRun) bool {
 		return moldcast.CountIn(r.recording(run.Ref).unwanted(), run.Stored) >= run.Messages
@@ -147,7 +151,7 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 			if err := r.to.add(ctx, f.Name, contentOf(f.Open)); err != nil {
 				return err
 			}
-			recording.list(sought{info: f.Info})
+			recording.list(foundSegment{info: f.Info})
 			sealed.Recordings = append(sealed.Recordings, history.ListedOf(f.Info))
 		}
 	}
@@ -159,7 +163,7 @@ const aloneDir = "salvage"
 
 func (r *restoration) removeAlone() error { return r.FS.RemoveAll(r.to.stage().Path(aloneDir)) }
 
-// openAlone returns an archive with only one file.
+// openAlone returns a temporary archive with only one file, so that the ordinary code can read or seal that file.
 func (r *restoration) openAlone(ctx context.Context, name string, file content) (*store.Archive, error) {
 	if err := r.removeAlone(); err != nil {
 		return nil, err

@@ -14,16 +14,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// logged is what the restored audit log says.
-type logged struct {
+// A restoredLog is what the audit log of the restored archive says. That log is restored first, and decides all later steps:
+// which segments have existed and with which hashes, which were pruned, and which journals were still open.
+type restoredLog struct {
 	*inventory.Log
 	isSealed map[string]bool               // by the name of a journal
-	isIdle   map[string]bool               // likewise: the journal is open, and the log names none of its recordings
-	actions  map[string][]store.AuditEntry // the holds, restored segments and snapshots of each recording
-	target   string                        // the folder of the last upload
+	isIdle   map[string]bool               // by the name of an open journal: the log names none of its recordings
+	actions  map[string][]store.AuditEntry // by recording: the lines about its holds, restored segments and snapshots
+	target   string                        // the bucket folder of the last upload
 }
 
-func (l *logged) apply(e store.AuditEntry, offset int64) {
+func (l *restoredLog) apply(e store.AuditEntry, offset int64) {
 	l.Apply(e, offset)
 	if isOfWholeArchive := e.Session == ""; e.Event == history.AuditRestore && isOfWholeArchive {
 		clear(l.isIdle) // That restore has reported them.
@@ -56,7 +57,7 @@ func (r *restoration) addLog(ctx context.Context) error {
 	for _, s := range r.sources {
 		s.hasDiverged = !s.precedes(log)
 	}
-	r.log = logged{Log: inventory.NewLog(), isSealed: map[string]bool{}, isIdle: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
+	r.log = restoredLog{Log: inventory.NewLog(), isSealed: map[string]bool{}, isIdle: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
 	if err := new(history.Follower).Read(r.to.stage(), func() {}, r.log.apply); err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (r *restoration) addLog(ctx context.Context) error {
 	return nil
 }
 
-// mendLog takes its damaged lines from the other sources.
+// mendLog replaces the damaged lines of the restored log with those of the other sources.
 func (r *restoration) mendLog() error {
 	mended, err := history.Restore(r.to.dir, staged(disk.AuditFile), func() (copies []history.Copy) {
 		for _, s := range r.sources {

@@ -13,13 +13,17 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+// This file restores what a recording has besides its segments: its hold, its snapshots, and its manifest, which lists all of
+// them. A backup's manifest may be older than the restored audit log, and a bucket has none. So the restore collects what the
+// manifest must say, and appends the difference to the newest manifest that it can continue.
+
 // directories returns the ancestors that have manifests, snapshots and journals.
 func (r *restoration) directories() []*source {
 	return slices.DeleteFunc(r.ancestors(), (*source).isBucket)
 }
 
 // hold returns the hold in the audit log, or else one of a manifest that this log has lost.
-func (r *rebuilt) hold() *store.Hold {
+func (r *restoredRecording) hold() *store.Hold {
 	name := r.ref.String()
 	if hold := r.log.Holds[name]; hold != nil {
 		return hold
@@ -35,7 +39,7 @@ func (r *rebuilt) hold() *store.Hold {
 }
 
 // addSnapshots copies the snapshots that the log has not removed or replaced.
-func (r *rebuilt) addSnapshots(ctx context.Context) error {
+func (r *restoredRecording) addSnapshots(ctx context.Context) error {
 	last := map[string]store.AuditEntry{}
 	for _, e := range r.log.actions[r.ref.String()] {
 		last[e.File] = e
@@ -55,7 +59,7 @@ func (r *rebuilt) addSnapshots(ctx context.Context) error {
 			if err := r.to.add(ctx, name, fileOf(from.dir, name)); err != nil {
 				return err
 			}
-			r.wanted.Snapshots[seq] = s
+			r.manifest.Snapshots[seq] = s
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(last)) {
@@ -75,10 +79,10 @@ func (r *restoration) addManifests(ctx context.Context) error {
 	return nil
 }
 
-func (r *rebuilt) addManifest(ctx context.Context) error {
+func (r *restoredRecording) addManifest(ctx context.Context) error {
 	name := r.ref.File(disk.ManifestFile)
 	base, lines := r.baseManifest(name)
-	changes := base.ChangesTo(&r.wanted)
+	changes := base.ChangesTo(&r.manifest)
 	if base.Size() == 0 && len(changes) == 0 {
 		return nil
 	}
@@ -88,12 +92,13 @@ func (r *rebuilt) addManifest(ctx context.Context) error {
 	return r.to.appendTo(name, changes, r.now)
 }
 
-// baseManifest returns the newest manifest that can be continued, or an empty one. No later line ends a removal.
-func (r *rebuilt) baseManifest(name string) (*history.Manifest, content) {
+// baseManifest returns the newest manifest that can be continued, or an empty one. A manifest that has removed a segment which
+// is now restored cannot be, because no later line can undo a removal. Neither can one that lists a segment which is left out.
+func (r *restoredRecording) baseManifest(name string) (*history.Manifest, content) {
 	for _, s := range r.directories() {
 		m, err := new(history.Manifest).Continue(s.dir, name)
-		endsRemoval := slices.ContainsFunc(slices.Collect(maps.Keys(m.Removed)), func(n uint64) bool { return !r.wanted.Removed[n] })
-		listsLeftOut := slices.ContainsFunc(slices.Collect(maps.Keys(m.Segments)), func(n uint64) bool { return r.wanted.Segments[n] == nil && !r.wanted.Removed[n] })
+		endsRemoval := slices.ContainsFunc(slices.Collect(maps.Keys(m.Removed)), func(n uint64) bool { return !r.manifest.Removed[n] })
+		listsLeftOut := slices.ContainsFunc(slices.Collect(maps.Keys(m.Segments)), func(n uint64) bool { return r.manifest.Segments[n] == nil && !r.manifest.Removed[n] })
 		if err == nil && !m.IsBroken() && !endsRemoval && !listsLeftOut {
 			return m, linesOf(s.dir, name, m.Size())
 		}

@@ -18,10 +18,15 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file adds what the sources have beyond the files of the restored audit log: another history of the
-// archive, and the repairs and holds that were made on the bucket. Names may stand for other takes there, so a
-// repair places these messages. Those that it leaves out get a take of their own (restore_rest.go).
-// All that happens in the stage, so nobody sees an archive without them.
+// This file adds what the sources have beyond the files of the restored audit log. That is the repairs and holds that were
+// made on the bucket, and any other history of the archive:
+//
+//	backup    log lines 1..50, 51a..60a     the disk then went back to line 50, and the capture continued
+//	bucket    log lines 1..50, 51b..90b     the newest log, which is restored
+//
+// The files of 51a..60a cannot simply be copied, because the same names and numbers may stand for other takes there.
+// So a repair places their messages, and those that it leaves out get a take of their own (restore_rest.go).
+// All that happens in the stage, before the archive is published, so nobody sees an archive without them.
 
 // A Repairer copies from a recording of another archive by the rules of a repair. Package repair has one.
 type Repairer interface {
@@ -59,7 +64,7 @@ func distinct(views []*store.View) []*store.View {
 	return slices.Compact(views)
 }
 
-// A merge changes the stage as an archive.
+// A merge is a restoration whose stage is open as an archive, so that a repair can change it.
 type merge struct {
 	*restoration
 	result *store.Archive
@@ -70,14 +75,15 @@ type addition struct {
 	theirs      *store.View
 	wanted      []moldcast.Range // the numbers that no restored file accounts for
 	needsRepair bool
-	isJoined    bool // it may also have the packets of other nodes
+	isJoined    bool // theirs is the bucket's view, which may also have the packets of other nodes
 }
 
-// inStage opens a writer only on request, because that seals the restored journals.
+// inStage opens the stage as an archive, and calls change. It opens it for writing only if necessary, because that seals the
+// restored journals.
 func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func(merge) error) error {
 	o, open := r.Options, bucket.Open
 	o.Batch = true
-	o.MinFree = int64(r.to.room.reserve)
+	o.MinFree = int64(r.to.space.reserve)
 	if needsWriter {
 		open = bucket.OpenWriter
 	}
@@ -151,7 +157,7 @@ func (r *restoration) mergeHistory(ctx context.Context, s *source) error {
 func (m merge) addUnsealed(ctx context.Context, theirs *store.View) error {
 	takes, held := m.around(theirs, moldcast.NewDay), moldcast.SetOf(theirs.Coverage())
 	awaitsIt := func(v *store.View) bool {
-		return slices.ContainsFunc(m.lost[v.Ref()], func(f store.Fault) bool { return held.Overlaps(f.Seqs()) })
+		return slices.ContainsFunc(m.lostMessages[v.Ref()], func(f store.Fault) bool { return held.Overlaps(f.Seqs()) })
 	}
 	if i := slices.IndexFunc(takes, awaitsIt); i >= 0 {
 		if err := m.unlessRefused(m.Repairer.Fill(ctx, takes[i], theirs)); err != nil {
@@ -232,7 +238,7 @@ func (m merge) includes(s *source) bool {
 
 // isOtherSegment reports whether the restored archive has another segment with that number, or none.
 func (r *restoration) isOtherSegment(c bucket.Segment) bool {
-	ours := r.recording(c.Ref).wanted.Segments[c.Info.Number]
+	ours := r.recording(c.Ref).manifest.Segments[c.Info.Number]
 	return ours == nil || ours.SHA256 != c.Info.SHA256 && ours.Magic != c.Info.Magic
 }
 
@@ -242,7 +248,7 @@ func (r *restoration) ofHistory(s *source, a *store.Archive) (all []addition) {
 		x := addition{theirs: theirs}
 		known := theirs.Pruned()
 		for f := range theirs.Files() {
-			ours := r.recording(theirs.Ref()).wanted.Segments[f.Number]
+			ours := r.recording(theirs.Ref()).manifest.Segments[f.Number]
 			if ours != nil && (ours.SHA256 == f.SHA256 || f.SHA256 == "" && !s.hasDiverged) {
 				known = append(known, rangesOf(f.Info)...)
 			} else {
@@ -315,7 +321,8 @@ func (m merge) beyondSync(ctx context.Context, x addition) []*store.View {
 	return sameTakes(ctx, x.theirs, takes)
 }
 
-// addMessages begins with the damage, because that may keep other recordings out.
+// addMessages repairs the stage from some recordings. It fills the damaged ones first, because Sync refuses a channel with
+// damage.
 func (m merge) addMessages(ctx context.Context, all []addition) error {
 	for _, x := range all {
 		for _, ours := range m.beyondSync(ctx, x) {
@@ -349,12 +356,13 @@ func (m merge) noteLost(x addition) {
 		}
 		for _, ours := range m.around(x.theirs, 0) {
 			fault := store.NewFault(ours.Ref(), ours.Ref().Dir(), h.Range, x.theirs.Archive().Dir()+" knows of these messages, but no source has them intact")
-			m.lost[ours.Ref()] = append(m.lost[ours.Ref()], fault)
+			m.lostMessages[ours.Ref()] = append(m.lostMessages[ours.Ref()], fault)
 		}
 	}
 }
 
-// unlessRefused returns only an error of a repair that another attempt may not have. After the others, keepRest saves the messages.
+// unlessRefused returns the error of a repair only if another attempt may succeed, as after a full disk. Any other error
+// becomes a note, and keepRest then saves the messages.
 func (m merge) unlessRefused(err error) error {
 	mayPass := errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrUnavailable) || errors.Is(err, context.Canceled)
 	if err == nil || mayPass {
@@ -381,7 +389,7 @@ func (m merge) around(theirs *store.View, margin time.Duration) []*store.View {
 	})
 }
 
-// areNear uses the names if a recording has no times.
+// areNear reports whether two recordings were received within a margin of each other. If one has no times, their names decide.
 func areNear(ours, theirs *store.View, margin time.Duration) bool {
 	a, b := ours.Info(), theirs.Info()
 	if a.Earliest == nil || b.Earliest == nil {

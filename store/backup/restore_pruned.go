@@ -11,15 +11,22 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
+// A backup keeps the segments that retention has since deleted (pruned) in the original. By default they stay pruned in a
+// restore. With RestoreOptions.Pruned, this file brings them back, to undo a prune that was a mistake.
+//
+// The messages may have been imported again after the prune, into another take. Restoring the file would then store them
+// twice. So such a file stays pruned, and only the messages that the other take lacks are added to that one.
+
 // wasUnpruned reports whether an earlier restore has undone the pruning of a segment, and a source still has it.
-func (r *rebuilt) wasUnpruned(x sought) bool {
+func (r *restoredRecording) wasUnpruned(x foundSegment) bool {
 	isItsLine := func(e store.AuditEntry) bool { return e.File == x.name }
 	return len(x.files) > 0 && slices.ContainsFunc(r.log.actions[r.ref.String()], isItsLine)
 }
 
-func (r *rebuilt) leavePruned(x sought) {
+// leavePruned lists a segment as pruned, without its file.
+func (r *restoredRecording) leavePruned(x foundSegment) {
 	if r.recorded.Pruned[x.info.Number] {
-		r.wanted.Removed[x.info.Number] = true
+		r.manifest.Removed[x.info.Number] = true
 	} else { // Readers learn of this prune from the bucket, as on the lost disk.
 		x.upload.Moved = true
 	}
@@ -28,7 +35,7 @@ func (r *rebuilt) leavePruned(x sought) {
 }
 
 // unwanted returns the messages that no journal needs to supply.
-func (r *rebuilt) unwanted() []moldcast.Range {
+func (r *restoredRecording) unwanted() []moldcast.Range {
 	ranges := r.secured
 	if !r.Pruned {
 		ranges = slices.Concat(ranges, r.deleted)
@@ -37,14 +44,15 @@ func (r *rebuilt) unwanted() []moldcast.Range {
 	return set.Ranges()
 }
 
-func (r *rebuilt) stillDeleted() []moldcast.Range { return without(r.deleted, r.secured) }
+func (r *restoredRecording) stillDeleted() []moldcast.Range { return without(r.deleted, r.secured) }
 
 func count(ranges []moldcast.Range) uint64 {
 	set := moldcast.SetOf(ranges)
 	return set.Count()
 }
 
-func (r *rebuilt) unprune(ctx context.Context, x sought) error {
+// unprune restores a pruned segment if that is possible, and records it in the audit log.
+func (r *restoredRecording) unprune(ctx context.Context, x foundSegment) error {
 	canReturn, err := r.canReturn(ctx, x)
 	if err != nil {
 		return err
@@ -64,7 +72,7 @@ func (r *rebuilt) unprune(ctx context.Context, x sought) error {
 }
 
 // canReturn reports whether a source has a pruned segment, and the archive lacks its messages.
-func (r *rebuilt) canReturn(ctx context.Context, x sought) (bool, error) {
+func (r *restoredRecording) canReturn(ctx context.Context, x foundSegment) (bool, error) {
 	if len(r.otherTakes())+len(r.returnedTakes()) == 0 {
 		return len(x.files) > 0, nil
 	}
@@ -82,7 +90,7 @@ func (r *rebuilt) canReturn(ctx context.Context, x sought) (bool, error) {
 }
 
 // otherTakes returns the recordings of the sources that may have the same messages.
-func (r *rebuilt) otherTakes() (views []*store.View) {
+func (r *restoredRecording) otherTakes() (views []*store.View) {
 	for _, a := range r.from {
 		views = append(views, takesOf(a, r.ref)...)
 	}
@@ -90,7 +98,7 @@ func (r *rebuilt) otherTakes() (views []*store.View) {
 }
 
 // keptElsewhere returns the messages of a source's recording that the archive gets under another name.
-func (r *rebuilt) keptElsewhere(v *store.View) (kept []moldcast.Range) {
+func (r *restoredRecording) keptElsewhere(v *store.View) (kept []moldcast.Range) {
 	if v.Archive() == r.sources[0].archive && v.Ref() != r.ref { // This includes its journals.
 		return v.Coverage()
 	}
@@ -104,14 +112,14 @@ func (r *rebuilt) keptElsewhere(v *store.View) (kept []moldcast.Range) {
 	return without(kept, v.Pruned())
 }
 
-func (r *rebuilt) noteReturned(messages []moldcast.Range) {
+func (r *restoredRecording) noteReturned(messages []moldcast.Range) {
 	r.returned = append(r.returned, messages...)
 	r.isListed = false
 	r.report.Unpruned++
 }
 
 // returnedTakes returns the other takes of the session that have got pruned files back.
-func (r *rebuilt) returnedTakes() (takes []*rebuilt) {
+func (r *restoredRecording) returnedTakes() (takes []*restoredRecording) {
 	for ref, other := range r.recordings {
 		if ref.Session == r.ref.Session && ref.Channel == r.ref.Channel && other != r && len(other.returned) > 0 {
 			takes = append(takes, other)
@@ -121,7 +129,7 @@ func (r *rebuilt) returnedTakes() (takes []*rebuilt) {
 }
 
 // viewIn reads the files that the recording has got so far.
-func (r *rebuilt) viewIn(ctx context.Context, stage *store.Archive) (*store.View, error) {
+func (r *restoredRecording) viewIn(ctx context.Context, stage *store.Archive) (*store.View, error) {
 	if !r.isListed {
 		if err := r.addManifest(ctx); err != nil {
 			return nil, err
@@ -132,7 +140,7 @@ func (r *rebuilt) viewIn(ctx context.Context, stage *store.Archive) (*store.View
 }
 
 // isHeldAgain reports whether another recording has messages of a pruned file, as after a second import. It leaves such a file to mergeOverlaps.
-func (r *rebuilt) isHeldAgain(ctx context.Context, pruned *store.View, file looseFile) (bool, error) {
+func (r *restoredRecording) isHeldAgain(ctx context.Context, pruned *store.View, file looseFile) (bool, error) {
 	others := r.otherTakes()
 	if takes := r.returnedTakes(); len(takes) > 0 {
 		stage, err := bucket.Open(r.to.stage().Root, r.Options)
@@ -170,7 +178,8 @@ func sharingMessages(ctx context.Context, v *store.View, candidates []*store.Vie
 	return same, nil
 }
 
-// mergeOverlaps handles the files that stay pruned, because they would repeat messages. The recording with those gets the others too.
+// mergeOverlaps handles the files that stay pruned because another take has some of their messages. That take gets the rest of
+// them.
 func (r *restoration) mergeOverlaps(ctx context.Context) error {
 	return r.mergeFiles(ctx, r.overlaps, func(m merge, pruned *store.View) error { return m.addOverlap(ctx, pruned) })
 }

@@ -12,8 +12,12 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// keepRest stores the wanted messages that none of our takes has in a new one. It relies on no repair.
-// That take has a doubt, and a hole for what cannot be read, so its date cannot be complete.
+// A restore must lose no message that any source has. But a repair refuses messages that it cannot show to be of one of our
+// takes. This file is the last resort for those: it finds what no restored recording accounts for, and stores it in a new
+// take.
+
+// keepRest stores the wanted messages that none of the takes has in a new take. It relies on no repair. The new take has a
+// doubt, and a hole for what cannot be read, so its date cannot be complete.
 func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) error {
 	rest := x.wanted
 	for _, ours := range takes {
@@ -26,7 +30,7 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 	if len(rest) == 0 {
 		return nil
 	}
-	if err := m.to.room.check(bytesOf(x.theirs, rest)); err != nil {
+	if err := m.to.space.claimAfresh(bytesOf(x.theirs, rest)); err != nil {
 		return err
 	}
 	w, err := m.result.RecordNew(x.theirs.Ref().Channel, x.theirs.Ref().Session)
@@ -82,7 +86,7 @@ func (m merge) known(ctx context.Context, ours, theirs *store.View, wanted []mol
 	return slices.Concat(known, ours.Pruned(), []moldcast.Range{{Next: ours.Held().Floor}}), err
 }
 
-// eachPacket skips what is missing or damaged.
+// eachPacket passes the packets of some ranges to use. It skips what is missing or damaged.
 func eachPacket(ctx context.Context, v *store.View, ranges []moldcast.Range, use func(moldcast.Piece) error) error {
 	for _, r := range ranges {
 		for block, err := range v.Cursor(r.First).HeldBelow(ctx, r.Next) {
@@ -99,7 +103,8 @@ func eachPacket(ctx context.Context, v *store.View, ranges []moldcast.Range, use
 	return nil
 }
 
-// isWholeRaw reports whether a copy needs no doubt. No repair creates a raw recording, and it is never complete.
+// isWholeRaw reports whether the rest is a whole, undamaged recording of a raw feed. Its copy needs no doubt: it arrives here
+// only because no repair creates a raw recording, and it is never complete anyway.
 func isWholeRaw(theirs *store.View, rest []moldcast.Range) bool {
 	i := theirs.Info()
 	return i.IsRaw() && len(i.Faults) == 0 && rest[0] == theirs.Extent()

@@ -13,25 +13,27 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// A rebuilt is one recording of a restoration.
-type rebuilt struct {
+// A restoredRecording is the state of one recording during a restore. For each of its segments, addSegment collects the copies
+// of all sources, and chooses among four outcomes: the best copy is restored, the segment stays in the bucket, it stays
+// pruned, or it is reported as a fault. The hash in the audit log says which copy is intact.
+type restoredRecording struct {
 	*restoration
 	ref      store.Ref
-	recorded inventory.Recorded
-	wanted   history.Manifest // what its manifest must say
-	secured  []moldcast.Range // the messages that need no further copy
-	deleted  []moldcast.Range // the messages of its segments that stay pruned
-	returned []moldcast.Range // the messages of its pruned files that are restored
-	isListed bool             // the stage has a manifest with all those files
+	recorded inventory.Recorded // what the restored audit log says of it
+	manifest history.Manifest   // what its manifest must say
+	secured  []moldcast.Range   // the messages that need no further copy
+	deleted  []moldcast.Range   // the messages of its segments that stay pruned
+	returned []moldcast.Range   // the messages of its pruned files that are restored
+	isListed bool               // the stage has a manifest with all those files
 }
 
-func (r *restoration) recording(ref store.Ref) *rebuilt {
+func (r *restoration) recording(ref store.Ref) *restoredRecording {
 	if r.recordings[ref] == nil {
 		wanted := history.Manifest{
 			Segments: map[uint64]*segment.Info{}, Removed: map[uint64]bool{},
 			Uploads: map[uint64]*history.Upload{}, Snapshots: map[moldcast.Seq]*history.Snapshot{},
 		}
-		r.recordings[ref] = &rebuilt{restoration: r, ref: ref, recorded: r.log.Of(ref.String()), wanted: wanted}
+		r.recordings[ref] = &restoredRecording{restoration: r, ref: ref, recorded: r.log.Of(ref.String()), manifest: wanted}
 	}
 	return r.recordings[ref]
 }
@@ -43,9 +45,10 @@ func rangesOf(s *segment.Info) (ranges []moldcast.Range) {
 	return ranges
 }
 
-// addFiles also adds the segments that the log lacks, because its upload may have failed.
-func (r *rebuilt) addFiles(ctx context.Context) error {
-	r.wanted.Hold = r.hold()
+// addFiles restores the segments and snapshots. That includes the segments of an ancestor that the audit log lacks, because
+// the last upload of the log may have failed.
+func (r *restoredRecording) addFiles(ctx context.Context) error {
+	r.manifest.Hold = r.hold()
 	known := map[uint64]*segment.Info{}
 	for _, s := range slices.Backward(r.ancestors()) {
 		for number, copies := range s.copies[r.ref] {
@@ -66,11 +69,11 @@ func (r *rebuilt) addFiles(ctx context.Context) error {
 	return r.addSnapshots(ctx)
 }
 
-// A sought segment is what all sources together have of one.
-type sought struct {
+// A foundSegment is what all sources together have of one segment.
+type foundSegment struct {
 	name   string
 	info   *segment.Info
-	files  []segmentCopy  // that may be it; those of directories come first
+	files  []segmentCopy  // the files that may be this segment; those of directories come first
 	upload history.Upload // zero if the node has yet to upload it
 
 	isInBucket       bool // a source has the object of upload
@@ -78,8 +81,8 @@ type sought struct {
 	wasMoved         bool // by keep_local
 }
 
-func (r *rebuilt) find(known *segment.Info) sought {
-	x := sought{name: r.ref.File(disk.SegmentName(known.Number)), info: known}
+func (r *restoredRecording) find(known *segment.Info) foundSegment {
+	x := foundSegment{name: r.ref.File(disk.SegmentName(known.Number)), info: known}
 	for _, s := range slices.Backward(r.sources) {
 		for _, c := range s.copies[r.ref][known.Number] {
 			if c.Info.SHA256 == known.SHA256 {
@@ -99,8 +102,9 @@ func (r *rebuilt) find(known *segment.Info) sought {
 	return x
 }
 
-// describe takes what a newer source says. The node confirms an upload that its log lacks, without sending it again.
-func (x *sought) describe(c segmentCopy, isConfirmed bool) {
+// describe updates x from a copy in a newer source. isConfirmed says that the audit log has the upload to that source. An
+// upload that the log lacks is left out, because the restored node confirms it later without sending the file again.
+func (x *foundSegment) describe(c segmentCopy, isConfirmed bool) {
 	if !c.Info.IsLost() {
 		x.info = c.Info
 	}
@@ -117,11 +121,11 @@ func (x *sought) describe(c segmentCopy, isConfirmed bool) {
 }
 
 // isOnlyForBucket reports whether keep_local would remove the local file at once.
-func (r *rebuilt) isOnlyForBucket(x sought) bool {
-	return r.KeepLocal != 0 && r.now.Sub(x.info.Sealed) >= r.KeepLocal && r.wanted.Hold == nil
+func (r *restoredRecording) isOnlyForBucket(x foundSegment) bool {
+	return r.KeepLocal != 0 && r.now.Sub(x.info.Sealed) >= r.KeepLocal && r.manifest.Hold == nil
 }
 
-func (r *rebuilt) addSegment(ctx context.Context, x sought) error {
+func (r *restoredRecording) addSegment(ctx context.Context, x foundSegment) error {
 	isPruned := r.recorded.Pruned[x.info.Number]
 	isRemote := x.wasMoved || r.isOnlyForBucket(x) || len(x.files) == 0
 	isDeleted := isPruned || x.isPrunedInBucket && (isRemote || r.Pruned) && !r.wasUnpruned(x)
@@ -145,15 +149,16 @@ func (r *rebuilt) addSegment(ctx context.Context, x sought) error {
 	return nil
 }
 
-func (r *rebuilt) list(x sought) {
-	r.wanted.Segments[x.info.Number] = x.info
+// list adds a segment to the manifest.
+func (r *restoredRecording) list(x foundSegment) {
+	r.manifest.Segments[x.info.Number] = x.info
 	if x.upload.URL != "" {
-		r.wanted.Uploads[x.info.Number] = &x.upload
+		r.manifest.Uploads[x.info.Number] = &x.upload
 	}
 }
 
-// copySegment takes a damaged file if there is no intact one, because most of its blocks can be read.
-func (r *rebuilt) copySegment(ctx context.Context, x sought) error {
+// copySegment copies the best file. If none is intact, it copies a damaged one, because most of its blocks can be read.
+func (r *restoredRecording) copySegment(ctx context.Context, x foundSegment) error {
 	best, sum, err := x.bestFile(ctx)
 	if err != nil {
 		return err
@@ -180,8 +185,9 @@ func (r *rebuilt) copySegment(ctx context.Context, x sought) error {
 	return nil
 }
 
-// bestFile returns the first intact file, or else the longest one, or nil. Another history has no damaged file of ours.
-func (x sought) bestFile(ctx context.Context) (best disk.Opener, bestSum string, _ error) {
+// bestFile returns the first intact file, or else the longest one, or nil. A file without a known hash from another history
+// does not count as a damaged copy, because it may be another segment.
+func (x foundSegment) bestFile(ctx context.Context) (best disk.Opener, bestSum string, _ error) {
 	var bestSize int64
 	for _, c := range x.files {
 		switch sum, size, err := disk.HashFile(ctx, c.Open); {

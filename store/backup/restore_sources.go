@@ -17,19 +17,22 @@ import (
 	"github.com/moldtape/moldtape/store/internal/identity"
 )
 
-// A source is a directory, or the folder of one node in a bucket.
+// A source is one state of the archive that is to be restored: a backup directory, or the folder of one node in a bucket.
+//
+// This file reads the sources, checks that they are of one archive, and orders them by age. A clock may have been wrong, so
+// the audit logs decide: each line has the hash of all earlier ones, and the log that continues another is the newer one.
 type source struct {
 	name, id    string
 	hasDiverged bool // it has lines that the restored audit log lacks
 
 	log         []byte
-	first, last store.AuditEntry // the intact ones
+	first, last store.AuditEntry // the first and the last intact line of log
 	lastLine    history.Position // of last
 
 	statements disk.Reader
 	segments   []bucket.Segment
-	copies     map[store.Ref]map[uint64][]segmentCopy
-	held       map[store.Ref][]moldcast.Range // for each of its recordings
+	copies     map[store.Ref]map[uint64][]segmentCopy // the same segments, by recording and number
+	held       map[store.Ref][]moldcast.Range         // the messages of each of its recordings
 
 	// Only a directory has these.
 	archive  *store.Archive
@@ -69,7 +72,8 @@ func (s *source) add(c bucket.Segment) {
 	s.copies[c.Ref][c.Info.Number] = append(s.copies[c.Ref][c.Info.Number], segmentCopy{c, s})
 }
 
-// isOfArchive also recognizes an archive that has changed its ID.
+// isOfArchive reports whether s is of the archive with that ID and first log line. The line also identifies an archive that
+// has changed its ID.
 func (s *source) isOfArchive(id string, first store.AuditEntry) bool {
 	hasSameID := id != "" && id == s.id
 	return hasSameID || first.BeginsSameLog(s.first)
@@ -85,7 +89,7 @@ func (s *source) precedes(log []byte) bool {
 	return end <= int64(len(log)) && bytes.Equal(log[start:end], s.log[start:end])
 }
 
-// newestFirst trusts the clock only if neither log continues the other.
+// newestFirst orders sources by their audit logs. It trusts the clock only if those do not decide.
 func newestFirst(a, b *source) int {
 	switch isOlder, isNewer := a.precedes(b.log), b.precedes(a.log); {
 	case isOlder == isNewer:

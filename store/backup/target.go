@@ -21,16 +21,21 @@ import (
 // After an interruption, the next backup uses those files again that are still right.
 const stageDir = disk.IncomingDir + disk.TempSuffix
 
-// A target is the directory of the copy.
+// A target is the directory that a backup or a restore writes. After a crash at any point, it must have its old or its new
+// state, and never a mix. So the files get there in three steps:
+//
+//  1. add writes each file into the stage, which readers ignore, and reads it back.
+//  2. One rename turns the stage into the incoming folder. That is the commit.
+//  3. The incoming files are moved to their places. After a crash, whoever opens the directory finishes that.
 type target struct {
-	dir  disk.Dir
-	lock *disk.Lock
-	room *room
+	dir   disk.Dir
+	lock  *disk.Lock
+	space *spaceGuard
 
 	journals map[uint64][]journal.SlotRun // that the copy had before, by number
 
 	added   map[string]bool   // the files of the commit
-	written map[string]uint64 // the sizes of those that no earlier backup has left
+	written map[string]uint64 // the sizes of those that were written, and not left by an interrupted backup
 }
 
 func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
@@ -39,7 +44,7 @@ func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.room = newRoom(from, t.dir, minFree)
+	t.space = newSpaceGuard(from, t.dir, minFree)
 	t.lock, err = t.dir.TryLock(stageDir)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; only one backup can write there at a time", root, err)
@@ -116,7 +121,7 @@ func readHeader(dir disk.Dir, number uint64) (journal.Header, error) {
 	return j.Header(), nil
 }
 
-// stage has the added files under their final names.
+// stage returns the folder that has the added files under their final names.
 func (t *target) stage() disk.Dir { return disk.Dir{FS: t.dir.FS, Root: t.dir.Path(stageDir)} }
 
 // appendTo continues a manifest that was added.
@@ -160,7 +165,7 @@ func (t *target) write(ctx context.Context, name string, c content) error {
 		return err
 	}
 	written := sha256.New()
-	err := c(func(r io.Reader) error { return t.dir.WriteFile(staged(name), io.TeeReader(t.room.limit(r), written)) })
+	err := c(func(r io.Reader) error { return t.dir.WriteFile(staged(name), io.TeeReader(t.space.limit(r), written)) })
 	if err != nil {
 		return err
 	}
@@ -175,7 +180,7 @@ func (t *target) write(ctx context.Context, name string, c content) error {
 	return nil
 }
 
-// commit gives the copy all added files. After the rename, whoever opens the copy finishes that.
+// commit gives the copy all added files, and nothing else that the stage has.
 func (t *target) commit() error {
 	if _, err := t.dropStale("."); err != nil {
 		return err

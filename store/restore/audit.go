@@ -64,7 +64,8 @@ func readStatement(dir disk.Dir, number uint64) (*statement.Statement, error) {
 	return statement.Parse(f)
 }
 
-// IsOwnPast reports whether the archive of ours has itself recorded theirs, before ours and under the same name, and has lost that since.
+// IsOwnPast reports whether the archive of ours has itself recorded theirs, before ours and under the same name, and has lost
+// it since. That happens if its disk goes back in time. The first line of the audit log shows that both are of one archive.
 func IsOwnPast(ours, theirs *store.View) bool {
 	isEarlier := theirs.PacketTimes().To <= ours.PacketTimes().From
 	if !isEarlier || ours.Ref() != theirs.Ref() || ours.Archive().Dir() == theirs.Archive().Dir() {

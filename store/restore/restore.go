@@ -52,7 +52,8 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 	return all, nil
 }
 
-// isSound reports whether a file is what its manifest says. Its fault is then one of the audit log.
+// isSound reports whether a file has the hash that its manifest has. Its fault then lies in the audit log, and no copy of the
+// file would help.
 func isSound(ctx context.Context, f store.File) bool {
 	sum, _, err := disk.HashFile(ctx, f.Open)
 	return err == nil && !f.Unlisted && sum == f.SHA256
@@ -65,6 +66,7 @@ type restorer struct {
 	by   string
 }
 
+// candidates returns the files that may be exact copies.
 func (r restorer) candidates(sources []*store.View) (files []store.File) {
 	if r.file.IsLost() { // Only its line may be lost, while the bucket has the file.
 		files = append(files, r.file)
@@ -79,6 +81,8 @@ func (r restorer) candidates(sources []*store.View) (files []store.File) {
 	return files
 }
 
+// restore replaces the segment with the file from, if that has the right hash. The copy is checked on our disk, and recorded
+// in the audit log, before it gets the segment's name.
 func (r restorer) restore(ctx context.Context, from store.File, source string) error {
 	v := r.file.View
 	dir, err := v.Archive().Disk()

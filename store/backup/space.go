@@ -13,18 +13,20 @@ import (
 // measureEvery is the most bytes that are written between two measurements of the disk.
 const measureEvery = 4 << 20
 
-// A room keeps the copy out of the reserve of its disk.
-type room struct {
+// A spaceGuard makes a copy fail before it fills its disk. A running capture may share that disk, and would lose messages.
+// Each disk has a reserve of free space, and every write claims its bytes first. To save system calls, the guard measures the
+// free space only when the last measurement is used up.
+type spaceGuard struct {
 	dir     disk.Dir
 	reserve uint64 // 0 for the default
 	advice  string
 	allowed int64 // bytes until the next measurement
 }
 
-// newRoom leaves twice its reserve to an original on the same disk. A capture stops at its
-// reserve, and must be able to go on until the failed backup has given its space back.
-func newRoom(from, to disk.Dir, minFree int64) *room {
-	r := &room{dir: to, advice: "make room there, or name a larger disk"}
+// newSpaceGuard returns the guard for a copy of from in to. If both are on one disk, it leaves twice the reserve. A capture stops at
+// its reserve, and must be able to go on until the failed backup has given its space back.
+func newSpaceGuard(from, to disk.Dir, minFree int64) *spaceGuard {
+	r := &spaceGuard{dir: to, advice: "make room there, or name a larger disk"}
 	if space := from.Space(uint64(minFree)); space != nil && to.SharesDisk(from) {
 		r.reserve = 2 * space.ReserveBytes
 		r.advice = "that is the disk of the archive, so check that the other disk is mounted"
@@ -32,8 +34,8 @@ func newRoom(from, to disk.Dir, minFree int64) *room {
 	return r
 }
 
-// take returns an error that wraps store.ErrDiskFull unless so many bytes may be written.
-func (r *room) take(bytes int) error {
+// claim returns an error that wraps store.ErrDiskFull unless so many bytes may be written.
+func (r *spaceGuard) claim(bytes int) error {
 	r.allowed -= int64(bytes)
 	if r.allowed >= 0 {
 		return nil
@@ -50,22 +52,23 @@ func (r *room) take(bytes int) error {
 	return nil
 }
 
-// check is take for the writer of an archive, whose earlier bytes the room has not counted.
-func (r *room) check(bytes int) error {
+// claimAfresh is claim with a new measurement. It serves the writer of an archive, whose earlier bytes the guard has not
+// counted.
+func (r *spaceGuard) claimAfresh(bytes int) error {
 	r.allowed = 0
-	return r.take(bytes)
+	return r.claim(bytes)
 }
 
-// Write takes room for bytes that are about to be written.
-func (r *room) Write(p []byte) (int, error) {
-	if err := r.take(len(p)); err != nil {
+// Write claims the space for bytes that are about to be written.
+func (r *spaceGuard) Write(p []byte) (int, error) {
+	if err := r.claim(len(p)); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
 // limit returns the content of a new file, which fails at the reserve.
-func (r *room) limit(content io.Reader) io.Reader {
+func (r *spaceGuard) limit(content io.Reader) io.Reader {
 	r.allowed = 0 // A small file takes more than its bytes.
 	return io.TeeReader(content, r)
 }
