@@ -68,7 +68,10 @@ func (c *Channel) differsFrom(cfg Config) bool {
 	hasFailed := !c.isRunning() && c.err != nil
 	isRefused := slices.ContainsFunc(c.receiver.Venues(), func(v receiver.VenueStatus) bool { return v.State == receiver.VenueRefused })
 	hasChanged := c.cfg.Settings != cfg.Settings || c.lacksInputOf(cfg)
-	return hasFailed || isRefused || hasChanged || c.isRunning() && c.inbox.IsRerouted(true)
+	if hasFailed || isRefused || hasChanged {
+		return true
+	}
+	return c.isRunning() && c.inbox.IsRerouted(true)
 }
 
 // change gives the node the channels of cfgs. It keeps each running one for which needsSuccessor is false.

@@ -137,7 +137,8 @@ func (im *importer) setFormat(f *file) error {
 func (im *importer) skipOtherFiles() {
 	hasCaptures := slices.ContainsFunc(im.files, func(f *file) bool { return f.Format.HasFrames() })
 	im.files = slices.DeleteFunc(im.files, func(f *file) bool {
-		isOther := f.Format == "" || hasCaptures && f.inFolder && !f.Format.HasFrames()
+		isBesideCaptures := hasCaptures && f.inFolder && !f.Format.HasFrames()
+		isOther := f.Format == "" || isBesideCaptures
 		if isOther {
 			f.close()
 			im.report.Skipped = append(im.report.Skipped, f.Name)

@@ -28,7 +28,8 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) }) {
+	cannotBeSplit := slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) })
+	if cannotBeSplit {
 		return false
 	}
 	hasSwitched := func(p pair) bool {
@@ -103,7 +104,9 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 			for _, later := range pairs {
 				isEarlier := func(p pair) bool {
 					continuesOtherwise := p.Unequal.Overlaps(second) && p.partnerOf(r).Declared(first.Span(second)).Empty()
-					isShown := continuesOtherwise || later.Unequal.Overlaps(first) || areTwoTakes(r, p, later) && !r.IsPart() // see mustSplit
+					showsDifference := continuesOtherwise || later.Unequal.Overlaps(first)
+					// Without a difference, a part is not split again, because a source would only join it once more.
+					isShown := showsDifference || areTwoTakes(r, p, later) && !r.IsPart()
 					return p.sharesOnly(first, second) && isShown
 				}
 				if later.sharesOnly(second, first) && slices.ContainsFunc(pairs, isEarlier) {
@@ -150,7 +153,8 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
-	return hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First) || len(replaced) > 0
+	hasMissedRestart := hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First)
+	return hasMissedRestart || len(replaced) > 0
 }
 
 // mayHoldBeginning returns those of their recordings in which ours may begin. If ours begins with a message, it leaves out

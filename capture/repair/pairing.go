@@ -114,7 +114,8 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 	for _, theirs := range list {
 		for _, ours := range s.ours {
 			seemOfTwoDays := overlap(ours, theirs) <= -newDay
-			if !haveOneSession(ours, theirs) || seemOfTwoDays && !mayReachBack(ours, theirs) || isKeptEnd(ours) {
+			mayBeOneTake := haveOneSession(ours, theirs) && (!seemOfTwoDays || mayReachBack(ours, theirs))
+			if !mayBeOneTake || isKeptEnd(ours) {
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
