@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
 
@@ -66,10 +67,10 @@ func printPacket(t testing.TB, b []byte) string {
 	return fmt.Sprintf("data %d %v", p.First, msgs)
 }
 
-func equal(t testing.TB, what string, got, want any) {
+func equal[T any](t testing.TB, what string, got, want T) {
 	t.Helper()
-	if g, w := fmt.Sprint(got), fmt.Sprint(want); g != w {
-		t.Errorf("%s:\n got %s\nwant %s", what, g, w)
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
 
@@ -78,7 +79,7 @@ func TestSenderPacksMessagesUpToTheMTU(t *testing.T) {
 	s := newTestSender(t, SenderConfig{MTU: 64})
 	equal(t, "opening", drain(t, s, 1), []string{"heartbeat 1"})
 	mustPublish(t, s, "abcd", "ef")
-	equal(t, "not full yet", drain(t, s, 1), []string(nil))
+	equal(t, "not full yet", drain(t, s, 1), nil)
 	mustPublish(t, s, "ghijk") // 6 + 4 + 7 > 16
 	equal(t, "full", drain(t, s, 2), []string{"data 1 [abcd ef]"})
 	mustPublish(t, s, "lmnop12") // 7 + 9 = 16: exactly full
@@ -90,7 +91,7 @@ func TestSenderPacksMessagesUpToTheMTU(t *testing.T) {
 	s.Flush()
 	equal(t, "empty message", drain(t, s, 5), []string{"data 8 []"})
 	s.Flush()
-	equal(t, "nothing to flush", drain(t, s, 6), []string(nil))
+	equal(t, "nothing to flush", drain(t, s, 6), nil)
 }
 
 func TestSenderLimitsMessagesPerPacket(t *testing.T) {
@@ -110,18 +111,18 @@ func TestIdleSenderSendsHeartbeats(t *testing.T) {
 	equal(t, "first of all", s.Deadline(), Instant(0))
 	equal(t, "where it begins", drain(t, s, 10*ms), []string{"heartbeat 484311999"})
 	equal(t, "deadline", s.Deadline(), 60*ms)
-	equal(t, "before", drain(t, s, 60*ms-1), []string(nil))
+	equal(t, "before", drain(t, s, 60*ms-1), nil)
 	equal(t, "due", drain(t, s, 60*ms), []string{"heartbeat 484311999"})
 	mustPublish(t, s, "a")
 	s.Flush()
 	equal(t, "data", drain(t, s, 70*ms), []string{"data 484311999 [a]"})
 	mustPublish(t, s, "b")
-	equal(t, "data put it off", drain(t, s, 119*ms), []string(nil))
+	equal(t, "data put it off", drain(t, s, 119*ms), nil)
 	// What was published but not sent is not revealed.
 	equal(t, "carries what was sent", drain(t, s, 120*ms), []string{"heartbeat 484312000"})
 	s.Finish()
 	equal(t, "end at once", drain(t, s, 121*ms), []string{"data 484312000 [b]", "end 484312001"})
-	equal(t, "and repeated", drain(t, s, 170*ms), []string(nil))
+	equal(t, "and repeated", drain(t, s, 170*ms), nil)
 	equal(t, "and repeated", drain(t, s, 171*ms), []string{"end 484312001"})
 	equal(t, "stats", s.Stats(), SenderStats{Messages: 2, Bytes: 2, Packets: 2, Heartbeats: 3, Ends: 2})
 }

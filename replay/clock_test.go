@@ -64,9 +64,14 @@ func TestFaultsOfTheRecordedClockAreCorrected(t *testing.T) {
 				})
 				equal(t, "times", w.times(), inNanos(c.sent))
 				logged := func(text string) uint64 { return uint64(strings.Count(log.String(), text)) }
-				equal(t, "steps and outliers in the report and the log",
-					[]uint64{rep.ClockSteps, rep.TimeOutliers, logged("set back"), logged("wrong time")},
-					[]uint64{c.steps, c.outliers, c.steps, c.outliers})
+				type counts struct{ steps, outliers uint64 }
+				want := counts{steps: c.steps, outliers: c.outliers}
+				if got := (counts{steps: rep.ClockSteps, outliers: rep.TimeOutliers}); got != want {
+					t.Errorf("the report has %+v, want %+v", got, want)
+				}
+				if got := (counts{steps: logged("set back"), outliers: logged("wrong time")}); got != want {
+					t.Errorf("the log has %+v, want %+v", got, want)
+				}
 				if got := messages(w); len(got) != len(c.recorded) {
 					t.Errorf("sent %v", got)
 				}

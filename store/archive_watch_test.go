@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -167,6 +168,8 @@ func TestOutlinesChangeNoDescription(t *testing.T) {
 		Equal(t, "recordings", len(got), len(want))
 		for n := range want {
 			Equal(t, fmt.Sprint("after change ", i), got[n], want[n])
+			// JSON also tells an empty list from nil.
+			Equal(t, fmt.Sprint("JSON after change ", i), string(Must(json.Marshal(got[n]))), string(Must(json.Marshal(want[n]))))
 		}
 	}
 }

@@ -2,7 +2,7 @@ package backup
 
 import (
 	"errors"
-	"fmt"
+	"reflect"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,8 +23,21 @@ func run(d *Disk, from, to string) (Report, error) {
 	return Run(Ctx, a, to)
 }
 
+// archiveState is what a copy must share with its original.
+type archiveState struct {
+	Verdict    store.Verdict
+	Snapshots  int
+	Recordings []recordingState
+}
+
+type recordingState struct {
+	Ref      store.Ref
+	Messages []moldcast.Range
+	IsHeld   bool
+}
+
 // stateOf describes an archive, which must have no fault.
-func stateOf(t *testing.T, d *Disk, dir string) string {
+func stateOf(t *testing.T, d *Disk, dir string) archiveState {
 	t.Helper()
 	a := Must(store.Open(dir, d.Options))
 	defer a.Close()
@@ -32,9 +45,10 @@ func stateOf(t *testing.T, d *Disk, dir string) string {
 	if !r.Verdict.Sound() {
 		t.Fatalf("%s is %s: %v", dir, r.Verdict, r.Faults)
 	}
-	state := fmt.Sprintln(r.Verdict, r.Snapshots)
+	state := archiveState{Verdict: r.Verdict, Snapshots: r.Snapshots}
 	for _, v := range a.Views() {
-		state += fmt.Sprintln(v.Ref(), ReadAll(t, v).Ranges(), v.Info().Hold != nil)
+		recording := recordingState{Ref: v.Ref(), Messages: ReadAll(t, v).Ranges(), IsHeld: v.Info().Hold != nil}
+		state.Recordings = append(state.Recordings, recording)
 	}
 	return state
 }
@@ -43,9 +57,8 @@ func stateOf(t *testing.T, d *Disk, dir string) string {
 func mirror(t *testing.T, d *Disk, from, to string) Report {
 	t.Helper()
 	r := Must(run(d, from, to))
-	if got, want := stateOf(t, d, to), stateOf(t, d, from); got != want || len(r.Faults) > 0 {
-		t.Fatalf("the copy has\n%swant\n%sfaults: %v", got, want, r.Faults)
-	}
+	Equal(t, "the copy", stateOf(t, d, to), stateOf(t, d, from))
+	Equal(t, "faults", r.Faults, nil)
 	return r
 }
 
@@ -82,14 +95,12 @@ func TestAnInterruptedBackupLeavesTheOldOrTheNewArchive(t *testing.T) {
 	before, after := stateOf(t, d, "/b"), stateOf(t, d, "/a")
 	crashes := crashesOf(d)
 	for i := 0; i < len(crashes); i += envtest.Size(1, 23) {
-		if got := stateOf(t, crashes[i].Crash(100), "/b"); got != before && got != after {
-			t.Fatalf("crash %d leaves\n%s", i, got)
+		if got := stateOf(t, crashes[i].Crash(100), "/b"); !reflect.DeepEqual(got, before) && !reflect.DeepEqual(got, after) {
+			t.Fatalf("crash %d leaves %+v", i, got)
 		}
 		mirror(t, crashes[i], "/a", "/b")
 	}
-	if got := stateOf(t, d.Crash(0), "/b"); got != after {
-		t.Errorf("a finished backup is not durable:\n%s", got)
-	}
+	Equal(t, "a finished backup after a crash", stateOf(t, d.Crash(0), "/b"), after)
 }
 
 func TestAnInterruptedFirstBackupCanBeRepeated(t *testing.T) {
@@ -106,7 +117,7 @@ func TestAFullDiskLeavesTheOldCopy(t *testing.T) {
 		d.Fail(syscall.ENOSPC, file, errorfs.OpFileWrite)
 		_, err := run(d, "/a", "/b")
 		_, stageErr := d.Stat("/b/" + stageDir)
-		if !errors.Is(err, syscall.ENOSPC) || stageErr == nil || stateOf(t, d, "/b") != before {
+		if !errors.Is(err, syscall.ENOSPC) || stageErr == nil || !reflect.DeepEqual(stateOf(t, d, "/b"), before) {
 			t.Errorf("%s: the copy has changed, or the error is %v", file, err)
 		}
 	}
@@ -157,8 +168,8 @@ func TestARestoredLiveRecordingBecomesComplete(t *testing.T) {
 	r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 301})
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
 	mirror(t, d, "/restored", "/b")
-	if got := stateOf(t, d, "/b"); !strings.HasPrefix(got, "complete") || len(Must(d.List("/b/journal"))) > 0 {
-		t.Errorf("the copy keeps a journal, or is %s", got)
+	if got := stateOf(t, d, "/b"); got.Verdict != store.Complete || len(Must(d.List("/b/journal"))) > 0 {
+		t.Errorf("the copy keeps a journal, or is %s", got.Verdict)
 	}
 	if _, err := run(d, "/a", "/b"); err == nil || !strings.Contains(err.Error(), "does not continue") {
 		t.Errorf("the earlier original is not refused: %v", err)

@@ -41,11 +41,12 @@ func TestARepairOfTheBucketReplacesALostSegmentButNoPrunedOne(t *testing.T) {
 	Check(upload(d, bucketURL, 0))
 	server.Remove(s3test.Plain, server.Objects(s3test.Plain, "-201.sst")[0].Key)
 	repairBucket()
-	EqualText(t, "faults", restore(d, "/r", bucketURL).Faults, "[]")
-	Equal(t, "messages", messagesIn(t, d, "/r", Day1), "[1..300]")
+	Equal(t, "faults", restore(d, "/r", bucketURL).Faults, nil)
+	Equal(t, "messages", messagesIn(t, d, "/r", Day1), []moldcast.Range{Between(1, 301)})
 	pruneAll(d, "/a")
 	r := restore(d, "/pruned", "/a", bucketURL)
-	EqualText(t, "messages, faults", []any{r.Messages, r.Faults}, "[0 []]")
+	Equal(t, "messages", r.Messages, 0)
+	Equal(t, "faults", r.Faults, nil)
 }
 
 // goBack replaces /a by /old, and gives it the newest audit log.
@@ -78,7 +79,7 @@ func TestNoCrashLeavesOutTheMessagesOrHoldsOfAnotherHistory(t *testing.T) {
 	})
 	restore(d, "/r", "/a", "/b")
 	want := stateOf(t, d, "/r")
-	Equal(t, want, strings.Contains(want, "[1..200] true"), true)
+	Equal(t, "the held recording", want.Recordings[0], recordingState{Ref: Day1, Messages: []moldcast.Range{Between(1, 201)}, IsHeld: true})
 	for len(crashes) > 0 {
 		crashed := <-crashes
 		if _, err := restoreWith(crashed, RestoreOptions{}, "/r", "/a", "/b"); err != nil && !strings.Contains(err.Error(), "has an archive already") {
@@ -102,7 +103,10 @@ func TestWhatNoRepairPlacesIsKeptWithADoubt(t *testing.T) {
 	_, err := restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: store.ErrUnavailable}}, "/a", "/new", "/b")
 	Equal(t, "an outage fails the restore", errors.Is(err, store.ErrUnavailable), true)
 	r := Must(restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: errors.New("refused")}}, "/a", "/new", "/b"))
-	EqualText(t, "messages, holds, faults, verdict", []any{r.Messages, r.Holds, len(r.Faults), d.Verify().Verdict}, "[300 2 1 unverified]")
+	Equal(t, "messages", r.Messages, 300)
+	Equal(t, "holds", r.Holds, 2)
+	Equal(t, "faults", len(r.Faults), 1)
+	Equal(t, "verdict", d.Verify().Verdict, store.Unverified)
 }
 
 func TestAnUnreadableRestIsAHoleOfItsDate(t *testing.T) {
@@ -140,7 +144,9 @@ func TestAnUnfinishedUploadOfAnotherHistoryIsRestoredOrMissed(t *testing.T) {
 		Check(d.Rename("/a", "/new"))
 		r := restore(d, "/a", "/new", url)
 		isMissed := d.Verify().Verdict == store.Incomplete
-		EqualText(t, fmt.Sprint(writes, " writes: restored, missed, reported"), []bool{r.Messages == 300, isMissed, len(r.Faults) > 0}, []bool{isUploaded, isLogged && !isUploaded, isMissed})
+		Equal(t, fmt.Sprint(writes, " writes: restored"), r.Messages == 300, isUploaded)
+		Equal(t, fmt.Sprint(writes, " writes: missed"), isMissed, isLogged && !isUploaded)
+		Equal(t, fmt.Sprint(writes, " writes: reported"), len(r.Faults) > 0, isMissed)
 	}
 }
 
@@ -158,9 +164,10 @@ func TestEachPrunedMessageReturnsOnce(t *testing.T) {
 			}
 			r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/a", "/b"))
 			what := fmt.Sprint(firsts, isLastPruned)
-			EqualText(t, what+": messages, still pruned", []uint64{r.Messages, r.StillPruned}, []Seq{slices.Max(firsts) + 99, 0})
+			Equal(t, what+": messages", r.Messages, uint64(slices.Max(firsts)+99))
+			Equal(t, what+": still pruned", r.StillPruned, 0)
 			if len(firsts) == 2 {
-				EqualText(t, what+": faults", r.Faults, "[]")
+				Equal(t, what+": faults", r.Faults, nil)
 				stateOf(t, d, "/r")
 			}
 		}
@@ -197,7 +204,9 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 			}
 		}
 		restore(d, "/after", url)
-		EqualText(t, held+": before, after, in the bucket", []int{len(datesIn("/before")), len(datesIn("/after")), len(datesIn(url))}, "[1 1 1]")
+		Equal(t, held+": before", len(datesIn("/before")), 1)
+		Equal(t, held+": after", len(datesIn("/after")), 1)
+		Equal(t, held+": in the bucket", len(datesIn(url)), 1)
 
 		a = Must(bucket.Open(url, bucket.Options{Options: d.Options}))
 		Check(errors.Join(a.ReleaseDate(store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
@@ -222,7 +231,8 @@ func TestARunningCloneTakesNothingFromARestore(t *testing.T) {
 		Check(upload(clone, url, 0))
 
 		r := restore(d, "/a", "/b", url)
-		EqualText(t, "all messages, ours", []any{r.Messages, messagesIn(t, d, "/a", Day1)}, []any{want, "[1..200]"})
+		Equal(t, "all messages", r.Messages, uint64(want))
+		Equal(t, "ours", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 201)})
 		Equal(t, "on hold", Must(d.Reader().View(Day1)).Info().Hold != nil, true)
 		for _, node := range []*Disk{clone, d} {
 			id := Must(node.Reader().ID())
@@ -245,7 +255,7 @@ func TestASegmentThatTheBucketHasLostIsFetchedIntoItsRecording(t *testing.T) {
 	Check(repair.ForRestore{Log: slog.New(slog.DiscardHandler)}.Sync(Ctx, a, Must(peer.View(Day1))))
 	Equal(t, "recordings", len(a.Views()), 1)
 	Check(errors.Join(a.Close(), peer.Close()))
-	Equal(t, "messages", messagesIn(t, d, "/a", Day1), "[1..100]")
+	Equal(t, "messages", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 101)})
 }
 
 // The files of the first history fit, and the rest of the other one does not.

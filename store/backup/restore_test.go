@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -77,17 +78,17 @@ func addSegment(d *Disk, first, next Seq) {
 	Check(record(d, func(a *store.Archive) { AddSegment(a, Day1, first, next) }))
 }
 
-func messagesIn(t *testing.T, d *Disk, dir string, ref store.Ref) string {
+func messagesIn(t *testing.T, d *Disk, dir string, ref store.Ref) []moldcast.Range {
 	a := Must(bucket.Open(dir, bucket.Options{Options: d.Options}))
 	defer a.Close()
-	return fmt.Sprint(ReadAll(t, Must(a.View(ref))).Ranges())
+	return ReadAll(t, Must(a.View(ref))).Ranges()
 }
 
 func TestARestoreTakesTheNewestStateInAnyOrder(t *testing.T) {
 	for _, from := range [][]string{{"/a"}, {"/a", "/b"}, {"/b", "/a"}} {
 		d := changedSinceBackup(t)
-		EqualText(t, "faults", restore(d, "/r", from...).Faults, "[]")
-		EqualText(t, "state", stateOf(t, d, "/r"), stateOf(t, d, "/a"))
+		Equal(t, "faults", restore(d, "/r", from...).Faults, nil)
+		Equal(t, "state", stateOf(t, d, "/r"), stateOf(t, d, "/a"))
 		mirror(t, d, "/r", "/b")
 	}
 }
@@ -101,10 +102,10 @@ func TestARestoreTakesEachFileFromASourceThatHasItIntact(t *testing.T) {
 			d := Sample()
 			mirror(t, d, "/a", "/b")
 			do(d)
-			EqualText(t, name+" "+harm, restore(d, "/r", "/a", "/b").Faults, "[]")
-			EqualText(t, name+" "+harm, stateOf(t, d, "/r"), stateOf(t, d, "/b"))
+			Equal(t, name+" "+harm, restore(d, "/r", "/a", "/b").Faults, nil)
+			Equal(t, name+" "+harm, stateOf(t, d, "/r"), stateOf(t, d, "/b"))
 			if len(restore(d, "/alone", "/a").Faults) == 0 {
-				EqualText(t, name+" "+harm+", without a fault", stateOf(t, d, "/alone"), stateOf(t, d, "/b"))
+				Equal(t, name+" "+harm+", without a fault", stateOf(t, d, "/alone"), stateOf(t, d, "/b"))
 			}
 		}
 	}
@@ -116,7 +117,7 @@ func TestARestoreNamesALostJournalWhateverTheLogSaysOfIt(t *testing.T) {
 		d := SampleWith(state)
 		mirror(t, d, "/a", "/b")
 		Check(d.Remove("/a/" + name))
-		EqualText(t, string(state)+", with a backup", restore(d, "/r", "/a", "/b").Faults, "[]")
+		Equal(t, string(state)+", with a backup", restore(d, "/r", "/a", "/b").Faults, nil)
 		if faults := restore(d, "/alone", "/a").Faults; len(faults) != 1 || faults[0].File != name {
 			t.Errorf("%s: the faults are %v", state, faults)
 		}
@@ -130,9 +131,9 @@ func TestAnIdleJournalThatTheBucketLacksIsReportedOnce(t *testing.T) {
 	a := Must(bucket.Open("/a", bucket.Options{Options: d.Options, URL: bucketURL}))
 	Check(errors.Join(bucket.Upload(Ctx, a, nil), a.Close()))
 	isJournal := func(f store.Fault) bool { return f.File == disk.JournalName(3) }
-	EqualText(t, "reported", slices.ContainsFunc(restore(d, "/r", bucketURL).Faults, isJournal), true)
+	Equal(t, "reported", slices.ContainsFunc(restore(d, "/r", bucketURL).Faults, isJournal), true)
 	mirror(t, d, "/r", "/b")
-	EqualText(t, "reported again", slices.ContainsFunc(restore(d, "/again", "/b").Faults, isJournal), false)
+	Equal(t, "reported again", slices.ContainsFunc(restore(d, "/again", "/b").Faults, isJournal), false)
 }
 
 func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
@@ -149,7 +150,7 @@ func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
 		if _, err := restoreWith(crashed, RestoreOptions{}, "/r", "/a"); err != nil && !strings.Contains(err.Error(), "has an archive already") {
 			t.Fatal(err)
 		}
-		EqualText(t, "state", stateOf(t, crashed, "/r"), stateOf(t, crashed, "/a"))
+		Equal(t, "state", stateOf(t, crashed, "/r"), stateOf(t, crashed, "/a"))
 	}
 }
 
@@ -157,9 +158,9 @@ func TestARestoreNeitherOverwritesNorMixesArchives(t *testing.T) {
 	d := Sample()
 	Must(vfs.Clone(Sample().MemFS, d.MemFS, "/a", "/other"))
 	_, err := restoreWith(d, RestoreOptions{}, "/other", "/a")
-	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "has an archive already"), true)
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "has an archive already"), true)
 	_, err = restoreWith(d, RestoreOptions{}, "/r", "/a", "/other")
-	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "different archives"), true)
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "different archives"), true)
 }
 
 func TestPrunedSegmentsReturnOnlyOnRequest(t *testing.T) {
@@ -170,15 +171,16 @@ func TestPrunedSegmentsReturnOnlyOnRequest(t *testing.T) {
 	before := stateOf(t, d, "/a")
 	Check(record(d, func(a *store.Archive) { Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")) }))
 	mirror(t, d, "/a", "/b")
-	EqualText(t, "faults", restore(d, "/without", "/b").Faults, "[]")
-	EqualText(t, "without the option", stateOf(t, d, "/without"), stateOf(t, d, "/a"))
+	Equal(t, "faults", restore(d, "/without", "/b").Faults, nil)
+	Equal(t, "without the option", stateOf(t, d, "/without"), stateOf(t, d, "/a"))
 
 	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/with", "/b"))
-	EqualText(t, "unpruned, faults", []int{r.Unpruned, len(r.Faults)}, "[2 0]")
-	EqualText(t, "with the option", stateOf(t, d, "/with"), before)
+	Equal(t, "unpruned", r.Unpruned, 2)
+	Equal(t, "faults", len(r.Faults), 0)
+	Equal(t, "with the option", stateOf(t, d, "/with"), before)
 	mirror(t, d, "/with", "/b")
 	restore(d, "/again", "/b", "/a")
-	EqualText(t, "after the next loss", stateOf(t, d, "/again"), before)
+	Equal(t, "after the next loss", stateOf(t, d, "/again"), before)
 }
 
 func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
@@ -188,22 +190,24 @@ func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
 	want := stateOf(t, d, "/a")
 	Check(upload(d, bucketURL, time.Nanosecond))
 	Must(run(d, "/a", "/b"))
-	EqualText(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
-	EqualText(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, "[]")
+	Equal(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
+	Equal(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, nil)
 	r := Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/small", "/b", bucketURL))
-	EqualText(t, "left in the bucket", []any{r.InBucket, r.Faults, messagesIn(t, d, "/small", Day1)}, "[1 [] [1..100]]")
+	Equal(t, "left in the bucket", r.InBucket, 1)
+	Equal(t, "faults", r.Faults, nil)
+	Equal(t, "messages", messagesIn(t, d, "/small", Day1), []moldcast.Range{Between(1, 101)})
 
 	for _, o := range server.Objects(s3test.Plain, "") {
 		server.Remove(s3test.Plain, o.Key)
 	}
-	EqualText(t, "faults with the backup", restore(d, "/restored", "/b").Faults, "[]")
+	Equal(t, "faults with the backup", restore(d, "/restored", "/b").Faults, nil)
 	Check(d.RemoveAll("/a"))
 	Must(run(d, "/b", "/a"))
 	for _, dir := range []string{"/fetched", "/restored", "/a"} {
-		EqualText(t, dir, stateOf(t, d, dir), want)
+		Equal(t, dir, stateOf(t, d, dir), want)
 	}
 	Check(upload(d, bucketURL, 0))
-	EqualText(t, "in the new bucket", messagesIn(t, d, bucketURL, Day1), "[1..100]")
+	Equal(t, "in the new bucket", messagesIn(t, d, bucketURL, Day1), []moldcast.Range{Between(1, 101)})
 }
 
 func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
@@ -219,10 +223,10 @@ func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
 		Check(a.Close())
 		addSegment(d, 101, 201)
 		Check(upload(d, url, 0))
-		EqualText(t, "faults", restore(d, "/r", url, "/b").Faults, "[]")
-		EqualText(t, "messages", messagesIn(t, d, "/r", Day1), "[101..200]")
+		Equal(t, "faults", restore(d, "/r", url, "/b").Faults, nil)
+		Equal(t, "messages", messagesIn(t, d, "/r", Day1), []moldcast.Range{Between(101, 201)})
 		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/all", url, "/b"))
-		EqualText(t, "with the pruned ones", messagesIn(t, d, "/all", Day1), "[1..200]")
+		Equal(t, "with the pruned ones", messagesIn(t, d, "/all", Day1), []moldcast.Range{Between(1, 201)})
 	}
 }
 
@@ -260,10 +264,12 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 
 		r := restore(d, "/a", "/b", url)
 		what := fmt.Sprint("after ", writes, " writes, with ", r.Faults)
-		EqualText(t, what, messagesIn(t, d, "/a", Day1), map[bool]string{false: "[1..150]", true: "[1..200]"}[has("-201.sst")])
-		EqualText(t, what, messagesIn(t, d, "/a", Day2), map[bool]string{false: "[1..50]", true: "[1..90]"}[has("-91.sst")])
+		Equal(t, what, messagesIn(t, d, "/a", Day1), map[bool][]moldcast.Range{false: {Between(1, 151)}, true: {Between(1, 201)}}[has("-201.sst")])
+		Equal(t, what, messagesIn(t, d, "/a", Day2), map[bool][]moldcast.Range{false: {Between(1, 51)}, true: {Between(1, 91)}}[has("-91.sst")])
 		knowsOfLoss := has(".copy") && !has("-91.sst")
-		EqualText(t, what+": hold, faults, sound", []bool{r.Holds == 1, len(r.Faults) > 0, d.Verify().Verdict.Sound()}, []bool{has(".copy"), knowsOfLoss, !knowsOfLoss})
+		Equal(t, what+": hold", r.Holds == 1, has(".copy"))
+		Equal(t, what+": faults", len(r.Faults) > 0, knowsOfLoss)
+		Equal(t, what+": sound", d.Verify().Verdict.Sound(), !knowsOfLoss)
 
 		before := server.Objects(s3test.Plain, ".sst")
 		server.Requests()
@@ -278,14 +284,14 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 				t.Errorf("%s: %s is uploaded twice", what, request.Path)
 			}
 		}
-		EqualText(t, what+": ID", Must(d.Reader().ID()), id)
-		EqualText(t, what+": in the bucket", messagesIn(t, d, url, Day1), "[1..300]")
+		Equal(t, what+": ID", Must(d.Reader().ID()), id)
+		Equal(t, what+": in the bucket", messagesIn(t, d, url, Day1), []moldcast.Range{Between(1, 301)})
 		stateOf(t, d, "/a")
 		reader := Must(bucket.Open(url, bucket.Options{}))
-		EqualText(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
+		Equal(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
 		Check(reader.Close())
-		EqualText(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, "[]")
-		EqualText(t, what+": faults of the next restore", restore(d, "/again", url).Faults, "[]")
+		Equal(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, nil)
+		Equal(t, what+": faults of the next restore", restore(d, "/again", url).Faults, nil)
 	}
 }
 
@@ -299,13 +305,14 @@ func TestARestoreAddsAnotherHistory(t *testing.T) {
 	Must(run(d, "/old", "/a"))
 	addSegment(d, 201, 301)
 	Check(upload(d, bucketURL, time.Nanosecond))
-	EqualText(t, "in the bucket", messagesIn(t, d, bucketURL, Day1), "[1..300]")
+	Equal(t, "in the bucket", messagesIn(t, d, bucketURL, Day1), []moldcast.Range{Between(1, 301)})
 
 	_, err := restoreWith(d, RestoreOptions{}, "/r", bucketURL)
 	newest := bucketURL + "/" + Must(d.Reader().ID())
-	EqualText(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
 	r := restore(d, "/r", "/old", newest)
-	EqualText(t, "restored, faults", []any{messagesIn(t, d, "/r", Day1), r.Faults}, "[[1..300] []]")
+	Equal(t, "restored", messagesIn(t, d, "/r", Day1), []moldcast.Range{Between(1, 301)})
+	Equal(t, "faults", r.Faults, nil)
 }
 
 func pruneAll(d *Disk, name string) {
@@ -325,10 +332,10 @@ func TestKeepLocalLeavesWhatARestoreHasBroughtBack(t *testing.T) {
 		Check(d.RemoveAll("/a"))
 		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/a", from...))
 		Check(upload(d, bucketURL, time.Nanosecond))
-		EqualText(t, "after an upload", messagesIn(t, d, "/a", Day1), "[1..100]")
+		Equal(t, "after an upload", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 101)})
 	}
 	Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/again", "/a", bucketURL))
-	EqualText(t, "after the next loss", messagesIn(t, d, "/again", Day1), "[1..100]")
+	Equal(t, "after the next loss", messagesIn(t, d, "/again", Day1), []moldcast.Range{Between(1, 101)})
 }
 
 func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
@@ -343,9 +350,11 @@ func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
 	}))
 	pruneAll(d, "/a")
 	mirror(t, d, "/a", "/b")
-	EqualText(t, "without the option", restore(d, "/without", "/b").Messages, 0)
+	Equal(t, "without the option", restore(d, "/without", "/b").Messages, 0)
 	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
-	EqualText(t, "faults, still pruned, messages", []any{r.Faults, r.StillPruned, messagesIn(t, d, "/r", Day1)}, "[[] 50 [1..150]]")
+	Equal(t, "faults", r.Faults, nil)
+	Equal(t, "still pruned", r.StillPruned, 50)
+	Equal(t, "messages", messagesIn(t, d, "/r", Day1), []moldcast.Range{Between(1, 151)})
 }
 
 // addAs stores the messages of one recording under the name of another.
@@ -369,7 +378,9 @@ func TestAPrunedTakeThatIsHeldAgainStaysPruned(t *testing.T) {
 		addAs(d, second, content, 1)
 		Must(run(d, "/a", "/b"))
 		r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
-		EqualText(t, "messages, still pruned, faults", []any{r.Messages, r.StillPruned, len(r.Faults)}, []int{want, 0, 0})
+		Equal(t, "messages", r.Messages, uint64(want))
+		Equal(t, "still pruned", r.StillPruned, 0)
+		Equal(t, "faults", len(r.Faults), 0)
 	}
 }
 
@@ -391,7 +402,10 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, content, 1)
 		r := restore(d, "/r", "/a", "/b")
 		a := Must(store.Open("/r", d.Options))
-		EqualText(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(a.DateHolds())), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
+		Equal(t, "newest", r.Newest, "/a")
+		Equal(t, "holds", r.Holds, takes)
+		Equal(t, "dates", len(Must(a.DateHolds())), 1)
+		Equal(t, "recordings", r.Recordings, 2*takes)
 		Check(a.Close())
 	}
 }
@@ -407,10 +421,11 @@ func TestARestoreHasTheRepairsAndHoldsOfTheBucket(t *testing.T) {
 	repairBucket()
 	for i, url := range []string{bucketURL, bucketURL + "/" + Must(d.Reader().ID())} {
 		r := restore(d, fmt.Sprint("/r", i), url)
-		EqualText(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 0]")
-		EqualText(t, "restored", messagesIn(t, d, fmt.Sprint("/r", i), Day1), "[1..300]")
+		Equal(t, "holds", r.Holds, 1)
+		Equal(t, "faults", len(r.Faults), 0)
+		Equal(t, "restored", messagesIn(t, d, fmt.Sprint("/r", i), Day1), []moldcast.Range{Between(1, 301)})
 		stateOf(t, d, fmt.Sprint("/r", i))
 	}
 	addSegment(d, 101, 201)
-	EqualText(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, "[]")
+	Equal(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, nil)
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -57,8 +58,8 @@ func TestNewVersionIDsAreNoDamage(t *testing.T) {
 		copied.Put(s3test.Locked, o.Key, old.Read(s3test.Locked, o.Key))
 	}
 	a := openURL(t, "/a", n.options())
-	EqualText(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), "[1..100]")
-	EqualText(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
+	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), []moldcast.Range{Between(1, 101)})
+	Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, nil)
 	Check(a.Hold(Day1, "case", "test"))
 	Check(Upload(Ctx, a, nil))
 	object := s3.Object{Key: copied.Objects(s3test.Locked, ".sst")[0].Key}
@@ -80,7 +81,7 @@ func wantNoDamage(t *testing.T, name string, o Options) {
 	if err != nil && !errors.Is(err, store.ErrNotArchive) { // A page in the place of a listing shows no object.
 		WantError(t, err, store.ErrUnavailable)
 	}
-	EqualText(t, "faults", report.Faults, "[]")
+	Equal(t, "faults", report.Faults, nil)
 }
 
 func TestAnOddAnswerIsNeverDamage(t *testing.T) {
@@ -187,7 +188,7 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 	for _, name := range []string{"DAY1", "itch/DAY1@1"} {
 		s.Requests()
 		v := Must(openURL(t, plainURL, Options{Names: []string{name}}).View(Day1))
-		EqualText(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
+		Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 11)})
 		requests := len(s.Requests())
 		Equal(t, fmt.Sprint(requests, " requests are few"), requests < 10, true)
 	}
@@ -213,8 +214,8 @@ func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
 	requests := func() int {
 		s.Requests()
 		v := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
-		EqualText(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
-		EqualText(t, "verdict", v.Info().Verdict, "intact")
+		Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 11)})
+		Equal(t, "verdict", v.Info().Verdict, store.Intact)
 		return len(s.Requests())
 	}
 	with := requests()

@@ -164,10 +164,10 @@ func checkChanged(t *testing.T, what, url string, original, changed objects) {
 		verdicts = append(verdicts, recording.Verdict)
 		held := ReadAll(t, a.Loaded(recording.Ref())) // Even an incomplete one has no wrong message.
 		if recording.Verdict == store.Complete {
-			EqualText(t, what+": messages", held.Ranges(), []moldcast.Range{Between(1, 301)})
+			Equal(t, what+": messages", held.Ranges(), []moldcast.Range{Between(1, 301)})
 		}
 	}
-	EqualText(t, what+": the verdicts of the listing", listedVerdicts(t, url), verdicts)
+	Equal(t, what+": the verdicts of the listing", listedVerdicts(t, url), verdicts)
 }
 
 // The listing alone shows these losses, before any verification.
@@ -198,7 +198,9 @@ func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
 		original.become(s, changed)
 		a := openURL(t, n.url, Options{})
 		info := a.Loaded(Must(a.Find("DAY1"))).Info()
-		EqualText(t, name, []any{info.Verdict, info.Missing, len(info.Faults) > 0}, []any{store.Incomplete, c.missing, true})
+		Equal(t, name+": verdict", info.Verdict, store.Incomplete)
+		Equal(t, name+": missing", info.Missing, c.missing)
+		Equal(t, name+": has faults", len(info.Faults) > 0, true)
 		Equal(t, name+": the first time", info.FirstTime.UnixNano(), int64(Stamp(1)))
 		Equal(t, name+": verify", verified(t, n.url).Recordings[0].Verdict, store.Incomplete)
 
@@ -245,7 +247,8 @@ func TestNoStepOfAnUploadIsAFault(t *testing.T) {
 		return s3test.Pass
 	})
 	n.uploadDays(Day1, Day2)
-	EqualText(t, "steps, verdict", []any{steps.Load() >= 24, verified(t, plainURL).Verdict}, []any{true, store.Complete})
+	Equal(t, "steps", steps.Load() >= 24, true)
+	Equal(t, "verdict", verified(t, plainURL).Verdict, store.Complete)
 }
 
 // A node fails at each write in turn, and starts again. It then still confirms each segment.
@@ -293,7 +296,7 @@ func TestADifferenceCountsOnlyIfItLasts(t *testing.T) {
 		}
 		return s3test.Pass
 	})
-	EqualText(t, "verdicts", listedVerdicts(t, plainURL+"/p"), []store.Verdict{store.Complete})
+	Equal(t, "verdicts", listedVerdicts(t, plainURL+"/p"), []store.Verdict{store.Complete})
 }
 
 func TestSegmentsThatNeverReachedABucketAreNoFault(t *testing.T) {
@@ -326,7 +329,8 @@ func TestSegmentsThatNeverReachedABucketAreNoFault(t *testing.T) {
 		n.url, n.keepLocal = plainURL+"/"+name, 0
 		n.uploadDays(Day1)
 		report := verified(t, n.url)
-		EqualText(t, fmt.Sprint(name, report.Faults), []any{report.Verdict, report.Sessions}, []any{c.want, 1})
+		Equal(t, fmt.Sprint(name, report.Faults)+": verdict", report.Verdict, c.want)
+		Equal(t, fmt.Sprint(name, report.Faults)+": recordings", report.Sessions, 1)
 	}
 }
 
@@ -402,7 +406,7 @@ func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
 		t.Helper()
 		a := openURL(t, n.url, Options{})
 		v := Must(a.View(Day1))
-		EqualText(t, what+": messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 301)})
+		Equal(t, what+": messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 301)})
 		Equal(t, what+": the hold is its own", v.Protection().Hold != nil && !v.Protection().Borrowed, true)
 		Equal(t, what+": verdict", verified(t, n.url).Verdict, want)
 		forget(s)
@@ -444,7 +448,8 @@ func TestALaterUploadWithEarlierTimesRanksLast(t *testing.T) {
 		awaitNextSecond(t, s)
 	}
 	a := openURL(t, plainURL, Options{})
-	EqualText(t, "takes, messages", []any{len(a.Views()), ReadAll(t, a.Loaded(Day1)).Count()}, "[1 110]")
+	Equal(t, "takes", len(a.Views()), 1)
+	Equal(t, "messages", ReadAll(t, a.Loaded(Day1)).Count(), 110)
 }
 
 func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
@@ -470,13 +475,14 @@ func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
 		return s3test.Pass
 	})
 	verified(t, url)
-	EqualText(t, "the listing without the permission", listedVerdicts(t, url), []store.Verdict{store.Complete})
+	Equal(t, "the listing without the permission", listedVerdicts(t, url), []store.Verdict{store.Complete})
 	s.Intercept(nil)
 	verified(t, url)
 	info := openURL(t, url, Options{}).Loaded(Day1).Info()
-	EqualText(t, "verdict, has a hole", []any{info.Verdict, info.Missing > 0}, []any{store.Incomplete, true})
+	Equal(t, "verdict", info.Verdict, store.Incomplete)
+	Equal(t, "has a hole", info.Missing > 0, true)
 
 	s.Put(s3test.Plain, key, original[key])
 	Equal(t, "verify after the restoration", verified(t, url).Verdict, store.Complete)
-	EqualText(t, "the listing", listedVerdicts(t, url), []store.Verdict{store.Complete})
+	Equal(t, "the listing", listedVerdicts(t, url), []store.Verdict{store.Complete})
 }

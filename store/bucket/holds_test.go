@@ -119,7 +119,8 @@ func TestAHoldReachesTheBucketOrFails(t *testing.T) {
 			Check(n.upload(0, 0))
 			c.before(n)
 			err := n.hold(Day1)
-			EqualText(t, fmt.Sprintf("no error (%v), held", err), []bool{err == nil, isHeld(t, url)}, []bool{c.arrives, c.arrives})
+			Equal(t, fmt.Sprintf("no error (%v)", err), err == nil, c.arrives)
+			Equal(t, "held", isHeld(t, url), c.arrives)
 
 			// The advice of the command always works, and the log in the bucket is unbroken.
 			if err != nil {
@@ -167,7 +168,8 @@ func TestAReplacedViewIsNotPruned(t *testing.T) {
 		s.Remove(s3test.Plain, o.Key)
 	}
 	Check(errors.Join(second.hold(Day1), a.Backend().(*backend).refreshNow()))
-	EqualText(t, "replaced, kept", []bool{a.Loaded(Day1) != old, old.Protection().Damaged != nil}, "[true true]")
+	Equal(t, "replaced", a.Loaded(Day1) != old, true)
+	Equal(t, "kept", old.Protection().Damaged != nil, true)
 	Equal(t, "the new one is held", a.Loaded(Day1).Protection().Hold != nil, true)
 }
 
@@ -214,7 +216,7 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 		reasons = append(reasons, cmp.Or(v.Protection().Hold, new(store.Hold)).Reason)
 	}
 	slices.Sort(reasons)
-	EqualText(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
+	Equal(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
 }
 
 // The parts of two nodes are joined by one segment. Without it, they look like two takes.
@@ -234,7 +236,7 @@ func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
 		Check(prune(url, Options{}))
 		second := store.Ref{Channel: Day1.Channel, Session: Day1.Session, Take: 2}
 		a := openURL(t, url, Options{})
-		EqualText(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
+		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
 
 		Equal(t, name+": its release fails", a.Release(second, "closed", "me") != nil, true)
 		Check(a.Release(Day1, "closed", "me"))
@@ -251,7 +253,8 @@ func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
 	Must(r.Append(Packet(Day2, 1, 11)))
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
 	report := Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me"))
-	EqualText(t, "held, deleted", []int{len(report.Held), len(report.Items)}, "[1 1]")
+	Equal(t, "held", len(report.Held), 1)
+	Equal(t, "deleted", len(report.Items), 1)
 }
 
 func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
@@ -272,7 +275,8 @@ func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
 	})
 	n := newNode(plainURL)
 	Check(n.upload(1, 101))
-	EqualText(t, "the hold and the upload fail", []bool{n.hold(Day1) != nil, n.upload(101, 201) != nil}, "[true true]")
+	Equal(t, "the hold fails", n.hold(Day1) != nil, true)
+	Equal(t, "the upload fails", n.upload(101, 201) != nil, true)
 	wantInBucket(t, plainURL, Between(1, 201))
 }
 
@@ -418,7 +422,8 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	a := openURL(t, plainURL, Options{})
 	Equal(t, "the reason", a.Loaded(Day1).Protection().Hold.Reason, "case 17")
 	report := Must(verify.Run(Ctx, a, nil, nil))
-	EqualText(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
+	Equal(t, "faults", len(report.Faults), 0)
+	Equal(t, "notes", len(report.Notes), 1)
 	Check(a.Release(Day1, "closed", "me"))
 	Equal(t, "held", isHeld(t, plainURL), false)
 }
@@ -447,7 +452,8 @@ func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
 		entries, breaks, err := openURL(t, plainURL, Options{}).AuditLog()
 		Check(err)
 		lines := bytes.Count(n.Read(disk.AuditFile), []byte{'\n'})
-		EqualText(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, []int{lines, 0})
+		Equal(t, fmt.Sprintf("entries without the pieces %04b", deleted), len(entries), lines)
+		Equal(t, fmt.Sprintf("breaks without the pieces %04b", deleted), len(breaks), 0)
 	}
 }
 
@@ -471,7 +477,8 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 			Equal(t, prefix+": the prune fails", prune(n.url, Options{}) != nil, true)
 			left := objectsBelow(s, prefix)
 			maps.DeleteFunc(left, func(key string, _ []byte) bool { return path.Ext(key) != disk.SegmentSuffix })
-			EqualText(t, prefix+": segments", []int{len(left.with("DAY1@")), len(left.with("DAY2@"))}, []int{day1, day2})
+			Equal(t, prefix+": segments of DAY1", len(left.with("DAY1@")), day1)
+			Equal(t, prefix+": segments of DAY2", len(left.with("DAY2@")), day2)
 		}
 		wantAfterPrune(3, 3)
 
@@ -480,7 +487,8 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(a.Loaded(Day1), verify.Proof{})
 		Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "me", "case 17"))
 		after := openURL(t, n.url, Options{}).Loaded(Day2).Info()
-		EqualText(t, prefix+": the other recording", []any{after.Verdict, after.Faults}, []any{store.Incomplete, before.Faults})
+		Equal(t, prefix+": the other recording: verdict", after.Verdict, store.Incomplete)
+		Equal(t, prefix+": the other recording: faults", after.Faults, before.Faults)
 		wantAfterPrune(0, 3)
 	}
 }

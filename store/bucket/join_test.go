@@ -102,9 +102,9 @@ func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 			Equal(t, "takes", len(Must(a.Sessions())), 2)
 			for _, v := range a.Views() {
 				sender, held := senderOf(t, v)
-				EqualText(t, "messages", held.Ranges(), want[sender].Ranges())
+				Equal(t, "messages", held.Ranges(), want[sender].Ranges())
 			}
-			EqualText(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, []store.Fault{})
+			Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, nil)
 		}
 	}
 }
@@ -132,9 +132,11 @@ func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 		}
 		controls = append(controls, Must(m, err).Next)
 	}
-	EqualText(t, "marks", controls, []Seq{51, 151, 251, 351})
+	Equal(t, "marks", controls, []Seq{51, 151, 251, 351})
 	d := Must(report.Show(a, Day1))
-	EqualText(t, "messages, counted ones, unsequenced packets", []uint64{d.Messages, d.Lines[0].Messages, d.Unsequenced}, []uint64{400, 400, 4})
+	Equal(t, "messages", d.Messages, 400)
+	Equal(t, "counted messages", d.Lines[0].Messages, 400)
+	Equal(t, "unsequenced packets", d.Unsequenced, 4)
 }
 
 // Joining compares only the last messages, so Verify has to find an earlier difference.
@@ -157,7 +159,7 @@ func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
 	_, alone, _ := strings.Cut(faults[0].Problem, "--archive ")
 	node := Must(Open(alone, Options{}))
 	defer node.Close()
-	EqualText(t, "faults of one node", Must(verify.Run(Ctx, node, nil, nil)).Faults, []store.Fault{})
+	Equal(t, "faults of one node", Must(verify.Run(Ctx, node, nil, nil)).Faults, nil)
 }
 
 // The new segment has no message in common with the recording, and is joined all the same.
@@ -173,7 +175,7 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 
 	before := Must(Open(url, Options{}))
 	defer before.Close()
-	EqualText(t, "holes", HolesOf(Must(before.View(Day1))), []string{"101..200 not_captured", "201..300 damaged"})
+	Equal(t, "holes", HolesOf(Must(before.View(Day1))), []string{"101..200 not_captured", "201..300 damaged"})
 	patch := Must(OpenPatch(before.Loaded(Day1), "/a", Options{Options: NewDisk().Options}))
 	Repair(patch, Day1)
 	Check(errors.Join(Upload(Ctx, patch, nil), patch.Close()))
@@ -184,6 +186,7 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 
 	after := openURL(t, url, Options{})
 	report := Must(verify.Run(Ctx, after, nil, nil))
-	EqualText(t, "verdict, recordings", []any{report.Verdict, report.Sessions}, []any{store.Intact, 1})
-	EqualText(t, "messages", ReadAll(t, after.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
+	Equal(t, "verdict", report.Verdict, store.Intact)
+	Equal(t, "recordings", report.Sessions, 1)
+	Equal(t, "messages", ReadAll(t, after.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
 }

@@ -20,6 +20,7 @@ func TestABucketCountsTheLinesOfTwoNodesOnce(t *testing.T) {
 		Check(Upload(Ctx, a, nil))
 	}
 	lines := report.LinesOf(Must(openURL(t, plainURL, Options{}).View(Day1)), report.Window{})
-	EqualText(t, "lines and fault", []any{len(lines.Lines), lines.Fault}, []any{1, ""})
-	EqualText(t, "line A", lines.Lines[0].Total, report.LineStep{Packets: 100, Lost: 3})
+	Equal(t, "lines", len(lines.Lines), 1)
+	Equal(t, "fault", lines.Fault, "")
+	Equal(t, "line A", lines.Lines[0].Total, report.LineStep{Packets: 100, Lost: 3})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -179,7 +180,7 @@ func TestAPrunedSegmentOfAnotherArchiveCostsNoMessage(t *testing.T) {
 	clone.keepLocal = time.Nanosecond
 	Check(clone.upload(1, 101))
 	wantInBucket(t, plainURL, Between(1, 101))
-	EqualText(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), "[1..100]")
+	Equal(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), []moldcast.Range{Between(1, 101)})
 }
 
 // Without the audit logs, only the objects show that the disk has gone back in time.
@@ -196,7 +197,8 @@ func TestAnotherSegmentUnderOurKeyIsKept(t *testing.T) {
 	before := s.Read(s3test.Plain, key)
 	clone.keepLocal = time.Nanosecond
 	Check(clone.upload(1, 101))
-	EqualText(t, "unchanged, objects", []any{slices.Equal(s.Read(s3test.Plain, key), before), len(s.Objects(s3test.Plain, ".sst"))}, "[true 2]")
+	Equal(t, "unchanged", slices.Equal(s.Read(s3test.Plain, key), before), true)
+	Equal(t, "objects", len(s.Objects(s3test.Plain, ".sst")), 2)
 }
 
 func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
@@ -226,7 +228,8 @@ func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 		Check(a.Close())
 		a = openURL(t, "/a", n.options())
 		err := Upload(Ctx, a, nil)
-		EqualText(t, fmt.Sprint(c, ": error, local copy"), []bool{err != nil, n.hasLocalCopy()}, "[true true]")
+		Equal(t, fmt.Sprint(c, ": has an error"), err != nil, true)
+		Equal(t, fmt.Sprint(c, ": has a local copy"), n.hasLocalCopy(), true)
 		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), a.Loaded(Day2).Segments()[0].State, store.Moved)
 	}
 }
@@ -253,7 +256,7 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	for name, a := range readers {
 		for range 2 { // The stored findings must not return.
 			Check(a.Backend().(*backend).refreshNow())
-			EqualText(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), "[1..300]")
+			Equal(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 301)})
 			Equal(t, name+": verdict", a.Loaded(Day1).Info().Verdict, store.Complete)
 		}
 	}

@@ -55,7 +55,7 @@ func openURL(t *testing.T, url string, o Options) *store.Archive {
 
 func wantInBucket(t *testing.T, url string, want moldcast.Range) {
 	t.Helper()
-	EqualText(t, "messages in the bucket", ReadAll(t, Must(openURL(t, url, Options{}).View(Day1))).Ranges(), []moldcast.Range{want})
+	Equal(t, "messages in the bucket", ReadAll(t, Must(openURL(t, url, Options{}).View(Day1))).Ranges(), []moldcast.Range{want})
 }
 
 func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
@@ -121,7 +121,7 @@ func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
 	Check(Upload(Ctx, node, nil))
 	Check(openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me"))
 	Check(errors.Join(node.Hold(Day1, "case 18", "me"), node.Release(Day1, "closed", "me"), Upload(Ctx, node, nil)))
-	EqualText(t, "held", Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me")).Held, []store.Ref{Day1})
+	Equal(t, "held", Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me")).Held, []string{Day1.String()})
 
 	ahead := Options{Options: store.Options{Clock: func() time.Time { return time.Now().Add(time.Hour) }}}
 	Check(openURL(t, plainURL, ahead).Release(Day1, "closed", "me"))
@@ -167,6 +167,6 @@ func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
 	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[7].Key)
 	Equal(t, "loaded after a loss", pass(0), 1)
 	pass(time.Hour)
-	EqualText(t, "local copies", Must(filepath.Glob(dir+"/recordings/*/*/*.sst")), "[]")
+	Equal(t, "local copies", Must(filepath.Glob(dir+"/recordings/*/*/*.sst")), nil)
 	Equal(t, "loaded after their removal", pass(time.Hour), 0)
 }

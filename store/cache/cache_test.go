@@ -30,14 +30,14 @@ func TestFilesAreListedBySequenceReadAndRemoved(t *testing.T) {
 	interrupted := Day1.File("5-a.books.0123abcd.tmp")
 	d.Write(interrupted, []byte("half"))
 	files := cache.List(v)
-	EqualText(t, "files", files, "[{9 a-b 1} {20 a-b 2} {100 a-b 3}]")
+	Equal(t, "files", files, []cache.File{{Seq: 9, Label: "a-b", Bytes: 1}, {Seq: 20, Label: "a-b", Bytes: 2}, {Seq: 100, Label: "a-b", Bytes: 3}})
 	Equal(t, "content", string(Must(cache.Read(v, files[1]))), "20")
 
 	Check(cache.RemoveUpTo(v, 20))
-	EqualText(t, "after RemoveUpTo", cache.List(v), files[2:])
+	Equal(t, "after RemoveUpTo", cache.List(v), files[2:])
 	cache.Remove(v, files[2])
 	names := Must(Must(v.Archive().Disk()).List(Day1.Dir()))
-	EqualText(t, "what is left", names, "[000001.sst manifest.jsonl]")
+	Equal(t, "what is left", names, []string{"000001.sst", "manifest.jsonl"})
 }
 
 func TestDamagedFileIsNeverServed(t *testing.T) {
@@ -93,5 +93,5 @@ func TestFileIsUsedOnlyWithTheMessagesThatItWasMadeFrom(t *testing.T) {
 			other.Write(Day1.File(name), d.Read(Day1.File(name)))
 		}
 	}
-	EqualText(t, "files of another recording", cache.List(Must(b.View(Day1))), "[]")
+	Equal(t, "files of another recording", cache.List(Must(b.View(Day1))), nil)
 }

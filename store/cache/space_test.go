@@ -77,7 +77,7 @@ func TestCachesYieldToAQuota(t *testing.T) {
 		return nil
 	})
 	AddSegment(v.Archive(), Day1, 11, 20)
-	EqualText(t, "files", cache.List(v), "[]")
+	Equal(t, "files", cache.List(v), nil)
 }
 
 func TestCachesNeverChangeWhichSegmentsArePruned(t *testing.T) {
@@ -94,7 +94,7 @@ func TestCachesNeverChangeWhichSegmentsArePruned(t *testing.T) {
 			Check(cache.Put(v, cache.File{Seq: 10 * q, Label: "a"}, make([]byte, random.IntN(4000))))
 		}
 		with := Must(retention.Apply(t.Context(), a, rules, "test"))
-		EqualText(t, "segments", with.Items, without.Items)
+		Equal(t, "segments", with.Items, without.Items)
 		Equal(t, "excess", with.Over, without.Over)
 	}
 }

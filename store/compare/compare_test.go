@@ -27,8 +27,8 @@ func viewOf(t *testing.T, packets ...moldcast.Piece) *store.View {
 func TestViewsComparesCommonMessagesWithinTheRange(t *testing.T) {
 	x := viewOf(t, Packet(Day1, 1, 31))
 	y := viewOf(t, Packet(Day1, 3, 10), Packet(Day1, 15, 20), Packet(Day2, 20, 22))
-	EqualText(t, "all", Must(compare.Views(Ctx, x, y, everything)), compare.Comparison{Same: 12, Different: 2, At: 20})
-	EqualText(t, "a part of a packet", Must(compare.Views(Ctx, x, y, Between(5, 20))), compare.Comparison{Same: 10})
+	Equal(t, "all", Must(compare.Views(Ctx, x, y, everything)), compare.Comparison{Same: 12, Different: 2, At: 20})
+	Equal(t, "a part of a packet", Must(compare.Views(Ctx, x, y, Between(5, 20))), compare.Comparison{Same: 10})
 
 	canceled, cancel := context.WithCancel(Ctx)
 	cancel()
@@ -66,6 +66,6 @@ func TestHashesFollowTheirDefinitionInEveryForm(t *testing.T) {
 		Fill(r, 1, 20)
 		Fill(r, 30, 50)
 	}, func(t *testing.T, _ *store.Archive, v *store.View) {
-		EqualText(t, "hashes", Must(compare.Hashes(Ctx, v, Between(3, 37), nil)), want)
+		Equal(t, "hashes", Must(compare.Hashes(Ctx, v, Between(3, 37), nil)), want)
 	})
 }

@@ -124,12 +124,12 @@ func TestDiffFollowsTheModel(t *testing.T) {
 			}
 		}
 		r := diffOf(here, there)
-		EqualText(t, "only here", seqsOf(r.OnlyHere), onlyHere)
-		EqualText(t, "only there", seqsOf(r.OnlyThere), onlyThere)
-		EqualText(t, "neither", seqsOf(r.Neither), neither)
-		EqualText(t, "different", seqsOf(r.Different), different)
+		Equal(t, "only here", seqsOf(r.OnlyHere), onlyHere)
+		Equal(t, "only there", seqsOf(r.OnlyThere), onlyThere)
+		Equal(t, "neither", seqsOf(r.Neither), neither)
+		Equal(t, "different", seqsOf(r.Different), different)
 		Equal(t, "equal", int(r.Equal), len(x)-len(onlyHere)-len(different))
-		EqualText(t, "lead", r.Lead, leadOf(leads))
+		Equal(t, "lead", r.Lead, leadOf(leads))
 		Equal(t, "same", r.Outcome == compare.Same, len(x) > 0 && len(onlyHere)+len(onlyThere)+len(different) == 0)
 		if len(different) > 0 {
 			Equal(t, "first", r.First.Seq, different[0])
@@ -161,7 +161,9 @@ func TestDiffCountsTheRangesThatItDoesNotList(t *testing.T) {
 		odd = append(odd, Packet(Day1, q, q+1))
 	}
 	spans := diffOf(viewOf(t, Packet(Day1, 1, 300)), viewOf(t, odd...)).OnlyHere
-	EqualText(t, "listed, ranges, messages", fmt.Sprint(len(spans.List), spans.Ranges, spans.Messages), "100 149 149")
+	Equal(t, "listed", len(spans.List), 100)
+	Equal(t, "ranges", spans.Ranges, 149)
+	Equal(t, "messages", spans.Messages, 149)
 }
 
 // sealed returns a disk with one segment for each pair of first and next.
@@ -186,9 +188,14 @@ func TestDiffExplainsWhatASideLacks(t *testing.T) {
 	PruneOldest(there.Archive())
 	Check(there.Refresh())
 	r := diffOf(open(t, sealed(1, 61)), there)
-	EqualText(t, "only here", fmt.Sprint(r.OnlyHere.List), "[{1 10  before_late_join} {11 20  pruned} {31 40  not_captured} {51 60  after_end}]")
+	Equal(t, "only here", r.OnlyHere.List, []compare.Span{
+		{FirstSeq: 1, LastSeq: 10, There: compare.BeforeJoin},
+		{FirstSeq: 11, LastSeq: 20, There: moldcast.Pruned},
+		{FirstSeq: 31, LastSeq: 40, There: moldcast.NotCaptured},
+		{FirstSeq: 51, LastSeq: 60, There: compare.AfterEnd},
+	})
 	r = diffOf(viewOf(t, Packet(Day1, 1, 5)), viewOf(t, Packet(Day1, 1, 9)))
-	EqualText(t, "only there", fmt.Sprint(r.OnlyThere.List), "[{5 8 still_live }]")
+	Equal(t, "only there", r.OnlyThere.List, []compare.Span{{FirstSeq: 5, LastSeq: 8, Here: compare.StillLive}})
 }
 
 func TestOnlyTheNewestMessagesOfALiveSideAreNoDifference(t *testing.T) {
@@ -275,18 +282,22 @@ func TestPairs(t *testing.T) {
 		}
 		return v.Ref().String()
 	}
-	for _, c := range []struct{ here, there, want string }{
-		{"a/S=1 a/T=2", "a/S=3 a/U=2", "[a/S:a/S a/T: :a/U]"},
-		{"a/S=1 a/S@2=2", "a/S=2", "[a/S@2:a/S a/S:]"},
-		{"a/S=1 b/S=2", "c/S=2 d/S=1", "[a/S:d/S b/S:c/S]"},
-		{"a/S=1", "b/S@2=2", "[a/S:b/S@2]"},
-		{"a/S=1", "b/S=2 c/S=3", "[a/S: :b/S :c/S]"},
+	type pair struct{ here, there string }
+	for _, c := range []struct {
+		here, there string
+		want        []pair
+	}{
+		{"a/S=1 a/T=2", "a/S=3 a/U=2", []pair{{here: "a/S", there: "a/S"}, {here: "a/T"}, {there: "a/U"}}},
+		{"a/S=1 a/S@2=2", "a/S=2", []pair{{here: "a/S@2", there: "a/S"}, {here: "a/S"}}},
+		{"a/S=1 b/S=2", "c/S=2 d/S=1", []pair{{here: "a/S", there: "d/S"}, {here: "b/S", there: "c/S"}}},
+		{"a/S=1", "b/S@2=2", []pair{{here: "a/S", there: "b/S@2"}}},
+		{"a/S=1", "b/S=2 c/S=3", []pair{{here: "a/S"}, {there: "b/S"}, {there: "c/S"}}},
 	} {
-		var got []string
+		var got []pair
 		for _, p := range Must(compare.Pairs(Ctx, siteOf(t, c.here), siteOf(t, c.there))) {
-			got = append(got, nameOf(p.Here)+":"+nameOf(p.There))
+			got = append(got, pair{here: nameOf(p.Here), there: nameOf(p.There)})
 		}
-		EqualText(t, c.here+" with "+c.there, fmt.Sprint(got), c.want)
+		Equal(t, c.here+" with "+c.there, got, c.want)
 	}
 	site := siteOf(t, "a/S=1")
 	if _, err := compare.Pairs(Ctx, site, site); !errors.Is(err, compare.ErrItself) {

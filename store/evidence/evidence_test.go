@@ -130,13 +130,16 @@ func TestStatementsFollowARecordingFromItsHoleToItsPrune(t *testing.T) {
 	n.write(func(a *store.Archive) { Repair(a, Day1) })
 	Equal(t, "the repair", n.facts(), "stored itch/DAY1@1 700..720 complete | verdict itch/DAY1@1 1..1000 complete")
 	report := n.Verify()
-	EqualText(t, "verify", []any{report.Verdict, report.Statements.Last, report.Statements.Messages}, "[complete 4 1000]")
+	Equal(t, "verify: verdict", report.Verdict, store.Complete)
+	Equal(t, "verify: last statement", report.Statements.Last, 4)
+	Equal(t, "verify: messages", report.Statements.Messages, 1000)
 
 	n.write(func(a *store.Archive) { PruneOldest(a) })
 	wantText(t, Must(n.export(t, Day1)).Problems, "1..699 was pruned, and no statement records that")
 	Equal(t, "the prune", n.facts(), "verdict itch/DAY1@1 1..1000 intact | pruned itch/DAY1@1 1..699 | pruned itch/DAY1@1 721..1000")
 	exported := Must(n.export(t, Day1))
-	EqualText(t, "export", []any{exported.Problems, exported.Recordings}, "[[] [{itch/DAY1 intact 21 0 979}]]")
+	Equal(t, "export: problems", exported.Problems, nil)
+	Equal(t, "export: recordings", exported.Recordings, []evidence.Stated{{Session: "itch/DAY1", Verdict: store.Intact, Messages: 21, Pruned: 979}})
 }
 
 func TestFilesHaveTheMessagesAndTheirArrivalTimes(t *testing.T) {
@@ -185,21 +188,22 @@ func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
 			case 0:
 				n.write(func(a *store.Archive) { PruneOldest(a) })
 			case 1:
-				EqualText(rt, "problems", n.sign().Problems, "[]")
+				Equal(rt, "problems", n.sign().Problems, nil)
 			default:
 				n.add(Day1, first, first+Seq(rapid.IntRange(1, 40).Draw(rt, "length")))
 			}
 		}
 		wantAllOrAProblem(rt, n, folder)
-		EqualText(rt, "problems", n.sign().Problems, "[]")
+		Equal(rt, "problems", n.sign().Problems, nil)
 		Equal(rt, "the next day", n.facts(), "")
-		EqualText(rt, "faults", n.chain().Faults, "[]") // A second hash is one.
+		Equal(rt, "faults", n.chain().Faults, nil) // A second hash is one.
 		a := n.Reader()
 		defer a.Close()
 		Check(os.RemoveAll(folder))
 		exported := Must(evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil))
 		held := ReadAll(rt, a.Loaded(Day1)).Count()
-		EqualText(rt, "export", []any{exported.Problems, exported.Recordings[0].Messages}, []any{"[]", held})
+		Equal(rt, "export: problems", exported.Problems, nil)
+		Equal(rt, "export: messages", exported.Recordings[0].Messages, held)
 		Equal(rt, "verified", n.Verify().Statements.Messages, held)
 	})
 }
@@ -235,7 +239,8 @@ func TestAStatementShowsThatAJournalWasReplacedByAnOlderCopy(t *testing.T) {
 	signed := n.sign()
 	wantText(t, signed.Problems, "within 501..1000 have vanished")
 	Equal(t, "stated", signed.Recordings[0].Verdict, store.Incomplete)
-	EqualText(t, "the next day", []any{n.sign().Problems, n.Verify().Verdict}, "[[] incomplete]")
+	Equal(t, "the next day: problems", n.sign().Problems, nil)
+	Equal(t, "the next day: verdict", n.Verify().Verdict, store.Incomplete)
 	n.add(Day1, 501, 1001)
 	Equal(t, "restored", n.Verify().Verdict, store.Intact)
 	Equal(t, "stated again", n.sign().Recordings[0].Verdict, store.Intact)
@@ -255,13 +260,14 @@ func TestALossKeepsItsDayAfterARepairOrAPrune(t *testing.T) {
 	pruned := n.on(n.Crash(100))
 	pruned.write(func(a *store.Archive) { PruneOldest(a) })
 	info := pruned.Verify().Recordings[0]
-	EqualText(t, "pruned", []any{info.PrunedMessages, info.Latest.After(nextDay)}, "[100 true]")
+	Equal(t, "pruned messages", info.PrunedMessages, 100)
+	Equal(t, "the latest time is on the next day", info.Latest.After(nextDay), true)
 
 	n.add(Day1, 101, 201)
 	n.sign()
 	a := n.Reader()
 	defer a.Close()
-	EqualText(t, "required", Must(evidence.Required(Ctx, a, []time.Time{nextDay})), "[itch/DAY1]")
+	Equal(t, "required", Must(evidence.Required(Ctx, a, []time.Time{nextDay})), []store.Ref{Day1})
 }
 
 func TestAPruneBeforeTheStatementIsNamedOnce(t *testing.T) {
@@ -297,7 +303,7 @@ func TestSignReadsOnlyNewSegments(t *testing.T) {
 		return nil
 	})
 	n.sign()
-	EqualText(t, "opened", opened, map[string]bool{"/a/recordings/itch/DAY1@1/000003.sst": true})
+	Equal(t, "opened", opened, map[string]bool{"/a/recordings/itch/DAY1@1/000003.sst": true})
 }
 
 func TestCrashAtAnyPointLeavesAChainThatContinues(t *testing.T) {
@@ -320,12 +326,14 @@ func TestCrashAtAnyPointLeavesAChainThatContinues(t *testing.T) {
 		Equal(t, fmt.Sprint("verify after crash ", i), after.Verify().Verdict, store.Complete)
 		signed := after.sign()
 		numbers[signed.Statement] = true
-		EqualText(t, fmt.Sprint("problems after crash ", i), signed.Problems, "[]")
+		Equal(t, fmt.Sprint("problems after crash ", i), signed.Problems, nil)
 		awaits := slices.ContainsFunc(after.chain().Links, func(l statement.Link) bool { return l.Stamped.IsZero() })
 		report := after.Verify()
-		EqualText(t, fmt.Sprint("chain after crash ", i), []any{awaits, report.Verdict, report.Statements.Messages}, "[false complete 200]")
+		Equal(t, fmt.Sprint("awaits after crash ", i), awaits, false)
+		Equal(t, fmt.Sprint("verdict after crash ", i), report.Verdict, store.Complete)
+		Equal(t, fmt.Sprint("messages after crash ", i), report.Statements.Messages, 200)
 	}
-	EqualText(t, "next statements", numbers, map[uint64]bool{2: true, 3: true})
+	Equal(t, "next statements", numbers, map[uint64]bool{2: true, 3: true})
 }
 
 func TestAFailedWriteAtAnyPointLeavesAChainThatContinues(t *testing.T) {
@@ -348,7 +356,7 @@ func TestAFailedWriteAtAnyPointLeavesAChainThatContinues(t *testing.T) {
 			t.Fatalf("the failure of write %d is not reported", failing)
 		}
 		n.Before(func(errorfs.Op) error { return nil })
-		EqualText(t, "problems", n.sign().Problems, "[]")
+		Equal(t, "problems", n.sign().Problems, nil)
 		Equal(t, "verified", n.Verify().Statements.Messages, 100)
 	}
 }
@@ -369,7 +377,7 @@ func TestAStatementStaysWithoutItsStampAndGetsItLater(t *testing.T) {
 	}
 	n.authority.SetDown(false)
 	n.authority.Misread(nil)
-	EqualText(t, "problems", n.sign().Problems, "[]")
+	Equal(t, "problems", n.sign().Problems, nil)
 	for _, link := range n.chain().Links {
 		Equal(t, "stamped", link.Stamped.IsZero(), false)
 	}
@@ -477,7 +485,8 @@ func TestVerifyFindsARewrittenArchive(t *testing.T) {
 		wantText(t, report.Faults, "evidence/000001.txt: messages 1..100", want, "audit.log: it differs from its lines in evidence/000001.audit")
 		wantText(t, n.facts(), "rewritten audit.log", "verdict itch/DAY1@1", " incomplete")
 		report = n.Verify()
-		EqualText(t, "after the next statement", []any{report.Verdict, len(report.Faults)}, "[incomplete 1]")
+		Equal(t, "after the next statement: verdict", report.Verdict, store.Incomplete)
+		Equal(t, "after the next statement: faults", len(report.Faults), 1)
 		wantText(t, report.Notes, "it records that the audit log was changed")
 		Equal(t, "export", len(Must(n.export(t, Day1)).Problems), 1)
 	}
@@ -491,7 +500,7 @@ func TestANewSegmentThatWasChangedIsNotCalledComplete(t *testing.T) {
 		n := base.on(base.Crash(100))
 		n.Flip(firstSegment, 8*at)
 		wantText(t, n.facts(), "verdict itch/DAY1@1 1..1000 incomplete")
-		EqualText(t, "export", Must(n.export(t, Day1)).Problems, "[]")
+		Equal(t, "export", Must(n.export(t, Day1)).Problems, nil)
 	}
 }
 
@@ -518,7 +527,7 @@ func TestARepairOfListedMessagesKeepsThemCheckableWithoutTheirTimes(t *testing.T
 	wantText(t, report.Notes, "a repair has replaced some of their times")
 	Equal(t, "repaired", n.facts(), "verdict itch/DAY1@1 1..1000 complete | replaced itch/DAY1@1 1..1000")
 	exported := Must(n.export(t, Day1))
-	EqualText(t, "problems", exported.Problems, "[]")
+	Equal(t, "problems", exported.Problems, nil)
 	Equal(t, "files", len(Must(os.ReadDir(filepath.Join(exported.Folder, "itch/DAY1@1")))), 1)
 	n.write(func(a *store.Archive) { PruneOldest(a) })
 	n.sign()
@@ -532,9 +541,9 @@ func TestAnUnreadableRecordingDoesNotCostTheOthersTheirStatement(t *testing.T) {
 	n.Fail(syscall.EACCES, firstSegment, errorfs.OpOpen)
 	signed := n.sign()
 	wantText(t, signed.Problems, "itch/DAY1 is left out", "permission denied")
-	EqualText(t, "first", signed.Recordings, "[{other/DAY2 complete 100 0 0}]")
+	Equal(t, "first", signed.Recordings, []evidence.Stated{{Session: "other/DAY2", Verdict: store.Complete, Messages: 100}})
 	n.Before(func(errorfs.Op) error { return nil })
-	EqualText(t, "second", n.sign().Recordings, "[{itch/DAY1 complete 100 0 0}]")
+	Equal(t, "second", n.sign().Recordings, []evidence.Stated{{Session: "itch/DAY1", Verdict: store.Complete, Messages: 100}})
 }
 
 func threeStatements(t *testing.T) *node {
@@ -590,7 +599,8 @@ func TestOnlyANewChainFollowsDeletedStatements(t *testing.T) {
 		Equal(t, "new chain", n.facts(), "stored itch/DAY1@1 1..100 complete | verdict itch/DAY1@1 1..100 complete")
 		wantText(t, string(n.Read("evidence/000004.audit")), `"event":"new_chain"`, "the disk has failed")
 		report := n.Verify()
-		EqualText(t, "verify", []any{report.Verdict, report.Statements.First}, "[complete 4]")
+		Equal(t, "verify: verdict", report.Verdict, store.Complete)
+		Equal(t, "verify: first statement", report.Statements.First, 4)
 	}
 }
 
@@ -607,9 +617,16 @@ func TestWatcherShowsWhatIsStamped(t *testing.T) {
 	n.sign()
 	s := w.Status(a)
 	first, second := s.Recordings[Day1], s.Recordings[Day2]
-	EqualText(t, "chain", []any{before.Statements, s.Statements, s.Stamped.Equal(before.Stamped), s.Problem}, "[3 4 true ]")
-	EqualText(t, "stamped", []any{first.Statement, first.Messages, first.Stamped.IsZero()}, "[1 100 false]")
-	EqualText(t, "signed", []any{second.Statement, second.Messages, second.Stamped.IsZero()}, "[4 50 true]")
+	Equal(t, "statements before", before.Statements, 3)
+	Equal(t, "statements afterwards", s.Statements, 4)
+	Equal(t, "the time stamp is unchanged", s.Stamped.Equal(before.Stamped), true)
+	Equal(t, "chain: problem", s.Problem, "")
+	Equal(t, "stamped: statement", first.Statement, 1)
+	Equal(t, "stamped: messages", first.Messages, 100)
+	Equal(t, "stamped: lacks a time stamp", first.Stamped.IsZero(), false)
+	Equal(t, "signed: statement", second.Statement, 4)
+	Equal(t, "signed: messages", second.Messages, 50)
+	Equal(t, "signed: lacks a time stamp", second.Stamped.IsZero(), true)
 	n.Flip("evidence/000001.audit", 0)
 	now = now.Add(time.Hour)
 	wantText(t, w.Status(a).Problem, "000001.audit")

@@ -2,10 +2,10 @@ package reader_test
 
 import (
 	"archive/zip"
-	"fmt"
 	"iter"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -27,30 +27,42 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// read returns the first four results of a loop, and the verdict.
-func read(archive, name string, from uint64) string {
+// result is the outcome of a loop over messages.
+type result struct {
+	seen    []string // sequence numbers and the texts of errors
+	verdict string
+}
+
+// read stops the loop after four messages or errors.
+func read(archive, name string, from uint64) result {
 	r := Must(reader.Open(archive, name))
 	defer r.Close()
-	var seen []any
+	var seen []string
 	for m, err := range r.Messages(from) {
 		if err != nil {
-			seen = append(seen, err)
+			seen = append(seen, err.Error())
 		} else {
-			seen = append(seen, m.Seq)
+			seen = append(seen, strconv.FormatUint(m.Seq, 10))
 		}
 		if len(seen) == 4 {
 			break
 		}
 	}
-	return fmt.Sprintf("%v %s", seen, r.Verdict())
+	return result{seen: seen, verdict: r.Verdict()}
 }
 
 func TestALoopSeesEveryLoss(t *testing.T) {
-	Equal(t, "holes", read("archive", "HOLES", 0), "[1 hole 2..2 (not_captured) 3 4] incomplete")
-	Equal(t, "after a prune", read("archive", "PRUNED", 0), "[101 102 103 104] intact")
-	Equal(t, "in a prune", read("archive", "PRUNED", 7), "[hole 7..100 (pruned) 101 102 103] intact")
-	Equal(t, "join", read("archive", "JOIN", 399), "[399 400] unverified")
-	Equal(t, "journal", read("archive", "KILLED", 199), "[199 200] intact")
+	Equal(t, "holes", read("archive", "HOLES", 0), result{
+		seen:    []string{"1", "hole 2..2 (not_captured)", "3", "4"},
+		verdict: "incomplete",
+	})
+	Equal(t, "after a prune", read("archive", "PRUNED", 0), result{seen: []string{"101", "102", "103", "104"}, verdict: "intact"})
+	Equal(t, "in a prune", read("archive", "PRUNED", 7), result{
+		seen:    []string{"hole 7..100 (pruned)", "101", "102", "103"},
+		verdict: "intact",
+	})
+	Equal(t, "join", read("archive", "JOIN", 399), result{seen: []string{"399", "400"}, verdict: "unverified"})
+	Equal(t, "journal", read("archive", "KILLED", 199), result{seen: []string{"199", "200"}, verdict: "intact"})
 
 	dir := t.TempDir()
 	a := Must(store.OpenWriter(dir, store.Options{}))
@@ -59,7 +71,10 @@ func TestALoopSeesEveryLoss(t *testing.T) {
 	Check(a.Close())
 	Check(os.Remove(filepath.Join(dir, Day1.File("000002.sst"))))
 	Check(os.Remove(filepath.Join(dir, Day1.File("manifest.jsonl"))))
-	Equal(t, "both ends", read(dir, Day1.String(), 1), "[hole 1..10 (not_captured) 11 12 hole 13..20 (damaged); run `moldtape verify`, and then `moldtape repair`] incomplete")
+	Equal(t, "both ends", read(dir, Day1.String(), 1), result{
+		seen:    []string{"hole 1..10 (not_captured)", "11", "12", "hole 13..20 (damaged); run `moldtape verify`, and then `moldtape repair`"},
+		verdict: "incomplete",
+	})
 }
 
 func TestTheGuideShowsTheExample(t *testing.T) {
@@ -81,7 +96,7 @@ func TestEachListedRecordingCanBeOpened(t *testing.T) {
 		Equal(t, "it lists several", len(list) > 1, true)
 		for _, info := range list {
 			r := Must(reader.Open(archive, info.Name))
-			EqualText(t, info.Name, r.Info(), info)
+			Equal(t, info.Name, r.Info(), info)
 			Check(r.Close())
 		}
 	}
@@ -99,7 +114,7 @@ func twoDays(t *testing.T) string {
 }
 
 func TestListDescribesARecording(t *testing.T) {
-	EqualText(t, "info", Must(reader.List(twoDays(t)))[0], reader.Info{
+	Equal(t, "info", Must(reader.List(twoDays(t)))[0], reader.Info{
 		Name: "itch/DAY1", Channel: "itch", Session: "DAY1", Take: 1, Feed: "moldudp64", State: "stopped", Verdict: "incomplete",
 		FirstTime: Stamp(1).Time(), LastTime: Stamp(26).Time(), FirstSeq: 1, HeadSeq: 31, Messages: 20, Missing: 10,
 	})
@@ -110,7 +125,7 @@ func TestOpenAcceptsTheNamesOfTheCommands(t *testing.T) {
 	date := Stamp(1).Time().Local().Format(time.DateOnly)
 	for name, want := range map[string]store.Ref{"latest": Day2, "itch/latest": Day1, date: Day1, "itch/" + date: Day1, "other": Day2} {
 		r := Must(reader.Open(dir, name))
-		EqualText(t, name, r.Info().Name, want)
+		Equal(t, name, r.Info().Name, want.String())
 		Check(r.Close())
 	}
 	_, err := reader.Open(dir, "other/"+date)
@@ -151,6 +166,7 @@ func TestADateYieldsOnlyThatDay(t *testing.T) {
 		for m, err := range messages {
 			seqs = append(seqs, Must(m, err).Seq)
 		}
-		EqualText(t, "first and last", []uint64{seqs[0], seqs[len(seqs)-1]}, []uint64{25, 48})
+		Equal(t, "first", seqs[0], 25)
+		Equal(t, "last", seqs[len(seqs)-1], 48)
 	}
 }

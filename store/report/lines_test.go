@@ -2,8 +2,6 @@ package report
 
 import (
 	"bytes"
-	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -25,20 +23,29 @@ func measured(first, last Seq, lag time.Duration) measure.Second {
 	}}
 }
 
-func linesText(l Lines) string {
-	var b strings.Builder
+// linesDigest is Lines with only the packets of each step.
+type linesDigest struct {
+	Lines []lineDigest
+	Late  []LateSpan
+	Fault string
+}
+
+type lineDigest struct {
+	Line    string
+	Total   LineStep
+	Packets []uint64
+}
+
+func digestOf(l Lines) linesDigest {
+	digest := linesDigest{Late: l.Late, Fault: l.Fault}
 	for _, line := range l.Lines {
-		total := line.Total
-		fmt.Fprint(&b, line.Line, " ", total.Packets, total.First, total.Lost, total.Lag, total.Latency, " in")
+		var packets []uint64
 		for _, step := range line.Steps {
-			fmt.Fprint(&b, " ", step.Packets)
+			packets = append(packets, step.Packets)
 		}
-		b.WriteString("; ")
+		digest.Lines = append(digest.Lines, lineDigest{Line: line.Line, Total: line.Total, Packets: packets})
 	}
-	for _, s := range l.Late {
-		fmt.Fprint(&b, s.Line, " late ", s.From.Sub(Stamp(0).Time()), s.To.Sub(Stamp(0).Time()), s.Lag, "; ")
-	}
-	return b.String() + l.Fault
+	return digest
 }
 
 func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
@@ -64,14 +71,26 @@ func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
 
 	want := func(what string, a *store.Archive) {
 		v := Must(a.View(Day1))
-		Equal(t, what, linesText(LinesOf(v, Window{})),
-			"A 4000 4000 0 &{0 0} &{-37 -36} in 1000 1000 1000 1000; B 3995 0 5 &{1e-06 0.01} <nil> in 999 998 999 999; B late 2s 4s {0.004 0.01}; ")
-		EqualText(t, what+" in one step", LinesOf(v, Window{Steps: 1}).Late, LinesOf(v, Window{}).Late)
-		Equal(t, what+" in one second", linesText(LinesOf(v, Window{From: Stamp(3100).Time(), To: Stamp(3300).Time()})),
-			"A 1000 1000 0 &{0 0} &{-37 -36} in 1000; B 999 0 1 &{0.004 0.008} <nil> in 999; B late 3s 4s {0.004 0.008}; ")
+		Equal(t, what, digestOf(LinesOf(v, Window{})), linesDigest{
+			Lines: []lineDigest{
+				{Line: "A", Total: LineStep{Packets: 4000, First: 4000, Lag: &Spread{}, Latency: &Spread{Median: -37, Max: -36}}, Packets: []uint64{1000, 1000, 1000, 1000}},
+				{Line: "B", Total: LineStep{Packets: 3995, Lost: 5, Lag: &Spread{Median: 1e-6, Max: 0.01}, Late: true}, Packets: []uint64{999, 998, 999, 999}},
+			},
+			Late: []LateSpan{{Line: "B", From: Stamp(2000).Time(), To: Stamp(4000).Time(), Lag: Spread{Median: 0.004, Max: 0.01}}},
+		})
+		Equal(t, what+" in one step", LinesOf(v, Window{Steps: 1}).Late, LinesOf(v, Window{}).Late)
+		Equal(t, what+" in one second", digestOf(LinesOf(v, Window{From: Stamp(3100).Time(), To: Stamp(3300).Time()})), linesDigest{
+			Lines: []lineDigest{
+				{Line: "A", Total: LineStep{Packets: 1000, First: 1000, Lag: &Spread{}, Latency: &Spread{Median: -37, Max: -36}}, Packets: []uint64{1000}},
+				{Line: "B", Total: LineStep{Packets: 999, Lost: 1, Lag: &Spread{Median: 0.004, Max: 0.008}, Late: true}, Packets: []uint64{999}},
+			},
+			Late: []LateSpan{{Line: "B", From: Stamp(3000).Time(), To: Stamp(4000).Time(), Lag: Spread{Median: 0.004, Max: 0.008}}},
+		})
 		for _, w := range []Window{{}, {Steps: 3}, {From: Stamp(0).Time(), To: Stamp(9_000_000).Time()}} {
 			l, timeline := LinesOf(v, w), TimelineOf(v, w)
-			EqualText(t, what+": steps", fmt.Sprint(l.From, l.StepSeconds, len(l.Lines[0].Steps)), fmt.Sprint(timeline.From, timeline.StepSeconds, len(timeline.Messages)))
+			Equal(t, what+": beginning", l.From, timeline.From)
+			Equal(t, what+": length of a step", l.StepSeconds, int64(timeline.StepSeconds))
+			Equal(t, what+": steps", len(l.Lines[0].Steps), len(timeline.Messages))
 		}
 	}
 	want("live", a)
@@ -95,7 +114,7 @@ func TestLinesKeepTheLongestLateSpans(t *testing.T) {
 	defer a.Close()
 	r := Must(a.Record(Day1))
 	Fill(r, 1000, 1001)
-	Equal(t, "without measurements", linesText(LinesOf(r.View(), Window{})), "")
+	Equal(t, "without measurements", digestOf(LinesOf(r.View(), Window{})), linesDigest{})
 	const seconds = 2*maxLate + 10
 	for i := Seq(1); i <= seconds; i++ {
 		lag := time.Duration(i%2) * time.Millisecond
@@ -107,7 +126,9 @@ func TestLinesKeepTheLongestLateSpans(t *testing.T) {
 	Check(a.Flush(Ctx))
 	l := LinesOf(r.View(), Window{To: Stamp(1000 * (seconds + 1)).Time()})
 	last := l.Late[len(l.Late)-1]
-	EqualText(t, "spans", fmt.Sprint(len(l.Late), l.OmittedLate, last.To.Sub(last.From)), "200 5 2s")
+	Equal(t, "late spans", len(l.Late), 200)
+	Equal(t, "omitted spans", l.OmittedLate, 5)
+	Equal(t, "length of the last span", last.To.Sub(last.From), 2*time.Second)
 }
 
 // BenchmarkLines measures a day with two lines in 23 segments and a journal.
@@ -144,7 +165,9 @@ func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
 	r.AddLineStats(alone)
 	Check(r.Close())
 	l := LinesOf(r.View(), Window{})
-	EqualText(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
+	Equal(t, "late spans", len(l.Late), 1)
+	Equal(t, "late line", l.Late[0].Line, "B")
+	Equal(t, "its lag", l.Late[0].Lag, Spread{Max: 0.3})
 	Equal(t, "first", l.Lines[0].Total.First, 1000)
 	Equal(t, "fault", l.Fault, measuredApart)
 }
@@ -164,6 +187,6 @@ func TestAFullDiskLosesOnlyItsOwnSecondsOfTheLines(t *testing.T) {
 		for _, step := range LinesOf(r.View(), Window{}).Lines[0].Steps {
 			packets = append(packets, step.Packets)
 		}
-		EqualText(t, "packets of each second", packets, []uint64{10, 0, 10})
+		Equal(t, "packets of each second", packets, []uint64{10, 0, 10})
 	})
 }

@@ -24,7 +24,7 @@ import (
 func eventsOf(t Timeline) (events []string) {
 	ms := func(at time.Time) int64 { return at.Sub(Stamp(0).Time()).Milliseconds() }
 	for _, e := range t.Events {
-		events = append(events, fmt.Sprintf("%s %d..%d at %d..%d %s;", e.Kind, e.FirstSeq, e.LastSeq, ms(e.From), ms(e.To), e.Detail))
+		events = append(events, fmt.Sprintf("%s %d..%d at %d..%d %s", e.Kind, e.FirstSeq, e.LastSeq, ms(e.From), ms(e.To), e.Detail))
 	}
 	return events
 }
@@ -56,26 +56,40 @@ func TestTimelineIsTheSameLiveElsewhereAndSealed(t *testing.T) {
 	want := func(what string, a *store.Archive) {
 		v := Must(a.View(Day1))
 		got := TimelineOf(v, Window{})
-		EqualText(t, what, fmt.Sprint(got.From, got.StepSeconds, got.Fault), fmt.Sprint(Stamp(1000).Time(), 1, ""))
-		EqualText(t, what, fmt.Sprint(got.Messages, got.Peak, got.Repaired, got.Missing), "[1000 900 800] [1000 900 800] [0 10 0] [10 300 7]")
-		EqualText(t, what, eventsOf(got), []string{
-			"hole 990..999 at 1000..1000 not_captured;", "repair 2100..2109 at 2100..2155 a retransmission;",
-			"hole 2900..3199 at 2895..3200 unrecoverable;", "hole 4000..4006 at 3995..4500 unrecoverable;",
+		Equal(t, what+": from", got.From, Stamp(1000).Time())
+		Equal(t, what+": step seconds", got.StepSeconds, 1)
+		Equal(t, what+": fault", got.Fault, "")
+		Equal(t, what+": messages", got.Messages, []uint64{1000, 900, 800})
+		Equal(t, what+": peak", got.Peak, []uint64{1000, 900, 800})
+		Equal(t, what+": repaired", got.Repaired, []uint64{0, 10, 0})
+		Equal(t, what+": missing", got.Missing, []uint64{10, 300, 7})
+		Equal(t, what, eventsOf(got), []string{
+			"hole 990..999 at 1000..1000 not_captured", "repair 2100..2109 at 2100..2155 a retransmission",
+			"hole 2900..3199 at 2895..3200 unrecoverable", "hole 4000..4006 at 3995..4500 unrecoverable",
 		})
 		got = TimelineOf(v, Window{Steps: 2})
-		EqualText(t, what+" in two steps", fmt.Sprint(got.StepSeconds, got.Messages, got.Peak), "2 [1900 800] [1000 800]")
+		Equal(t, what+" in two steps: step seconds", got.StepSeconds, 2)
+		Equal(t, what+" in two steps: messages", got.Messages, []uint64{1900, 800})
+		Equal(t, what+" in two steps: peak", got.Peak, []uint64{1000, 800})
 		got = TimelineOf(v, Window{From: Stamp(3100).Time(), To: Stamp(4000).Time()})
-		EqualText(t, what+" in one second", fmt.Sprint(got.Messages, got.Missing, len(got.Events)), "[800] [307] 2")
+		Equal(t, what+" in one second: messages", got.Messages, []uint64{800})
+		Equal(t, what+" in one second: missing", got.Missing, []uint64{307})
+		Equal(t, what+" in one second: events", len(got.Events), 2)
 
 		short := Window{From: Stamp(2050).Time(), To: Stamp(2250).Time(), Steps: 2}
 		got = TimelineOf(v, short)
-		EqualText(t, what+" beyond the limit", fmt.Sprint(got.Refine(Ctx, v, 199) != nil, got.Messages), "true [900]")
+		Equal(t, what+" beyond the limit: Refine fails", got.Refine(Ctx, v, 199) != nil, true)
+		Equal(t, what+" beyond the limit: messages", got.Messages, []uint64{900})
 		Check(got.Refine(Ctx, v, 200))
-		EqualText(t, what+" in 200 ms", fmt.Sprint(got.StepSeconds, got.Messages, got.Repaired, got.Missing), "0.1 [100 100] [10 0] [0 0]")
-		EqualText(t, what+" in 200 ms", eventsOf(got), []string{"repair 2100..2109 at 2100..2155 a retransmission;"})
+		Equal(t, what+" in 200 ms: step seconds", got.StepSeconds, 0.1)
+		Equal(t, what+" in 200 ms: messages", got.Messages, []uint64{100, 100})
+		Equal(t, what+" in 200 ms: repaired", got.Repaired, []uint64{10, 0})
+		Equal(t, what+" in 200 ms: missing", got.Missing, []uint64{0, 0})
+		Equal(t, what+" in 200 ms", eventsOf(got), []string{"repair 2100..2109 at 2100..2155 a retransmission"})
 		got = TimelineOf(v, Window{From: Stamp(2700).Time(), To: Stamp(3000).Time(), Steps: 3})
 		Check(got.Refine(Ctx, v, 1000))
-		EqualText(t, what+" at a hole", fmt.Sprint(got.Messages, got.Missing), "[100 100 0] [0 300 0]")
+		Equal(t, what+" at a hole: messages", got.Messages, []uint64{100, 100, 0})
+		Equal(t, what+" at a hole: missing", got.Missing, []uint64{0, 300, 0})
 	}
 	want("live", a)
 	want("in another process", other)
@@ -115,13 +129,15 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 	})
 	other := d.Reader()
 	defer other.Close()
-	EqualText(t, "beginning in another process", TimelineOf(Must(other.View(Day1)), Window{}).FirstTime, Stamp(1000).Time())
+	Equal(t, "beginning in another process", TimelineOf(Must(other.View(Day1)), Window{}).FirstTime, new(Stamp(1000).Time()))
 	got := TimelineOf(Must(a.View(Day1)), Window{})
-	EqualText(t, "series", fmt.Sprint(got.Messages, got.Repaired, got.Missing), "[0 500 1000 500] [0 0 1000 0] [0 500 500 0]")
-	EqualText(t, "events", eventsOf(got), []string{
-		"pruned 1000..1999 at 1000..1995 removed by retention;", "restart 0..0 at 2495..4490 n1;",
-		"hole 2500..2999 at 2495..3000 not_captured;", "repair 3000..3999 at 3000..3995 repair from peer:1 on n1;",
-		"hole 4000..4499 at 3995..4500 not_captured;",
+	Equal(t, "series: messages", got.Messages, []uint64{0, 500, 1000, 500})
+	Equal(t, "series: repaired", got.Repaired, []uint64{0, 0, 1000, 0})
+	Equal(t, "series: missing", got.Missing, []uint64{0, 500, 500, 0})
+	Equal(t, "events", eventsOf(got), []string{
+		"pruned 1000..1999 at 1000..1995 removed by retention", "restart 0..0 at 2495..4490 n1",
+		"hole 2500..2999 at 2495..3000 not_captured", "repair 3000..3999 at 3000..3995 repair from peer:1 on n1",
+		"hole 4000..4499 at 3995..4500 not_captured",
 	})
 }
 
@@ -142,7 +158,8 @@ func TestTimelineShowsDamageAndCountsItsRepairOnce(t *testing.T) {
 	Fill(r, got.Events[0].FirstSeq, got.Events[0].LastSeq+1)
 	Check(r.Close())
 	got = TimelineOf(v, Window{})
-	EqualText(t, "after the repair", fmt.Sprint(got.Messages, got.Missing), "[1000 1000 1000] [0 0 0]")
+	Equal(t, "after the repair: messages", got.Messages, []uint64{1000, 1000, 1000})
+	Equal(t, "after the repair: missing", got.Missing, []uint64{0, 0, 0})
 }
 
 func TestTimelineReadsEachSealOnceAndNoMessages(t *testing.T) {
@@ -155,12 +172,14 @@ func TestTimelineReadsEachSealOnceAndNoMessages(t *testing.T) {
 	Check(a.Flush(Ctx))
 	d.Fail(unix.EIO, disk.SegmentSuffix, errorfs.OpFileReadAt)
 	got := TimelineOf(r.View(), Window{})
-	EqualText(t, "without the seal", fmt.Sprint(got.Messages, strings.Contains(got.Fault, "cannot be read")), "[0 1000] true")
+	Equal(t, "without the seal: messages", got.Messages, []uint64{0, 1000})
+	Equal(t, "without the seal: the fault is named", strings.Contains(got.Fault, "cannot be read"), true)
 	d.Fail(unix.EIO, disk.JournalDir, errorfs.OpFileReadAt)
 	TimelineOf(r.View(), Window{})
 	d.Fail(unix.EIO, "", errorfs.OpFileReadAt)
 	got = TimelineOf(r.View(), Window{})
-	EqualText(t, "without a disk", fmt.Sprint(got.Messages, got.Fault), "[1000 1000]")
+	Equal(t, "without a disk: messages", got.Messages, []uint64{1000, 1000})
+	Equal(t, "without a disk: fault", got.Fault, "")
 
 }
 
@@ -186,8 +205,11 @@ func TestTimelineIsBoundedForAnyTimesAndHoles(t *testing.T) {
 	}
 	for _, w := range []Window{{}, {Steps: 1 << 30}, {From: time.Unix(-6e10, 0), To: time.Unix(2e11, 0), Steps: 1}} {
 		got := TimelineOf(r.View(), w)
-		EqualText(t, "sums", []uint64{sum(got.Messages), sum(got.Repaired), sum(got.Missing)}, []int{holes + 1, holes + 1, holes})
-		EqualText(t, "events", []int{len(got.Events), got.OmittedEvents}, []int{MaxEvents, 2*holes + 1 - MaxEvents})
+		Equal(t, "sum of messages", sum(got.Messages), uint64(holes+1))
+		Equal(t, "sum of repaired messages", sum(got.Repaired), uint64(holes+1))
+		Equal(t, "sum of missing messages", sum(got.Missing), uint64(holes))
+		Equal(t, "events", len(got.Events), MaxEvents)
+		Equal(t, "omitted events", got.OmittedEvents, 2*holes+1-MaxEvents)
 		if len(got.Messages) > MaxSteps || slices.ContainsFunc(got.Events, func(e Event) bool { return e.Kind != EventHole || e.To.Before(e.From) }) {
 			t.Errorf("%d steps, events %v", len(got.Messages), eventsOf(got))
 		}

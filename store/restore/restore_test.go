@@ -33,11 +33,11 @@ func TestTheAuditLogIsRestoredFromItsPiecesInABucket(t *testing.T) {
 	log := d.Read(disk.AuditFile)
 	clear(log[boundary-256 : boundary+256])
 	d.Write(disk.AuditFile, log)
-	EqualText(t, "verdict", d.Verify().Verdict, "incomplete")
+	Equal(t, "verdict", d.Verify().Verdict, store.Incomplete)
 	source := Must(bucket.Open(url, bucket.Options{}))
 	defer source.Close()
 	Equal(t, "restored", len(Must(restore.AuditLog(d.Reader(), source, "test"))), 1)
-	EqualText(t, "verdict after the repair", d.Verify().Verdict, "intact")
+	Equal(t, "verdict after the repair", d.Verify().Verdict, store.Intact)
 }
 
 // Two histories of one archive have a segment 1. The audit log is that of the source.

@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/verify"
@@ -59,7 +60,8 @@ func TestRetentionAndTheClock(t *testing.T) {
 		byAge := Must(retention.Prune(Ctx, a, retention.Rules{Keep: 90 * day, MaxBytes: -1}, false, "test"))
 		byDate := Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1, Before: time.Unix(1<<32, 0)}, false, "test"))
 		Check(a.Close())
-		EqualText(t, name, []int{byAge.Removed, byDate.Removed}, []int{c.removed, len(c.seals) - c.removed})
+		Equal(t, name+": removed by age", byAge.Removed, c.removed)
+		Equal(t, name+": removed by date", byDate.Removed, len(c.seals)-c.removed)
 	}
 }
 
@@ -93,19 +95,25 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 
 		Check(admin.Hold(Day1, "case 7", "test"))
 		WantError(t, a.Hold(Day1, "case 8", "test"), store.ErrOnHold)
-		EqualText(t, "on hold", PruneOldest(a).Held, "[itch/DAY1]")
+		Equal(t, "on hold", PruneOldest(a).Held, []string{"itch/DAY1"})
 		Check(admin.Release(Day1, "closed", "test"))
 		WantError(t, a.Release(Day1, "closed", "test"), store.ErrNotOnHold)
 		Equal(t, "removed", PruneOldest(admin).Removed+PruneOldest(admin).Removed, 2)
 
-		EqualText(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), "[100..1099 2100..3099]")
+		Equal(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), []moldcast.Range{Between(100, 1100), Between(2100, 3100)})
 		Pass(time.Second)
-		EqualText(t, "floor, holes, stored", []any{r.Floor(), HolesOf(r.View()), Must(r.Append(Packet(Day1, 1, 200)))}, "[2100 [] 0]")
+		Equal(t, "floor", r.Floor(), 2100)
+		Equal(t, "holes", HolesOf(r.View()), nil)
+		Equal(t, "stored", Must(r.Append(Packet(Day1, 1, 200))), 0)
 		_, _, err := r.View().Append(nil, 500, 1, 1400, true)
-		EqualText(t, "request", err, "hole 500..2099 (pruned)")
+		Equal(t, "request", err.Error(), "hole 500..2099 (pruned)")
 		entries, breaks, err := a.AuditLog()
 		entries = slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event.IsRoutine() })
-		EqualText(t, "audit log", []any{len(entries), entries[3].Event, entries[3].LastSeq, breaks, err}, "[4 prune 2099 [] <nil>]")
+		Equal(t, "audit log: entries", len(entries), 4)
+		Equal(t, "audit log: event", entries[3].Event, history.AuditPrune)
+		Equal(t, "audit log: last seq", entries[3].LastSeq, 2099)
+		Equal(t, "audit log: breaks", breaks, nil)
+		Equal(t, "audit log: error", err, nil)
 	})
 }
 
@@ -118,7 +126,8 @@ func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
 	AddSegment(a, Day1, 1, 1000)
 	PruneOldest(a)
 	v := Must(a.View(Day1))
-	EqualText(t, "messages, holes", []any{ReadAll(t, v).Ranges(), HolesOf(v)}, "[[1..999] []]")
+	Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 1000)})
+	Equal(t, "holes", HolesOf(v), nil)
 	Check(d.Remove("/a/" + Day1.File("000002.sst")))
 	Equal(t, "missing after damage", d.Verify().Missing, 999)
 }
@@ -170,7 +179,8 @@ func TestPruneFreesAFullDisk(t *testing.T) {
 			}
 			return nil
 		})
-		EqualText(t, "removed, faults", []any{PruneOldest(a).Removed, d.Verify().Faults}, "[1 []]")
+		Equal(t, "removed", PruneOldest(a).Removed, 1)
+		Equal(t, "faults", d.Verify().Faults, nil)
 		Check(a.Close())
 	}
 }
@@ -190,14 +200,15 @@ func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 		return list
 	}
 	Check(a.Hold(Day1, "case 1", "test"))
-	EqualText(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
+	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
 	Equal(t, "first reason", a.Loaded(Day1).Protection().Hold.Reason, "case 1")
-	EqualText(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
+	Equal(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
 
 	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
 	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
-	EqualText(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
-	EqualText(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
+	Equal(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
+	Equal(t, "Day1 is still held", a.Loaded(Day1).Protection().Hold != nil, false)
+	Equal(t, "Day2 is still held", a.Loaded(Day2).Protection().Hold != nil, true)
 }
 
 func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
@@ -258,15 +269,15 @@ func TestAGapInTheAuditLogKeepsWhatItMayConcern(t *testing.T) {
 				wantPruned = append(wantPruned, ref.String())
 			}
 		}
-		EqualText(t, "verdicts", verdicts(d), wantVerdicts)
+		Equal(t, "verdicts", verdicts(d), wantVerdicts)
 		Equal(t, "the whole archive", d.Verify().Verdict, store.Incomplete)
-		EqualText(t, "pruned", pruned(d), wantPruned)
+		Equal(t, "pruned", pruned(d), wantPruned)
 
 		a := d.Reader()
 		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Classify(a.Loaded(refs[0]), verify.Proof{})
 		Check(errors.Join(verify.Settle(Ctx, a.Loaded(refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
 		wantVerdicts[0] = store.Intact
-		EqualText(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
+		Equal(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
 		Equal(t, "it is pruned then", slices.Contains(pruned(d), refs[0].String()), true)
 	}
 }
@@ -285,14 +296,16 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 
 	a = d.Reader()
 	before := HolesOf(Must(a.View(Day1)))
-	EqualText(t, "before", []any{len(before), before[0]}, "[3000 2..2 unrecoverable]")
+	Equal(t, "holes before", len(before), 3000)
+	Equal(t, "first hole before", before[0], "2..2 unrecoverable")
 	PruneOldest(a)
 	Check(a.Close())
 
 	a = d.Reader()
 	defer a.Close()
 	v := Must(a.View(Day1))
-	EqualText(t, "afterwards", []any{HolesOf(v), v.Info().PrunedMessages}, "[[6000..6000 unrecoverable] 3000]")
+	Equal(t, "afterwards: holes", HolesOf(v), []string{"6000..6000 unrecoverable"})
+	Equal(t, "afterwards: pruned messages", v.Info().PrunedMessages, 3000)
 	Equal(t, "most notes are not decoded", len(v.Segments()[0].Holes) < holes/2, true)
 }
 
@@ -311,5 +324,6 @@ func TestAnOlderAuditLogKeepsAllRecordings(t *testing.T) {
 	a = d.Reader()
 	defer a.Close()
 	report, err := retention.Prune(Ctx, a, retention.Rules{MaxBytes: -1}, false, "test")
-	EqualText(t, "removed, has failed", []any{report.Removed, err != nil}, "[0 true]")
+	Equal(t, "removed", report.Removed, 0)
+	Equal(t, "has failed", err != nil, true)
 }

@@ -48,18 +48,33 @@ func TestNotesOfCaptures(t *testing.T) {
 	const lag = 2 * time.Millisecond
 	all := readArchive(golden(zip11, "archive"))
 	for name, want := range map[string]struct {
-		lines [2]lineTotal
-		facts string
+		lines   [2]lineTotal
+		oldSite oldSite
+		denial  denial
 	}{
-		"live/OUTAGE@1": {[2]lineTotal{{packets: 100}, {98, 98, 4, lag}}, "[{192.0.2.1 171}] [{192.0.2.3 0 221}] 2s"},
-		"killed.3/8@1":  {[2]lineTotal{{packets: 50}, {49, 49, 2, lag}}, "[{192.0.2.1 51}] [{192.0.2.3 0 101}] 2s"},
+		"live/OUTAGE@1": {
+			[2]lineTotal{{packets: 100}, {packets: 98, notFirst: 98, lost: 4, worstMedianLag: lag}},
+			oldSite{Addr: "192.0.2.1", Next: 171},
+			denial{Addr: "192.0.2.3", Head: 221},
+		},
+		"killed.3/8@1": {
+			[2]lineTotal{{packets: 50}, {packets: 49, notFirst: 49, lost: 2, worstMedianLag: lag}},
+			oldSite{Addr: "192.0.2.1", Next: 51},
+			denial{Addr: "192.0.2.3", Head: 101},
+		},
 	} {
 		if got := sumLineSeconds(all[name].lineSeconds); got != want.lines {
 			t.Errorf("%s has the lines %+v, want %+v", name, got, want.lines)
 		}
 		f := all[name].facts
-		if got := fmt.Sprint(f.OldSites, f.Denials, f.Skew.Round(10*time.Millisecond)); got != want.facts {
-			t.Errorf("%s has the old sites, denials and skew %s, want %s", name, got, want.facts)
+		if !slices.Equal(f.OldSites, []oldSite{want.oldSite}) {
+			t.Errorf("%s has the old sites %+v, want only %+v", name, f.OldSites, want.oldSite)
+		}
+		if !slices.Equal(f.Denials, []denial{want.denial}) {
+			t.Errorf("%s has the denials %+v, want only %+v", name, f.Denials, want.denial)
+		}
+		if f.Skew.Round(10*time.Millisecond) != 2*time.Second {
+			t.Errorf("%s has the skew %v, want 2s", name, f.Skew)
 		}
 	}
 }

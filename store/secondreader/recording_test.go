@@ -62,18 +62,22 @@ type facts struct {
 		LoopOf    string `json:"loop_of"`
 		LoopRow   string `json:"loop_row"`
 	}
-	Doubts   []doubt
-	OldSites []struct {
-		Addr string
-		Next uint64
-	} `json:"old_sites"`
-	Denials []struct {
-		Addr       string
-		Line, Head uint64
-	}
+	Doubts     []doubt
+	OldSites   []oldSite `json:"old_sites"`
+	Denials    []denial
 	Skew       time.Duration `json:"skew_ns"`
 	Quiet      time.Duration `json:"quiet_ns"`
 	Provenance struct{ Redundant bool }
+}
+
+type oldSite struct {
+	Addr string
+	Next uint64
+}
+
+type denial struct {
+	Addr       string
+	Line, Head uint64
 }
 
 func (f *facts) unite(other facts) {

@@ -47,12 +47,15 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	WantError(t, put(v, 0, state), snapshot.ErrSeq)
 	_, err := snapshot.Put(v, 60, iotest.ErrReader(io.ErrUnexpectedEOF), "test")
 	WantError(t, err, io.ErrUnexpectedEOF)
-	EqualText(t, "content", []bool{Must(get(v, 99)) == state, Must(get(v, 0)) == ""}, "[true true]")
+	Equal(t, "the large snapshot is unchanged", Must(get(v, 99)) == state, true)
+	Equal(t, "the empty snapshot", Must(get(v, 0)), "")
 
 	d.Flip(Day1.File("snapshots/50"), 8*40_000)
 	content, err := get(v, 50)
 	_, damaged := errors.AsType[*snapshot.DamageError](err)
-	EqualText(t, "damage", []any{damaged, len(content), len(d.Verify().Faults)}, []any{true, snapshot.MaxPiece, 1})
+	Equal(t, "damage is reported", damaged, true)
+	Equal(t, "bytes before the damage", len(content), snapshot.MaxPiece)
+	Equal(t, "faults", len(d.Verify().Faults), 1)
 	intact := Must(snapshot.Open(Must(peer.View(Day1)), 50))
 	defer intact.Close()
 	Equal(t, "restored", Must(snapshot.Restore(v, intact, "test", "peer")) && Must(get(v, 50)) == state, true)
@@ -62,7 +65,7 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	Check(snapshot.Remove(v, 100, "test"))
 	_, err = get(v, 0)
 	WantError(t, err, snapshot.ErrNone)
-	EqualText(t, "files", Must(d.List("/a/"+Day1.File(disk.SnapshotsDir))), "[]")
+	Equal(t, "files", Must(d.List("/a/"+Day1.File(disk.SnapshotsDir))), nil)
 }
 
 func TestSnapshotBeyondTheEndIsSkippedAndReported(t *testing.T) {

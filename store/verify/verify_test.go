@@ -30,9 +30,9 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 			Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "test", "no backup"))
 		}
 		Check(a.Close())
-		EqualText(t, "verdict", d.Verify().Verdict, "intact")
+		Equal(t, "verdict", d.Verify().Verdict, store.Intact)
 		d.Flip(file, 8*101)
-		EqualText(t, "verdict after another change of "+file, d.Verify().Verdict, "incomplete")
+		Equal(t, "verdict after another change of "+file, d.Verify().Verdict, store.Incomplete)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
 		Equal(t, "verdict", report.Verdict, want)
 		Equal(t, "it is named as left out", len(report.FromUnknownSenders) == 1, by.UnknownSender)
-		EqualText(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
+		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
 }
 
@@ -182,7 +182,8 @@ func TestThePacketsOfAPeerLimitAPeriod(t *testing.T) {
 		return verify.Period{From: (Stamp(20) + 1).Time(), To: (Stamp(60) + 1).Time()}, nil
 	}
 	r := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
-	EqualText(t, "result", []any{r.Verdict, r.Messages}, "[complete 40]")
+	Equal(t, "verdict", r.Verdict, store.Complete)
+	Equal(t, "messages", r.Messages, 40)
 }
 
 func TestTheGridOfARunningProcessShowsADeletedSegment(t *testing.T) {

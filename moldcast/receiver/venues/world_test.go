@@ -5,9 +5,9 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -338,7 +338,7 @@ func (w *world) holes() map[moldcast.HoleReason]int {
 func (w *world) wantHoles(reason moldcast.HoleReason, messages int) {
 	w.Helper()
 	want := map[moldcast.HoleReason]int{reason: messages * w.units()}
-	if got := w.holes(); fmt.Sprint(got) != fmt.Sprint(want) {
+	if got := w.holes(); !maps.Equal(got, want) {
 		w.Errorf("missing messages: %v, want %v", got, want)
 	}
 }

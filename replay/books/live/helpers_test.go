@@ -276,7 +276,12 @@ func (c *client) wantState(state string, seq moldcast.Seq, status book.Status) {
 	c.t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.equal("error, state, sequence and status", []any{c.err, c.last.State, c.last.Seq, c.updates["ZAA"].Status}, []any{nil, state, seq, status})
+	if c.err != nil {
+		c.t.Fatal(c.err)
+	}
+	c.equal("the states", c.last.State, state)
+	c.equal("the sequences", c.last.Seq, seq)
+	c.equal("the statuses of ZAA", c.updates["ZAA"].Status, status)
 }
 
 // wantNewest checks the books and all trades of the symbols, and that there are no others.

@@ -324,6 +324,8 @@ func TestNoPartOfANYSERefreshIsShownAsOK(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		u, seq := newest()
-		c.equal("status, size and sequence", []any{u.Status, u.Bid.Size, seq}, []any{book.OK, uint64(3), v.next - 1})
+		c.equal("the statuses", u.Status, book.OK)
+		c.equal("the sizes of the bid", u.Bid.Size, uint64(3))
+		c.equal("the sequences", seq, v.next-1)
 	})
 }

@@ -26,8 +26,8 @@ func TestScheduleBacksOffWakesAndStops(t *testing.T) {
 			calls = append(calls, time.Since(start))
 			return len(calls) <= 3
 		})
-		EqualText(t, "calls", calls, "[0s 2s 6s 11s 12s 12.4s 13.4s]")
-		EqualText(t, "end", time.Since(start), "13.5s")
+		Equal(t, "calls", Strings(calls), []string{"0s", "2s", "6s", "11s", "12s", "12.4s", "13.4s"})
+		Equal(t, "end", time.Since(start), 13500*time.Millisecond)
 	})
 }
 
@@ -35,9 +35,10 @@ func TestLastFailureKeepsTheFirstTimeAndTheLatestError(t *testing.T) {
 	var last background.LastFailure
 	last.Set(io.EOF, time.Unix(1, 0))
 	last.Set(io.ErrShortWrite, time.Unix(2, 0))
-	EqualText(t, "failure", *last.Load(), background.Failure{Err: io.ErrShortWrite, Since: time.Unix(1, 0)})
+	Equal(t, "failure", *last.Load(), background.Failure{Err: io.ErrShortWrite, Since: time.Unix(1, 0)})
+	Equal(t, "its text", last.Load().Err.Error(), io.ErrShortWrite.Error())
 	last.Set(nil, time.Unix(3, 0))
-	EqualText(t, "after a success", last.Load(), nil)
+	Equal(t, "after a success", last.Load(), nil)
 	last.Set(io.EOF, time.Unix(4, 0))
 	Equal(t, "since", last.Load().Since.Unix(), 4)
 }
@@ -49,7 +50,7 @@ func TestMeterStopsAtItsTotal(t *testing.T) {
 	m.Report = func(p background.Progress) { reports = append(reports, p) }
 	m.Add(5)
 	m.Add(5)
-	EqualText(t, "reports", reports, "[{6 10} {10 10}]")
+	Equal(t, "reports", reports, []background.Progress{{Done: 6, Total: 10}, {Done: 10, Total: 10}})
 }
 
 func TestOnlyTheJobLosesPriority(t *testing.T) {

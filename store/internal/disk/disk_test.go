@@ -39,9 +39,9 @@ func TestRefSurvivesItsNameAndItsDirectory(t *testing.T) {
 		d := NewDir()
 		Check(d.Mkdir(ref.Dir()))
 		Check(d.Mkdir(ref.Dir() + ".old"))
-		EqualText(t, "recordings", Must(d.Recordings(disk.Selection{})), []disk.Ref{ref})
-		EqualText(t, "of another channel", Must(d.Recordings(disk.Selection{Channel: "0"})), "[]")
-		EqualText(t, "of its session", Must(d.Recordings(disk.Selection{Session: &ref.Session})), []disk.Ref{ref})
+		Equal(t, "recordings", Must(d.Recordings(disk.Selection{})), []disk.Ref{ref})
+		Equal(t, "of another channel", Must(d.Recordings(disk.Selection{Channel: "0"})), nil)
+		Equal(t, "of its session", Must(d.Recordings(disk.Selection{Session: &ref.Session})), []disk.Ref{ref})
 	})
 }
 
@@ -67,8 +67,8 @@ func TestNumbersAreSortedAndIgnoreOtherFiles(t *testing.T) {
 	for _, name := range []string{"1000000.sst", "999999.sst", "000002.sst", "3.sst", "000004", "000005.sst.tmp"} {
 		WriteFile(d, name, nil)
 	}
-	EqualText(t, "numbers", Must(d.Numbers(".", disk.SegmentSuffix)), "[2 999999 1000000]")
-	EqualText(t, "of no directory", Must(d.Numbers("absent", "")), "[]")
+	Equal(t, "numbers", Must(d.Numbers(".", disk.SegmentSuffix)), []uint64{2, 999999, 1000000})
+	Equal(t, "of no directory", Must(d.Numbers("absent", "")), nil)
 }
 
 func TestPublishAndRemoveSurviveACrash(t *testing.T) {
@@ -80,7 +80,8 @@ func TestPublishAndRemoveSurviveACrash(t *testing.T) {
 	Check(d.Publish(name+".tmp", name))
 	sum, size, err := disk.HashFile(t.Context(), Crash(d, 0).Opener(name))
 	Check(err)
-	EqualText(t, "hash and size", []any{sum, size}, "[ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad 3]")
+	Equal(t, "hash", sum, "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad")
+	Equal(t, "size", size, 3)
 	Check(d.RemoveDurably(name, disk.Deleted(nil)))
 	Equal(t, "missing", Crash(d, 0).Missing(name), true)
 }
@@ -95,11 +96,13 @@ func TestLockedHoldsBothLocksOnlyDuringTheCall(t *testing.T) {
 	d := RealDir(t)
 	var mu sync.Mutex
 	err := d.Locked(disk.JournalDir, &mu, func() error {
-		EqualText(t, "held", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[true true]")
+		Equal(t, "claimed", d.Claimed(disk.JournalDir), true)
+		Equal(t, "the mutex is locked", !mu.TryLock(), true)
 		return io.ErrNoProgress
 	})
 	WantError(t, err, io.ErrNoProgress)
-	EqualText(t, "held afterwards", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[false false]")
+	Equal(t, "claimed afterwards", d.Claimed(disk.JournalDir), false)
+	Equal(t, "the mutex is locked afterwards", !mu.TryLock(), false)
 }
 
 func TestShrinkSparesAFileThatCanStillBeRead(t *testing.T) {

@@ -20,10 +20,11 @@ func TestClaimExcludesOthersFromOneName(t *testing.T) {
 		l := Must(d.Claim("upload"))
 		_, err := d.Claim("upload")
 		WantError(t, err, disk.ErrLocked)
-		EqualText(t, "claimed", []bool{d.Claimed("upload"), d.Claimed("other")}, "[true false]")
+		Equal(t, "upload is claimed", d.Claimed("upload"), true)
+		Equal(t, "another name is claimed", d.Claimed("other"), false)
 		l.Release()
 	}
-	EqualText(t, "files", Must(d.List(disk.LocksDir)), "[all]")
+	Equal(t, "files", Must(d.List(disk.LocksDir)), []string{"all"})
 }
 
 func TestALockHasOneHolder(t *testing.T) {
@@ -67,5 +68,6 @@ func TestTheByteOfANameIsFixed(t *testing.T) {
 	defer f.Close()
 	var found unix.Flock_t
 	Check(unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &found))
-	EqualText(t, "offset and length", []int64{found.Start, found.Len}, "[2339438440279388973 1]")
+	Equal(t, "offset", found.Start, 2339438440279388973)
+	Equal(t, "length", found.Len, 1)
 }

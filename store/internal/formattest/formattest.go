@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -37,14 +36,6 @@ func Must[T any](v T, err error) T {
 type Failer interface {
 	Helper()
 	Fatalf(string, ...any)
-}
-
-// EqualText compares the printed forms. Use Equal in new tests.
-func EqualText(t Failer, what string, got, want any) {
-	t.Helper()
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
-	}
 }
 
 // WantError fails unless err matches want.

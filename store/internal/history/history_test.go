@@ -41,15 +41,20 @@ func read(d disk.Dir, c *history.Chain) (reasons []string) {
 	return reasons
 }
 
-// describe returns the reasons of a log, and the numbers of its broken lines.
-func describe(d disk.Dir) string {
+// content is what a reader finds in a log.
+type content struct {
+	reasons string // of the entries, separated by spaces
+	broken  []int  // line numbers
+}
+
+func describe(d disk.Dir) content {
 	var c history.Chain
 	reasons := read(d, &c)
 	var broken []int
 	for _, b := range c.Breaks {
 		broken = append(broken, b.Line)
 	}
-	return fmt.Sprint(reasons, broken)
+	return content{reasons: strings.Join(reasons, " "), broken: broken}
 }
 
 // These lines lie in archives. They must never change.
@@ -91,7 +96,7 @@ func TestEveryFlippedBitBreaksTheChainOrCostsNothing(t *testing.T) {
 		}
 		isLastNewline := bit/8 == len(log)-1
 		if isLastNewline {
-			EqualText(t, "entries", read, written)
+			Equal(t, "entries", read, written)
 		} else if len(c.Breaks) == 0 {
 			t.Fatalf("bit %d is not detected", bit)
 		}
@@ -103,10 +108,12 @@ func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
 	WriteFile(d, name, slices.Concat(l[0], Flipped(l[1], 99), l[2]))
 	var c history.Chain
 	read(d, &c)
-	EqualText(t, "offsets", []int64{c.Breaks[0].At, c.Start}, []int{len(l[0]), len(l[0]) + len(l[1])})
+	Equal(t, "offset of the break", c.Breaks[0].At, int64(len(l[0])))
+	Equal(t, "start of the chain", c.Start, int64(len(l[0])+len(l[1])))
 	copied := c
 	copied.Acknowledge(c.Breaks[0].ID)
-	EqualText(t, "acknowledged", []bool{c.Breaks[0].Acknowledged, copied.Breaks[0].Acknowledged}, "[false true]")
+	Equal(t, "acknowledged in the original", c.Breaks[0].Acknowledged, false)
+	Equal(t, "acknowledged in the copy", copied.Breaks[0].Acknowledged, true)
 
 	Check(history.Append(d, name, entry("d")))
 	follow := func() (seen []string) {
@@ -114,14 +121,14 @@ func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
 		Check(history.NewFollower(c.Position()).Read(d, restart, func(e history.AuditEntry, _ int64) { seen = append(seen, e.Reason) }))
 		return seen
 	}
-	EqualText(t, "resumed", follow(), "[d]")
-	EqualText(t, "the copy", read(d, &copied), "[d]")
+	Equal(t, "resumed", follow(), []string{"d"})
+	Equal(t, "the copy", read(d, &copied), []string{"d"})
 	Check(history.Append(d, name, history.AuditEntry{Event: history.AuditDamage, File: disk.AuditFile, Reason: "e"}))
-	EqualText(t, "after a repair of the log", follow(), "[d e restart a c d e]")
+	Equal(t, "after a repair of the log", follow(), []string{"d", "e", "restart", "a", "c", "d", "e"})
 	WriteFile(d, name, l[0])
-	EqualText(t, "in a shorter file", follow(), "[restart a]")
+	Equal(t, "in a shorter file", follow(), []string{"restart", "a"})
 	WriteFile(d, name, slices.Concat(l[0], l[1], l[1]))
-	EqualText(t, "in another file", follow(), "[restart a b b]")
+	Equal(t, "in another file", follow(), []string{"restart", "a", "b", "b"})
 }
 
 func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
@@ -130,22 +137,22 @@ func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		lines         [][]byte
-		before, after string // the append
+		before, after content // the append
 	}{
-		{"intact", l, "[a b c] []", "[a b c d] []"},
-		{"newline damaged", [][]byte{l[0], Flipped(l[1], 8*len(l[1])-3), l[2]}, "[a] [2]", "[a d] [2]"},
-		{"first removed", l[1:], "[b c] [1]", "[b c d] [1]"},
-		{"second removed", [][]byte{l[0], l[2]}, "[a c] [2]", "[a c d] [2]"},
-		{"swapped", [][]byte{l[0], l[2], l[1]}, "[a c b] [2 3]", "[a c b d] [2 3]"},
-		{"damaged", [][]byte{l[0], Flipped(Flipped(l[1], 99), 201), l[2]}, "[a c] [2]", "[a c d] [2]"},
-		{"one bit flipped", [][]byte{l[0], l[1], Flipped(l[2], 99)}, "[a b] [3]", "[a b d] [3]"},
-		{"removed behind a flipped bit", [][]byte{Flipped(l[0], 99), l[2]}, "[c] [1]", "[c d] [1]"},
-		{"changed with its checksum", [][]byte{l[0], forged, {'\n'}, l[2]}, "[a x c] [3]", "[a x c d] [3]"},
-		{"unfinished", [][]byte{l[0], l[1][:40]}, "[a] []", "[a d] []"},
-		{"unfinished first line", [][]byte{l[0][:40]}, "[] []", "[d] []"},
-		{"unfinished and long", [][]byte{l[0], make([]byte, 9000)}, "[a] []", "[a d] []"},
-		{"newline not yet written", [][]byte{l[0], bytes.TrimSpace(l[1])}, "[a] []", "[a d] []"},
-		{"newline damaged", [][]byte{l[0], bytes.TrimSpace(l[1]), {'x'}}, "[a b] []", "[a b d] []"},
+		{"intact", l, content{reasons: "a b c"}, content{reasons: "a b c d"}},
+		{"newline damaged", [][]byte{l[0], Flipped(l[1], 8*len(l[1])-3), l[2]}, content{reasons: "a", broken: []int{2}}, content{reasons: "a d", broken: []int{2}}},
+		{"first removed", l[1:], content{reasons: "b c", broken: []int{1}}, content{reasons: "b c d", broken: []int{1}}},
+		{"second removed", [][]byte{l[0], l[2]}, content{reasons: "a c", broken: []int{2}}, content{reasons: "a c d", broken: []int{2}}},
+		{"swapped", [][]byte{l[0], l[2], l[1]}, content{reasons: "a c b", broken: []int{2, 3}}, content{reasons: "a c b d", broken: []int{2, 3}}},
+		{"damaged", [][]byte{l[0], Flipped(Flipped(l[1], 99), 201), l[2]}, content{reasons: "a c", broken: []int{2}}, content{reasons: "a c d", broken: []int{2}}},
+		{"one bit flipped", [][]byte{l[0], l[1], Flipped(l[2], 99)}, content{reasons: "a b", broken: []int{3}}, content{reasons: "a b d", broken: []int{3}}},
+		{"removed behind a flipped bit", [][]byte{Flipped(l[0], 99), l[2]}, content{reasons: "c", broken: []int{1}}, content{reasons: "c d", broken: []int{1}}},
+		{"changed with its checksum", [][]byte{l[0], forged, {'\n'}, l[2]}, content{reasons: "a x c", broken: []int{3}}, content{reasons: "a x c d", broken: []int{3}}},
+		{"unfinished", [][]byte{l[0], l[1][:40]}, content{reasons: "a"}, content{reasons: "a d"}},
+		{"unfinished first line", [][]byte{l[0][:40]}, content{}, content{reasons: "d"}},
+		{"unfinished and long", [][]byte{l[0], make([]byte, 9000)}, content{reasons: "a"}, content{reasons: "a d"}},
+		{"newline not yet written", [][]byte{l[0], bytes.TrimSpace(l[1])}, content{reasons: "a"}, content{reasons: "a d"}},
+		{"newline damaged", [][]byte{l[0], bytes.TrimSpace(l[1]), {'x'}}, content{reasons: "a b"}, content{reasons: "a b d"}},
 	} {
 		d := NewDir()
 		WriteFile(d, name, slices.Concat(c.lines...))
@@ -161,11 +168,13 @@ func TestCrashDuringAppendBreaksNothing(t *testing.T) {
 	long.File = strings.Repeat("f", 20_000) // several pages
 	for _, crashed := range CrashesDuring(d, func(d disk.Dir) { Check(history.Append(d, name, long)) }) {
 		Check(history.Append(crashed, name, entry("c")))
-		if got := describe(crashed); got != "[a c] []" && got != "[a b c] []" {
-			t.Fatalf("got %s", got)
+		got := describe(crashed)
+		Equal(t, "broken lines", got.broken, nil)
+		if got.reasons != "a c" && got.reasons != "a b c" {
+			t.Fatalf("got the entries %q", got.reasons)
 		}
 	}
-	Equal(t, "after the append", describe(Crash(d, 0)), "[a b] []")
+	Equal(t, "after the append", describe(Crash(d, 0)), content{reasons: "a b"})
 }
 
 func TestConcurrentAppendsFormOneChain(t *testing.T) {
@@ -175,7 +184,7 @@ func TestConcurrentAppendsFormOneChain(t *testing.T) {
 		writers.Go(func() { Check(history.Append(d, name, entry("a"))) })
 	}
 	writers.Wait()
-	Equal(t, "log", describe(d), "[a a a a a a] []")
+	Equal(t, "log", describe(d), content{reasons: "a a a a a a"})
 }
 
 func TestAcknowledgementCoversOnlyItsBreak(t *testing.T) {
@@ -186,7 +195,8 @@ func TestAcknowledgementCoversOnlyItsBreak(t *testing.T) {
 		{Event: history.AuditPrune, SHA256: c.Breaks[0].ID},
 		{Event: history.AuditAcknowledged, SHA256: c.Breaks[1].ID},
 	})
-	EqualText(t, "acknowledged", []bool{breaks[0].Acknowledged, breaks[1].Acknowledged}, "[false true]")
+	Equal(t, "the first break is acknowledged", breaks[0].Acknowledged, false)
+	Equal(t, "the second break is acknowledged", breaks[1].Acknowledged, true)
 }
 
 // A reader that follows a growing log finds what a reader of the whole log finds.
@@ -200,6 +210,6 @@ func FuzzParse(f *testing.F) {
 		got := history.Parse[history.Entry](log[:lines], &following)
 		got = append(got, history.Parse[history.Entry](log[following.Offset:], &following)...)
 		Equal(t, "entries", len(got), len(want))
-		EqualText(t, "chain", following, whole)
+		Equal(t, "chain", following, whole)
 	})
 }

@@ -49,7 +49,7 @@ func TestAnyDamageIsRestoredButOnlyFromACopy(t *testing.T) {
 		}
 		d := NewDir()
 		WriteFile(d, name, damaged)
-		EqualText(t, "from another log", restore(d, copiesOf(slices.Concat(foreign...)), copiesOf(damaged)), "[]")
+		Equal(t, "from another log", restore(d, copiesOf(slices.Concat(foreign...)), copiesOf(damaged)), nil)
 		restore(d, copiesOf(foreign...), copiesOf(lines...))
 		Equal(t, "log", string(ReadFile(d, name)), string(log))
 	}
@@ -59,7 +59,7 @@ func TestALineWithAnotherHashIsNoCopy(t *testing.T) {
 	d, l := logOf("a", "b", "c")
 	_, fork := logOf("a", "x", "c")
 	WriteFile(d, name, slices.Concat(l[0], Flipped(l[1], 99), l[2]))
-	EqualText(t, "restored", restore(d, copiesOf(fork...)), "[]")
+	Equal(t, "restored", restore(d, copiesOf(fork...)), nil)
 }
 
 func TestALineThatWasAppendedAfterTheDamageBecomesAKnownBreak(t *testing.T) {
@@ -68,6 +68,7 @@ func TestALineThatWasAppendedAfterTheDamageBecomesAKnownBreak(t *testing.T) {
 	Check(history.Append(d, name, entry("c")))
 	restored := restore(d, copiesOf(l...))
 	var c history.Chain
-	EqualText(t, "entries", read(d, &c), "[a b c]")
-	EqualText(t, "breaks", []any{len(c.Breaks), c.Breaks[0].ID}, []any{1, restored[0].BreakID})
+	Equal(t, "entries", read(d, &c), []string{"a", "b", "c"})
+	Equal(t, "breaks", len(c.Breaks), 1)
+	Equal(t, "ID of the break", c.Breaks[0].ID, restored[0].BreakID)
 }

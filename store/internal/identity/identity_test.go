@@ -20,7 +20,7 @@ func TestFormat(t *testing.T) {
 	d := NewDir()
 	Check(identity.Write(d, sample))
 	Equal(t, "file", string(ReadFile(d, "archive.json")), golden)
-	EqualText(t, "identity", Must(identity.Read(d)), sample)
+	Equal(t, "identity", Must(identity.Read(d)), sample)
 }
 
 func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
@@ -56,8 +56,8 @@ func TestCrashLeavesTheOldOrTheNewIdentity(t *testing.T) {
 	Check(identity.Write(d, old))
 	for _, crashed := range CrashesDuring(d, func(d disk.Dir) { Check(identity.Write(d, replacement)) }) {
 		if id := Must(identity.Read(crashed)); !bytes.Equal(id.ID, old.ID) {
-			EqualText(t, "identity", id, replacement)
+			Equal(t, "identity", id, replacement)
 		}
 	}
-	EqualText(t, "after the write", Must(identity.Read(Crash(d, 0))), replacement)
+	Equal(t, "after the write", Must(identity.Read(Crash(d, 0))), replacement)
 }

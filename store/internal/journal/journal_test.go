@@ -88,9 +88,10 @@ func TestSlotFormat(t *testing.T) {
 	w.Slot.Magic = 0x89abcdef
 	w.Slot.Runs = runs
 	Check(w.WriteSlot())
-	EqualText(t, "bytes", ReadFile(d, name)[:len(goldenSlot)], goldenSlot)
+	Equal(t, "bytes", ReadFile(d, name)[:len(goldenSlot)], goldenSlot)
 	h := headerOf(d)
-	EqualText(t, "header", []any{h.Slot, h.IntactSlots}, []any{w.Slot, 2})
+	Equal(t, "header: slot", h.Slot, w.Slot)
+	Equal(t, "header: intact slots", h.IntactSlots, 2)
 }
 
 func TestFlippedBitOfASlotLeavesTheOtherSlot(t *testing.T) {
@@ -109,7 +110,7 @@ func TestFlippedBitOfASlotLeavesTheOtherSlot(t *testing.T) {
 	j := Must(journal.Open(d, 1))
 	defer j.Close()
 	failed := []bool{j.ReadHeader() != nil, j.ReadHeader() != nil, j.Header().Err != nil}
-	EqualText(t, "errors without a slot: first call, second call, header", failed, "[true false true]")
+	Equal(t, "errors without a slot: first call, second call, header", failed, []bool{true, false, true})
 }
 
 func TestSlotHoldsMaxRunsWithTheLongestNames(t *testing.T) {
@@ -119,7 +120,8 @@ func TestSlotHoldsMaxRunsWithTheLongestNames(t *testing.T) {
 	w.Slot.Runs = slices.Repeat([]journal.SlotRun{longest}, journal.MaxRuns)
 	commit(w)
 	h := headerOf(d)
-	EqualText(t, "slots and runs", []int{h.IntactSlots, len(h.Runs)}, []int{2, journal.MaxRuns})
+	Equal(t, "slots", h.IntactSlots, 2)
+	Equal(t, "runs", len(h.Runs), journal.MaxRuns)
 }
 
 // The input is a slot after its checksum and size, which are always right.
@@ -156,8 +158,8 @@ func TestOnlySyncedBytesCanBeDamaged(t *testing.T) {
 			want = spans[broken : broken+1]
 		}
 		found, damage := scan(d)
-		EqualText(t, "records", found, slices.Delete([]int{0, 1, 2, 3, 4}, broken, broken+1))
-		EqualText(t, "damage", damage, want)
+		Equal(t, "records", found, slices.Delete([]moldcast.Seq{0, 1, 2, 3, 4}, broken, broken+1))
+		Equal(t, "damage", damage, want)
 	}
 }
 
@@ -169,7 +171,8 @@ func TestTruncationOfSyncedBytesIsDamage(t *testing.T) {
 	commit(w)
 	WriteFile(d, name, ReadFile(d, name)[:last.At])
 	found, damage := scan(d)
-	EqualText(t, "records and damage", []any{found, damage}, []any{"[1]", []record.Span{last}})
+	Equal(t, "records", found, []moldcast.Seq{1})
+	Equal(t, "damage", damage, []record.Span{last})
 }
 
 func TestCrashLosesNoSyncedRecordAndIsNoDamage(t *testing.T) {
@@ -179,8 +182,8 @@ func TestCrashLosesNoSyncedRecordAndIsNoDamage(t *testing.T) {
 	crash := func() {
 		for _, percent := range []int{0, 30, 60, 80, 100} {
 			found, damage := scan(Crash(d, percent))
-			EqualText(t, "damage", damage, "[]")
-			EqualText(t, "synced records", found[:min(len(found), len(synced))], synced)
+			Equal(t, "damage", damage, nil)
+			Equal(t, "synced records", found[:min(len(found), len(synced))], synced)
 		}
 	}
 	for q := moldcast.Seq(1); q < 7; q += 2 {
@@ -219,13 +222,13 @@ func TestScannerFollowsAGrowingJournal(t *testing.T) {
 	unfinished := write(w, 0, 3)
 	write(w, 0, 4)
 	Overwrite(d, name, unfinished.End-1, []byte{0})
-	EqualText(t, "before the slot lists the second run", scanMore(j, s), "[1]")
+	Equal(t, "before the slot lists the second run", scanMore(j, s), []moldcast.Seq{1})
 	w.Slot.Runs = runs
 	Check(w.WriteSlot())
-	EqualText(t, "during a write", scanMore(j, s), "[2]")
+	Equal(t, "during a write", scanMore(j, s), []moldcast.Seq{2})
 	Overwrite(d, name, unfinished.End-1, []byte{1})
-	EqualText(t, "after the write", scanMore(j, s), "[3 4]")
-	EqualText(t, "damage", s.Damage, "[]")
+	Equal(t, "after the write", scanMore(j, s), []moldcast.Seq{3, 4})
+	Equal(t, "damage", s.Damage, nil)
 
 	WantError(t, j.Claim(), disk.ErrLocked)
 	w.Journal.Close()
@@ -244,7 +247,8 @@ func TestCheckRefusesWhatNoWriterStores(t *testing.T) {
 		}
 	}
 	notes, ok := journal.Check(record.OfNotes(ledger.Notes{LostControls: 3}))
-	EqualText(t, "notes", []any{notes.LostControls, ok}, "[3 true]")
+	Equal(t, "notes: lost controls", notes.LostControls, 3)
+	Equal(t, "has notes", ok, true)
 }
 
 func TestTailTurnsEachPacketIntoARecordOnce(t *testing.T) {

@@ -1,7 +1,6 @@
 package ledger_test
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 
@@ -84,7 +83,7 @@ func (m *model) reach(done func(message) bool) moldcast.Seq {
 }
 
 func (m *model) compare(t *rapid.T, l *ledger.Ledger) {
-	EqualText(t, "bounds", Between(l.FirstRetained(), l.HighWaterMark()), Between(m.first, m.limit))
+	Equal(t, "bounds", Between(l.FirstRetained(), l.HighWaterMark()), Between(m.first, m.limit))
 	Equal(t, "next", l.FirstMissing(), m.reach(func(m message) bool { return m.held }))
 	Equal(t, "synced", l.FirstUnsynced(), m.reach(func(m message) bool { return m.synced }))
 	Equal(t, "settled", l.FirstUnsettled(), m.reach(func(m message) bool { return m.settled }))
@@ -123,21 +122,29 @@ func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
 	l.AddHeld(timed(Between(10, 20)))
 	l.Pruned.Add(Between(25, 30))
 	l.AddHeld(timed(Between(30, 40)))
-	EqualText(t, "origin and first", []any{l.Origin(), l.FirstRetained()}, "[1 10]")
-	EqualText(t, "holes", slices.Collect(l.EachHole), "[20..24 (not_captured)]")
-	EqualText(t, "below the floor", l.MissError(2), "hole 2..9 (pruned)")
-	EqualText(t, "above the floor", l.MissError(26), "hole 26..29 (pruned)")
-	for first, want := range map[moldcast.Seq]string{1: "1..9 true", 10: "10..19 true", 20: "20..24 false", 25: "25..29 true"} {
-		EqualText(t, "covers", fmt.Sprint(l.Covers(ledger.Onward(first))), want)
+	Equal(t, "origin", l.Origin(), 1)
+	Equal(t, "first", l.FirstRetained(), 10)
+	Equal(t, "holes", Strings(slices.Collect(l.EachHole)), []string{"20..24 (not_captured)"})
+	Equal(t, "below the floor", l.MissError(2).Error(), "hole 2..9 (pruned)")
+	Equal(t, "above the floor", l.MissError(26).Error(), "hole 26..29 (pruned)")
+	for _, want := range []struct {
+		part   moldcast.Range
+		stored bool
+	}{{Between(1, 10), true}, {Between(10, 20), true}, {Between(20, 25), false}, {Between(25, 30), true}} {
+		part, stored := l.Covers(ledger.Onward(want.part.First))
+		Equal(t, "part", part, want.part)
+		Equal(t, part.String()+" is covered", stored, want.stored)
 	}
 }
 
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
 	l := ledger.Ledger{Facts: ledger.Facts{End: 10, AnnouncedNext: 15}}
 	l.AddHeld(timed(Between(1, 10)))
-	EqualText(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[true 10]")
+	Equal(t, "ended", l.Ended(), true)
+	Equal(t, "limit", l.HighWaterMark(), 10)
 	l.AddHeld(timed(Between(10, 11)))
-	EqualText(t, "ended and limit", []any{l.Ended(), l.HighWaterMark()}, "[false 15]")
+	Equal(t, "ended", l.Ended(), false)
+	Equal(t, "limit", l.HighWaterMark(), 15)
 }
 
 // A copy that a slot has restored has the same revision, other bounds, and may lack the rest.
@@ -163,7 +170,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		all := rapid.SliceOfN(copies, 2, 6).Draw(t, "copies")
 		got := apply(all)
-		EqualText(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
+		Equal(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
 		for _, o := range all {
 			narrowed := o.AnnouncedNext > got.AnnouncedNext || o.End > got.End || o.WantedFrom != 0 && o.WantedFrom < got.WantedFrom
 			if o.Revision > got.Revision || o.Revision == got.Revision && narrowed {
@@ -171,7 +178,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 			}
 		}
 		newer := ledger.Facts{Revision: 3}
-		EqualText(t, "after a higher revision", apply(append(all, newer)), newer)
+		Equal(t, "after a higher revision", apply(append(all, newer)), newer)
 	})
 }
 

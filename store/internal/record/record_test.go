@@ -34,10 +34,14 @@ var (
 )
 
 func TestRecordFormat(t *testing.T) {
-	EqualText(t, "bytes", sample.AppendTo(nil, magic), goldenRecord)
+	Equal(t, "bytes", sample.AppendTo(nil, magic), goldenRecord)
 	r, ok := record.Parse(goldenRecord, magic)
-	EqualText(t, "record", []any{r, ok}, []any{sample, true})
-	EqualText(t, "kinds", []any{record.KindPackets, record.KindBlock, record.KindControls, record.KindNotes}, "[1 2 3 4]")
+	Equal(t, "record", r, sample)
+	Equal(t, "is valid", ok, true)
+	Equal(t, "KindPackets", record.KindPackets, 1)
+	Equal(t, "KindBlock", record.KindBlock, 2)
+	Equal(t, "KindControls", record.KindControls, 3)
+	Equal(t, "KindNotes", record.KindNotes, 4)
 }
 
 func TestControlFormat(t *testing.T) {
@@ -52,8 +56,8 @@ func TestControlFormat(t *testing.T) {
 		got = append(got, m)
 		encoded = record.AppendControl(encoded, m)
 	}
-	EqualText(t, "marks", got, want)
-	EqualText(t, "bytes", encoded, goldenControls)
+	Equal(t, "marks", got, want)
+	Equal(t, "bytes", encoded, goldenControls)
 }
 
 func TestPacketFormat(t *testing.T) {
@@ -63,8 +67,8 @@ func TestPacketFormat(t *testing.T) {
 	repaired.Arrival = 3
 	repaired.Header = moldcast.Header{Sent: 4, Offset: 5, Flags: 6}
 	r := record.Record{TimedRange: ledger.TimedRange{First: 1}, Body: goldenPackets}
-	EqualText(t, "packets", slices.Collect(r.Packets(1)), []moldcast.Piece{Packet(1, 2), repaired})
-	EqualText(t, "from the second", slices.Collect(r.Packets(2)), []moldcast.Piece{repaired})
+	Equal(t, "packets", slices.Collect(r.Packets(1)), []moldcast.Piece{Packet(1, 2), repaired})
+	Equal(t, "from the second", slices.Collect(r.Packets(2)), []moldcast.Piece{repaired})
 }
 
 func TestFlippedBitCostsExactlyItsRecord(t *testing.T) {
@@ -72,7 +76,7 @@ func TestFlippedBitCostsExactlyItsRecord(t *testing.T) {
 	for bit := range 8 * len(goldenRecord) {
 		file := slices.Concat(goldenRecord, Flipped(goldenRecord, bit), goldenRecord)
 		offsets := slices.Sorted(maps.Keys(maps.Collect(record.All(file, magic))))
-		EqualText(t, fmt.Sprint("offsets after bit ", bit), offsets, []int64{0, 2 * size})
+		Equal(t, fmt.Sprint("offsets after bit ", bit), offsets, []int64{0, 2 * size})
 	}
 	for n := range goldenRecord {
 		if _, ok := record.Parse(goldenRecord[:n], magic); ok {
@@ -97,7 +101,7 @@ func TestScanFindsEveryIntactRecord(t *testing.T) {
 		got = append(got, at)
 		return true
 	}))
-	EqualText(t, "offsets", got, want)
+	Equal(t, "offsets", got, want)
 }
 
 func TestControlsAreDividedIntoRecordsWithoutLoss(t *testing.T) {
@@ -112,7 +116,13 @@ func TestControlsAreDividedIntoRecordsWithoutLoss(t *testing.T) {
 		totals.Include(r.ControlTotals())
 	}
 	Equal(t, "same bytes", bytes.Equal(joined, all), true)
-	EqualText(t, "totals", totals, "{1000 {5 5} {5 5} {3 6 7} 7}")
+	Equal(t, "totals", totals, record.ControlTotals{
+		Unsequenced:      1000,
+		Times:            ledger.Times{From: 5, To: 5},
+		UnsequencedTimes: ledger.Times{From: 5, To: 5},
+		Announced:        ledger.Announcement{Since: 3, Next: 6, Time: 7},
+		Last:             7,
+	})
 }
 
 // indexed stores records in a file.
@@ -146,11 +156,11 @@ func TestIndexServesWhatWasAddedAndNotRemoved(t *testing.T) {
 		want.Remove(Between(first, first+3))
 		for e := index.Seek(0); e != nil; e = index.Seek(e.Next) {
 			for _, p := range Must(f.Pieces(*e, nil)) {
-				EqualText(t, "messages", p.Msgs, Packet(p.First, p.Range().Next).Msgs)
+				Equal(t, "messages", p.Msgs, Packet(p.First, p.Range().Next).Msgs)
 				got.Add(p.Range())
 			}
 		}
-		EqualText(t, "ranges", got.Ranges(), want.Ranges())
+		Equal(t, "ranges", got.Ranges(), want.Ranges())
 	})
 }
 
@@ -159,7 +169,7 @@ func TestMalformedPacketIsUnreadableAndClosedFileIsStale(t *testing.T) {
 	malformed.Body = malformed.Body[:len(malformed.Body)-1]
 	f, index := indexed(recordOf(Packet(1, 4)), malformed, recordOf(Packet(6, 9)))
 	e := *index.Seek(1)
-	EqualText(t, "unreadable", record.Unreadable(e.Seqs(), Must(f.Pieces(e, nil))), "[4..5]")
+	Equal(t, "unreadable", record.Unreadable(e.Seqs(), Must(f.Pieces(e, nil))), []moldcast.Range{Between(4, 6)})
 	f.Close()
 	_, err := f.Pieces(e, nil)
 	WantError(t, err, record.ErrStale)
@@ -182,7 +192,8 @@ func TestAnswerKeepsItsLimits(t *testing.T) {
 				break
 			}
 		}
-		EqualText(t, c.name, []any{a.Next, a.Framed}, []any{c.next, Packet(2, c.next).Msgs.Framed()})
+		Equal(t, c.name+": next", a.Next, c.next)
+		Equal(t, c.name+": framed", a.Framed, Packet(2, c.next).Msgs.Framed())
 	}
 }
 
@@ -193,7 +204,7 @@ func FuzzRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for at, r := range record.All(data, magic) {
-			EqualText(t, "encoded again", r.AppendTo(nil, magic), data[at:at+r.Size()])
+			Equal(t, "encoded again", r.AppendTo(nil, magic), data[at:at+r.Size()])
 		}
 		bounds := ledger.TimedRange{First: 1, Next: 9}
 		file, index := indexed(
@@ -203,7 +214,7 @@ func FuzzRecord(f *testing.F) {
 		Must(file.ReadControls(index.ControlExtents[0]))
 		for _, p := range Must(file.Pieces(*index.Seek(1), nil)) {
 			Must(moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()))
-			EqualText(t, "part within the record", p.Range().Intersect(bounds.Seqs()), p.Range())
+			Equal(t, "part within the record", p.Range().Intersect(bounds.Seqs()), p.Range())
 		}
 	})
 }

@@ -158,7 +158,8 @@ func TestFailedFetchIsRepeated(t *testing.T) {
 	c := NewCache(t.TempDir(), 1<<20, quiet)
 	_, err := c.get("a", func() ([]byte, error) { return []byte("half"), io.ErrUnexpectedEOF })
 	WantError(t, err, io.ErrUnexpectedEOF)
-	EqualText(t, "fetched", []bool{fetches(t, c, "a"), fetches(t, c, "a")}, "[true false]")
+	Equal(t, "the first read fetches", fetches(t, c, "a"), true)
+	Equal(t, "the second read fetches", fetches(t, c, "a"), false)
 	c.remove("a")
 	Equal(t, "fetched after remove", fetches(t, c, "a"), true)
 }
@@ -172,7 +173,8 @@ func TestDamagedChunkFileIsFetchedAgain(t *testing.T) {
 	for at := range file {
 		for _, damaged := range [][]byte{Flipped(file, 8*at), file[:at]} {
 			Check(os.WriteFile(name, damaged, 0o600))
-			EqualText(t, "fetched", []bool{inNewProcess(), inNewProcess()}, "[true false]")
+			Equal(t, "the first new process fetches", inNewProcess(), true)
+			Equal(t, "the second new process fetches", inNewProcess(), false)
 		}
 	}
 }
@@ -191,7 +193,8 @@ func TestCacheKeepsItsSizeAndTheChunksThatWereUsedLast(t *testing.T) {
 		}
 	}
 	c = NewCache(dir, size, quiet)
-	EqualText(t, "fetched", []bool{fetches(t, c, "40"), fetches(t, c, "1")}, "[false true]")
+	Equal(t, "object 40 is fetched again", fetches(t, c, "40"), false)
+	Equal(t, "object 1 is fetched again", fetches(t, c, "1"), true)
 }
 
 func TestUnwritableCacheWarnsOnce(t *testing.T) {

@@ -76,12 +76,23 @@ func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 	d, written := write()
 	pieces, gotControls, fault := read(d)
 	Check(fault)
-	EqualText(t, "packets", pieces, packets())
-	EqualText(t, "marks", gotControls, controls)
+	Equal(t, "packets", pieces, packets())
+	Equal(t, "marks", gotControls, controls)
 	s := Must(segment.ReadSeal(d.Opener(name)))
 	Equal(t, "seal", string(Must(json.Marshal(s))), string(Must(json.Marshal(written))))
-	EqualText(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
-	EqualText(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7} 8} 2]")
+	Equal(t, "ranges", s.Ranges, []ledger.TimedRange{{First: 1, Next: 51, From: 1000000, To: 46000000}, {First: 56, Next: 101, From: 56000000, To: 96000000}})
+	Equal(t, "blocks", s.Blocks, 4)
+	Equal(t, "messages", s.Messages, 95)
+	Equal(t, "raw", s.Raw, 950)
+	Equal(t, "last control", s.LastControl, 11)
+	Equal(t, "controls", s.Controls, record.ControlTotals{
+		Unsequenced:      1,
+		Times:            ledger.Times{From: 8, To: 8},
+		UnsequencedTimes: ledger.Times{From: 8, To: 8},
+		Announced:        ledger.Announcement{Since: 7, Next: 6, Time: 7},
+		Last:             8,
+	})
+	Equal(t, "lost controls", s.LostControls, 2)
 }
 
 func TestDamagedStructureCostsNoMessage(t *testing.T) {
@@ -93,7 +104,8 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 	for at := end; at < len(file); at += 37 {
 		WriteFile(d, name, Flipped(file, 8*at))
 		pieces, gotControls, fault := read(d)
-		EqualText(t, fmt.Sprint("content after byte ", at), []any{pieces, gotControls}, []any{packets(), controls})
+		Equal(t, fmt.Sprint("packets after byte ", at), pieces, packets())
+		Equal(t, fmt.Sprint("control packets after byte ", at), gotControls, controls)
 		if fault != nil {
 			faults++
 		}
@@ -102,7 +114,9 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 
 	WriteFile(d, name, file[:end])
 	pieces, gotControls, fault := read(d)
-	EqualText(t, "without an index", []any{pieces, gotControls, fault != nil}, []any{packets(), controls, true})
+	Equal(t, "without an index: pieces", pieces, packets())
+	Equal(t, "without an index: control packets", gotControls, controls)
+	Equal(t, "without an index: has fault", fault != nil, true)
 	_, err := segment.ReadSeal(d.Opener(name))
 	Equal(t, "the seal fails", err != nil, true)
 	Equal(t, "the comparison fails", compare(d, nil, nil) != nil, true)
@@ -113,7 +127,7 @@ func TestDamagedBlockCostsOnlyItsMessages(t *testing.T) {
 	file := ReadFile(d, name)
 	WriteFile(d, name, Flipped(file, 8*int(recordSpans(file)[1].End-1)))
 	pieces, _, _ := read(d)
-	EqualText(t, "packets", pieces, slices.Delete(packets(), 5, 10))
+	Equal(t, "packets", pieces, slices.Delete(packets(), 5, 10))
 	Equal(t, "the comparison fails", compare(d, packets(), controls) != nil, true)
 }
 
@@ -194,7 +208,7 @@ func TestRangeListOfAnyLengthSurvivesJSON(t *testing.T) {
 func TestPackedRangeFormat(t *testing.T) {
 	var s segment.Summary
 	Check(json.Unmarshal([]byte(`{"ranges":"AgQGCAICAQA="}`), &s)) // the steps 1 2 3 4, 1 1 -1 0
-	EqualText(t, "ranges", s.Ranges, "[{1 3 3 7} {4 5 6 6}]")
+	Equal(t, "ranges", s.Ranges, []ledger.TimedRange{{First: 1, Next: 3, From: 3, To: 7}, {First: 4, Next: 5, From: 6, To: 6}})
 	Equal(t, "half a range fails", json.Unmarshal([]byte(`{"ranges":"AgQ="}`), &s) != nil, true)
 }
 
@@ -209,7 +223,7 @@ func FuzzStructure(f *testing.F) {
 	f.Fuzz(func(t *testing.T, structure []byte) {
 		WriteFile(d, name, slices.Concat(file[:end], structure))
 		pieces, _, _ := read(d)
-		EqualText(t, "packets", pieces, packets())
+		Equal(t, "packets", pieces, packets())
 		_, _ = segment.ReadSeal(d.Opener(name)) // It may fail, but not panic.
 	})
 }

@@ -74,7 +74,7 @@ func TestReaderIsAheadOnlyAsFarAsItHelps(t *testing.T) {
 				synctest.Wait()
 				most = max(most, ahead.Add(-1))
 			}
-			EqualText(t, fmt.Sprint(test), most, test.want)
+			Equal(t, fmt.Sprint(test), most, int64(test.want))
 		})
 	}
 }

@@ -51,12 +51,16 @@ b1…  itch/DAY1@1/1-699.bin
 # fault itch/DAY1@1 none a b
 `, "…", strings.Repeat("0", 62))
 	Equal(t, "text", string(sample().Encode()), want)
-	Equal(t, "parsed", cmp.Diff(Must(Parse(strings.NewReader(want))), sample()), "")
+	if diff := cmp.Diff(sample(), Must(Parse(strings.NewReader(want)))); diff != "" {
+		t.Fatalf("parsed (-want +got):\n%s", diff)
+	}
 }
 
 func TestUnknownKindsOfLinesAreSkippedAnywhere(t *testing.T) {
 	text := strings.ReplaceAll(string(sample().Encode()), "\n", "\n# later\n# witness itch/DAY1@1 1..5 x\n")
-	Equal(t, "parsed", cmp.Diff(Must(Parse(strings.NewReader(text))), sample()), "")
+	if diff := cmp.Diff(sample(), Must(Parse(strings.NewReader(text)))); diff != "" {
+		t.Fatalf("parsed (-want +got):\n%s", diff)
+	}
 }
 
 // Senders choose the names of sessions, and texts may quote the names of files.
@@ -74,7 +78,9 @@ func TestNoNameOrTextAddsALine(t *testing.T) {
 			t.Fatalf("not printable: %q", encoded)
 		}
 		a.State[2].Text = Printable(text)
-		Equal(t, "accounts", cmp.Diff(Must(Parse(bytes.NewReader(encoded))).Accounts, s.Accounts), "")
+		if diff := cmp.Diff(s.Accounts, Must(Parse(bytes.NewReader(encoded))).Accounts); diff != "" {
+			t.Fatalf("accounts (-want +got):\n%s", diff)
+		}
 	})
 }
 

@@ -44,7 +44,6 @@ var (
 // The tests of the formats and those of the archive make their assertions in one way.
 var (
 	Check     = formattest.Check
-	EqualText = formattest.EqualText
 	WantError = formattest.WantError
 )
 

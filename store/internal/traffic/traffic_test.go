@@ -70,9 +70,9 @@ func TestCountsDoNotDependOnHowPacketsAreDivided(t *testing.T) {
 			one.Add([]moldcast.Piece{p})
 			merged.Merge(&one)
 		}
-		EqualText(t, "seconds", merged.Rates(time.Second), whole.Rates(time.Second))
+		Equal(t, "seconds", merged.Rates(time.Second), whole.Rates(time.Second))
 		Equal(t, "lines", text(merged.Lines), text(whole.Lines))
-		EqualText(t, "gaps", traffic.JoinGaps(merged.Gaps), whole.Gaps)
+		Equal(t, "gaps", traffic.JoinGaps(merged.Gaps), whole.Gaps)
 	})
 }
 
@@ -82,7 +82,9 @@ func TestListOfGapsIsBounded(t *testing.T) {
 		c.Add([]moldcast.Piece{repaired(3*q, 3*q+1), repaired(3*q+1, 3*q+2)})
 	}
 	compact := c.Compact()
-	EqualText(t, "gaps, omitted, last", []any{len(compact.Gaps), compact.GapsOmitted, compact.Gaps[999].LastSeq}, "[1000 3 3001]")
+	Equal(t, "gaps", len(compact.Gaps), 1000)
+	Equal(t, "omitted", compact.GapsOmitted, 3)
+	Equal(t, "last", compact.Gaps[999].LastSeq, 3001)
 }
 
 func TestGrowingSaysWhatItHasNotCounted(t *testing.T) {
@@ -110,5 +112,5 @@ func TestCacheKeepsNoErrorAndDropsTheOldest(t *testing.T) {
 			return large, nil
 		}))
 	}
-	EqualText(t, "loaded", loaded, "[0 1 2 1]")
+	Equal(t, "loaded", loaded, []int{0, 1, 2, 1})
 }
