@@ -17,7 +17,8 @@ import (
 // InFlight is the number of open requests in Requester.FromMemory.
 const InFlight = 64
 
-// answer measures a request server without rate limits.
+// answer is the part "answer" of the benchmark. It starts a request server without rate limits, and measures how fast it
+// answers from memory and from a sealed block on disk.
 func (r *run) answer(ctx context.Context) (err error) {
 	a, messages, err := r.openSealed(ctx)
 	if err != nil {

@@ -28,7 +28,8 @@ const (
 	packetGap  = 10_000                          // ns between packets that have no time of their own
 )
 
-// A Feed holds the packets of one session in memory. Its messages are numbered from 1.
+// A Feed is the input of all measurements: the packets of one session, generated or read from a file or a recording. It is
+// held in memory, so that reading it costs nothing during a measurement. Its messages are numbered from 1.
 type Feed struct {
 	Name     string
 	Pieces   []moldcast.Piece // one for each packet

@@ -12,6 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
+// This file is the part "receive" of the benchmark. It sends bursts of multicast over the loopback interface, and measures
+// the CPU time that receiving one datagram costs: with a UDP socket, with a packet ring, and with a tap, which is a ring
+// that joins no group.
+
 // All multicast traffic goes to this group on this interface. Each measurement uses a free port.
 var group, loopback = netip.AddrFrom4([4]byte{239, 255, 0, 1}), "lo"
 

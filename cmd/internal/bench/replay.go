@@ -10,7 +10,8 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// replay measures how late packets are sent at Options.Rate, and the top speed.
+// replay is the part "replay" of the benchmark. It replays the feed over the loopback interface twice: at Options.Rate, to
+// measure how late packets are sent, and at top speed.
 func (r *run) replay(ctx context.Context) error {
 	a, stored, err := r.openSealed(ctx)
 	if err != nil {

@@ -9,6 +9,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has the parts "store" and "seal" of the benchmark. Storing appends messages to the journal, and syncs it.
+// Sealing later compresses the journal into segments. They are timed apart, because only storing must keep up with a burst
+// of the feed.
+
 // recording is the only recording in the archives of this package.
 var recording = store.Ref{Channel: "bench", Session: Session, Take: 1}
 

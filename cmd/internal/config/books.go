@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file looks up the keys about order books for a stored recording. They are those of the listed channel with the
+// recording's name, or else the defaults.
+
 // KeepsBooks reports whether any channel has the key books.
 func (c *Config) KeepsBooks() bool {
 	channels := slices.Concat(c.Listed, []Channel{c.Defaults})
@@ -26,6 +29,6 @@ func keysOfRecording(c *Config, i store.Info) *Channel {
 
 // BookSettings returns the keys schema and market_depth for a recording.
 func (c *Config) BookSettings(v *store.View) (books.Settings, error) {
-	schemas, err := c.SchemasFor(v, func(string) {}) // The books name the schema that they lack.
+	schemas, err := c.SchemasFor(v, func(string) {}) // No note is needed, because the books report a missing schema.
 	return books.Settings{Schemas: schemas, Depth: keysOfRecording(c, v.Info()).MarketDepth}, err
 }

@@ -15,6 +15,10 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
+// An archive can use an S3 bucket in two ways. With the key bucket, it is a local directory whose sealed segments are also
+// uploaded. With archive: s3://..., the bucket is the archive; a writer then still needs a local directory for its journal,
+// and gets one below the user's state directory. This file checks these keys, and opens the archive accordingly.
+
 // ArchiveName returns the directory or the URL of the archive.
 func (c *Config) ArchiveName() string {
 	fromEnvironment := os.Getenv("MOLDTAPE_ARCHIVE")
@@ -62,7 +66,8 @@ func (c *Config) BucketOptions(local store.Options) bucket.Options {
 	return o
 }
 
-// WriterOptions adds the keys of uploads to o.
+// WriterOptions adds the keys of uploads to o. If the archive is a bucket, local copies are by default deleted as soon as
+// they are uploaded.
 func (c *Config) WriterOptions(o bucket.Options) bucket.Options {
 	o.URL = c.URL
 	o.KeepLocal = c.KeepLocal
@@ -106,8 +111,8 @@ func (c *Config) LocalDir() (string, error) {
 	return filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8])), nil
 }
 
-// warnStranded names the directories that still hold messages for another bucket or
-// endpoint. After a typing error was corrected, no process would upload them.
+// warnStranded names the local directories that still hold messages for another bucket or endpoint. The directory's name
+// depends on the URL, so after a typing error in that is corrected, no process would upload them.
 func warnStranded(state string, o bucket.Options) {
 	dirs, _ := fs.Glob(os.DirFS(state), "bucket-*") // The patterns are valid.
 	for _, dir := range dirs {

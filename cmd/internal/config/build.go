@@ -21,6 +21,10 @@ import (
 	"github.com/moldtape/moldtape/store/retention"
 )
 
+// This file turns checked keys into the options of the packages that do the work: the store, retention, admission of
+// clients, and the capture and receiver of each channel. Where a key's 0 means "none" and an option's 0 means "default", it
+// translates between them.
+
 // StoreOptions returns the options of a capture's archive.
 func (s *Storage) StoreOptions() store.Options {
 	// The store reads 0 as its default, so an explicit 0 becomes the nearest value.
@@ -86,8 +90,8 @@ func (c *Channel) Timestamps() moldcast.Timestamps {
 	return moldcast.Timestamps{Source: moldcast.TimeSource(c.TimeSource), Offset: c.TimestampOffset.Duration}
 }
 
-// ImportTimestamps returns the times for an import into a channel, which may be unnamed. All files are read
-// in one way. So that of Defaults counts if the channels differ, and none of them is named.
+// ImportTimestamps returns where the times of imported files are taken. An import reads all its files in one way. So it
+// uses the keys of the named channel, else those on which all channels agree, else those of Defaults.
 func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 	var all []moldcast.Timestamps
 	for _, channel := range c.Channels {
@@ -102,20 +106,20 @@ func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 	return c.Defaults.Timestamps()
 }
 
-// Delay returns capture.Config.Delay.
+// Delay returns the value for capture.Config.Delay, which depends on the number of channels and on the key sync.
 func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
 
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
-	c.lasting.renew(c.highestRequestRate())
+	c.process.renew(c.highestRequestRate())
 	host := &hostFaults{checker: checker{c}}
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {
 			return nil, nil, err
 		}
-		// A source that is left out counts like one that is down.
+		// These use the channel as configured, because a source that is left out must count like one that is down.
 		cfg.Receiver.Arbiter.From = channel.firstWanted()
 		cfg.JoinsWithPeers = channel.Start == "" && len(channel.RequestServers) == 0
 		cfg.Settings = c.receivingSettings(&channel)
@@ -156,12 +160,13 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 	if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
 		return cfg, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
 	}
-	cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, c.lasting.totalRate)
+	cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, c.process.totalRate)
 	cfg.Inputs = inputsOf(&channel, &cfg)
 	return cfg, nil
 }
 
-// firstWanted returns arbiter.Config.From.
+// firstWanted returns the first message that a capture requests when it joins a running session: 1 for all earlier
+// messages, or 0 to begin live. It is the value for arbiter.Config.From.
 func (c *Channel) firstWanted() moldcast.Seq {
 	canRecover := len(c.RequestServers)+len(c.Recovery) > 0
 	if c.Start == "beginning" || c.Start == "" && canRecover {
@@ -175,6 +180,8 @@ func (c *Config) Receiver(peers ...Peer) (receiver.Config, error) {
 	return c.receiver(c.withPeers(slices.Concat(c.Defaults.Recovery, peers)), "defaults.")
 }
 
+// receiver builds the receiver of a channel, with its request servers and recovery streams. prefix is the channel's path
+// for errors.
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Host = c.Host.Host
 	cfg.Arbiter = arbiter.Config{

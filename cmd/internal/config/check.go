@@ -17,7 +17,9 @@ import (
 
 const maxChannels = 512
 
-// A checker finds the faults of loaded settings.
+// A checker finds the faults that no single value shows: keys that contradict each other, or that do not suit the command
+// or the feed. It runs at the end of Load, and collects all faults, so that a user can fix them in one pass. It uses
+// neither the network nor the archive; host_check.go compares the settings with the host.
 type checker struct{ *Config }
 
 func (c checker) check() Faults {
@@ -37,8 +39,9 @@ func (c checker) check() Faults {
 	return faults
 }
 
-// changed returns the names of the keys that differ from their defaults.
-func changed(keys, defaults []Field) map[string]bool {
+// changedKeys reports for each key whether its value differs from that in defaults, which lists the same keys in the same
+// order.
+func changedKeys(keys, defaults []Field) map[string]bool {
 	names := map[string]bool{}
 	for i, f := range keys {
 		names[f.Name] = !reflect.DeepEqual(f.effective(), defaults[i].effective())
@@ -63,9 +66,9 @@ func (c checker) checkNeeds(command string) (faults Faults) {
 	if len(channels) == 0 {
 		channels = []Channel{c.Defaults}
 	}
-	inNode := changed(c.Keys(), defaults.Keys())
+	inNode := changedKeys(c.Keys(), defaults.Keys())
 	for i := range channels {
-		inChannel := changed(channels[i].Keys(), defaults.Defaults.Keys())
+		inChannel := changedKeys(channels[i].Keys(), defaults.Defaults.Keys())
 		check(channelPath(i, ""), channels[i].Keys(), inChannel)
 		for name, isSet := range inChannel { // One channel is enough for a key of the node.
 			inNode[name] = inNode[name] || isSet
@@ -194,7 +197,7 @@ type listener struct {
 	addr          Address
 }
 
-// listeners returns those of the servers.
+// listeners returns the addresses of all servers.
 func (c checker) listeners() []listener {
 	all := []listener{{"tcp", "http", c.HTTP}}
 	for _, s := range append([]Services{c.Shared()}, c.ChannelServices()...) {

@@ -4,6 +4,9 @@
 // flags that set a key, "config keys" and the reference all come from
 // its tags. Field describes the tags.
 //
+// Load applies the defaults, the file and the command line, in that order, and checks the result. The methods
+// of Config then turn the keys into the options of the packages that do the work.
+//
 // # The file
 //
 // The file is one YAML document. The keys of Config stand at the top level, and
@@ -67,7 +70,8 @@ type Config struct {
 	Defaults Channel
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
-	// Listed are those of the file for any command. They name the channels in a capture file.
+	// Listed are the channels of the file, even if the command does not run them and Channels is empty.
+	// They give their names to the channels in a capture file.
 	Listed []Channel
 
 	// Feeds are the framings that the file describes.
@@ -82,20 +86,20 @@ type Config struct {
 	// Opener opens books with the keys schema and market_depth.
 	Opener *books.Opener
 
-	// BookChanges counts the reloads that have changed those keys; see Follow.
+	// BookChanges counts the reloads that have changed those keys; see PrepareReload.
 	BookChanges int
 
 	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
-	remotes map[Unicast]mcast.Remote // The channels of a capture share their lookups.
-	command string
-	owner   string           // the command that the channels of the file are for: capture or replay
-	places  map[string]place // where each key was set, by its path, such as channels[2].lines
-	lasting lasting
+	remotes     map[Unicast]mcast.Remote // The channels of a capture share their lookups.
+	command     string
+	fileCommand string           // the command that the channels of the file are for: capture or replay
+	places      map[string]place // where each key was set, by its path, such as channels[2].lines
+	process     processState
 
-	ofOtherNode bool // The file has channels, but the command does not run them.
-	logins      []fileLogin
+	isFileOfOtherNode bool // The file has channels, but the command does not run them.
+	logins            []fileLogin
 }
 
 // Common are the keys of all commands.

@@ -271,7 +271,7 @@ defaults: {recovery_login: f, recovery_tls: true, recovery_tls_ca: f}, channels:
 		if err != nil {
 			t.Fatal(command, err)
 		}
-		isSet := changed(c.AllKeys(), DefaultKeys())
+		isSet := changedKeys(c.AllKeys(), DefaultKeys())
 		for _, f := range c.AllKeys() {
 			isInFile := regexp.MustCompile(`\b` + f.Name + ":").MatchString(file)
 			if isInFile && f.UsedBy(command) && !isSet[f.Name] {

@@ -2,8 +2,8 @@ package config
 
 import "github.com/moldtape/moldtape/store/evidence"
 
-// TSAURL is the URL of a timestamp authority, which may hold a password. Load checks it,
-// because the error of a value would repeat the text.
+// TSAURL is the URL of a timestamp authority, which may hold a password. It accepts every text when it is parsed, because
+// the error of a wrong value would repeat that text. checkEvidence checks it later, without showing it.
 type TSAURL string
 
 // UnmarshalText accepts every text.

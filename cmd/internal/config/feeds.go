@@ -10,8 +10,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// spec adds one element of the list feeds.
-func (d *decoder) spec(n *yaml.Node, path string) {
+// A framing says how a feed numbers and packs its messages. Besides the built-in ones, a configuration file can describe
+// its own under the key feeds. This file reads these descriptions, and finds the framing that each channel names.
+
+// addFeed reads one element of the list feeds, and adds its framing to Config.Feeds.
+func (d *decoder) addFeed(n *yaml.Node, path string) {
 	var name, text string
 	seen := map[string]bool{}
 	earlier := len(d.faults)

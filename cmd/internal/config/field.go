@@ -38,7 +38,7 @@ type Field struct {
 // Fields returns the fields of the struct that v points to, and of its embedded structs.
 func Fields(v any) []Field { return fieldsOf(v, "", "") }
 
-// A layout is a struct type, with the section and the commands that its fields inherit.
+// A layout is a struct type, with the section and the commands that its fields inherit from the tag of an embedded struct.
 type layout struct {
 	of                reflect.Type
 	section, commands string

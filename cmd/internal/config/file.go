@@ -18,7 +18,8 @@ import (
 
 const maxFileSize = 4 << 20 // bytes
 
-// quotedWord matches what an error of YAML repeats of the file. A password that begins with * passes for an alias.
+// quotedWord matches the part of the file that a YAML error repeats. That is removed, because it may be a secret: YAML
+// reads a password that begins with * as an alias.
 var quotedWord = regexp.MustCompile(` '[^' ]{2,}'`)
 
 // ownKeys differ for each channel, so defaults cannot have them.
@@ -38,8 +39,9 @@ func readFile(name string, limit int64) ([]byte, error) {
 	return data, err
 }
 
-// A decoder applies a YAML document to a Config. It walks the nodes itself, so
-// that it reports every fault with its position, and keeps 000010059B a name.
+// A decoder applies a YAML document to a Config. It walks the nodes itself instead of unmarshalling into the struct, for
+// two reasons. It reports every fault with its line and column. And it parses each value from its text, as the command line
+// does, so that YAML cannot turn a session name that looks like a number into one.
 type decoder struct {
 	config *loader
 	file   string
@@ -85,11 +87,12 @@ func (d *decoder) faultf(n *yaml.Node, path, format string, args ...any) {
 	d.faults = append(d.faults, d.place(n, "").fault(path, fmt.Sprintf(format, args...)))
 }
 
+// document reads the top level, then feeds, defaults and channels. Each channel begins as a copy of the defaults.
 func (d *decoder) document(root *yaml.Node) {
 	c := d.config
 	sections := d.mapping(root, "", c.Keys(), "feeds", "defaults", "channels")
 	for i, item := range d.list(sections["feeds"], "feeds") {
-		d.spec(item, fmt.Sprintf("feeds[%d]", i))
+		d.addFeed(item, fmt.Sprintf("feeds[%d]", i))
 	}
 	if n := sections["defaults"]; n != nil {
 		d.mapping(n, "defaults.", slices.DeleteFunc(c.Defaults.Keys(), func(f Field) bool {
@@ -216,8 +219,10 @@ func (d *decoder) list(n *yaml.Node, path string) (items []*yaml.Node) {
 	return items
 }
 
+// setting sets one key from its node, and remembers its place for later errors.
 func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 	d.config.places[path] = d.place(n, f.Name)
+	// An empty allow list admits nobody, so it must stay distinct from a key that is not set.
 	isEmpty := n.Tag == "!!null" || n.Kind == yaml.SequenceNode && len(d.list(n, path)) == 0
 	if isEmpty && f.listsNetworks() {
 		f.value.Set(reflect.ValueOf([]netip.Prefix{}))
@@ -228,6 +233,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		f.value.SetZero()
 		items = d.list(n, path)
 	}
+	// YAML reads [HOST:PORT,window=5] as two items, which the user cannot have meant.
 	hasOptions := slices.Contains([]string{"request_server", "lines", "snapshot_listen"}, f.Name)
 	if i := slices.IndexFunc(items, isLoneOption); hasOptions && i > 0 && n.Style&yaml.FlowStyle != 0 {
 		d.faultf(items[i], path, `%s: a comma divides this list; put each address with its options in quotes, as in ["HOST:PORT,NAME=VALUE"]`, f.Name)

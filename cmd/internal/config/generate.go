@@ -15,6 +15,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// "moldtape config generate" writes a configuration for the feeds that it finds in capture files. The result is meant to be
+// edited, so it is written as text, with comments and with examples of the keys that packets cannot show.
+
 // maxSources is the number of senders that Linux lets one socket join by default (igmp_max_msf).
 const maxSources = 10
 
@@ -36,7 +39,8 @@ func (g Generated) Check() error {
 	return nil
 }
 
-// Generate describes a capture of a plant. Of c, it keeps the archive, the interface and the described feeds.
+// Generate returns a configuration that captures a plant: all channels that the importer has found in some files. From c it
+// takes only the archive, the interface and the described feeds.
 func (c *Config) Generate(plant *importer.Plant) Generated {
 	d := draft{leftOut: append([]string{}, plant.Unknown...)}
 	channels := d.receivable(plant.Channels)
@@ -78,7 +82,9 @@ func (d *draft) receivable(found []importer.FoundChannel) (channels []importer.F
 			}
 		}
 		together := capture.MaxLines
-		if len(lines) > together { // So many groups are rather channels that begin their day alike, and merging those loses messages.
+		// So many groups are probably not lines of one channel, but different channels whose first messages
+		// of the day are equal. Merging those would lose messages, so each becomes a channel.
+		if len(lines) > together {
 			together = 1
 		}
 		for part := range slices.Chunk(lines, together) {
@@ -119,7 +125,7 @@ func (d *draft) writeNode(c *Config) {
 	}
 }
 
-// venueOf returns the feed of a channel, or that of the venue if it is a loop.
+// venueOf returns the feed of a channel. For a snapshot loop, it returns the feed to which the loop belongs.
 func venueOf(c importer.FoundChannel) feed.Properties {
 	if loop, isLoop := c.Feed.(feed.Loop); isLoop {
 		return loop.Venue.Properties()

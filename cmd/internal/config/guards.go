@@ -12,10 +12,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// This file keeps protection from vanishing by accident. A guard is a key with the tag guards:
+// A guard is a key that protects a server or a client, such as allow or a file of passwords. It has the tag guards.
+// If a guard is lost by accident, nothing fails, and the server is open to others. This file has three rules against that:
 //
-//  1. Each command that has the key takes it from each file, whichever addresses its flags name.
-//  2. An empty value never opens a server.
+//  1. A command takes its guards from any configuration file, even if it ignores the file's servers.
+//  2. An empty value, as from an unset shell variable, never opens a server.
 //  3. No error repeats a text that may be a secret.
 
 func (f Field) isGuard() bool { return f.tag.Get("guards") != "" }
@@ -26,13 +27,14 @@ func (f Field) listsNetworks() bool {
 	return isList
 }
 
-// isBorrowed reports whether a key comes from the file of another node. The command need not have the server that it guards.
+// isBorrowed reports whether a key was taken from the file of another node, by rule 1. It is then no fault if the command
+// lacks the server that the key guards.
 func (c *Config) isBorrowed(f Field) bool {
 	path := f.Name
 	if f.Section == "Channel" {
 		path = "defaults." + path
 	}
-	return c.ofOtherNode && c.places[path].file != ""
+	return c.isFileOfOtherNode && c.places[path].file != ""
 }
 
 // checkGuard refuses a value that would remove a protection, or would later be shown although it is secret.
@@ -103,13 +105,14 @@ func (c *loader) warnOfGuards(overrides []Override) {
 	}
 }
 
-// A fileLogin says that the file demands a login at a server. That guard is a part of the address, which a flag replaces.
+// A fileLogin records that the file demands a login at a server. That guard is an option of the address
+// (HOST:PORT,login=FILE), so a flag that replaces the address would silently remove it.
 type fileLogin struct {
 	key  string
 	feed string // empty if only the archive or a flag shows it
 }
 
-// findLogins must precede the overrides.
+// findLogins records the logins of the file. It must run before the command line is applied.
 func (c *loader) findLogins() {
 	add := func(feed string, requests Service, snapshots []SnapshotPort) {
 		if requests.hasLogin() {
@@ -139,7 +142,8 @@ func (c *Config) lacksLogin(path string, server Service, feed string) bool {
 	})
 }
 
-// checkLogins refuses such a server if its protocol has a login. The channels may have different ones, so none is guessed.
+// checkLogins refuses a server for which lacksLogin is true, if its protocol has logins. It does not take over a login
+// file, because the channels may have different ones.
 func (c *Config) checkLogins(s Services) error {
 	dropped := errors.New("the configuration file demands a login for such a server; add ,login=FILE to this address")
 	if recovery.HasLogin(s.Feed) && c.lacksLogin(s.Path+"retransmit_listen", s.Requests, s.Feed) {

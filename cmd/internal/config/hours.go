@@ -8,9 +8,14 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// The keys hours, holidays and units say when a channel is expected to have messages, and from which units (the separately
+// numbered partitions of some feeds). The verdict of a day depends on them. This file turns them into calendars, and checks
+// them.
+
 func (c *Channel) hasUnits() bool { return c.Framing.Properties().Covers == feed.CoversUnit }
 
-// calendar leaves out the units that a channel of another feed has inherited.
+// calendar returns the calendar of a channel. If its feed has no units, it leaves out those that the channel has inherited
+// from the defaults.
 func (c *Channel) calendar() hours.Calendar {
 	calendar := c.calendarOfAnyFeed()
 	if !c.hasUnits() {
@@ -47,7 +52,7 @@ func (c checker) checkUnits() (faults Faults) {
 	return faults
 }
 
-// warnOfCalendars gives each warning once, however many channels deserve it.
+// warnOfCalendars adds the warnings of the calendars. Each appears once, however many channels it applies to.
 func (c checker) warnOfCalendars() {
 	warn := func(prefix string, calendar hours.Calendar) {
 		for _, w := range calendar.Warnings() {

@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file has the rules for the keys of a node's HTTP port: that the port is not open to other hosts without protection,
+// and how a client such as "moldtape status" logs in to it.
+
 // HostName is a DNS name without a port.
 type HostName string
 
@@ -23,7 +26,8 @@ func init() {
 // ErrExposed means that --http is open to other hosts, and nothing says who may use it.
 var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
 
-// checkExposure finds ErrExposed where that needs no other file and no DNS. The start finds the other cases.
+// checkExposure reports ErrExposed in the cases that need neither the file http_config nor the DNS. The node finds the
+// other cases when it opens the port.
 func (c checker) checkExposure() Faults {
 	host, _, isSet := splitAddress(string(c.HTTP))
 	ip, err := netip.ParseAddr(host)

@@ -13,6 +13,9 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
+// This file has the entry points, Load and Check. They apply the defaults, the file and the command line in that order, and
+// remember where each key was set, so that a fault can name the line or the flag that the user wrote.
+
 // A Fault is one wrong setting.
 type Fault struct {
 	File   string `json:"file"`   // empty for the command line
@@ -70,7 +73,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{Host: ThisHost(), owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
+	c := &Config{Host: ThisHost(), fileCommand: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	c.Opener = books.NewOpener(c.BookSettings)
 	return c
@@ -87,7 +90,8 @@ func (c *Config) Key(name string) (Field, bool) { return Find(c.AllKeys(), name)
 // The error is of type Faults.
 func Load(command, file string, overrides []Override) (*Config, error) {
 	c, err := read(file)
-	if findsNode := command == "status" && c.HTTP != ""; findsNode { // The node still runs after it has rejected this file.
+	// A node keeps running after it has rejected a wrong file, so status must still find its address there.
+	if findsNode := command == "status" && c.HTTP != ""; findsNode {
 		c.Warnings, _ = err.(Faults)
 	} else if err != nil {
 		return nil, err
@@ -107,29 +111,29 @@ func Check(file string, overrides []Override) (*Config, error) {
 	}
 	onlyDescribesFeeds := len(c.places) == 0 && len(c.Feeds) > 0
 	if onlyDescribesFeeds {
-		c.owner = "import"
+		c.fileCommand = "import"
 	}
-	if c.owner == "replay" {
-		c.readers = append(c.readers, "retransmit") // Its file looks the same.
+	if c.fileCommand == "replay" {
+		c.otherCommands = append(c.otherCommands, "retransmit") // A file for retransmit looks like one for a replay.
 	}
-	return c.complete(c.owner, overrides)
+	return c.complete(c.fileCommand, overrides)
 }
 
 // A loader applies a file and a command line to the default settings.
 type loader struct {
 	*Config
-	readers []string // the further commands whose keys belong in the file
+	otherCommands []string // also read this kind of file, so their keys cause no warning
 }
 
 // read returns the defaults, and the settings of the file if one is named.
 func read(file string) (*loader, error) {
-	c := &loader{Config: New(), readers: []string{"status"}}
+	c := &loader{Config: New(), otherCommands: []string{"status"}}
 	if file == "" {
 		return c, nil
 	}
 	faults := c.readFile(file)
 	if c.hasChannelsOfReplay() {
-		c.owner = "replay"
+		c.fileCommand = "replay"
 	}
 	return c, faults.err()
 }
@@ -137,7 +141,7 @@ func read(file string) (*loader, error) {
 // complete applies the overrides, and checks the settings of a command.
 func (c *loader) complete(command string, overrides []Override) (*Config, error) {
 	c.command = command
-	runsFile := command == c.owner || c.isServedBy(command, overrides)
+	runsFile := command == c.fileCommand || c.servesFile(command, overrides)
 	c.findLogins()
 	c.keepKeysOf(command, runsFile)
 	for _, o := range overrides {
@@ -202,7 +206,8 @@ func (c *loader) override(command string, o Override) error {
 
 func channelPath(i int, key string) string { return fmt.Sprintf("channels[%d].%s", i, key) }
 
-// faultf describes a wrong key, at the place where the user set it.
+// faultf describes a wrong key, at the place where the user set it: in the channel, else in the defaults, else at the
+// channel's entry. The text begins with the name of the key or flag, so format begins with ": " or a space.
 func (c *Config) faultf(path, format string, args ...any) Fault {
 	parent, key, ofChannel := strings.Cut(path, ".")
 	if !ofChannel {
@@ -223,7 +228,7 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 	object := func(keys []Field) map[string]any {
 		values := map[string]any{}
 		for _, f := range keys {
-			if f.UsedBy(c.owner) {
+			if f.UsedBy(c.fileCommand) {
 				values[f.Name] = f.effective()
 			}
 		}

@@ -16,14 +16,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 )
 
-// lasting is what the channels of a process share, also if a reload has added some of them.
-type lasting struct {
+// A node loads its configuration again at SIGHUP, and must interrupt as little as possible. This file decides what a change
+// means. A few keys need a restart (fixedKeys). A channel is replaced only if a key that affects its reception has changed
+// (receivingSettings), or the content of a file that it uses (inputsOf).
+
+// processState is what all channels of a process share. It passes from one Config to the next, so that channels which a
+// reload adds share it with those that keep running.
+type processState struct {
 	venues    venues.Pool
-	totalRate *rate.Limiter // of requests
+	totalRate *rate.Limiter // limits the requests of all channels together
 }
 
-// renew precedes each set of channels.
-func (l *lasting) renew(highestRate int) {
+// renew is called before the channels of a configuration are built.
+func (l *processState) renew(highestRate int) {
 	l.venues = l.venues.Next()
 	if l.totalRate == nil {
 		l.totalRate = gap.NewLimit(highestRate)
@@ -40,22 +45,23 @@ func (c *Config) highestRequestRate() (highest int) {
 // UseRequestRate applies the limit of c to the requests of all channels. Call it when a reload can no longer fail.
 func (c *Config) UseRequestRate() {
 	wanted := gap.NewLimit(c.highestRequestRate())
-	c.lasting.totalRate.SetLimitAt(time.Time{}, wanted.Limit()) // The channels do not give it the time of the host.
-	c.lasting.totalRate.SetBurstAt(time.Time{}, wanted.Burst())
+	c.process.totalRate.SetLimitAt(time.Time{}, wanted.Limit()) // The channels use it with their own clock, not with time.Now.
+	c.process.totalRate.SetBurstAt(time.Time{}, wanted.Burst())
 }
 
-// fixedKeys cannot change in a reload. The node would lose its sockets, or could not try its archive.
+// fixedKeys cannot change in a reload. The node would lose its sockets, or could not check the new archive before it gives
+// up the old one.
 var fixedKeys = []string{"archive", "bucket", "relay", "rx", "rx_ring"}
 
-// Follow prepares c to replace the running settings. It returns an error if only a restart can do that.
-func (c *Config) Follow(running *Config) error {
-	isChanged := changed(c.Keys(), running.Keys())
+// PrepareReload prepares c to replace the running settings. It returns an error if only a restart can do that.
+func (c *Config) PrepareReload(running *Config) error {
+	isChanged := changedKeys(c.Keys(), running.Keys())
 	for _, key := range fixedKeys {
 		if isChanged[key] {
 			return c.Wrong(key, errors.New("a reload cannot change it; restart the node"))
 		}
 	}
-	c.lasting = running.lasting
+	c.process = running.process
 	c.BookChanges = running.BookChanges
 	if c.changesBooksOf(running) {
 		c.BookChanges++
@@ -66,7 +72,8 @@ func (c *Config) Follow(running *Config) error {
 // inPlaceKeys are the keys of a channel that change while it runs, because they do not affect how it is received.
 var inPlaceKeys = []string{"hours", "holidays", "retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group", "to", "schema", "books", "market_depth"}
 
-// receivingSettings returns capture.Config.Settings. Every key counts unless it is listed as an exception.
+// receivingSettings returns a text for capture.Config.Settings; a reload replaces the channel if it changes. Every key of a
+// channel counts unless it is in inPlaceKeys, so a new key cannot be forgotten.
 func (c *Config) receivingSettings(channel *Channel) string {
 	var values []any
 	for _, f := range channel.Keys() {
@@ -79,7 +86,8 @@ func (c *Config) receivingSettings(channel *Channel) string {
 	return fmt.Sprintln(string(text), channel.Framing.Properties().Spec, c.UntilEnd, c.EndTimeout, signsAcks)
 }
 
-// inputsOf returns capture.Config.Inputs.
+// inputsOf returns capture.Config.Inputs: what a channel takes from outside the configuration, such as logins, certificates
+// and keys. These can change while the keys stay the same.
 func inputsOf(channel *Channel, cfg *capture.Config) map[string]any {
 	inputs := map[string]any{}
 	for i, server := range cfg.Receiver.Venues { // Either all servers of a channel are a venue's, or none.

@@ -9,6 +9,9 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
+// This file has what is special in the configuration of a replay: how its file is told from that of a capture, where its
+// channels are sent, and the options of its player.
+
 // Factor is a multiple of a speed. The word max is +Inf.
 type Factor float64
 
@@ -34,8 +37,9 @@ func (c *Config) Player() replay.Config {
 	return cfg
 }
 
-// hasChannelsOfReplay reports whether the file describes a replay. The file of a capture always has lines.
-// Its groups, interfaces and ports are those of production, so a replay takes none of them.
+// hasChannelsOfReplay reports whether the file describes a replay: no channel has lines, and some have a destination or a
+// server. The distinction matters, because a replay must take no group, interface or port from the file of a capture. Those
+// belong to production.
 func (c *loader) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
 	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
@@ -43,7 +47,7 @@ func (c *loader) hasChannelsOfReplay() bool {
 	return !receives && (sends || serves)
 }
 
-// ServedChannels returns the Channel of each of the Services.
+// ServedChannels returns the names of the channels with their own servers. The empty name stands for the shared servers.
 func (c *Config) ServedChannels() (names []string) {
 	for _, s := range c.Services() {
 		names = append(names, s.Channel)
@@ -51,7 +55,7 @@ func (c *Config) ServedChannels() (names []string) {
 	return names
 }
 
-// Targets returns the key to of each channel that has it.
+// Targets returns the destinations of the channels that have the key "to".
 func (c *Config) Targets() map[string][]netip.AddrPort {
 	targets := map[string][]netip.AddrPort{}
 	for _, channel := range c.Channels {

@@ -22,6 +22,10 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// This file handles the key request_server: the servers from which a receiver requests missing messages. It parses and
+// checks the value, and turns it into a client of MoldUDP64 or of the venue's own protocol. The servers that moldtape
+// itself runs are in service.go.
+
 // Server is a request server. The host "source" means the sender of the feed.
 type Server struct {
 	Addr   Unicast
@@ -167,17 +171,19 @@ func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 	return c.remotes[u], nil
 }
 
+// venue returns the client of a venue's server. It comes from a pool, so that channels with the same server and login share
+// one connection.
 func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
-	c.lasting.venues.Listen = c.Host.Listen
-	c.lasting.venues.Now = c.Host.Now
-	c.lasting.venues.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
+	c.process.venues.Listen = c.Host.Listen
+	c.process.venues.Now = c.Host.Now
+	c.process.venues.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
 		return c.Host.DialStream(ctx, "tcp4", addr.String())
 	}
-	c.lasting.venues.Dir, err = c.quotaDir()
+	c.process.venues.Dir, err = c.quotaDir()
 	if err != nil {
 		return nil, err
 	}
-	return c.lasting.venues.Server(cfg)
+	return c.process.venues.Server(cfg)
 }
 
 func readLogin(feedName, file string) (recovery.Login, error) {

@@ -10,6 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// A schema is the XML file in which a venue describes the messages of its SBE feed, as CME does. Recording needs none, but
+// decoding and order books do. A schema comes from the key schema, or from the archive, where a capture or an import has
+// stored it.
+
 // Schemas reads and checks the schemas of Defaults. The error is of type Faults.
 func (c *Config) Schemas() ([]store.Schema, error) {
 	return c.readSchemas(&c.Defaults, "defaults.schema")
@@ -56,7 +60,8 @@ func (c *Config) readSchemas(channel *Channel, path string) (schemas []store.Sch
 	return schemas, nil
 }
 
-// parsedSchemas saves seconds in a plant, whose channels have the same schema.
+// parsedSchemas caches schemas by their content. Hundreds of channels may have the same one, and parsing it for each would
+// take seconds.
 var parsedSchemas, _ = lru.New[string, *fields.Schema](8)
 
 func parseSchema(content []byte) (*fields.Schema, error) {

@@ -12,6 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file has the keys of the servers that moldtape runs: for requests, recovery streams and snapshots. They may stand at
+// the top level, where they serve all channels, or below one channel. The type Services gives both the same form.
+// service_check.go checks them, and package node opens them.
+
 // Service is the Address of a request server, followed by the options of a venue's protocol.
 type Service string
 
@@ -162,7 +166,8 @@ func (s Services) includes(channel string) bool {
 	return s.Channel == "" || strings.HasPrefix(channel, s.Channel+".")
 }
 
-// checkOwnServers finds a channel or a unit that would lose a shared request server, and its logins.
+// checkOwnServers finds a channel or a unit that has its own snapshot server, but no request server. The shared request
+// server would no longer answer for it, which the user is unlikely to intend.
 func (c checker) checkOwnServers() (faults Faults) {
 	all := c.Services()
 	for _, s := range all {

@@ -9,6 +9,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file checks the servers that a configuration names. Each must suit the protocol of its feed, and no multicast group
+// may have two uses: a server that sent to a venue's line would mix its packets into the feed.
+
 // checkShared finds options for a server that speaks only MoldUDP64.
 func (c checker) checkShared() Faults {
 	if slices.Contains([]string{"capture", "publish"}, c.command) && c.Shared().needsVenue() {
@@ -31,7 +34,7 @@ func (c checker) checkServices() (faults Faults) {
 	return faults
 }
 
-// Roles says what each group is used for.
+// Roles says in words what each multicast group is used for, such as "a line of itch".
 type Roles map[netip.AddrPort]string
 
 // ReceivedGroups returns the groups of the venues. No server may send to them.

@@ -5,7 +5,10 @@ import (
 	"strings"
 )
 
-// This file decides which keys of a file take effect, and warns of the others.
+// One configuration file is read by many commands. An operator runs "verify --config node.yaml" or "replay --config
+// node.yaml" beside the capture that the file describes, and such a command must not open the capture's ports. This file
+// decides which keys of a file take effect for a command. It resets the others to their defaults, and warns of keys that no
+// command would use.
 
 // eachKey visits the keys at the top level, those of Defaults, and those of each channel.
 func (c *loader) eachKey(visit func(path string, f Field)) {
@@ -42,12 +45,12 @@ func (f Field) isCommon() bool {
 	return slices.Contains([]string{"Common", "Bucket", "Evidence"}, f.Section)
 }
 
-// keepKeysOf resets the keys of the file that are not meant for the command. A file
-// with channels describes a capture node or a replay, and no other command may take its ports.
+// keepKeysOf resets the keys of the file that are not meant for the command. runsFile says that the command runs the file's
+// channels. If it does not, it keeps only the common keys and the guards, such as passwords.
 func (c *loader) keepKeysOf(command string, runsFile bool) {
-	c.ofOtherNode = len(c.Channels) > 0 && !runsFile && command != "status"
+	c.isFileOfOtherNode = len(c.Channels) > 0 && !runsFile && command != "status"
 	for _, f := range c.AllKeys() {
-		if !f.UsedBy(command) || c.ofOtherNode && !f.isCommon() && !f.isGuard() {
+		if !f.UsedBy(command) || c.isFileOfOtherNode && !f.isCommon() && !f.isGuard() {
 			f.reset()
 		}
 	}
@@ -58,36 +61,37 @@ func (c *loader) keepKeysOf(command string, runsFile bool) {
 
 // warnIfUnused warns of a key that no reader of this kind of file uses.
 func (c *loader) warnIfUnused(path string, f Field) {
-	isUsed := slices.ContainsFunc(append([]string{c.command, c.owner}, c.readers...), f.UsedBy)
+	isUsed := slices.ContainsFunc(append([]string{c.command, c.fileCommand}, c.otherCommands...), f.UsedBy)
 	describesChannel := slices.Contains([]string{"name", "feed"}, f.Name)
 	if !isUsed && !describesChannel && !f.isCommon() {
 		c.warnIgnored(path, "in this place it is only for "+strings.Join(f.Commands, ", "))
 	}
 }
 
-// isServedBy reports whether the command is retransmit, and takes its servers from the file.
-// With servers of its own, it may run beside the capture of that file.
-func (c *loader) isServedBy(command string, overrides []Override) bool {
+// servesFile reports whether the command is retransmit, and takes its servers from the file. If its command line names
+// servers, it does not, because it may then run beside the capture of that file.
+func (c *loader) servesFile(command string, overrides []Override) bool {
 	namesServer := map[string]bool{
 		"retransmit_listen": true, "recovery_listen": true, "snapshot_listen": true, "snapshot_group": true, "relay": true,
-		"http": c.owner == "capture" && !c.Serve,
+		"http": c.fileCommand == "capture" && !c.Serve,
 	}
 	return command == "retransmit" && !slices.ContainsFunc(overrides, func(o Override) bool { return namesServer[o.Key] })
 }
 
-// applyServe keeps a capture's file of version 1.1 from opening anything new.
-// The command retransmit needs the key only where such a file would have another meaning.
+// applyServe handles the key serve, which enables the venues' protocols, snapshots and live books. A capture needs the key,
+// so that a file from version 1.1 opens nothing new after an upgrade. For other commands it is implied, unless the file is
+// a capture's and names only MoldUDP64 servers.
 func (c *loader) applyServe() {
 	if c.command != "capture" {
-		c.Serve = c.Serve || c.owner != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
+		c.Serve = c.Serve || c.fileCommand != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
 		return
 	}
 	c.dropLoneKeys()
 }
 
-// partners has keys of a capture, each with the others of which it needs one. Unlike those
-// of the tag needs, version 1.1 has accepted them alone.
-var partners = map[string][]string{
+// neededKeys lists keys of a capture that have no effect without one of some others. The tag needs makes that a fault.
+// These keys get only a warning, because version 1.1 accepted them alone.
+var neededKeys = map[string][]string{
 	"allow":              {"http", "retransmit_listen", "recovery_listen", "snapshot_listen"},
 	"holidays":           {"hours"},
 	"http_ca":            {"http_config"},
@@ -107,14 +111,14 @@ var partners = map[string][]string{
 
 const serving = "`serve: true`"
 
-// dropLoneKeys resets the keys that lack their partners.
+// dropLoneKeys resets each key that lacks all of its neededKeys, with a warning.
 func (c *loader) dropLoneKeys() {
 	isSet := map[string]bool{serving: c.Serve}
 	for path := range c.places {
 		isSet[path[strings.LastIndex(path, ".")+1:]] = true
 	}
 	c.eachKey(func(path string, f Field) {
-		if needed := partners[f.Name]; needed != nil && !slices.ContainsFunc(needed, func(key string) bool { return isSet[key] }) {
+		if needed := neededKeys[f.Name]; needed != nil && !slices.ContainsFunc(needed, func(key string) bool { return isSet[key] }) {
 			c.warnIgnored(path, "it needs "+strings.Join(needed, " or "))
 			f.reset()
 		}

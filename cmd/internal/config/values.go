@@ -25,6 +25,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file has the types of values, and their parsers. A key in the file and a flag are parsed by the same code: Field.Set
+// looks up the Go type of the field in kinds.
+
 type (
 	// Size is a number of bytes. KB, MB … are powers of 1000, and KiB, MiB … of 1024.
 	Size int64
@@ -42,7 +45,7 @@ type (
 	Zone string
 )
 
-// A kind tells how to parse a type.
+// A kind has the parser of one Go type, and the placeholder for its values in the help.
 type kind struct {
 	placeholder string
 	parse       func(string) (any, error)

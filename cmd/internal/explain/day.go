@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// This file explains the verdict of one channel on one date, for the daily report. Besides the faults of its recordings, a
+// day has reasons of its own: outages, no recording at all, or messages that are missing outside the trading hours.
+
 // absenceTexts say why a channel has no recording on a day.
 var absenceTexts = map[verify.Absence]string{
 	verify.Closed:      "no trading",
@@ -65,6 +68,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	return strings.Join(clauses, "; ")
 }
 
+// mayHideSession reports whether a day has an outage but no trading hours. A whole session may then have been missed.
 func mayHideSession(d *verify.Day) bool { return len(d.Blind) > 0 && d.From.IsZero() && d.To.IsZero() }
 
 // outagesOf describes when our capture was down, and the other times that are not proved. It leaves out the date of the day.
@@ -80,7 +84,8 @@ func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
 	return texts
 }
 
-// OfDays returns the clauses of a last line for what no recording shows, such as a channel without one.
+// OfDays returns clauses for the last line of a command. They name the faults that no recording shows, such as a channel
+// that has none.
 func OfDays(days []*verify.Day) (text string) {
 	const labelUnits = "a unit may be missing, so set the key units"
 	channels := map[string][]string{}

@@ -1,4 +1,10 @@
-// Package explain says in words why recordings have their verdict. The commands and the console share these texts.
+// Package explain says in words why recordings and days have their verdict. The commands and the console share these texts.
+//
+// A text is a count of messages, followed by clauses that each begin with "; ", so that they can be concatenated:
+//
+//	1,200 messages, 1..1205; 5 missing: ...; no End of Session
+//
+// The callers of Parts choose how many examples a clause lists, because a last line must stay short.
 package explain
 
 import (
@@ -26,12 +32,12 @@ const (
 	labelOutside       = "no packet in the period"
 	labelAccepted      = "accepted"
 	labelDiscontinuity = "possible restart"
-	labelStranger      = "from an unknown sender"
+	labelUnknownSender = "from an unknown sender"
 	labelBlind         = "an outage may hide messages"
 	labelLoss          = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelStranger}
+var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
 
 // VerdictLine is the last line of capture, import and sessions.
 func VerdictLine(list []store.Summary) string {
@@ -83,7 +89,7 @@ func Findings(info store.Info) []string {
 // maxSummary is the most characters that Summary returns.
 const maxSummary = 180
 
-// Summary is Contents for a last line. If that is too long, it gives fewer
+// Summary is Contents for the last line of a command, and has at most maxSummary characters. To fit, it gives fewer
 // examples, then none, and then leaves out the least important reasons.
 func Summary(list []verify.Recording) (text string) {
 	for _, clause := range []func(string, []string) string{FullClause, ShortClause, bareClause} {
@@ -101,7 +107,8 @@ func describe(list []verify.Recording, clause func(label string, items []string)
 	return contents + findings
 }
 
-// Parts returns the count of the messages, and the clauses that follow it.
+// Parts returns the count of the messages, and the clauses that follow it. clause formats one reason with its examples; it
+// is usually FullClause or ShortClause.
 func Parts(list []verify.Recording, clause func(label string, items []string) string) (contents, findings string) {
 	var sum store.Info
 	var holes []string
@@ -179,7 +186,7 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(RawCaveat, "")
 	}
 	if r.UnknownSender {
-		add(labelStranger, "from "+r.Sender.String())
+		add(labelUnknownSender, "from "+r.Sender.String())
 	}
 }
 

@@ -157,7 +157,7 @@ func (n *node) Reload(c *config.Config) error {
 
 // reload does all steps that can fail before it changes anything.
 func (n *node) reload(ctx context.Context, c *config.Config) error {
-	if err := c.Follow(n.Config); err != nil {
+	if err := c.PrepareReload(n.Config); err != nil {
 		return err
 	}
 	planned, err := n.role.plan(c)

@@ -10,9 +10,9 @@ import (
 
 const keyPoll = 100 * time.Millisecond
 
-// ReadKeys passes each key to handle until ctx is done. An arrow key is
-// one of ↑ ↓ ← →. It returns at once unless stdin is a terminal, and it
-// reads nothing while the process is in the background. Ctrl-C keeps its effect.
+// ReadKeys lets a user control a running replay. It switches the terminal to single keys without echo, and passes each key
+// to handle until ctx is done. An arrow key is one of ↑ ↓ ← →. It returns at once unless stdin is a terminal, and it reads
+// nothing while the process is in the background. Ctrl-C keeps its effect.
 func ReadKeys(ctx context.Context, stdin any, handle func(key rune)) {
 	if !IsTerminal(stdin) {
 		return

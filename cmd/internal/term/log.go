@@ -31,7 +31,8 @@ func (q *Stderr) SetLog(json bool, level slog.Level) {
 	q.level.Set(level)
 }
 
-// eitherFormat is a slog.Handler whose format can change.
+// eitherFormat is a slog.Handler that writes text or JSON. It holds both handlers, because a reload can change the format
+// of loggers that are in use.
 type eitherFormat struct {
 	isJSON     *atomic.Bool
 	text, json slog.Handler
@@ -101,7 +102,8 @@ const (
 // failure of a fourth channel would be hidden as a repeat.
 var subjects = []string{"channel", "session", "recording", "line", "interface", "file"}
 
-// repeatFilter passes the first repeats of each message to its Handler.
+// repeatFilter keeps a lasting fault from filling the log. It passes the first repeats of each message to its Handler, and
+// counts the others.
 type repeatFilter struct {
 	slog.Handler
 	*repeats

@@ -10,6 +10,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
+// Session names, file names and the answers of other nodes come from outside. A line end in them could forge a line of a
+// report, and an escape sequence could control the terminal. Commands therefore print through these functions, which escape
+// such characters.
+
 // Plain returns text as one line that cannot control a terminal.
 func Plain(text string) string { return escape.Plain(text) }
 

@@ -13,6 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file shows the progress of long commands, as a bar or a status line. Both draw only on a terminal in the foreground,
+// so they never end up in a pipe, a log file or the user's prompt.
+
 // fileOf returns the file behind a stream, or nil.
 func fileOf(stream any) *os.File {
 	if q, ok := stream.(*Stderr); ok {
@@ -62,7 +65,7 @@ func newBar(w io.Writer, name string, amount func(uint64) string) (update func(d
 	if !InForeground(w) {
 		return func(_, _ uint64) {}, func() {}
 	}
-	f := forecast{amount: amount}
+	f := rateEstimate{amount: amount}
 	describe := func(s decor.Statistics) string { return f.next(time.Now(), s.Current, s.Total) }
 	p := mpb.New(mpb.WithOutput(fileOf(w)))
 	var bar *mpb.Bar
@@ -86,16 +89,16 @@ func newBar(w io.Writer, name string, amount func(uint64) string) (update func(d
 	}
 }
 
-// A forecast gives the rate of a job, and the time left. It counts from the first progress
+// A rateEstimate gives the rate of a job, and the time left. It counts from the first progress
 // that it sees, because a job may begin in the middle, as at a checkpoint.
-type forecast struct {
+type rateEstimate struct {
 	amount      func(uint64) string
 	began       time.Time
 	first, last int64
 }
 
 // next returns the text for the current progress, or "" while there is no rate.
-func (f *forecast) next(now time.Time, done, total int64) string {
+func (f *rateEstimate) next(now time.Time, done, total int64) string {
 	beginsPass := f.last == 0 || done < f.last
 	if beginsPass {
 		f.began = now

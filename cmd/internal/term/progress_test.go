@@ -6,7 +6,7 @@ import (
 )
 
 func TestForecastGivesRateAndTimeLeft(t *testing.T) {
-	f := forecast{amount: Comma[uint64]}
+	f := rateEstimate{amount: Comma[uint64]}
 	for second, step := range []struct {
 		done int64
 		want string

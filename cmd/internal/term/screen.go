@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// Redraw replaces the screen of a terminal. It cuts the text to fit, because the
-// first lines would otherwise scroll away. Long rows of tables are cut, and other
-// long lines are wrapped.
+// Redraw replaces the screen of a terminal, for "status --watch". It cuts the text to fit, because the first lines would
+// otherwise scroll away. Long rows of tables are cut, and other long lines are wrapped.
 func Redraw(w io.Writer, text string, columns, rows int) {
 	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	// The last column stays empty, because terminals differ in when they wrap.

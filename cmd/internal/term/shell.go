@@ -16,8 +16,8 @@ func ShellWord(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// Commander returns a function that writes command lines of moldtape for a shell.
-// Each gets the common flags, such as --archive DIR.
+// Commander returns a function that writes a command line of moldtape, which a user can paste into a shell. Reports use it
+// to suggest the next step. Each line gets the common flags, such as --archive DIR.
 func Commander(common ...string) func(verb, recording string, flags ...string) string {
 	return func(verb, recording string, flags ...string) string {
 		words := slices.Concat([]string{recording}, flags, common)

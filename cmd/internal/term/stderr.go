@@ -1,4 +1,7 @@
 // Package term writes output for people: the log, tables, progress and numbers.
+//
+// It guards against two dangers. Text from packets, files or other nodes may contain escape sequences, so all output passes
+// through Plain. And the reader of stderr may stall, which must never stop a capture, so stderr has a queue.
 package term
 
 import (
@@ -15,8 +18,9 @@ import (
 
 const maxQueued = 4096 // writes that wait for the reader of stderr
 
-// Stderr writes to stderr in order, on a goroutine of its own. A stalled or
-// closed reader therefore stops nothing else. It is safe for concurrent use.
+// Stderr is a queue in front of stderr, which a goroutine of its own writes in order. If the reader stalls or closes the
+// pipe, a direct write would block or end a capture. Instead, the queue fills, and further lines are dropped, counted and
+// reported later. It is safe for concurrent use.
 type Stderr struct {
 	// WaitUntil makes Write wait for the reader, such as a pager, until it is
 	// done. If it is nil, Write never waits. Set it before the first Write.
@@ -25,7 +29,7 @@ type Stderr struct {
 	out     io.Writer
 	writes  chan queuedWrite
 	dropped atomic.Uint64
-	notice  atomic.Pointer[slog.Logger] // writes directly to out
+	notice  atomic.Pointer[slog.Logger] // reports dropped lines; it writes directly to out
 	level   slog.LevelVar
 	isJSON  atomic.Bool
 }
@@ -38,7 +42,7 @@ type queuedWrite struct {
 
 // NewStderr starts the goroutine. Finish ends it.
 func NewStderr(out io.Writer) *Stderr {
-	// Go ends the process on SIGPIPE only for the descriptors 1 and 2.
+	// Go ends the process on SIGPIPE only for the descriptors 1 and 2. With a duplicate, a closed pipe is just an error.
 	if out == os.Stderr {
 		if fd, err := unix.FcntlInt(2, unix.F_DUPFD_CLOEXEC, 3); err == nil {
 			out = os.NewFile(uintptr(fd), "stderr")

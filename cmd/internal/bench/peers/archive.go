@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has two parts of the comparison. "size" compares the size of an archive with compressed pcaps, and "files"
+// times the export and import of a pcap. The numbered goals are listed in main.go.
+
 // These are the paths that writeArchive and export write.
 const archiveDir, pcapFile = "archive", "feed.pcap"
 
@@ -31,7 +34,7 @@ func export() time.Duration {
 }
 
 // size measures goal 3. The size of an archive includes all its files.
-func (s *session) size() {
+func (s *benchmark) size() {
 	feed := bench.Generate(s.scaled(200_000), medium.messages)
 	writeArchive(feed, feed.Messages)
 	export()
@@ -52,7 +55,7 @@ func (s *session) size() {
 	}
 }
 
-func (s *session) sizeOfITCH(feed *bench.Feed) {
+func (s *benchmark) sizeOfITCH(feed *bench.Feed) {
 	writeArchive(feed, feed.Messages)
 	var messages []byte
 	for _, p := range feed.Pieces {
@@ -84,7 +87,7 @@ func diskBytes(path string) (total float64) {
 }
 
 // files measures goal 7. The time of an import includes its seal.
-func (s *session) files() {
+func (s *benchmark) files() {
 	for _, p := range s.packings {
 		writeArchive(s.generate(p), s.scaled(2_000_000))
 		m := s.medians(func() []float64 {

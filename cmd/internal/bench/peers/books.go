@@ -8,9 +8,10 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-// books compares the first book of a day with those after an import that has the key books.
-// Only the first one grows with the length of the day.
-func (s *session) books() {
+// books is a part of the comparison. It times "moldtape book" on a generated trading day, with and without the checkpoints
+// that an import with the key books stores. Without them, the command must apply the day from its start, so only that time
+// grows with the length of the day.
+func (s *benchmark) books() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile+"*", dayArchive)
 	run := func(command string) float64 {

@@ -10,11 +10,14 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
+// This file compares a capture with dumpcap and tcpdump: the highest packet rate that each records without loss, and its
+// CPU time per packet. A step is one run of one recorder at one rate. The numbered goals are listed in main.go.
+
 // neverFull is a segment size that no step reaches.
 const neverFull = "3GiB"
 
 // capture measures goals 1 and 2, and the second half of goal 4.
-func (s *session) capture() {
+func (s *benchmark) capture() {
 	for _, p := range s.packings {
 		tx := newSender(s.generate(p))
 		easy := load{s.compareRates(p, tx) / 2, s.length} // All recorders sustain it.
@@ -26,23 +29,24 @@ func (s *session) capture() {
 	}
 }
 
-// A search narrows down the highest packet rate that a recorder sustains.
-type search struct {
+// A rateSearch finds the highest packet rate that a recorder sustains, by bisection. Its first step sends as fast as
+// possible, which gives the upper bound.
+type rateSearch struct {
 	low, high     float64 // high is infinite before the first step
 	senderLimited bool    // The recorder sustained the top speed of the sender.
 }
 
 // next returns the rate to try. The first one is infinite.
-func (r *search) next() float64 { return (max(r.low, r.high/8) + r.high) / 2 }
+func (r *rateSearch) next() float64 { return (max(r.low, r.high/8) + r.high) / 2 }
 
 // update takes the outcome of trying next: the rate that was sent, and whether it was sustained.
-func (r *search) update(sent float64, sustained bool) {
+func (r *rateSearch) update(sent float64, sustained bool) {
 	tried := r.next()
 	switch {
 	case !sustained:
 		r.high = sent
 	case math.IsInf(tried, 1):
-		*r = search{sent, sent, true}
+		*r = rateSearch{sent, sent, true}
 	case sent < 0.98*tried: // The sender fell behind, so higher rates cannot be shown.
 		r.low, r.high = max(r.low, sent), tried
 	default:
@@ -50,13 +54,13 @@ func (r *search) update(sent float64, sustained bool) {
 	}
 }
 
-func (r *search) done(precision float64) bool { return r.low >= (1-precision)*r.high }
+func (r *rateSearch) done(precision float64) bool { return r.low >= (1-precision)*r.high }
 
 // compareRates finds the loss-free rate of each recorder, and returns the lowest.
-func (s *session) compareRates(p packing, tx *sender) float64 {
+func (s *benchmark) compareRates(p packing, tx *sender) float64 {
 	const mostSteps = 10
 	recorders := []recorder{moldtapeRecorder(neverFull), dumpcap(), tcpdump(bufferMiB)}
-	searches := []search{{high: math.Inf(1)}, {high: math.Inf(1)}, {high: math.Inf(1)}}
+	searches := []rateSearch{{high: math.Inf(1)}, {high: math.Inf(1)}, {high: math.Inf(1)}}
 	for range mostSteps {
 		for i, r := range recorders {
 			if !searches[i].done(s.precision) {
@@ -79,7 +83,7 @@ func (s *session) compareRates(p packing, tx *sender) float64 {
 
 // sustains reports whether a recorder loses nothing and keeps no backlog, which
 // would lead to a loss later. It tries twice, because other load can spoil one step.
-func (s *session) sustains(r recorder, tx *sender, l load) (sent float64, ok bool) {
+func (s *benchmark) sustains(r recorder, tx *sender, l load) (sent float64, ok bool) {
 	for try := 0; try < 2 && !ok; try++ {
 		result := s.record(r, tx, l)
 		sent = result.rate
@@ -89,8 +93,8 @@ func (s *session) sustains(r recorder, tx *sender, l load) (sent float64, ok boo
 }
 
 // compareCPU compares the CPU time per packet, without and with compression.
-func (s *session) compareCPU(p packing, tx *sender, l load) {
-	trial := func(r recorder, seal bool) func() []float64 {
+func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
+	measurement := func(r recorder, seal bool) func() []float64 {
 		r.seal = seal
 		return func() []float64 {
 			result := s.record(r, tx, l)
@@ -101,7 +105,7 @@ func (s *session) compareCPU(p packing, tx *sender, l load) {
 		}
 	}
 	own := moldtapeRecorder(neverFull)
-	m := s.medians(trial(own, false), trial(dumpcap(), false), trial(tcpdump(bufferMiB), false), trial(own, true), trial(dumpcap(), true))
+	m := s.medians(measurement(own, false), measurement(dumpcap(), false), measurement(tcpdump(bufferMiB), false), measurement(own, true), measurement(dumpcap(), true))
 	limit := 1.0
 	if p == full {
 		limit = 4

@@ -10,6 +10,9 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
+// This file times the commands that process a whole trading day of generated ITCH. The yardstick is zstd on the same file,
+// so that the goals in main.go hold on slow and on fast machines.
+
 const dayFile, dayArchive = "01052026.itch", "day"
 
 const dayCheckpoints = dayArchive + "/recordings/*/*/*.books"
@@ -35,7 +38,7 @@ var (
 )
 
 // day measures goal 9. Other load only adds to a wall time, so each figure is the best of its runs.
-func (s *session) day() {
+func (s *benchmark) day() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile+"*", dayArchive)
 	s.notef("The trading day has %s in %s.", term.Count(s.dayLength, "message"), term.Bytes(uint64(diskBytes(dayFile))))
@@ -46,7 +49,7 @@ func (s *session) day() {
 }
 
 // timeDayJob runs a job and its peer in turns. Before each run it removes the files that match a pattern.
-func (s *session) timeDayJob(job dayJob, peer []string, leftovers string) {
+func (s *benchmark) timeDayJob(job dayJob, peer []string, leftovers string) {
 	var ofPeer, onOne, onTwo []float64
 	argv := moldtape(dayArchive, strings.Fields(job.command)...)
 	for range s.runs {

@@ -15,9 +15,12 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
-// A watch follows the memory and the journals of a long capture from outside.
-// The capture is sealing while a finished journal exists.
-type watch struct {
+// This file has the long captures of a plant, which is a site with hundreds of channels. They show what short runs cannot:
+// whether memory grows, whether sealing keeps up, and whether all channels end complete after packet loss and a kill -9.
+
+// A captureMonitor follows the memory and the journals of a long capture from outside. A journal is finished when a later
+// one exists, and sealed when its file is removed. So the time between the two is the time of sealing.
+type captureMonitor struct {
 	memory []float64 // MB in each second
 
 	finished    map[string]time.Duration // when each journal that still exists got a successor
@@ -27,9 +30,11 @@ type watch struct {
 	sealing     time.Duration // of those journals
 }
 
-func newWatch() *watch { return &watch{finished: map[string]time.Duration{}} }
+func newCaptureMonitor() *captureMonitor {
+	return &captureMonitor{finished: map[string]time.Duration{}}
+}
 
-func (w *watch) sample(p *process, elapsed time.Duration) {
+func (w *captureMonitor) sample(p *process, elapsed time.Duration) {
 	for len(w.memory) <= int(elapsed.Seconds()) {
 		if len(w.memory)%60 == 0 {
 			log.Printf("after %d s: %.0f MB, %.0f s of CPU time, %d journals sealed", len(w.memory), p.megabytes(), p.cpu().Seconds(), len(w.sealed))
@@ -40,7 +45,7 @@ func (w *watch) sample(p *process, elapsed time.Duration) {
 }
 
 // seeJournals takes the sorted paths of the journals that exist now.
-func (w *watch) seeJournals(now time.Duration, paths []string) {
+func (w *captureMonitor) seeJournals(now time.Duration, paths []string) {
 	for i := range len(paths) - 1 {
 		w.finished[paths[i]] = cmp.Or(w.finished[paths[i]], now)
 	}
@@ -57,7 +62,7 @@ func (w *watch) seeJournals(now time.Duration, paths []string) {
 }
 
 // report adds the rows of a capture that has used so much CPU time.
-func (w *watch) report(t *table, length, cpu time.Duration) {
+func (w *captureMonitor) report(t *table, length, cpu time.Duration) {
 	figure := func(name, unit string, value float64) row {
 		return row{figure: fmt.Sprintf("%d channels for %v: %s", plantChannels, length, name), unit: unit, own: value, lowerIsBetter: true}
 	}
@@ -83,11 +88,11 @@ func (w *watch) report(t *table, length, cpu time.Duration) {
 }
 
 // longCapture measures what shows only after several journals.
-func (s *session) longCapture(v *venue, length time.Duration) {
+func (s *benchmark) longCapture(v *venue, length time.Duration) {
 	p := startCapture(v, ring(serviceRingMiB)...)
 	defer p.kill()
 	p.await(moldtapeReady)
-	w := newWatch()
+	w := newCaptureMonitor()
 	s.sendPlant(v, load{plantRate, length}, func(elapsed time.Duration) { w.sample(p, elapsed) })
 	w.report(&s.table, length, p.cpu())
 	s.stopAndNoteLoss(v, p, plantRate)
@@ -95,7 +100,7 @@ func (s *session) longCapture(v *venue, length time.Duration) {
 
 // endurance records a lossy plant with default settings, and kills the capture at half time.
 // It fails unless every channel ends complete.
-func (s *session) endurance() {
+func (s *benchmark) endurance() {
 	pinSelf(bothCores)
 	length := cmp.Or(s.duration, 20*time.Minute)
 	v := newStep(newSender(s.generate(small)), plantChannels)
@@ -110,7 +115,7 @@ func (s *session) endurance() {
 	defer func() { p.kill() }()
 	p.await(moldtapeReady)
 
-	w := newWatch()
+	w := newCaptureMonitor()
 	var outage time.Duration
 	s.sendPlant(v, load{plantRate, length}, func(elapsed time.Duration) {
 		switch { // No case waits, because the venue must continue.
@@ -147,7 +152,7 @@ func (s *session) endurance() {
 }
 
 // checkComplete fails unless each channel is one complete recording of all its messages.
-func (s *session) checkComplete(v *venue) {
+func (s *benchmark) checkComplete(v *venue) {
 	segments := 0
 	byChannel := map[string][]recording{}
 	for _, r := range listRecordings() {

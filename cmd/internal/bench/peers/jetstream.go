@@ -14,9 +14,12 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
+// This file compares moldtape with NATS JetStream, a general message store: how fast each stores messages, and how fast
+// each answers requests for old ones. The numbered goals are listed in main.go.
+
 // store measures goal 8, and the first half of goal 4. The archive is written by
 // this process, which has one core. JetStream has one core and a client on another.
-func (s *session) store() {
+func (s *benchmark) store() {
 	// The journal stays below the size at which a seal starts in the background.
 	messages := min(s.scaled(6_000_000), 16_000_000)
 	feed, fullFeed := s.generate(medium), s.generate(full)
@@ -52,7 +55,7 @@ func storeCost(messages int, elapsed, cpu time.Duration) []float64 {
 
 // answer measures goal 5. Both servers hold the same messages, and have the same
 // number of requests in flight. Moldtape answers with a full packet, JetStream with one message.
-func (s *session) answer() {
+func (s *benchmark) answer() {
 	feed := bench.Generate(min(200_000, s.scaled(200_000)), medium.messages)
 	writeArchive(feed, feed.Messages)
 	client := bench.Requester{Server: netip.MustParseAddrPort("127.0.0.1:27711"), Messages: feed.Messages}

@@ -38,7 +38,7 @@ import (
 // The two ends of the veth pair that run.sh creates.
 const sendInterface, receiveInterface = "tx0", "rx0"
 
-// An effort says how thorough a session is.
+// An effort says how thorough a benchmark is.
 type effort struct {
 	runs      int           // of each tool
 	length    time.Duration // of one run; amounts of data grow with it
@@ -66,8 +66,8 @@ var (
 	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}, 200_000, 1, 0}
 )
 
-// A session is one run of this program.
-type session struct {
+// A benchmark is one run of this program. Each of its parts is a method that adds rows to the table.
+type benchmark struct {
 	effort
 	table
 	verbose  bool
@@ -76,7 +76,7 @@ type session struct {
 
 func main() {
 	log.SetFlags(log.Ltime)
-	s := &session{effort: fullEffort}
+	s := &benchmark{effort: fullEffort}
 	flag.BoolVar(&s.verbose, "v", false, "log each step of a capture")
 	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
@@ -109,7 +109,8 @@ func main() {
 	}
 }
 
-// A failure ends one part. The table still has the results of the others.
+// A failure ends one part, and the table still has the results of the others. It travels as a panic, which runPart
+// recovers, so that the measurements need no error handling.
 type failure struct{ error }
 
 // check ends the current part if err is not nil. Deferred calls stop its tools.
@@ -140,16 +141,16 @@ func runPart(name string, measure func()) (err error) {
 	return nil
 }
 
-// medians runs the trials in turns, so that other load affects all of them. A
-// trial returns a list of figures, and the result has their medians for each trial.
-func (e effort) medians(trials ...func() []float64) [][]float64 {
-	results := make([][][]float64, len(trials)) // by trial, run and figure
+// medians runs some measurements in turns, so that other load on the machine affects all of them alike. A measurement
+// returns a list of figures. In the result, [i][j] is the median of figure j of measurement i.
+func (e effort) medians(measurements ...func() []float64) [][]float64 {
+	results := make([][][]float64, len(measurements)) // by measurement, run and figure
 	for range e.runs {
-		for i, trial := range trials {
-			results[i] = append(results[i], trial())
+		for i, measurement := range measurements {
+			results[i] = append(results[i], measurement())
 		}
 	}
-	medians := make([][]float64, len(trials))
+	medians := make([][]float64, len(measurements))
 	for i, runs := range results {
 		for figure := range runs[0] {
 			var values []float64
@@ -163,9 +164,9 @@ func (e effort) medians(trials ...func() []float64) [][]float64 {
 }
 
 // scaled returns an amount for the length of a run, given that for one second.
-func (s *session) scaled(perSecond int) int { return int(float64(perSecond) * s.length.Seconds()) }
+func (s *benchmark) scaled(perSecond int) int { return int(float64(perSecond) * s.length.Seconds()) }
 
 // generate returns a feed that is much larger than a block, so that repeating it does not help the codec.
-func (s *session) generate(p packing) *bench.Feed {
+func (s *benchmark) generate(p packing) *bench.Feed {
 	return bench.Generate(min(750_000, s.scaled(750_000)), p.messages)
 }

@@ -43,7 +43,7 @@ func TestMediansAreTakenPerTrialAndFigure(t *testing.T) {
 		figures, results = results[0], results[1:]
 		return figures
 	}
-	got := (&session{effort: quickEffort}).medians(next, next)
+	got := (&benchmark{effort: quickEffort}).medians(next, next)
 	if want := [][]float64{{5, 2}, {60}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -52,7 +52,7 @@ func TestMediansAreTakenPerTrialAndFigure(t *testing.T) {
 func TestSearchFindsTheLossFreeRate(t *testing.T) {
 	const senderTop, precision = 400_000, 0.03
 	for _, capacity := range []float64{50_000, 390_000, 900_000} {
-		r := search{high: math.Inf(1)}
+		r := rateSearch{high: math.Inf(1)}
 		for i := 0; i < 10 && !r.done(precision); i++ {
 			sent := min(r.next(), senderTop)
 			r.update(sent, sent <= capacity)
@@ -84,7 +84,7 @@ func TestAnswersHaveTheMessagesThatWereSent(t *testing.T) {
 }
 
 func TestSealingCountsOnlyTheJournalsThatAreSealed(t *testing.T) {
-	w := newWatch()
+	w := newCaptureMonitor()
 	for second, journals := range []string{"", "1", "1", "1 2", "1 2", "2", "2 3", "2 3", "2 3 4", "3 4", "3 4"} {
 		w.seeJournals(time.Duration(second)*time.Second, strings.Fields(journals))
 	}

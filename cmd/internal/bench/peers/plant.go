@@ -16,6 +16,10 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
+// This file measures what many channels cost. A plant is a site that receives many channels, each on two lines. The same
+// packet rate is spread over 1, 20 and 200 channels, and the figures of a capture and a replay are compared with each other
+// and with tcpdump. The limits are goal 11 in main.go.
+
 const (
 	plantChannels = 200
 	plantRate     = 200_000 // packets per second on all lines together
@@ -36,7 +40,7 @@ type plantFigure struct {
 	toTcpdump, toOne float64
 }
 
-// plantFigures are in the order of the results of plantTrial. Those of tcpdumpTrial are the first ones.
+// plantFigures are in the order of the results of measurePlant. Those of measureTcpdump are the first ones.
 var plantFigures = []plantFigure{
 	{figure: "CPU time per packet at 200,000 packets/s", unit: " µs", toTcpdump: 3, toOne: 2},
 	{figure: "draining a full ring, packets/s", higherIsBetter: true},
@@ -50,17 +54,17 @@ var plantFigures = []plantFigure{
 }
 
 // plant measures goal 11. The tools and the sender share both cores.
-func (s *session) plant() {
+func (s *benchmark) plant() {
 	pinSelf(bothCores)
 	tx := newSender(s.generate(small))
 	defer unix.Close(tx.fd)
 	defer removeAll("step")
 	sizes := []int{1, 20, plantChannels}
-	trials := []func() []float64{func() []float64 { return s.tcpdumpTrial(tx) }}
+	measurements := []func() []float64{func() []float64 { return s.measureTcpdump(tx) }}
 	for _, channels := range sizes {
-		trials = append(trials, func() []float64 { return s.plantTrial(tx, channels) })
+		measurements = append(measurements, func() []float64 { return s.measurePlant(tx, channels) })
 	}
-	m := effort{runs: s.plantRuns}.medians(trials...)
+	m := effort{runs: s.plantRuns}.medians(measurements...)
 	ofTcpdump, own := m[0], m[1:]
 	for i, f := range plantFigures {
 		for size, channels := range sizes {
@@ -101,8 +105,8 @@ func newStep(tx *sender, channels int) *venue {
 	return newVenue(tx, channels)
 }
 
-// tcpdumpTrial has only one number of channels, because tcpdump does not distinguish them.
-func (s *session) tcpdumpTrial(tx *sender) []float64 {
+// measureTcpdump has only one number of channels, because tcpdump does not distinguish them.
+func (s *benchmark) measureTcpdump(tx *sender) []float64 {
 	record := func(r recorder, measure func(*venue, *process) []float64) []float64 {
 		v := newStep(tx, plantChannels)
 		p := start(bothCores, r.argv)
@@ -119,7 +123,7 @@ func (s *session) tcpdumpTrial(tx *sender) []float64 {
 	return append(record(tcpdump(serviceRingMiB), steady), record(tcpdump(largestRingMiB), s.drain)...)
 }
 
-func (s *session) plantTrial(tx *sender, channels int) []float64 {
+func (s *benchmark) measurePlant(tx *sender, channels int) []float64 {
 	steady := func(rate float64, flags ...string) float64 {
 		v := newStep(tx, channels)
 		p := startCapture(v, flags...)
@@ -179,7 +183,7 @@ func stopCapture(v *venue, p *process) float64 {
 	return 100 * float64(lost) / float64(v.messages)
 }
 
-func (s *session) stopAndNoteLoss(v *venue, p *process, rate float64) {
+func (s *benchmark) stopAndNoteLoss(v *venue, p *process, rate float64) {
 	if lost := stopCapture(v, p); lost != 0 {
 		s.notef("With %s at %s packets/s, moldtape lost %.2g %% of the messages.", term.Count(len(v.channels), "channel"), bench.Number(rate), lost)
 	}
@@ -199,14 +203,14 @@ func listRecordings() (list []recording) {
 }
 
 // sendPlant sends a load, and adds a note if the sender was too slow.
-func (s *session) sendPlant(v *venue, l load, tick func(time.Duration)) {
+func (s *benchmark) sendPlant(v *venue, l load, tick func(time.Duration)) {
 	if rate := v.send(l, tick); rate < 0.98*l.rate {
 		s.notef("With %s, the sender reached only %s of %s packets/s.", term.Count(len(v.channels), "channel"), bench.Number(rate), bench.Number(l.rate))
 	}
 }
 
 // cores returns the CPU time that a recorder needs for the packets of a second, after a warm-up.
-func (s *session) cores(v *venue, p *process, rate float64) float64 {
+func (s *benchmark) cores(v *venue, p *process, rate float64) float64 {
 	var warmCPU time.Duration
 	var warmPackets int
 	s.sendPlant(v, load{rate, 7 * s.length}, func(elapsed time.Duration) {
@@ -220,7 +224,7 @@ func (s *session) cores(v *venue, p *process, rate float64) float64 {
 
 // drain pauses a recorder while its ring fills, so that the sender does not limit it. It returns
 // the packets per second and the CPU time per packet in µs, until the recorder writes no more.
-func (s *session) drain(v *venue, p *process) []float64 {
+func (s *benchmark) drain(v *venue, p *process) []float64 {
 	const backlog, quiet, leastBytes = 4_000_000, 2 * time.Second, 1e6
 	const idleRate = 2e6 // An idle capture writes fewer bytes per second than this.
 	p.waitUntilIdle()
@@ -244,7 +248,7 @@ func (s *session) drain(v *venue, p *process) []float64 {
 }
 
 // replayPlant returns the median lateness in µs, the top speed, and the mean seconds of start and stop.
-// It replays the current date, so a trial must not span midnight in UTC.
+// It replays the current date, so a measurement must not span midnight in UTC.
 func replayPlant() []float64 {
 	const number = `":([-+.e\d]+)`
 	startAndStop := 0.0

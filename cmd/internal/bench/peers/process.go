@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
+// This file starts and observes the tools that are compared, moldtape among them. Each is a child process that is pinned to
+// its cores, so that it does not compete with the sender. Its CPU time and memory come from the kernel, so all tools are
+// measured in the same way.
+
 // patience limits every wait for a child process.
 const patience = 2 * time.Minute
 

@@ -13,7 +13,8 @@ import (
 // bufferMiB is the size of every recorder's ring in the kernel.
 const bufferMiB = 32
 
-// A recorder is a tool that writes the packets of the group to disk.
+// A recorder is a tool that writes the packets of the group to disk: moldtape, dumpcap or tcpdump. It is described by its
+// command line and by the patterns that find its counters in its output, so that one function, record, measures all three.
 type recorder struct {
 	name  string
 	argv  []string
@@ -69,7 +70,7 @@ type step struct {
 }
 
 // record starts a recorder, sends a load to it, and stops it.
-func (s *session) record(r recorder, tx *sender, l load) step {
+func (s *benchmark) record(r recorder, tx *sender, l load) step {
 	check(os.Mkdir("step", 0o700))
 	defer os.RemoveAll("step")
 	if !r.joins {

@@ -14,8 +14,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file compares a replay with tcpreplay: how exactly each keeps the recorded times, and its top speed. The times come
+// from tcpdump at the other end of the link, so neither tool judges itself. The limits are goal 6 in main.go.
+
 // replay measures goal 6. Both tools send the same packets over the veth pair, and may use both cores.
-func (s *session) replay() {
+func (s *benchmark) replay() {
 	pinSelf(bothCores)
 	const tool = "`tcpreplay`"
 	own := moldtape(archiveDir, "replay", "BENCH", "--group", group.String(), "--interface", sendInterface, "--linger", "0s")

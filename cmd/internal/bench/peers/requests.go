@@ -16,7 +16,8 @@ const answerSize = 1472 // fills an IP packet of 1500 bytes
 
 var requestAddr = netip.MustParseAddrPort("127.0.0.1:27711")
 
-// A requestServer answers the MoldUDP64 requests for all channels of a venue.
+// A requestServer plays the venue's MoldUDP64 request server in the endurance test, and measures how soon the capture
+// requests each gap. The sender's goroutine polls it between packets, so it uses a raw socket that never blocks.
 type requestServer struct {
 	fd       int
 	channels map[moldcast.Session]*channel

@@ -29,8 +29,9 @@ const (
 	moldOffset = udpOffset + 8
 )
 
-// A sender sends a feed as fast as a program can. It uses a packet socket,
-// bypasses the queueing discipline, and does not copy the messages.
+// A sender generates the load for the recorders. It must be faster than any of them, or it would measure itself. So it
+// builds whole Ethernet frames, sends them in batches on a packet socket, bypasses the queueing discipline, and does not
+// copy the messages.
 type sender struct {
 	fd      int
 	feed    *bench.Feed

@@ -13,9 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// service records a plant that has no request server. Meanwhile it takes snapshots of a
-// trading day, and reloads the node. It fails unless every channel ends complete.
-func (s *session) service() {
+// service checks that serving and reloading do not disturb a capture. It records 200 channels without a request server, so
+// that no lost packet can be repaired. Meanwhile it fetches snapshots of a trading day from the node, and reloads it. It
+// fails unless every channel ends complete.
+func (s *benchmark) service() {
 	const reloads = 3
 	pinSelf(bothCores)
 	v := newStep(newSender(s.generate(small)), plantChannels)

@@ -12,13 +12,16 @@ import (
 	"time"
 )
 
+// This file measures how soon a client of GLIMPSE, Nasdaq's snapshot service, gets the open orders, and whether serving
+// them delays a running replay. The limit is goal 10 in main.go.
+
 const (
 	snapshotAddr = "127.0.0.1:26402"
 	snapshotRate = 50_000 // messages per second of the replay
 )
 
 // snapshot measures goal 10, late in a trading day. The first replay only stores the checkpoints.
-func (s *session) snapshot() {
+func (s *benchmark) snapshot() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile, dayArchive)
 	run(moldtape(dayArchive, strings.Fields(dayImport.command)...))

@@ -8,6 +8,9 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 )
 
+// This file collects the results of the comparison, and prints them as one Markdown table. A row may belong to one of the
+// numbered goals in main.go.
+
 // A row compares one figure of moldtape with that of a known tool.
 type row struct {
 	figure, unit  string

@@ -15,8 +15,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A venue sends many MoldUDP64 channels, each on two lines. Its rates count the packets of both lines.
-// One goroutine sends and answers, so nothing is locked.
+// A venue simulates an exchange for the measurements with many channels. It sends MoldUDP64 channels, each on two redundant
+// lines, and can lose packets on purpose. Its rates count the packets of both lines. One goroutine sends and answers
+// requests, so nothing is locked.
 type venue struct {
 	tx       *sender
 	random   *rand.Rand
@@ -28,7 +29,8 @@ type venue struct {
 	server *requestServer // may be nil
 }
 
-// A channel repeats the feed from a packet of its own. So it can answer any request without storing what it has sent.
+// A channel repeats the generated feed endlessly, and each channel begins at another packet of it. So it can compute the
+// answer to any request, and need not store what it has sent.
 type channel struct {
 	name     string
 	session  moldcast.Session
