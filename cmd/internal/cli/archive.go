@@ -18,6 +18,10 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file has the steps that commands share to use the archive: open it with the configured options, find the recordings
+// that the user's names mean, run a job on each, and seal and upload what was written. The archive may be a directory or a
+// bucket.
+
 // storeOptions adds the log, the hours, the cache, the protection of objects and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {
 	return e.storeOptionsOf(e.cfg, local)
@@ -42,7 +46,8 @@ func (e *env) readOptions(names []string) bucket.Options {
 	return o
 }
 
-// withNamed is withArchive, but a bucket may hide the recordings with other names.
+// withNamed is withArchive for a command that needs only some recordings. A bucket then lists only those with these names,
+// and may hide the others.
 func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
 	o := e.readOptions(names)
 	o.URL = e.cfg.URL
@@ -55,13 +60,14 @@ func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
 	return cmp.Or(useErr, closeErr)
 }
 
-// openBatch opens or creates the archive for a job that can wait for the disk.
+// openBatch opens or creates the archive for writing, for a job such as an import. Unlike a capture, that can wait for the
+// disk.
 func (e *env) openBatch() (*store.Archive, error) {
 	return e.cfg.OpenWriter(e.batchOptions())
 }
 
 func (e *env) batchOptions() bucket.Options {
-	const journalSize = 128 << 20 // The other cores have nothing to seal until the first journal is finished.
+	const journalSize = 128 << 20 // It is small, because the other cores can seal only finished journals.
 	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
 }
 
@@ -127,8 +133,8 @@ func (e *env) loadRecordings(a *store.Archive, names []string) (store.Selection,
 	return selection, a.Prepare(selection.Refs...)
 }
 
-// A failure stands in a list of results for a recording that has no result.
-type failure struct {
+// A failedResult takes the place of a recording in a list of JSON results, if its command has failed without a result.
+type failedResult struct {
 	Session string `json:"session"`
 	OK      bool   `json:"ok"`
 	Error   string `json:"error"`
@@ -157,7 +163,7 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 		e.notef("moldtape: %v: %s", ref, strings.TrimPrefix(err.Error(), ref.String()+": "))
 		failed = append(failed, ref.String())
 		if len(e.results) == before {
-			e.results = append(e.results, failure{Session: ref.String(), Error: err.Error()})
+			e.results = append(e.results, failedResult{Session: ref.String(), Error: err.Error()})
 		}
 	}
 	if len(failed) > 0 {
@@ -166,7 +172,8 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 	return nil
 }
 
-// noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
+// noteSelected says which recordings a name such as "latest" has selected, because they may be weeks older than the user
+// thinks.
 func (e *env) noteSelected(a *store.Archive, names []string, selection store.Selection) {
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
@@ -181,8 +188,9 @@ func (e *env) noteSelected(a *store.Archive, names []string, selection store.Sel
 	}
 }
 
-// noteAbsence says what a verdict on the recordings of a day cannot know.
-func noteAbsence(e *env, absent store.Absence) {
+// noteAbsence names what the verdicts on the recordings of a day do not cover: channels without a recording, and holes at
+// the end of earlier recordings.
+func (e *env) noteAbsence(absent store.Absence) {
 	if len(absent.Channels) > 0 {
 		e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Date, term.Some(absent.Channels))
 	}

@@ -50,6 +50,7 @@ type exitError struct {
 func (e *exitError) Error() string { return fmt.Sprint(cmp.Or[any](e.err, e.code)) }
 func (e *exitError) Unwrap() error { return e.err }
 
+// These set an exit code, and print nothing.
 var (
 	errReported    = &exitError{code: exitFault}
 	errInterrupted = &exitError{code: exitInterrupted}
@@ -68,7 +69,9 @@ var usageErrors = []error{
 	replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine,
 }
 
-// env is what the commands of one run share.
+// env is what one run of the program has besides its command's own flags: the standard streams, the signals, the
+// configuration and the log. Every command gets it, and none uses the process's own streams, so a test or the simulation
+// can run many in one process.
 type env struct {
 	system System
 	stdin  io.Reader
@@ -97,16 +100,16 @@ type env struct {
 	log      *slog.Logger
 	flushLog func()
 
-	results []any // see collectResults; nil unless it collects them
+	results []any // the JSON list that collectResults builds, or nil
 
-	checksLogs bool // see bucket.Options
+	checksLogs bool // makes a bucket read its audit logs past the cache, which would hide their damage
 
-	separator string // see printParagraph
+	separator string // precedes the next paragraph of printParagraph
 
-	remarks       map[string]int // how often remarkf has got each format
+	remarks       map[string]int // how often remarkf was called with each format
 	hiddenRemarks int
 
-	files readFiles
+	files readFiles // the capture files that the command reads in place of an archive
 }
 
 // Main runs the command line and returns the exit code.
@@ -145,6 +148,7 @@ func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Wri
 	return exit.code
 }
 
+// exitOf returns the exit code for the error of a command, and the error to print.
 func exitOf(ctx context.Context, err error) *exitError {
 	exit := &exitError{}
 	switch {

@@ -13,13 +13,15 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// bookCommand shows order books at one moment. Package books builds them; a books.Look is the book of one symbol at one
+// time. The command chooses the recordings that answer, because a date may have many channels, and several takes of each if
+// the sender has restarted.
 type bookCommand struct {
 	*env
 	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol or CME security id. Default: the best prices of all symbols."`
@@ -47,18 +49,20 @@ The first run reads from the start, and stores checkpoints that make later runs 
 	}
 }
 
+// book prints the books from one span for each channel and day. It tries the newest take first, because an earlier take
+// would also answer, with the book that it had at its end.
 func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 	looks := []books.Look{}
 	isAnswered := map[string]bool{} // by channel, and date or session
-	slices.Reverse(spans)           // The book of an ended take stays, so the newest one that has begun must answer.
+	slices.Reverse(spans)
 	_, err := c.eachSpan(spans, func(s span.Span) error {
 		session := s.View.Ref().Session.String()
 		key := s.Channel() + "/" + cmp.Or(s.Day.Date, session)
 		if isAnswered[key] {
 			return nil
 		}
-		found, err := c.look(ctx, s, len(spans) == 1)
-		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOfTime(err) // The earlier book is void then.
+		found, err := c.readBooks(ctx, s, len(spans) == 1)
+		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOutOfRange(err) // The earlier book is void then.
 		isAnswered[key] = err == nil || followsReset
 		looks = append(found, looks...)
 		return err
@@ -78,15 +82,16 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 	return nil
 }
 
-// look returns the book of the symbol, or of all symbols. To suggest others costs a second reading.
-func (c *bookCommand) look(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
+// readBooks returns the book of the symbol, or of all symbols. With suggests, the error about an unknown symbol lists
+// similar ones, which costs a second reading.
+func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
 	s.Seqs.First = s.Extent.First // The doubts of earlier days concern the book too.
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}
 	clock := books.Clock(c.Clock)
-	noteUntimed(c.env, s.View, clock)
-	err = withBooks(c.env, s.View, "read", func(rec *books.Recording) (err error) {
+	c.noteUntimed(s.View, clock)
+	err = c.withBooks(s.View, "read", func(rec *books.Recording) (err error) {
 		rec.Clock = clock
 		at, err := c.selectTime(ctx, s, rec)
 		if err != nil {
@@ -112,7 +117,8 @@ func (c *bookCommand) look(ctx context.Context, s span.Span, suggests bool) (loo
 	return looks, nil
 }
 
-// selectTime returns the time of the look, or 0 for the end. It notes what makes a time of arrival inexact.
+// selectTime returns the time at which the books are shown, or 0 for the end. It notes what makes a time of arrival
+// inexact.
 func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Recording) (moldcast.Stamp, error) {
 	if !c.At.IsSet() {
 		return rec.EndOf(s), nil
@@ -134,56 +140,6 @@ func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Re
 	}
 	selected := inspect.Selection{Seqs: moldcast.Range{First: held.First, Next: due}, Held: held, To: at + 1}
 	return at, selected.NoteDisorder(v, c.notef)
-}
-
-// noteUntimed says if the chosen clock was not recorded.
-func noteUntimed(e *env, v *store.View, clock books.Clock) {
-	if clock == books.Arrival {
-		inspect.NoteUntimed(v, e.remarkf)
-	}
-}
-
-// withBooks opens the books of a recording, and shows a progress bar while use runs.
-func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) error) error {
-	rec, err := e.cfg.Opener.Open(v)
-	if err != nil {
-		return err
-	}
-	var endBar func()
-	rec.Progress, endBar = term.Bar(e.stderr, bar)
-	err = use(rec)
-	endBar()
-	noteBooks(e, rec)
-	return err
-}
-
-// noteBooks follows the use of books.
-func noteBooks(e *env, rec *books.Recording) {
-	if rec.IgnoredHalt {
-		e.remarkf("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", rec.Ref())
-	}
-	if rec.AssumedDepth > 0 {
-		e.remarkf("%v: "+books.DepthNote, rec.Ref(), rec.AssumedDepth)
-	}
-	if rec.NotStored != nil {
-		e.remarkf("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", rec.Ref(), rec.NotStored)
-	}
-}
-
-func suggestTimes(zone term.Zone, err error, rec *books.Recording) error {
-	first, last := rec.Span()
-	err = fmt.Errorf("%w; the messages are from %s to %s (%v)", err, zone.Exact(new(first.Time())), zone.Exact(new(last.Time())), zone)
-	if venue := fields.NewYork().String(); zone.String() != venue {
-		return fmt.Errorf("%w; for the venue's time of day, add --tz %s", err, venue)
-	}
-	return err
-}
-
-func suggestSymbols(err error, similar []string) error {
-	if len(similar) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w; the nearest symbols are %s", err, term.Some(similar))
 }
 
 var clockRows = map[books.Clock]string{
@@ -233,17 +189,6 @@ func printLadder(w io.Writer, bids, asks []book.Level) {
 	for i := range max(len(bids), len(asks)) {
 		t.Row(append(ladderRow(bids, asks, i), "")...)
 	}
-}
-
-func ladderRow(bids, asks []book.Level, i int) []any {
-	cells := []any{"-", "-", "-", "-"}
-	if i < len(bids) {
-		cells[0], cells[1] = term.Comma(bids[i].Size), bids[i].Price
-	}
-	if i < len(asks) {
-		cells[2], cells[3] = asks[i].Price, term.Comma(asks[i].Size)
-	}
-	return cells
 }
 
 func printOverview(w io.Writer, clock books.Clock, looks []books.Look, namesRecordings bool) {

@@ -42,12 +42,13 @@ moldtape capture --config node.yaml`,
 	}
 }
 
+// runCapture runs a node until a signal or the end of its sessions. Package node assembles it, and package capture records.
 func runCapture(ctx context.Context, e *env) error {
 	var archive atomic.Pointer[store.Archive]
 	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func(c *config.Config) bucket.Options {
 		o := c.StoreOptions()
-		o.Sync -= c.Delay()
+		o.Sync -= c.Delay() // The key sync counts from the arrival, and a packet may wait this long to be processed.
 		o.HostClock = c.Host.ClockState(e.log)
 		return e.storeOptionsOf(c, o)
 	})
@@ -69,7 +70,7 @@ func finishCapture(e *env, n *node.Capture) error {
 	runErr := n.Wait()
 	sealed, sealErr := sealUnlessHurried(e, n.Archive)
 	closeErr := n.Close()
-	// Only now is it known what the disk has taken.
+	// The summary follows Close, because only then is it known which messages are on the disk.
 	stopped := n.Stopped()
 	_ = e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) }) // Main reports a failed write.
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
@@ -145,8 +146,8 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	term.Fprintln(w, outcomeOf(s))
 }
 
-// exitIfStalled ends a capture that writes nothing for blockedLimit after SIGTERM. A disk that
-// is only slow gets all the time that it needs. The archive is nil until it is open.
+// exitIfStalled ends the process if the disk hangs during a stop, which shows as no write for blockedLimit after SIGTERM. A
+// disk that is only slow gets all the time that it needs. The archive is nil until it is open.
 func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func()) {
 	returned := make(chan struct{})
 	name := e.cfg.ArchiveName()

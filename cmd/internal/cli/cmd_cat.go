@@ -15,9 +15,13 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// followGrace lets the following of a day outlast a restart of the capture, and wait for its last repairs.
+// followGrace is how long --follow continues on a date after its capture has stopped. That bridges a restart of the
+// capture, and lets its last repairs arrive.
 const followGrace = 5 * time.Second
 
+// catCommand prints messages as text or JSON. inspect.Cat decodes them, and merges the recordings by time. With --follow,
+// the command also looks for recordings that begin while it runs, such as a new take after a restart of the sender, and
+// adds them to the output.
 type catCommand struct {
 	*env
 	RangeFlags
@@ -25,8 +29,8 @@ type catCommand struct {
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
 
-	merged        *inspect.Cat
-	namesChannels bool
+	output        *inspect.Cat
+	namesChannels bool // each line begins with its channel
 	firstChannel  string
 	waitsUntil    time.Time // for a capture that restarts
 	seen          map[store.Ref]bool
@@ -56,7 +60,7 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	}
 	c.Symbols = symbols
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
-	err = withSource(ctx, c.env, source{names: args, needed: args}, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
+	err = c.withSource(ctx, sourceNames{names: args, needed: args}, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
 	switch {
 	case errors.Is(err, syscall.EPIPE):
 		return nil
@@ -67,7 +71,7 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 }
 
 func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
-	c.merged = inspect.NewCat(a, c.stdout.w)
+	c.output = inspect.NewCat(a, c.stdout.w)
 	c.seen = map[store.Ref]bool{}
 	c.Follow = c.Follow && c.beginFollowing(a, names)
 	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
@@ -80,16 +84,17 @@ func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) 
 		return err
 	}
 	if c.Follow {
-		return c.merged.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) })
+		return c.output.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) })
 	}
-	err = c.merged.Run(ctx)
-	if err == nil && c.merged.Printed == 0 {
+	err = c.output.Run(ctx)
+	if err == nil && c.output.Printed == 0 {
 		c.notef("%v: %v%s", spans[0], errNothingSelected, c.clockHint(spans[0].View, byArrival))
 	}
 	return err
 }
 
-// add passes a span to the output. With --follow, it leaves a recording without messages for later, because they show its protocol.
+// add passes a span to the output. With --follow, a live recording without messages is left for later, because its protocol
+// is detected from its messages.
 func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 	if c.Follow && s.View.Info().Messages == 0 && s.View.Activity().Writing {
 		return nil
@@ -116,10 +121,11 @@ func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 	if err != nil {
 		return err
 	}
-	return c.merged.Add(ctx, s.View, cfg)
+	return c.output.Add(ctx, s.View, cfg)
 }
 
-// openEnds lets times stand for the ends of the range that a recording has not reached yet.
+// openEnds adapts a range for --follow. A time that the recording has not reached cannot be turned into a sequence number
+// yet, so it is passed on as a time.
 func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 	if c.ToTime.IsLength && c.FromSeq >= s.Whole.Next {
 		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, span.TimeForms)
@@ -143,7 +149,7 @@ func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
 		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
 		return false
 	}
-	c.namesChannels = len(selection.Days) > 0 // It may gain some.
+	c.namesChannels = len(selection.Days) > 0 // A date may gain channels later.
 	for _, v := range a.Views() {             // When the capture ends, "latest" may mean an old recording.
 		c.seen[v.Ref()] = !c.namesChannels && !v.Activity().Writing
 	}

@@ -23,6 +23,8 @@ type checkResult struct {
 	Warnings config.Faults  `json:"warnings,omitempty"`
 }
 
+// configCheck is "moldtape config check". A fault in the file gives exit code 2. What this host lacks is only a warning,
+// because the file may be meant for another one, or the interface may appear later.
 func configCheck(ctx context.Context, e *env, file string) error {
 	cfg, err := config.Check(file, e.overrides)
 	var faults config.Faults

@@ -9,6 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// configFeeds is "moldtape config feeds". It lists the built-in framings and those of the configuration file. A framing
+// says how a feed numbers and packs its messages.
 func configFeeds(e *env) error {
 	var feeds []feed.Properties
 	for _, f := range slices.Concat(feed.All, e.cfg.Feeds) {

@@ -43,7 +43,7 @@ func (c *generateCommand) run(ctx context.Context, files []string) error {
 	} else if err != nil {
 		return err
 	}
-	noteFaults(c.env, plant.Report) // A cut or damaged file still shows its channels.
+	c.noteFaults(plant.Report) // A cut or damaged file still shows its channels.
 	generated := c.cfg.Generate(plant)
 	_ = c.printResult(generated, func(w io.Writer) { io.WriteString(w, generated.YAML) }) // Main reports a failed write.
 	if err := generated.Check(); err != nil {

@@ -30,6 +30,7 @@ func listKeys() (keys []keyInfo) {
 	return keys
 }
 
+// configKeys is "moldtape config keys". The list comes from the tags of config.Config, so it cannot miss a key.
 func configKeys(e *env) error {
 	keys := listKeys()
 	return e.printResult(keys, func(w io.Writer) {

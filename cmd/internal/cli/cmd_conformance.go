@@ -76,7 +76,7 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0:
 		return c.testHandler(ctx, span.Span{})
 	}
-	err = withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, found []string) error {
+	err = c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}
@@ -111,7 +111,8 @@ func (c *conformanceCommand) findSpan(a *store.Archive, name string) (found span
 	return spans[0], nil
 }
 
-// testHandler uses generated messages for the zero span.
+// testHandler runs the scenarios against the user's program, and prints the results. For the zero span, it uses generated
+// messages.
 func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err error) {
 	cfg := conformance.Config{
 		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),

@@ -39,7 +39,7 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
 		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
 	}
-	return withSource(ctx, c.env, source{names: files}, func(a *store.Archive, _ []string) error {
+	return c.withSource(ctx, sourceNames{names: files}, func(a *store.Archive, _ []string) error {
 		if len(files) > 0 { // Of many recordings, the server would judge only the recent ones.
 			if err := a.Refresh(); err != nil {
 				return err

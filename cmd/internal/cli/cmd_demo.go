@@ -131,6 +131,12 @@ type demoReport struct {
 	OK                 bool    `json:"ok"`
 }
 
+// A demo is one run of "moldtape demo", which passes generated messages through every part of the program:
+//
+//	publisher -> lossy link -> capture -> archive -> request server
+//	                                              -> replay -> listener
+//
+// The messages follow from the seed, so the listener can generate them again, and compare every byte.
 type demo struct {
 	demoOptions
 	report demoReport

@@ -21,8 +21,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file generates the plant of demo --console: the first half minute of yesterday's open.
-// On one channel, line A is congested for three seconds, and then both lines lose some packets.
+// "moldtape demo --console" needs something to look at. This file generates a small plant, which is a site with several
+// channels, each on two lines. It covers the first half minute of yesterday's open. On one channel, line A is congested for
+// three seconds, and then both lines lose some packets. The packets are written as a pcap, and imported.
 
 const (
 	plantChannels = 6
@@ -33,15 +34,15 @@ const (
 	faultyChannel = 4
 )
 
-// An episode is a part of the plant's time after the open.
-type episode struct{ from, to time.Duration }
+// An incident is a period of the faulty channel, counted from the open.
+type incident struct{ from, to time.Duration }
 
 var (
-	congestion = episode{12 * time.Second, 15 * time.Second}
-	blackout   = episode{14500 * time.Millisecond, 14700 * time.Millisecond}
+	congestion = incident{12 * time.Second, 15 * time.Second}
+	blackout   = incident{14500 * time.Millisecond, 14700 * time.Millisecond}
 )
 
-func (e episode) hits(channel byte, at time.Duration) bool {
+func (e incident) hits(channel byte, at time.Duration) bool {
 	return channel == faultyChannel && e.from <= at && at < e.to
 }
 
@@ -71,7 +72,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 		return err
 	}
 	temporary := filepath.Join(dir, "archive")
-	a, _, err := importInto(ctx, e, cmp.Or(o.Archive, temporary), []string{file}, nil)
+	a, _, err := e.importInto(ctx, cmp.Or(o.Archive, temporary), []string{file}, nil)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,10 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// Two sites that record the same feed should hold the same messages. "moldtape diff" checks that. This file resolves the
+// names in both archives ("here" and "there") and prints the report; package compare pairs the recordings and compares
+// them.
+
 func newDiffCommand(e *env) command {
 	var f struct {
 		With string `name:"with" arg:"ARCHIVE" help:"The archive of the other site: a directory, or s3://BUCKET/PREFIX[/NODE]."`
@@ -36,8 +40,8 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
 			// The partner of a recording may be of another channel.
-			ours := source{names: args[:1], needed: []string{path.Base(args[0])}}
-			return withSource(ctx, e, ours, func(here *store.Archive, names []string) error {
+			ours := sourceNames{names: args[:1], needed: []string{path.Base(args[0])}}
+			return e.withSource(ctx, ours, func(here *store.Archive, names []string) error {
 				var theirs []string
 				for _, name := range slices.Concat(names, args[1:]) {
 					theirs = append(theirs, path.Base(name))
@@ -206,7 +210,8 @@ func printSpans(w io.Writer, label string, spans compare.Spans) {
 	}
 }
 
-// printLead takes the view of the side that was earlier in the median.
+// printLead says how much earlier one site has received the messages. It takes the view of the site that was earlier in the
+// median.
 func printLead(w io.Writer, l compare.Lead, equal uint64) {
 	side := "here"
 	leads := []float64{l.Median, l.P99, l.P1}

@@ -18,7 +18,7 @@ func newEvidenceCommand(e *env) command {
 }
 
 // openExisting is openBatch for a command that must not create an archive.
-func openExisting(e *env) (*store.Archive, error) {
+func (e *env) openExisting() (*store.Archive, error) {
 	dir, err := e.cfg.LocalDir()
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func openExisting(e *env) (*store.Archive, error) {
 }
 
 // reportProblems prints notes and problems on stderr. A problem gives exit code 1.
-func reportProblems(ctx context.Context, e *env, notes, problems []string) error {
+func (e *env) reportProblems(ctx context.Context, notes, problems []string) error {
 	printEach(e.stderr, "note: %s", notes)
 	printEach(e.stderr, "moldtape: %s", problems)
 	if ctx.Err() == nil && len(problems) > 0 {

@@ -36,6 +36,9 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 	}
 }
 
+// exportEvidence writes the auditor's folder. It verifies the recordings first, and compares that verdict with the signed
+// statements, so that the user learns before the auditor does if the check would fail. The folder also gets every recording
+// that the check of a whole day needs.
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
 	update, end := e.progress("verify")
 	judged, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, OnlyHours: true, Progress: update})
@@ -49,7 +52,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	}
 	var wholeDays []time.Time
 	for _, day := range selection.Days {
-		noteAbsence(e, day.Absence())
+		e.noteAbsence(day.Absence())
 		if start, err := time.ParseInLocation(time.DateOnly, day.Date, e.zone.Location); err == nil && day.Channel == "" {
 			wholeDays = append(wholeDays, start)
 		}
@@ -71,7 +74,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	}
 	exported.CompareHours(judged.Days, e.zone.Now())
 	_ = e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }) // Main reports a failed write.
-	return reportProblems(ctx, e, exported.Notes, exported.Problems)
+	return e.reportProblems(ctx, exported.Notes, exported.Problems)
 }
 
 func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDay bool) {

@@ -39,8 +39,11 @@ The statement then stays, and the next run stamps and uploads it.`,
 	}
 }
 
+// runSign adds a statement: a signed list of the hashes of the messages since the previous one. A statement lists only
+// sealed messages, so the journals are sealed first. A failed seal or upload does not prevent the statement, and is
+// reported as a problem.
 func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
-	a, err := openExisting(e)
+	a, err := e.openExisting()
 	if err != nil {
 		return err
 	}
@@ -49,7 +52,7 @@ func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 		e.log.Warn("a capture has not sealed its journal, so the next statement lists those messages", "err", err)
 	}
 	sealErr := e.seal(ctx, a)     // A capture that was stopped leaves its journal.
-	_ = bucket.ShowPrunes(ctx, a) // An outage must not cost the statement, and the upload reports it.
+	_ = bucket.ShowPrunes(ctx, a) // If the bucket is unreachable, the upload below reports it.
 	var end func()
 	o.Progress, end = e.messageProgress("sign")
 	signed, err := evidence.Sign(ctx, a, o)
@@ -64,7 +67,7 @@ func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 		signed.Problems = append(signed.Problems, fmt.Sprintf("the upload has failed: %v; the next capture or run repeats it", err))
 	}
 	_ = e.printResult(signed, func(w io.Writer) { printSigned(w, e.zone, signed) }) // Main reports a failed write.
-	return reportProblems(ctx, e, signed.Notes, signed.Problems)
+	return e.reportProblems(ctx, signed.Notes, signed.Problems)
 }
 
 func printSigned(w io.Writer, zone term.Zone, s *evidence.Signed) {

@@ -20,6 +20,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// exportCommand writes recordings as packets or, with --what, as a table (cmd_export_table.go). Package export encodes
+// them. The command chooses the format, and divides the spans, which are the selected parts of recordings, among the output
+// files.
 type exportCommand struct {
 	*env
 	Output     string         `name:"output" arg:"FILE" help:"Write this file, a folder DIR/, or stdout for -. .gz and .zst are compressed."`
@@ -39,14 +42,14 @@ type exportCommand struct {
 
 	Partition bool `name:"partition" help:"Write DIR/date=…/channel=…/, which DuckDB and Spark read as one table."`
 
-	format    capfile.Format
-	isOfOne   bool // recording, so an empty table needs an explanation
-	isOfMany  bool // recordings, so one summary replaces their lines
-	omissions omissions
-	degraded  degradation
-	written   []store.Ref
-	unknown   []string // the symbols that no table so far has had
-	total     uint64   // messages or rows
+	format            capfile.Format
+	hasOneRecording   bool // An empty table then needs an explanation.
+	hasManyRecordings bool // One summary then replaces their lines.
+	omissions         omissions
+	degraded          degradation
+	written           []store.Ref
+	unknown           []string // the symbols that no table so far has had
+	total             uint64   // messages or rows
 }
 
 func newExportCommand(e *env) command {
@@ -94,7 +97,8 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 	return c.checkFiles()
 }
 
-// isFolder reports whether -o names a folder. A new name without an extension may also be a file.
+// isFolder reports whether -o names a folder. A new name without an extension could be either, and the result is then
+// ifUnclear.
 func (c *exportCommand) isFolder(ifUnclear bool) bool {
 	if info, err := os.Stat(c.Output); err == nil {
 		return info.IsDir()
@@ -140,8 +144,8 @@ func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err erro
 	case isSeveral && !c.format.HasFrames() && c.What == "":
 		return usagef("-o %s: only pcap, pcapng and tables hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, spans[0])
 	}
-	c.isOfOne = len(spans) == 1
-	c.isOfMany = len(spans) > fewRecordings
+	c.hasOneRecording = len(spans) == 1
+	c.hasManyRecordings = len(spans) > fewRecordings
 	write, unit := c.writePackets, "message"
 	if c.What != "" {
 		write, unit = c.writeTable, "row"
@@ -154,7 +158,7 @@ func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err erro
 	if len(c.unknown) > 0 && err == nil {
 		c.notef("no message has named %s", term.Some(c.unknown))
 	}
-	if c.isOfMany && len(c.written) > 0 {
+	if c.hasManyRecordings && len(c.written) > 0 {
 		c.notef("%s: %s of %s, %s; --json lists each", c.Output, term.Count(c.total, unit), term.Count(len(slices.Compact(c.written)), "recording"), c.format)
 	}
 	return err
@@ -219,7 +223,7 @@ func (c *exportCommand) noteExported(ref store.Ref, r *export.Report) {
 	}
 	text := fmt.Sprintf("%v  %s in %s, %s", storedSpan(r.FirstSeq, r.NextSeq), term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 	c.noteWritten(ref, r.Messages, text)
-	if r.Group.IsValid() && !c.isOfMany {
+	if r.Group.IsValid() && !c.hasManyRecordings {
 		c.notef("%v  is addressed to %v", ref, r.Group)
 	}
 }
@@ -228,7 +232,7 @@ func (c *exportCommand) noteExported(ref store.Ref, r *export.Report) {
 func (c *exportCommand) noteWritten(ref store.Ref, count uint64, text string) {
 	c.written = append(c.written, ref)
 	c.total += count
-	if !c.isOfMany {
+	if !c.hasManyRecordings {
 		c.notef("%v  %s", ref, text)
 	}
 }

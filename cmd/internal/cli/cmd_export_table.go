@@ -25,6 +25,10 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file is the part of "moldtape export" that writes tables, as CSV or Parquet. A table has either the fields of one
+// type of message, or trades, quotes and the like from the order books. Each span, the selected part of one recording,
+// becomes one part of the table. Spans that lack the symbol or the time are left out.
+
 func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 	cfg := export.TableConfig{
 		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
@@ -51,7 +55,7 @@ func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 		return err
 	}
 	if err := c.writeParts(ctx, o.file, parts); err != nil {
-		c.omissions.used = used // Only the writing shows that they lack the symbols.
+		c.omissions.used = used // The spans were counted as used, but only the writing shows if they have the symbols.
 		return c.omissions.filter(spans[0], err)
 	}
 	defer c.collectResults(len(o.spans) > 1)()
@@ -71,7 +75,7 @@ func (c *exportCommand) writeParts(ctx context.Context, file string, parts []*ex
 	progress, endBar := term.Bar(c.stderr, "export")
 	defer endBar()
 	err := export.WriteTable(ctx, progress, parts...)
-	if errors.Is(err, books.ErrNoSymbol) && c.isOfOne {
+	if errors.Is(err, books.ErrNoSymbol) && c.hasOneRecording {
 		return suggestSymbols(err, parts[0].Books.Similar(ctx, c.Symbols[0], parts[0].Config.To))
 	}
 	return err
@@ -89,7 +93,9 @@ func (c *exportCommand) openMessages(_ context.Context, s span.Span, cfg export.
 	return export.FromMessages(s.View, cfg)
 }
 
-// openBooks applies the limits of time by the chosen clock. The date is cut by arrival in any case.
+// openBooks opens a span for a table from the books. The span was cut by arrival times, but the range of this table may be
+// in the venue's clock. So the limits of time are removed from the span, and applied again by the chosen clock. The date is
+// cut by arrival in any case.
 func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.TableConfig) (*export.TablePart, error) {
 	s.Seqs = s.Numbers
 	s.From, s.To = 0, 0
@@ -103,10 +109,10 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 		return nil, err
 	}
 	rec.Clock = cmp.Or(books.Clock(c.Clock), books.Venue)
-	noteUntimed(c.env, s.View, rec.Clock)
+	c.noteUntimed(s.View, rec.Clock)
 	f := rec.FrameOf(s)
 	cfg.Range, cfg.History = s.Seqs, s.History
-	cfg.From, cfg.To, _ = s.Times(f) // The arrival times have shown if they are reversed.
+	cfg.From, cfg.To, _ = s.Times(f) // Reversed times were already refused when the span was cut.
 	before := cmp.Or(cfg.To, math.MaxInt64)
 	if cfg.From > moldcast.StampOf(f.Last) || before <= moldcast.StampOf(f.First) {
 		// Times that go back may lie beyond those of the first and the last message.
@@ -121,21 +127,22 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 	return export.FromBooks(rec, cfg)
 }
 
+// printTable reports on one part of a table that has been written.
 func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 	r, clock := p.Report, byArrival
 	if p.Books != nil {
-		noteBooks(c.env, p.Books)
+		c.noteBooks(p.Books)
 		clock = byChoice[r.Clock]
 	}
 	isSampled := r.What == export.Book || r.What == export.Quotes && c.Every > 0
-	isEmpty := r.Rows == 0 && c.isOfOne
+	isEmpty := r.Rows == 0 && c.hasOneRecording
 	if isEmpty && r.WrongTimes == 0 && isSampled {
 		c.remarkf("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	warnTable(c.env, r)
 	c.degraded.add(r)
 	if isEmpty {
-		noteEmpty(c.env, c.RangeFlags, v, clock)
+		c.noteEmpty(c.RangeFlags, v, clock)
 	}
 	c.unknown = slices.DeleteFunc(c.unknown, func(symbol string) bool { return !slices.Contains(r.Unknown, symbol) })
 	_ = c.printResult(r, func(io.Writer) { // Main reports a failed write.
@@ -143,6 +150,7 @@ func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 	})
 }
 
+// checkTable refuses the flags that do not suit the format or the table.
 func (c *exportCommand) checkTable(format capfile.Format) error {
 	fromBooks := []string{"trades", "quotes", "book", "orders", "bars"}
 	allTables := append(slices.Clone(fromBooks), "messages")

@@ -1,5 +1,6 @@
 package cli
 
+// newHoldCommand declares "moldtape hold". It shares its code with release, in holds.go.
 func newHoldCommand(e *env) command {
 	return (&holdCommand{env: e}).complete(command{
 		use:     "hold RECORDING... --reason TEXT",

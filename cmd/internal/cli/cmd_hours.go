@@ -10,6 +10,9 @@ import (
 	"github.com/moldtape/moldtape/store/calendar"
 )
 
+// hoursCommand corrects the trading hours of past dates. The archive stores the hours of each date, so that a later change
+// of the configuration cannot change an earlier verdict. A correction therefore needs this command, and a reason for the
+// audit log.
 type hoursCommand struct {
 	*env
 	End    bool       `name:"end" help:"The channel was removed, so it needs no recording from that date on."`

@@ -16,7 +16,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -101,7 +100,7 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		},
 	}, names)
 	endBar()
-	if errors.Is(err, importer.ErrTakenOver) && r.CanRepeat {
+	if errors.Is(err, importer.ErrTakenOver) && r.CanRepeat { // A capture has started meanwhile. A second run adds the rest.
 		return c.run(ctx, names)
 	}
 	if errors.As(err, new(importer.UsageError)) {
@@ -109,9 +108,9 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	} else if r == nil {
 		return err
 	}
-	noteFaults(c.env, r)
+	c.noteFaults(r)
 	if len(schemas) > 0 {
-		c.noteMisfits(r.Recordings)
+		c.noteUndecoded(r.Recordings)
 	}
 	return c.report(r, err)
 }
@@ -151,18 +150,6 @@ func (c *importCommand) report(r *importer.Report, err error) error {
 	return nil
 }
 
-// framingOfFiles returns the framing that --feed names. Without a name it returns nil, which detects the feed.
-func framingOfFiles(cfg *config.Config, name string) (feed.Framing, error) {
-	if name == "" {
-		return nil, nil
-	}
-	framing, err := cfg.Framing(name)
-	if err != nil {
-		return nil, usagef("--feed: %v, or one that feeds: in --config describes", err)
-	}
-	return framing, nil
-}
-
 // readSchemas returns the default schemas, and those of each channel in the configuration.
 func (c *importCommand) readSchemas() (defaults []store.Schema, own map[string][]store.Schema, err error) {
 	own = map[string][]store.Schema{}
@@ -174,19 +161,6 @@ func (c *importCommand) readSchemas() (defaults []store.Schema, own map[string][
 	}
 	defaults, err = c.cfg.Schemas()
 	return defaults, own, err
-}
-
-// namedChannels returns the channel of each line in the configuration, and the lines of each channel.
-func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel, map[string][]string) {
-	named, lines := map[netip.AddrPort]importer.NamedChannel{}, map[string][]string{}
-	for _, c := range cfg.Listed {
-		name := string(c.Name)
-		for _, line := range c.Lines {
-			named[line.Addr] = importer.NamedChannel{Name: name, Feed: c.Framing, IsStandby: line.Standby}
-			lines[name] = append(lines[name], line.Addr.String())
-		}
-	}
-	return named, lines
 }
 
 // printContents writes the result of a dry run.
@@ -206,7 +180,8 @@ func printContents(w io.Writer, zone term.Zone, contents []*importer.Content) {
 	term.Fprintln(w, "This was a dry run, so nothing was stored.")
 }
 
-// openImport tries the bucket first, so that wrong credentials do not show only after a long import.
+// openImport opens the archive for an import. It tries the bucket first, so that wrong credentials do not show only after a
+// long import. days stores the trading hours of the imported dates afterwards.
 func openImport(ctx context.Context, e *env) (a *store.Archive, days *calendar.Import, err error) {
 	a, err = e.openBatch()
 	if err != nil {
@@ -220,14 +195,6 @@ func openImport(ctx context.Context, e *env) (a *store.Archive, days *calendar.I
 		return nil, nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
 	}
 	return a, days, nil
-}
-
-// noteFaults bypasses the log, which would collapse the faults into a count.
-func noteFaults(e *env, r *importer.Report) {
-	printEach(e.stderr, "moldtape: %v", r.FaultList)
-	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
-		e.notef("moldtape: and %s", term.Count(more, "more fault"))
-	}
 }
 
 // printImport writes the notes, and one line for each recording.

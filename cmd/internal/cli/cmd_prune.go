@@ -54,7 +54,8 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 	return c.delete(ctx, args[0])
 }
 
-// checkWithinDate refuses a date for a recording that has other days too, by its hours or in the zone of --tz.
+// checkWithinDate refuses to delete a recording that was named by a date, if it also has messages of other dates. Both the
+// trading hours and the zone of --tz must put all of it on that date.
 func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
 	s, err := store.Select(v.Archive(), c.zone.Now(), store.Indexed, name)
 	if err != nil || len(s.Days) == 0 {
@@ -67,7 +68,8 @@ func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
 	return nil
 }
 
-// delete removes the one recording that name means.
+// delete removes the one recording that name means, in three steps: it checks that the recording may be deleted, marks it
+// as deleted, and removes its files.
 func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	d := retention.Deletion{Reason: string(c.Reason), By: who()}
 	var v *store.View
@@ -97,9 +99,10 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	})
 }
 
-// mark also seals the journals that a killed process has left, because only segments can be deleted.
+// mark records in the archive that a recording is deleted. It also seals the journals that a killed process has left,
+// because only segments can be deleted.
 func (c *pruneCommand) mark(ctx context.Context, d retention.Deletion, v *store.View) error {
-	a, remove, err := openRepair(c.env, v)
+	a, remove, err := c.openRepair(v)
 	if err != nil {
 		return err
 	}

@@ -1,5 +1,6 @@
 package cli
 
+// newReleaseCommand declares "moldtape release". It shares its code with hold, in holds.go.
 func newReleaseCommand(e *env) command {
 	return (&holdCommand{env: e, isRelease: true}).complete(command{
 		use:    "release RECORDING... --reason TEXT",

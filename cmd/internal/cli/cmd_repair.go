@@ -22,18 +22,25 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// repairCommand fills the holes of recordings from other sources. Package repair does the work. The command runs it in up
+// to three steps:
+//
+//   - For a date, syncDays first fetches what other sites hold of it, including whole sessions that this archive has
+//     missed.
+//   - A repair.Job then repairs each recording, and tries the sources in the order of --from.
+//   - For a date, checkDates finally judges the trading hours, which decides the exit code.
 type repairCommand struct {
 	*env
 	From   []string   `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool       `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason reasonText `name:"reason" arg:"TEXT" help:"Why they are accepted, for the audit log."`
 
-	isOneOfMany bool     // A source then need not suit each recording.
-	silent      []string // see repair.Job.Silent
-	synced      map[store.Ref]repair.Result
-	hasReached  bool         // any source, for any recording
-	leftOut     error        // of the last syncDays; see repair.ErrLeftOut
-	day         *dayArchives // nil unless a date of a directory is repaired
+	isOneOfMany bool                        // A source then need not suit each recording.
+	silent      []string                    // the servers that did not answer for the previous recording
+	synced      map[store.Ref]repair.Result // what syncDays has fetched
+	hasReached  bool                        // Some source has answered, for some recording.
+	leftOut     error                       // why the last syncDays could not create the missed sessions, or nil
+	day         *dayArchives                // nil unless a date of a directory is repaired
 }
 
 func newRepairCommand(e *env) command {
@@ -186,7 +193,7 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 	return errors.Join(a.Close(), ctx.Err())
 }
 
-// syncFrom does nothing for a request server, which has no list.
+// syncFrom fetches the selected days from one source. It skips a request server, which cannot list its sessions.
 func (c *repairCommand) syncFrom(ctx context.Context, s *repair.Sync, from string, selected store.Selection) error {
 	if isArchive(from) {
 		theirs, err := c.day.read(from)
@@ -251,6 +258,7 @@ func (c *repairCommand) repairInDay(ctx context.Context, job *repair.Job, ref st
 	return report, err
 }
 
+// repairAlone repairs one recording with archives that are opened only for it.
 func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref store.Ref) (*repair.Report, error) {
 	reading := c.storeOptions(store.Options{})
 	reading.Interrupt = ctx
@@ -259,7 +267,8 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 	var ours *store.View
 	err := c.withRecording(ref.Exact(), func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
-		// A source may have another date as its name. And only without names does a bucket show each damaged piece of its logs.
+		// A bucket may list only this session, with two exceptions. A feed that is named by dates may have another name
+		// at the source. And --accept must see all damage of the logs, which a bucket shows only in a full listing.
 		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
 		}
@@ -268,7 +277,7 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 	if err != nil {
 		return nil, err
 	}
-	a, remove, err := openRepair(c.env, ours)
+	a, remove, err := c.openRepair(ours)
 	if err != nil {
 		return nil, err
 	}
@@ -300,6 +309,7 @@ func (c *repairCommand) prepare(ctx context.Context, job *repair.Job, a *store.A
 	return nil
 }
 
+// addSource adds one --from to a job: an archive, a recovery stream, or a request server.
 func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, feedName string) error {
 	if isArchive(from) {
 		if err := job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
@@ -374,7 +384,7 @@ func (c *repairCommand) print(w io.Writer, r *repair.Report) {
 }
 
 // openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
-func openRepair(e *env, v *store.View) (a *store.Archive, remove func(), err error) {
+func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err error) {
 	if !e.cfg.InBucket() {
 		a, err = e.openBatch()
 		return a, func() {}, err

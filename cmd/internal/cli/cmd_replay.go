@@ -27,6 +27,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// replayCommand sends recordings to the network again. Package replay paces and sends the packets. The command checks the
+// flags, turns each selected span of a recording into a stream with its destinations, and runs the player together with its
+// request servers, its HTTP port and the keys of the terminal.
 type replayCommand struct {
 	*env
 	RangeFlags
@@ -79,7 +82,7 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 	if c.AsReceived {
 		needed = nil // The copies of the lines have other names.
 	}
-	return withSource(ctx, c.env, source{names: names, needed: needed}, func(a *store.Archive, names []string) error {
+	return c.withSource(ctx, sourceNames{names: names, needed: needed}, func(a *store.Archive, names []string) error {
 		cfg.Streams, err = c.selectStreams(a, names)
 		if err != nil {
 			return err
@@ -103,8 +106,8 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 	})
 }
 
-// judgeReplayed follows the replay, because reading reveals damage. With --strict, each
-// replayed range must have a sound verdict.
+// judgeReplayed fails a replay of messages that are not known to be whole. It runs after the replay, because only reading
+// reveals damage. With --strict, each replayed range must have a sound verdict.
 func (c *replayCommand) judgeReplayed(cfg replay.Config) error {
 	for _, s := range cfg.Streams {
 		judged := verify.OfRange(s.View, s.Range)
@@ -119,7 +122,7 @@ func (c *replayCommand) judgeReplayed(cfg replay.Config) error {
 	return nil
 }
 
-// config checks the flags that need no archive.
+// config converts the flags and keys to the configuration of the player, and checks those that need no archive.
 func (c *replayCommand) config() (replay.Config, error) {
 	cfg := c.cfg.Player()
 	cfg.Loop = c.Loop
@@ -170,7 +173,8 @@ func (c *replayCommand) config() (replay.Config, error) {
 	return cfg, nil
 }
 
-// namesInterface reports whether the command line names an interface. That of a file does not count.
+// namesInterface reports whether the command line names an interface. One from a configuration file does not count, because
+// it may be production's.
 func (c *replayCommand) namesInterface() bool {
 	return slices.ContainsFunc(c.overrides, func(o config.Override) bool { return o.Key == "interface" && o.Value != "" })
 }
@@ -237,7 +241,7 @@ func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream
 	return lines, err
 }
 
-// dropEmpty takes a stream for each span, and returns those that have anything to send.
+// dropEmpty returns the streams that have anything to send. streams[i] belongs to spans[i].
 func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (kept []replay.Stream, _ error) {
 	_, err := c.eachSpan(spans, func(s span.Span) error {
 		stream := streams[0]
@@ -296,7 +300,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	}
 	tasks.Go(func() error { return services.Run(beside) })
 	tasks.Go(func() error { player.FollowRepairs(beside); return nil })
-	tasks.Go(func() error { c.console(beside, player); return nil })
+	tasks.Go(func() error { c.runTerminal(beside, player); return nil })
 	report, runErr := player.Run(ctx)
 	stop()
 	serveErr := tasks.Wait()
@@ -366,8 +370,8 @@ func (c *replayCommand) readsKeys() bool {
 	return term.IsTerminal(c.stderr) && term.IsTerminal(c.stdin)
 }
 
-// console shows the progress and reads keys until ctx is done, if stderr is a terminal.
-func (c *replayCommand) console(ctx context.Context, p *replay.Player) {
+// runTerminal shows the progress and reads keys until ctx is done, if stderr is a terminal.
+func (c *replayCommand) runTerminal(ctx context.Context, p *replay.Player) {
 	if !term.IsTerminal(c.stderr) {
 		return
 	}

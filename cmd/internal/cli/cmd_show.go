@@ -25,6 +25,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// showCommand has three outputs. By default it describes a recording: its times, holes, segments and lines. With --at it
+// shows one moment (cmd_show_moment.go), and with --bursts the busiest periods. Other packages collect the facts, and these
+// files print them.
 type showCommand struct {
 	*env
 	At     moment.Position `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123, or at this sequence number."`
@@ -33,8 +36,8 @@ type showCommand struct {
 	Bursts bool            `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
 	RangeFlags
 
-	isOfSeveral bool          // channels
-	days        []*verify.Day // of the names that mean a date
+	hasSeveralChannels bool
+	days               []*verify.Day // of the names that mean a date
 }
 
 // showReport is "show --json".
@@ -77,7 +80,7 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
-	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
 		if err == nil && !c.At.IsSet() && !c.Bursts {
 			c.days, err = verify.Days(ctx, a, c.zone.Now(), names)
@@ -85,7 +88,7 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 		if err != nil {
 			return err
 		}
-		c.isOfSeveral = span.HasSeveralChannels(spans)
+		c.hasSeveralChannels = span.HasSeveralChannels(spans)
 		var o omissions
 		failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
 		for _, d := range c.days {
@@ -333,7 +336,7 @@ func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
 		r.Bursts[i].Replay = moment.ReplayCommand(c.commander(), v.Ref(), b.Seqs())
 	}
 	return c.printParagraph(r, func(w io.Writer) {
-		if c.isOfSeveral {
+		if c.hasSeveralChannels {
 			term.Fprintln(w, s)
 		}
 		t := term.NewTable(w, "BURST\tWINDOW\tMOST", c.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tMISSING")

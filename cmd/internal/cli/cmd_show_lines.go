@@ -11,6 +11,10 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
+// This file is the part of "moldtape show" that compares the lines of a channel: the redundant copies A and B of the feed.
+// For each line it prints how many packets it delivered first, how many messages it missed, and its lag behind the fastest
+// line.
+
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostSpans = 5

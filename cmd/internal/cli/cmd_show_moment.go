@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file is "moldtape show --at". It answers what happened at one moment, on one screen: holes and repairs, the state of
+// the lines, the book before and after, and the last messages. Package moment collects these facts.
+
 // A moment must fit on one screen.
 const (
 	momentMessages = 6
@@ -31,7 +34,7 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 		At: c.At, Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
 		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
-			return withBooks(c.env, v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
+			return c.withBooks(v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
 		},
 	}
 	q.Schemas, err = c.schemasFor(v)
@@ -43,7 +46,7 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 		return err
 	}
 	hasSymbol := m.Books != nil || len(m.Messages) > 0 || m.Later
-	if c.isOfSeveral && c.Symbol != "" && !hasSymbol {
+	if c.hasSeveralChannels && c.Symbol != "" && !hasSymbol {
 		return fmt.Errorf("%v: %w %q in that period", s, books.ErrNoSymbol, m.Symbol)
 	}
 	return c.printParagraph(m, func(w io.Writer) { printMoment(w, c.zone, m) })

@@ -22,6 +22,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// verifyCommand prints the verdict of recordings or dates. Package verify reads every message and judges. The command turns
+// the flags into its request, adds hashes and the problems of lines, and sets the exit code.
 type verifyCommand struct {
 	*env
 	FromTime span.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
@@ -89,7 +91,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		request.Period = c.periodOf
 	}
 	c.checksLogs = true
-	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		request.Names = names
 		for _, f := range c.files.faults {
 			request.Faults = append(request.Faults, store.Fault{File: cmp.Or(f.File, c.files.names[0]), Problem: f.Reason})
@@ -117,11 +119,11 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		r.MarkPartial()
 	}
 	for _, absent := range r.Absences {
-		noteAbsence(c.env, absent)
+		c.noteAbsence(absent)
 	}
 	for _, recording := range r.Recordings {
 		if recording.Messages == 0 {
-			noteEmpty(c.env, c.ranges(), a.Loaded(recording.Ref()), byArrival)
+			c.noteEmpty(c.ranges(), a.Loaded(recording.Ref()), byArrival)
 		}
 	}
 	if c.Hash {
@@ -146,7 +148,8 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	return nil
 }
 
-// spansToHash returns what an export of the judged recordings has, by the same names and numbers.
+// spansToHash returns the messages that --hash covers. They are those that export selects for the same names and numbers,
+// so that the hash equals that of the exported file.
 func (c *verifyCommand) spansToHash(a *store.Archive, selection store.Selection, judged verify.Report) ([]span.Span, error) {
 	named := selection.Refs
 	selection.Refs = nil
@@ -240,11 +243,11 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
 	}
-	strangers := explain.FullClause("not judged, because their sender is unknown", r.FromUnknownSenders)
-	strangers += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
-	strangers += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
-	strangers += unreadClause(r.Unread)
-	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, explain.OfDays(r.Days), faults, strangers)
+	notJudged := explain.FullClause("not judged, because their sender is unknown", r.FromUnknownSenders)
+	notJudged += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
+	notJudged += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
+	notJudged += unreadClause(r.Unread)
+	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, explain.OfDays(r.Days), faults, notJudged)
 }
 
 // printLosses lists the holes of a recording, its first possible restart, and the outages that explain them.
@@ -277,6 +280,7 @@ func describeStatements(s *verify.Statements, zone *time.Location) string {
 	return fmt.Sprintf("statements %d..%d: their hashes match for %s; %s; key %s", s.First, s.Last, term.Count(s.Messages, "message"), stamp, s.Key)
 }
 
+// needsSource reports whether a recording has a hole or a doubt that a repair from another source could settle.
 func needsSource(r verify.Recording) bool {
 	isOpen := func(d moldcast.Doubt) bool { return d.State == moldcast.Open }
 	return len(r.HoleList)+len(r.Blind) > 0 || slices.ContainsFunc(r.Doubts, isOpen)

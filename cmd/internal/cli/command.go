@@ -14,7 +14,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A command describes one command. build turns it into one of cobra.
+// A command is the declaration of one command: its usage line, help, flags and function. buildCommand turns it into a
+// cobra.Command. The help, the check of the arguments and the shell completion are all derived from it, so they cannot
+// disagree.
 type command struct {
 	// use is the name and the arguments, and may end with the required flags:
 	// "export RECORDING -o FILE". [X] is optional, and X... can be repeated.
@@ -46,7 +48,8 @@ type command struct {
 	sub []command
 }
 
-// checkedFlags are command.flags with a check that precedes the command. It may come from an embedded struct, such as RangeFlags.
+// If command.flags implements checkedFlags, its method check runs before the command. It may come from an embedded struct,
+// such as RangeFlags.
 type checkedFlags interface{ check() error }
 
 const groupsAnnotation = "groups"
@@ -119,7 +122,7 @@ func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own [
 	}
 }
 
-// A keyFlag sets a configuration key, after the file is read.
+// A keyFlag is a flag that sets a configuration key. It only records the value, because the file must be read first.
 type keyFlag struct {
 	config.Field
 	env  *env
@@ -131,7 +134,8 @@ func (f keyFlag) Set(value string) error {
 	return nil
 }
 
-// prepare does what the description of a command demands before it runs.
+// prepare runs before a command. It sets up stderr and SIGHUP as the declaration demands, loads the configuration, and
+// checks that a command that writes runs as the archive's owner.
 func prepare(e *env, c *cobra.Command, spec command) error {
 	if !spec.realTime {
 		e.stderr.WaitUntil = c.Context()

@@ -15,6 +15,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// This file prints the daily report, for verify, evidence, diff and repair. A verify.Day is the verdict of one channel on
+// one date, judged against its trading hours.
+
 // printDays writes a table with one row for each channel, for each date.
 func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 	defer noteCorrections(w, days)
@@ -43,7 +46,8 @@ func printDayLines(w io.Writer, zone term.Zone, prefix string, days []*verify.Da
 	return verdicts
 }
 
-// periodText leaves out the date of the heading. Without a period, it names the recordings that were judged whole.
+// periodText returns the period for which a day was judged, without the date that the heading has. If there is no period,
+// it names the recordings that were judged as a whole.
 func periodText(zone term.Zone, d *verify.Day) string {
 	if d.From.IsZero() && d.To.IsZero() {
 		return cmp.Or(term.Some(d.Names), "-")

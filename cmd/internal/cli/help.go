@@ -17,6 +17,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has the help and the shell completion. The help replaces cobra's, so that the flags of a command appear in the
+// titled groups of its declaration.
+
 // usageLine returns a text such as "moldtape export RECORDING -o FILE".
 func usageLine(c *cobra.Command) string {
 	if c.HasSubCommands() {

@@ -16,7 +16,11 @@ import (
 	"github.com/moldtape/moldtape/store/retention"
 )
 
-// A holdCommand is hold or release.
+// A holdCommand implements both hold and release. A hold protects a recording, or every recording of a date, from deletion,
+// for example during a legal case.
+//
+// A prune of the bucket sees only the holds that the bucket has. So each change is made in the archive first, and then
+// uploaded, and the command fails if the upload does.
 type holdCommand struct {
 	*env
 	Reason reasonText `name:"reason" arg:"TEXT" help:"The reason, for the audit log."`
@@ -97,8 +101,8 @@ func describePruned(i store.Info) string {
 	return fmt.Sprintf(" (%s kept, %s pruned before the hold)", term.Count(i.Messages, "message"), term.Comma(i.PrunedMessages))
 }
 
-// uploadHold brings a hold or a release to the bucket. It fails unless that is known to be
-// there. A note is enough for a release without a bucket, and for an archive that has stopped uploading.
+// uploadHold uploads a hold or a release, and fails unless the bucket is known to have it. In two cases it only prints a
+// note: for a release when no bucket is configured, and for an archive that no longer uploads.
 func (c *holdCommand) uploadHold(ctx context.Context, v *store.View) error {
 	var err error
 	if v.Protection().Hold != nil || c.cfg.URL != "" {

@@ -12,15 +12,19 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// reasonsToOmit are the errors of a span that simply lacks what a command wants. The most telling one comes first.
+// reasonsToOmit are the errors of a span that simply lacks what a command wants. If no span is left, the first of them that
+// occurred in this order is reported, so the most helpful one comes first.
 var reasonsToOmit = []error{books.ErrNoSymbol, books.ErrOutside, errNothingSelected, export.ErrNoOrders, inspect.ErrUsage, books.ErrNoBooks}
 
-// omissions lets a command leave out such spans. It fails only if none is left.
+// omissions lets a command skip the spans that lack what it wants. A span is the selected part of one recording. "book
+// yesterday --symbol AAPL" may select hundreds, of which only one has that symbol, and the others are no failure.
+//
+// A command passes the result of each span to filter, and calls report at the end. That fails only if no span was used.
 type omissions struct {
 	omitted []omission
-	ofLoop  error    // of a loop without books, which gets no note
-	used    int      // spans
-	inTime  []string // the channels with a span that has the wanted time
+	loopErr error    // of a snapshot loop, which has no books and gets no note
+	used    int      // the number of spans that were not omitted
+	inRange []string // the channels with a span that has the wanted time
 }
 
 type omission struct {
@@ -32,17 +36,18 @@ func isReasonToOmit(err error) bool {
 	return slices.ContainsFunc(reasonsToOmit, func(reason error) bool { return errors.Is(err, reason) })
 }
 
-func isOfTime(err error) bool {
+// isOutOfRange reports whether a span has no message at the wanted time or in the wanted range.
+func isOutOfRange(err error) bool {
 	return errors.Is(err, books.ErrOutside) || errors.Is(err, errNothingSelected)
 }
 
 // filter takes the result of a span. It returns the error unless that is a reason to omit it.
 func (o *omissions) filter(s span.Span, err error) error {
-	if !isOfTime(err) {
-		o.inTime = append(o.inTime, s.Channel())
+	if !isOutOfRange(err) {
+		o.inRange = append(o.inRange, s.Channel())
 	}
 	if errors.Is(err, books.ErrNoBooks) && s.View.Feed().LoopOf != "" {
-		o.ofLoop = err
+		o.loopErr = err
 		return nil
 	}
 	if isReasonToOmit(err) {
@@ -53,13 +58,14 @@ func (o *omissions) filter(s span.Span, err error) error {
 	return err
 }
 
-// report writes one note for each reason. Nobody misses a channel without the symbol, or a take of another time.
+// report writes one note for each reason, or returns an error if no span was used. It writes no note for a channel that
+// lacks the symbol, nor for a span outside the range if another span of its channel is inside.
 func (o *omissions) report(e *env) (err error) {
 	for _, reason := range reasonsToOmit {
 		var first error
 		var channels []string
 		for _, x := range o.omitted {
-			isOfOtherTime := isOfTime(reason) && slices.Contains(o.inTime, x.channel)
+			isOfOtherTime := isOutOfRange(reason) && slices.Contains(o.inRange, x.channel)
 			if errors.Is(x.err, reason) && !isOfOtherTime {
 				first = cmp.Or(first, x.err)
 				channels = append(channels, x.channel)
@@ -74,7 +80,7 @@ func (o *omissions) report(e *env) (err error) {
 		}
 	}
 	if o.used == 0 {
-		return cmp.Or(err, o.ofLoop)
+		return cmp.Or(err, o.loopErr)
 	}
 	return nil
 }
@@ -93,7 +99,7 @@ func (o *omissions) keep(spans []span.Span, do func(span.Span) error) (kept []sp
 	return kept, nil
 }
 
-// eachSpan is keep and report.
+// eachSpan calls do for each span, and returns those for which it succeeds. It reports the omitted ones.
 func (e *env) eachSpan(spans []span.Span, do func(span.Span) error) ([]span.Span, error) {
 	var o omissions
 	kept, err := o.keep(spans, do)

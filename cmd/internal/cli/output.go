@@ -14,6 +14,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// Commands print three kinds of output:
+//   - A result, such as a list, goes to stdout: as text, or as JSON with --json.
+//   - An event marks the start or the end of a long-running command. It is also JSON if stdout is no terminal, so that a
+//     script can wait for it.
+//   - A note is for people only, and goes to stderr.
+
 // checkedWriter keeps the first write error, so that a command whose output was
 // lost cannot succeed. Commands therefore need not check each write to stdout.
 type checkedWriter struct {
@@ -55,7 +61,8 @@ func (e *env) printResult(v any, text func(w io.Writer)) error {
 	return nil
 }
 
-// collectResults lets the results up to the call of end form one list, unless they are part of one already.
+// collectResults makes printResult collect JSON results until end is called, which prints them as one list. It does nothing
+// if isList is false, or if a list is already being collected.
 func (e *env) collectResults(isList bool) (end func()) {
 	if !isList || e.results != nil {
 		return func() {}
@@ -151,7 +158,8 @@ func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+
 // fewRecordings get a line each. More get a summary.
 const fewRecordings = 4
 
-// remarkf is notef for what hundreds of channels may have in common. It counts those that it hides. Holes and doubts need notef.
+// remarkf is notef for a note that hundreds of channels may have in common. It prints each format only a few times, and
+// counts the rest. A note about a hole or a doubt must never be hidden, so it needs notef.
 func (e *env) remarkf(format string, args ...any) {
 	e.remarks[format]++
 	if e.remarks[format] > fewRecordings {

@@ -15,6 +15,10 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// The reading commands, such as cat, export and replay, take names of recordings or dates, and flags for a range. Together
+// these select spans: a span is the selected part of one recording. This file finds the spans, and explains to the user why
+// a selection is empty or incomplete.
+
 // RangeFlags select a part of a recording. The type is exported, so that
 // reflection can set it where it is embedded.
 type RangeFlags struct {
@@ -51,7 +55,7 @@ func (f RangeFlags) numbers() moldcast.Range {
 
 // withSpans opens the archive or the capture files, and finds what names and flags select there.
 func (e *env) withSpans(ctx context.Context, names []string, f RangeFlags, use func([]span.Span) error) error {
-	return withSource(ctx, e, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+	return e.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		spans, err := e.findSpans(a, names, f, span.Apart)
 		if err != nil {
 			return err
@@ -73,7 +77,8 @@ func (e *env) findSpans(a *store.Archive, names []string, f RangeFlags, sharing 
 	return spans, err
 }
 
-// checkSpan precedes the reading of a span. It notes what the output cannot show. The error may wrap errNothingSelected.
+// checkSpan is called before a span is read. It warns of what the output cannot show, such as pruned messages or a possible
+// restart. If the span is empty, the error wraps errNothingSelected, and says what the recording has.
 func (e *env) checkSpan(s span.Span) error {
 	v, info := s.View, s.View.Info()
 	e.warnPartial(s)
@@ -94,7 +99,8 @@ func (e *env) checkSpan(s span.Span) error {
 	return nil
 }
 
-// checkPackets is checkSpan for a command that writes the packets without numbers too, if isNative is set.
+// checkPackets is checkSpan for export and replay. If they write the venue's own packets (isNative), they include packets
+// without sequence numbers, so a span without messages may still have something to write.
 func (e *env) checkPackets(s span.Span, isNative bool) error {
 	err := e.checkSpan(s)
 	info := s.View.Info()
@@ -117,7 +123,7 @@ func (e *env) describeDay(s span.Span) string {
 // byArrival names the clock of the commands that have no choice.
 var byArrival = books.Arrival.Phrase()
 
-// byChoice names the clock of those that read books, and offers the other one.
+// byChoice names the clock of the commands that read books, and offers the other one.
 var byChoice = map[books.Clock]string{
 	books.Venue:   books.Venue.Phrase() + " unless you add --clock arrival",
 	books.Arrival: books.Arrival.Phrase() + " unless you use --clock venue",
@@ -135,8 +141,8 @@ func (f RangeFlags) clockHint(v *store.View, clock string) string {
 	return fmt.Sprintf("; this command selects by %s, and %v", clock, offset)
 }
 
-// noteEmpty is for a command that succeeds although it has found nothing at the selected time.
-func noteEmpty(e *env, f RangeFlags, v *store.View, clock string) {
+// noteEmpty suggests the other clock, for a command that succeeds although it has found nothing at the selected time.
+func (e *env) noteEmpty(f RangeFlags, v *store.View, clock string) {
 	if hint := f.clockHint(v, clock); hint != "" {
 		e.remarkf("%v: nothing was found at that time%s", v.Ref(), hint)
 	}

@@ -8,7 +8,11 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 )
 
-// reloadOnHangup also works under nohup. Signals that arrive during a reload cause one more.
+// With a configuration file, capture and retransmit read it again at SIGHUP. This file receives the signal and loads the
+// file; package node applies it. A wrong file is reported, and the node continues with the earlier one.
+
+// reloadOnHangup makes SIGHUP reload the configuration instead of stopping the command, also under nohup. Any number of
+// signals during a reload cause one more.
 func (e *env) reloadOnHangup() {
 	e.system.Ignore(syscall.SIGHUP) // This takes it from watchSignals.
 	e.hangups = make(chan os.Signal, 1)

@@ -6,8 +6,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// noteMisfits says which recordings the schemas do not decode, while the right ones are easy to get.
-func (e *env) noteMisfits(recordings []store.Summary) {
+// A feed in SBE, such as CME's, can be decoded only with the venue's XML schema. This file finds the schemas of a recording
+// for the commands, and tells the user if they do not fit.
+
+// noteUndecoded names the imported recordings that the schemas do not decode. The import says so at once, while the right
+// schemas are still easy to get.
+func (e *env) noteUndecoded(recordings []store.Summary) {
 	for _, r := range recordings {
 		_ = e.withRecording(r.Ref().Exact(), func(a *store.Archive, ref store.Ref) error { // The import has reported any fault of the archive.
 			v := a.Loaded(ref)

@@ -23,7 +23,8 @@ const (
 	blockedLimit = 5 * time.Second
 )
 
-// A System is the operating system of a process. The methods are those of the packages signal and os.
+// A System is the operating system as a command sees it. The simulation provides its own, so that it can signal and stop
+// one of many commands in a process. Except for Host, the methods are those of the packages signal and os.
 type System interface {
 	Host() config.Host
 	Notify(chan<- os.Signal, ...os.Signal)
@@ -40,9 +41,13 @@ func (linux) Ignore(signals ...os.Signal)                     { signal.Ignore(si
 func (linux) Stop(c chan<- os.Signal)                         { signal.Stop(c) }
 func (linux) Exit(code int)                                   { os.Exit(code) }
 
-// watchSignals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels.
-// The last two also cancel e.hurry. A second signal cancels it with the
-// cause errInterrupted, and ends the process if the command does not return in time.
+// watchSignals turns signals into two contexts. The returned one, also e.interrupt, tells the command to stop its work.
+// e.hurry tells it to skip slow cleaning up too, such as sealing the journal.
+//
+//	SIGINT           cancels ctx
+//	SIGTERM, SIGHUP  cancel ctx and e.hurry; a command that may hang in a pipe is ended after blockedLimit
+//	a second signal  cancels e.hurry with the cause errInterrupted, and ends the process after exitLimit
+//
 // After reloadOnHangup, it gets no SIGHUP.
 func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	running, finish := context.WithCancel(context.Background())

@@ -15,12 +15,15 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// A reading command accepts capture files in place of recordings, as in "moldtape cat day.pcap". This file imports the
+// files into a temporary archive, so the commands themselves only ever read archives.
+
 var errNoFeed = errors.New("no packets of a known feed")
 
-// A source is what the arguments of a reading command name.
-type source struct {
+// sourceNames are the arguments of a reading command.
+type sourceNames struct {
 	names  []string // recordings, or else FILE and FILE/RECORDING
-	needed []string // see withNamed
+	needed []string // the recordings that a bucket must list; nil for all
 }
 
 // fileFlags are those of each command that reads capture files in place of recordings.
@@ -35,7 +38,7 @@ const fileGroup = "Capture files: feed"
 type readFiles struct {
 	names  []string
 	faults []importer.Fault
-	unread []string // see importer.Report; nil if the arguments name only single recordings
+	unread []string // what may be a feed, but was not imported; nil if the arguments name only single recordings
 }
 
 // unreadClause ends the line with a verdict.
@@ -48,7 +51,8 @@ func errUnread(unread []string) error {
 	return fmt.Errorf("%s may be a feed, but was not read; give each group its feed in --config, or select groups with `moldtape import --filter G:P`", term.Some(unread))
 }
 
-// checkFiles follows the output of a command, which lacks what a capture file has not given.
+// checkFiles is called after a command has written its output. It fails if a capture file was cut or damaged, because the
+// output then lacks messages.
 func (e *env) checkFiles() error {
 	if len(e.files.faults) > 0 {
 		return fmt.Errorf("%w, because a capture file has a fault", inspect.ErrIncomplete)
@@ -56,9 +60,9 @@ func (e *env) checkFiles() error {
 	return nil
 }
 
-// withSource is withNamed, but it imports capture files into a temporary archive. The
-// function use gets the names of recordings.
-func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive, names []string) error) error {
+// withSource opens the archive while use runs. If the arguments are capture files, it imports them into a temporary archive
+// instead. In both cases, use gets the names of recordings.
+func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.Archive, names []string) error) error {
 	framing, err := framingOfFiles(e.cfg, e.fileFlags.Feed)
 	if err != nil {
 		return err
@@ -81,7 +85,7 @@ func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive
 		return err
 	}
 	defer remove()
-	a, all, err := importInto(ctx, e, dir, slices.Compact(files), framing)
+	a, all, err := e.importInto(ctx, dir, slices.Compact(files), framing)
 	if err != nil {
 		return err
 	}
@@ -112,7 +116,7 @@ func isFile(name string) bool {
 }
 
 // importInto returns the new archive, and the names of its recordings.
-func importInto(ctx context.Context, e *env, dir string, files []string, framing feed.Framing) (a *store.Archive, names []string, err error) {
+func (e *env) importInto(ctx context.Context, dir string, files []string, framing feed.Framing) (a *store.Archive, names []string, err error) {
 	update, endBar := term.ByteBar(e.stderr, "read")
 	named, lines := namedChannels(e.cfg)
 	r, err := importer.Import(ctx, importer.Config{
@@ -127,7 +131,7 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 		return nil, nil, err
 	}
 	printEach(e.stderr, "note: %v", r.Notes)
-	noteFaults(e, r)
+	e.noteFaults(r)
 	e.files = readFiles{files, r.FaultList, r.Unread}
 	for i, s := range r.Sessions {
 		names = append(names, s.Ref.Exact())
