@@ -13,22 +13,31 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// An auditCopy is the audit log of one node in a bucket. It consists of pieces, which are
-// named by their offsets and never rewritten. It belongs to one goroutine.
+// An auditCopy uploads the audit log of one node to a bucket. Readers of the bucket need that log, because it has the holds,
+// and says which segments should exist.
+//
+// An object cannot be appended to, and object lock may forbid replacing it. So each upload adds a piece: an object with whole
+// lines, named by the offset of its first byte in the log. The pieces of a log of 900 bytes may be:
+//
+//	audit-000000000000.log   bytes 0..399
+//	audit-000000000400.log   bytes 400..899
+//
+// Several processes of a node upload the same log, and a request that has timed out may still arrive. So only a listing shows
+// where the copy ends. If a piece was deleted, it is uploaded again. An auditCopy belongs to one goroutine.
 type auditCopy struct {
 	bucket *s3.Bucket
 	node   string
 
-	end      int64  // bytes that the bucket holds
-	lastLine []byte // of these, with its newline
-	room     int64  // bytes from end to a later piece, or unlimited
+	end      int64  // the bucket holds the log without a gap up to this offset
+	lastLine []byte // the line before end, with its newline
+	room     int64  // the size of the gap from end to the next piece, or unlimited if none follows
 	isWhole  bool   // a listing has shown that there is no gap
 }
 
 const unlimited = math.MaxInt64
 
-// update uploads the whole lines of a log that the bucket lacks. It returns nil only if
-// the bucket then holds them all, besides last lines about opened journals.
+// update uploads the whole lines of a log that the bucket lacks. It returns nil only if the bucket then holds them all, except
+// for final lines that are not due.
 func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	if !c.isWhole {
 		if err := c.advance(ctx); err != nil {
@@ -61,8 +70,8 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	}
 }
 
-// isDue reports whether new lines are worth a piece. Readers of a bucket do not need to
-// know which journals are open.
+// isDue reports whether new lines are worth a piece. They are not if all of them only say that a journal was opened, because
+// readers of a bucket do not need to know that.
 func isDue(lines []byte) bool {
 	opened := fmt.Appendf(nil, `"event":%q`, history.AuditOpened)
 	return bytes.Count(lines, opened) < bytes.Count(lines, []byte{'\n'})
@@ -82,8 +91,8 @@ func (c *auditCopy) createPiece(ctx context.Context, lines []byte) error {
 	return c.bucket.Create(ctx, auditKey(c.node, c.end), lines)
 }
 
-// advance moves the end over the listed pieces that follow it. After years a log has
-// thousands, so all are listed only at first, and while deleted ones are replaced.
+// advance lists the bucket, and moves c.end past the pieces that follow it without a gap. After years, a log has thousands of
+// pieces. So it lists them all only until it has seen a log without a gap, and from then on only the key of the next piece.
 func (c *auditCopy) advance(ctx context.Context) error {
 	prefix := c.node + "/" + auditPrefix
 	if c.isWhole {
@@ -119,9 +128,8 @@ func (c *auditCopy) advance(ctx context.Context) error {
 	return nil
 }
 
-// newLines returns the whole lines of a log after those in the bucket. It fails if the
-// log does not continue them. A line holds the hash of the one before, so the last one
-// stands for the whole log.
+// newLines returns the whole lines of the local log that follow those in the bucket. It fails with errOtherLog unless the local
+// log begins with the bucket's lines. Each line has the hash of the one before, so it is enough to compare the last one.
 func (c *auditCopy) newLines(log *io.SectionReader) ([]byte, error) {
 	start := c.end - int64(len(c.lastLine))
 	size := min(max(0, log.Size()-start), s3.MaxSmall)

@@ -15,20 +15,25 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
+// This file reads the audit logs of all nodes from a bucket. A node is one archive that uploads there, and its log consists of
+// immutable objects, the pieces. The logs tell a reader which segments should exist, which were pruned, and which are on hold.
+//
+// A command that changes the bucket itself, such as prune or hold, must log that too. It acts as a node of its own; see ownLog.
+
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
 type auditLogs struct {
 	objects []logObject
 	nodes   map[string]*nodeLog
-	copies  []logObject        // those of the objects that are copies
+	copies  []logObject        // the extra copies of the pieces that have a hold
 	entries []store.AuditEntry // in order of time
 	notes   []store.Fault
 	holds   history.Holds          // by the directory of a part
-	held    map[store.Ref][]string // see heldByName
-	settled inventory.Settled      // by any node
+	held    map[store.Ref][]string // the directories on hold, by channel and session
+	settled inventory.Settled      // the faults that any node has ended
 	pruned  map[string]bool        // the keys of the segments that a prune of the bucket has logged
 }
 
-// readAudit checks the audit log of each node, and applies the holds of all.
+// readAudit updates c.logs from a listing. It checks the audit log of each node, and applies the holds of all nodes.
 func (c *backend) readAudit(l listing) error {
 	objects := logObjectsIn(l)
 	if slices.Equal(objects, c.logs.objects) {
@@ -57,7 +62,7 @@ func (c *backend) readAudit(l listing) error {
 	}
 	for _, e := range logs.entries {
 		if e.Event == history.AuditPrune {
-			logs.pruned[e.File] = true // The prune of a directory names a file, which is no key.
+			logs.pruned[e.File] = true // A node's prune of its own disk names a local file, which matches no key.
 		}
 	}
 	if err := c.addCopiedHolds(&logs, entries); err != nil {
@@ -94,13 +99,15 @@ func (c *backend) readNodeLogs(l listing, pieces map[string][]logObject, logs ma
 		log := logs[piece.node]
 		log.add(piece, contents[i])
 		if err := log.chain.Newer; err != nil {
-			c.logs = auditLogs{} // The next listing must meet that line again.
+			c.logs = auditLogs{} // The line has a newer format. The next listing must read it again, and fail too.
 			return fmt.Errorf("%s: %w", c.bucket.URL(piece.node), err)
 		}
 	}
 	return nil
 }
 
+// readLogObjects returns the content of each object. It saves the request if the bundled beginning of that node's log has the
+// content.
 func (c *backend) readLogObjects(objects []logObject, bundled map[string][]byte) ([][]byte, error) {
 	contents := make([][]byte, len(objects))
 	return contents, inParallel(len(objects), func(i int) (err error) {
@@ -112,8 +119,9 @@ func (c *backend) readLogObjects(objects []logObject, bundled map[string][]byte)
 	})
 }
 
-// addCopiedHolds adds the holds that only a copy has to the entries of their node. They come
-// last, so only a release on the bucket ends them. The hold of a date joins the entries of all nodes, in which store.DateHolds finds it.
+// addCopiedHolds keeps a hold in force although the piece with its line is missing; see auditCopy.createPiece. It appends each
+// hold that only a copy has to the entries of its node. There it comes after all releases of that node, so only a release on
+// the bucket ends it. The hold of a date is also added to logs.entries, where the archive looks for such holds.
 func (c *backend) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
 	contents, err := c.readLogObjects(logs.copies, nil)
 	logged := map[string]bool{} // A line has the hash of the one before, so that identifies it.
@@ -147,6 +155,8 @@ func (l *auditLogs) of(node string) *nodeLog {
 	return newNodeLog(node)
 }
 
+// AuditLog implements store.Backend. It returns the entries of all nodes in the order of time, and the breaks in their hash
+// chains.
 func (c *backend) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []store.Break, _ error) {
 	err := c.refresh()
 	c.mu.Lock()
@@ -161,7 +171,8 @@ func (c *backend) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []
 	return c.logs.entries, breaks, err
 }
 
-// ownLog is the audit log of what this process does to a bucket. It has a node ID of its own.
+// ownLog is the audit log of what this process does to a bucket. It has a new node ID, because only a node itself can continue
+// the hash chain of its log. The lines are kept in memory, and uploaded at once.
 type ownLog struct {
 	mu    sync.Mutex
 	lines []byte
@@ -169,7 +180,8 @@ type ownLog struct {
 	copy  auditCopy
 }
 
-// Write stores findings and holds in their own way. A bucket has no other lines.
+// Write implements store.Backend. A bucket has no manifests, so it accepts only the manifest lines that it can store in another
+// way: findings, holds and releases. Without a line, it only logs e.
 func (c *backend) Write(e *store.AuditEntry, v *store.View, line *history.Entry) error {
 	switch {
 	case line == nil:
@@ -182,7 +194,7 @@ func (c *backend) Write(e *store.AuditEntry, v *store.View, line *history.Entry)
 	return store.ErrInBucket
 }
 
-// audit uploads the entry even after an interruption.
+// audit appends an entry to the log of this process. It uploads the entry even if the command was interrupted.
 func (c *backend) audit(e store.AuditEntry) error {
 	l := &c.own
 	l.mu.Lock()

@@ -30,24 +30,34 @@ const (
 	parallelReads = 32
 )
 
-// A backend is the store.Backend of a bucket. The seals take the place of manifests.
+// A backend lets a store.Archive read a bucket as if it were a directory. It implements store.Backend.
+//
+// A bucket has no manifests and no locks, and several nodes (archives) upload to it at any time. So a refresh derives
+// everything from one listing of all objects:
+//
+//  1. read the new pieces of each node's audit log      auditlogs.go
+//  2. read the new seal objects, which describe segments
+//  3. check the listing against the logs                check.go
+//  4. join the copies of the nodes into recordings      join.go
+//
+// Listing a large bucket takes long, so callers between two refreshes get the last result.
 type backend struct {
 	archive  *store.Archive
 	client   *client
 	bucket   *s3.Bucket
-	onlyNode string // the one node that is shown, or ""
+	onlyNode string // the ID of the one node that is shown, or "" for all
 	own      ownLog
-	cleanUp  sync.Once // see Keeps
+	cleanUp  sync.Once // the first deletion of a prune also aborts abandoned uploads
 
 	mu        sync.Mutex                // held during a refresh; it guards the rest
-	next      time.Time                 // of the next listing
-	err       error                     // of the last one
-	seals     map[s3.Object]*sealObject // nil: it is damaged
-	groupings map[store.Ref]grouping    // the take is 0
+	next      time.Time                 // the earliest time of the next listing
+	err       error                     // the result of the last listing
+	seals     map[s3.Object]*sealObject // the seals that were read; nil for a damaged one
+	groupings map[store.Ref]grouping    // by channel and session, with the take 0
 	shown     map[*store.View]take
 	logs      auditLogs
-	checked   *checkedListing // of the last listing
-	scope     scope           // likewise
+	checked   *checkedListing // the last listing
+	scope     scope           // the sessions that it hides
 }
 
 // openBackend opens s3://BUCKET/PREFIX, which may end with the ID of a node.
@@ -82,7 +92,8 @@ func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
 	return slices.DeleteFunc(store.RefsOf(c.archive.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
 }
 
-// Load always reads everything, because each listing is compared with the audit logs.
+// Load refreshes all recordings, whichever Views the caller names, because each listing is compared with the audit logs as a
+// whole. From the depth store.Audited on, it also returns the faults and notes that belong to no recording.
 func (c *backend) Load(_ []*store.View, depth store.Depth) (store.Shared, error) {
 	if err := c.refresh(); err != nil || depth < store.Audited {
 		return store.Shared{}, err
@@ -111,7 +122,7 @@ func (c *backend) refresh() error {
 	isFirst := c.checked.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	hasReadAllSeals := isFirst && len(c.scope) == 0 // Later rounds are much faster then.
+	hasReadAllSeals := isFirst && len(c.scope) == 0 // That took long, but says nothing about the cost of later listings.
 	if c.err == nil && !hasReadAllSeals {
 		c.next = c.next.Add(10 * time.Since(began))
 	}
@@ -125,6 +136,8 @@ func (c *backend) refreshNow() error {
 	return c.refresh()
 }
 
+// read lists the bucket and updates the Views. A difference counts as a fault only if a second listing shows it too, because a
+// listing may catch an upload or a prune halfway.
 func (c *backend) read() error {
 	s, err := c.list(c.checked)
 	if err == nil && s.isUnsure {
@@ -156,8 +169,11 @@ func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 	return c.compareInScope(l, previous, map[string]bool{})
 }
 
-// compareInScope reads and compares what the caller needs. Only its seals show that a part is void.
-// Such a part is no neighbour of a date, so the scope then grows. void has their directories.
+// compareInScope reads the seals of the sessions that Options.Names select, and checks their objects.
+//
+// A date also selects its neighbours: the recordings before and after it. A void recording, such as one that a user has
+// deleted, is no neighbour, but only its seals show that it is void. So whenever the seals reveal one, its directory is added
+// to void, and the selection is made again.
 func (c *backend) compareInScope(l listing, previous *checkedListing, void map[string]bool) (*checkedListing, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
@@ -236,8 +252,8 @@ func inParallel(n int, do func(i int) error) error {
 	return g.Wait()
 }
 
-// readSeals reads the seals of some segments, if they are new. It takes their oldest
-// versions, which object lock protects.
+// readSeals replaces c.seals by the seals of the segments with these keys, and requests only those that are new. It reads the
+// oldest version of each, which object lock protects.
 func (c *backend) readSeals(keys []string, l listing) error {
 	var objects []s3.Object
 	for _, key := range keys {
@@ -264,7 +280,8 @@ func (c *backend) readSeals(keys []string, l listing) error {
 	return nil
 }
 
-// sealOf returns the seal object of the segment to which a key belongs. If that is missing or damaged, it returns the copy in the table, or nil.
+// sealOf returns the seal object of the segment to which a key belongs. If that object is missing or damaged, it returns the
+// seal inside the segment, or else nil.
 func (c *client) sealOf(b *s3.Bucket, l listing, key string, read func(s3.Object) ([]byte, error)) (*sealObject, error) {
 	if versions := l[sibling(key, sealSuffix)]; versions != nil {
 		content, err := read(versions[0])

@@ -6,6 +6,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file tells status and monitoring how far the uploads of a node lag behind. It only reads memory, so it also answers
+// while the bucket is down.
+
 // Backlog describes the sealed segments that the bucket does not hold yet.
 type Backlog struct {
 	Bucket   string     `json:"bucket"`
@@ -24,7 +27,8 @@ func BacklogOf(a *store.Archive) *Backlog {
 	return nil
 }
 
-// KeepLocal returns Options.KeepLocal while the uploads in the background work, and else 0.
+// KeepLocal returns the age at which local copies are being removed, for a forecast of the disk space. It is 0 if they stay,
+// which is also the case while the uploads in the background fail.
 func KeepLocal(a *store.Archive) time.Duration {
 	if u := uploaderOf(a); u != nil && u.started && u.lastFailure.Load() == nil {
 		return u.client.tuned.Load().KeepLocal

@@ -12,9 +12,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// After years, an audit log has thousands of pieces. A bundle repeats many of them, so that
-// a reader needs few requests. It is only a cache: it counts for a piece only if it has the
-// MD5 that the listing shows for that piece.
+// A node uploads its audit log in small objects, the pieces, and after years there are thousands. Reading each of them would
+// make every command slow. A bundle is an object that repeats a long range of the log, so that a reader needs few requests.
+//
+// A bundle is only a cache, and is never trusted. Its bytes stand in for a piece only if their MD5 equals the ETag that the
+// listing shows for that piece. If a bundle is missing or wrong, the reader fetches the pieces.
 
 const smallestBundle = 4 << 10
 
@@ -25,8 +27,8 @@ func (b bundle) key(node string) string {
 	return fmt.Sprintf("bundles/%s-%012d-%d.bundle", node, b.offset, b.size)
 }
 
-// bundlesOf covers a log of the given size, except its last few bytes, with powers of two.
-// So a log has few bundles at a time, and the large ones rarely change.
+// bundlesOf covers a log of the given size, except for its last few bytes, with sizes that are powers of two. For example, 45
+// KiB give bundles of 32, 8 and 4 KiB. So a log needs few bundles at a time, and the large ones rarely change.
 func bundlesOf(logSize int64) (list []bundle) {
 	var offset int64
 	for size := int64(s3.MaxSmall); size >= smallestBundle; size /= 2 {
@@ -41,7 +43,7 @@ func bundlesOf(logSize int64) (list []bundle) {
 func (c *auditCopy) createBundles(ctx context.Context, log io.ReaderAt, before int64) {
 	for _, b := range bundlesOf(c.end) {
 		if b.offset+b.size > before {
-			_ = c.bucket.CreateFrom(ctx, b.key(c.node), io.NewSectionReader(log, b.offset, b.size)) // Readers then use the pieces.
+			_ = c.bucket.CreateFrom(ctx, b.key(c.node), io.NewSectionReader(log, b.offset, b.size)) // After an error, readers use the pieces.
 		}
 	}
 }
@@ -70,7 +72,7 @@ func (c *backend) readBundles(l listing, pieces []logObject) (log []byte) {
 	return log
 }
 
-// within returns the content of a span from the bundles of its log, or nil.
+// within cuts the content of an object out of the bundled log. It returns nil if the bundles lack it, or have other bytes.
 func (s logObject) within(log []byte) []byte {
 	if s.end() > int64(len(log)) {
 		return nil

@@ -12,20 +12,28 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// A checkedListing is the comparison of one listing with the audit logs.
+// A checkedListing is one listing of a bucket, together with its differences from the audit logs.
+//
+// A listing alone cannot show that an object was deleted or added. But each node (an archive that uploads) logs a segment
+// before its upload, and confirms it afterwards. So a logged segment without objects is awaited until it is confirmed, and lost
+// after that, unless a prune is logged too.
+//
+// This file only collects the evidence for each part, which is one node's copy of a recording. inventory.Compare has the rules,
+// and a directory uses the same ones.
 type checkedListing struct {
 	listing listing
-	parts   map[string]*part // by directory; one without segments is not shown
-	gaps    []logGap         // of the logs of the nodes that are shown
-	shared  store.Shared
-	pending map[store.Ref]bool // the names with segments that are neither here nor lost; the take is 0
+	parts   map[string]*part   // by directory; one without segments is not shown
+	gaps    []logGap           // in the audit logs of the nodes that are shown
+	shared  store.Shared       // the faults and notes that belong to no recording
+	pending map[store.Ref]bool // the sessions with segments that may still arrive; the take is 0
 
 	// A listing takes time, so it may show a later step of an upload or a prune without an
 	// earlier one. Then the bucket is listed again; see inventory.Input.
 	isUnsure bool
 }
 
-// compare compares the audit logs, the seals and the objects.
+// compare compares the audit logs, the seals and the objects. A difference becomes a fault only if the previous listing had it
+// too.
 func (c *backend) compare(l listing, parts map[string]*part, previous *checkedListing) *checkedListing {
 	s := &checkedListing{listing: l, parts: parts, pending: map[store.Ref]bool{}}
 	hashes := map[string]bool{} // of the segments that have a seal
@@ -117,7 +125,7 @@ func hasNumber(list []inventory.Evidence, number uint64) bool {
 	return slices.ContainsFunc(list, func(e inventory.Evidence) bool { return e.Number == number })
 }
 
-// evidenceOf describes a segment that has no object.
+// evidenceOf returns what the audit logs say about a segment, as if it had no object.
 func (c *backend) evidenceOf(p *part, number uint64, key string) inventory.Evidence {
 	return inventory.Evidence{
 		Number: number, File: key, SealFile: sibling(key, sealSuffix),
@@ -126,7 +134,8 @@ func (c *backend) evidenceOf(p *part, number uint64, key string) inventory.Evide
 	}
 }
 
-// evidenceOfAbsent describes the other segments that the log has, and that concern this bucket.
+// evidenceOfAbsent describes the segments that the audit log has, but that have no object. It skips those that will never
+// arrive and are no loss of this bucket. hashes has the SHA-256 of each segment with a seal, of any node.
 func (c *backend) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes map[string]bool) (list []inventory.Evidence) {
 	log := c.logs.of(p.node)
 	for number, logged := range p.recorded.Segments {
@@ -137,12 +146,12 @@ func (c *backend) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 		switch {
 		case hasNumber(present, number):
 			continue
-		case e.IsRemoved || !e.IsUnderway:
-		case hashes[logged.SHA256] || log.IsPatch: // An earlier ID has it, or a repair was killed.
+		case e.IsRemoved || !e.IsUnderway: // It was pruned here, or its upload was confirmed.
+		case hashes[logged.SHA256] || log.IsPatch: // The node has uploaded it under an earlier ID, or a repair was killed.
 			continue
 		case log.Settled.Has(inventory.ChangeID(logged.SHA256, "")): // The node has lost it before its upload, and a repair has dealt with that.
 			continue
-		case p.recorded.Pruned[number] && len(present) == 0:
+		case p.recorded.Pruned[number] && len(present) == 0: // The node has pruned it, and has uploaded nothing of the recording.
 			continue
 		default:
 			e.IsRemoved = p.recorded.Pruned[number] || isInEarlierBucket
@@ -170,7 +179,8 @@ func (s *checkedListing) add(p *part) {
 	}
 }
 
-// withSession returns a copy of some faults for a recording. Its take may have another number than on its node.
+// withSession returns a copy of some faults that names another recording. In the bucket, a take may have another number than on
+// its node.
 func withSession(faults []store.Fault, name string) []store.Fault {
 	faults = slices.Clone(faults)
 	for i := range faults {
@@ -197,8 +207,9 @@ func (s *checkedListing) sessions() map[store.Ref][]*part {
 	return sessions
 }
 
-// aliasesOf maps the names that have messages of the same time to one of them. Each node names a session of
-// a dated feed by the date on which it has joined. So a session of a week has two names if a node has started on Wednesday.
+// aliasesOf finds the names that mean one session, and maps each to one of them. If a feed has no session names, each node
+// names a session by the date on which it has joined. So a session of a week has two names if one node has started on
+// Wednesday. Two names of a channel are aliases if they have messages of the same time.
 func aliasesOf(parts []*part) map[store.Ref]store.Ref {
 	parts = slices.SortedFunc(slices.Values(parts), func(a, b *part) int {
 		return cmp.Or(cmp.Compare(a.times.From, b.times.From), cmp.Compare(a.dir, b.dir))
@@ -219,7 +230,8 @@ func aliasesOf(parts []*part) map[store.Ref]store.Ref {
 	return aliases
 }
 
-// differencesOf returns the faults of a recording, and those that may hide a loss of it.
+// differencesOf returns the faults of the parts of a recording. It adds the open gaps in the audit logs that may hide a loss of
+// that recording.
 func (c *backend) differencesOf(ref store.Ref, parts []*part) (faults []store.Fault) {
 	for _, g := range c.checked.gaps {
 		isOpen := func(p *part) bool {

@@ -16,8 +16,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// A client is the store.Remote of one archive. It reaches each bucket that the archive
-// uses, because its manifests may name earlier ones.
+// A client connects an archive with its buckets. It implements store.Remote, through which a directory reads the segments whose
+// local copies were removed. It also owns the uploader and the cache of downloads.
+//
+// It keeps one connection for each URL, because the manifests may name buckets that the node has used earlier.
 type client struct {
 	opts     Options                 // as at the start
 	tuned    atomic.Pointer[Options] // for the fields that Tune changes
@@ -28,7 +30,7 @@ type client struct {
 	cache  *s3.Cache
 
 	buckets  sync.Map // from a URL to its *s3.Bucket
-	rejected sync.Map // from the history.Upload of an object that has differed to the time of that read
+	rejected sync.Map // from a history.Upload to the time at which its object failed transfer.readBack
 }
 
 func newClient(o Options) *client {
@@ -119,6 +121,7 @@ func (c *client) Forget(u history.Upload) {
 	}
 }
 
+// Pruned reports whether a prune of the bucket has left its note for a segment.
 func (c *client) Pruned(u history.Upload) (bool, error) {
 	b, err := c.bucket(u.URL)
 	if err != nil {
@@ -131,6 +134,7 @@ func (c *client) Pruned(u history.Upload) (bool, error) {
 	return err == nil, err
 }
 
+// Secure fails unless the bucket has a verified copy of a segment, or has pruned it. Then the local file may be deleted.
 func (c *client) Secure(ctx context.Context, f store.File) error {
 	_, err := c.secure(ctx, f)
 	return err
@@ -147,7 +151,8 @@ func (c *client) abortUploads(ctx context.Context, b *s3.Bucket, prefix string, 
 	}
 }
 
-// objectFile has the methods of a file that the readers of a table use.
+// objectFile lets the readers of a segment use an object as a file. It has only the methods that they call; the embedded File
+// is nil.
 type objectFile struct {
 	vfs.File
 	content *io.SectionReader

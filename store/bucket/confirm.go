@@ -12,11 +12,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
+// This file uploads the sealed segments of a node, and records that they have arrived. The confirmation goes to two places. The
+// audit log tells readers of the bucket that the segment must be there from now on, so that they notice its loss. The manifest
+// tells the uploader that the segment is done.
+//
+// Confirmations are batched, so that a long backlog adds few lines to the audit log.
+
 // During a long pass, the uploads are confirmed at this interval.
 const confirmEvery = 10 * time.Second
 
-// dueSegments returns the names of the segments that await their upload, and that the audit
-// log has. A journal is removed only after its seal is logged.
+// dueSegments returns the names of the segments that may be uploaded now. The audit log must have a segment before the bucket
+// does, or readers would take it for a foreign one. A journal is removed only after its seal is logged, so a segment is due
+// once its journal is gone.
 func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
 	dir, _ := a.Disk()
 	due := map[string]bool{}
@@ -28,7 +35,8 @@ func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
 	return due
 }
 
-// uploadSegments uploads and confirms the segments that are due. Its errors are those of eachFile.
+// uploadSegments uploads and confirms the segments that are due. fileErr is the first failure of a single segment, after which
+// it continues. err is a failure that has stopped it.
 func (u *uploader) uploadSegments(ctx context.Context, a *store.Archive, due map[string]bool, progress func(store.Progress)) (fileErr, err error) {
 	if len(due) == 0 {
 		return nil, nil
@@ -67,8 +75,8 @@ func (u *uploader) send(ctx context.Context, f store.File) (*transfer, error) {
 	return t, t.send(ctx)
 }
 
-// confirm notes uploads in the audit log, and then in the manifests. After a crash in
-// between they are repeated, so the log lacks none.
+// confirm notes uploads in the audit log, and then in the manifests. After a crash in between, the uploader sends and logs
+// these segments again, so the log never lacks one.
 func (u *uploader) confirm(a *store.Archive, sent []*transfer) (failure error) {
 	if len(sent) == 0 {
 		return nil
@@ -88,8 +96,8 @@ func (u *uploader) confirm(a *store.Archive, sent []*transfer) (failure error) {
 	return failure
 }
 
-// logUploads makes readers of the bucket demand some segments. Without any, the entry says
-// only that the node now uploads to this bucket.
+// logUploads logs that some segments are in the bucket. From then on, its readers report them as lost if they are missing.
+// Without any segment, the entry says only that the node now uploads to this bucket.
 func (u *uploader) logUploads(a *store.Archive, sent []*transfer) error {
 	e := store.AuditEntry{Event: history.AuditUploaded, File: u.bucket.URL(u.node)}
 	for _, t := range sent {

@@ -11,6 +11,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
+// This file has the first contact of an uploader with its bucket, after a start or with a new node ID. The uploader announces
+// the node by creating NODE/archive.json, which also proves that it may write. Then it lists the node's objects once, and finds
+// the segments that the manifests call uploaded but the bucket lacks. Those are uploaded again.
+
 // Probe proves that Options.URL can be written and listed. It does nothing without that URL.
 func Probe(ctx context.Context, a *store.Archive) error {
 	u := uploaderOf(a)
@@ -46,7 +50,7 @@ func (u *uploader) announce(ctx context.Context, a *store.Archive, node string) 
 	return b, l, err
 }
 
-// connect makes sure that the bucket has the directory of this node.
+// connect announces the node and looks for lost segments. It does nothing if that was done for the current ID.
 func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	node, err := a.ID()
 	if err != nil || node == u.node {
@@ -69,14 +73,15 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.audit = auditCopy{bucket: b, node: node}
 	u.statements = statementCopy{bucket: b, node: node, done: map[string]bool{}}
 	if len(logObjectsIn(l)) == 0 {
-		_ = u.logUploads(a, nil) // The entry of the first segments names the bucket too.
+		_ = u.logUploads(a, nil) // A failure does no harm: the entry for the first segments names the bucket too.
 	}
 	u.findLost(a, l)
 	u.client.abortUploads(ctx, b, node+"/", 0)
 	return nil
 }
 
-// loadIncomplete loads the recordings that lack an object. Each segment has its seal, and its file or the note of its prune.
+// loadIncomplete loads only the recordings that may have lost an object, because a large archive has very many. Each segment
+// should have two objects: its seal, and either its file or the note of its prune.
 func loadIncomplete(a *store.Archive, l listing) error {
 	objects := map[store.Ref]int{}
 	for key := range l {
@@ -86,8 +91,8 @@ func loadIncomplete(a *store.Archive, l listing) error {
 	return new(store.Watch).Load(a, store.WithHolds, func(x *store.CachedInfo) bool { return objects[x.Ref()] != 2*x.Sealed })
 }
 
-// findLost makes the segments wait again that are not below the ID of this node. The
-// bucket may have been emptied, or the endpoint or the ID may be another one.
+// findLost queues the segments again that the manifests call uploaded, but that the listing of this node lacks. The bucket may
+// have been emptied, or the endpoint or the node's ID may have changed.
 func (u *uploader) findLost(a *store.Archive, l listing) {
 	for f := range filesOf(a) {
 		if !u.isInTarget(f) {
@@ -98,7 +103,7 @@ func (u *uploader) findLost(a *store.Archive, l listing) {
 		case isPruned(l, key):
 		case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
 		case f.State == store.Moved:
-			u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
+			u.client.Forget(*f.Upload) // No local copy is left. The cache would hide that loss from an import.
 		default:
 			u.lost.Store(f.Name, true)
 			u.lost.Store(f.View.Ref(), true)
@@ -106,7 +111,7 @@ func (u *uploader) findLost(a *store.Archive, l listing) {
 	}
 }
 
-// inTurn runs fn while no other goroutine announces the node, and keeps its error.
+// inTurn runs fn while no other goroutine announces the node. It keeps the error for Probe.
 func (u *uploader) inTurn(ctx context.Context, fn func() error) error {
 	select {
 	case u.announcing <- struct{}{}:

@@ -10,17 +10,19 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// A disk can go back in time, by an old backup or a snapshot of the machine. The node then uses the
-// numbers of segments and statements again, and the offsets of its audit log. So it leaves its folder
-// in the bucket as it is, and continues under a new ID.
+// A disk can go back in time, through an old backup or a snapshot of the machine. The node then uses the numbers of segments
+// and statements again, and the offsets of its audit log, but the bucket already has other objects under those keys.
+//
+// The uploader notices that as one of the two errors below. It then leaves the node's folder in the bucket as it is, and
+// continues under a new node ID. So nothing is overwritten, and readers see the two histories as two nodes.
 
 var (
 	errOtherLog     = errors.New("does not continue its copy")
 	errOtherSegment = errors.New("has another segment")
 )
 
-// hasOtherHistory reports whether an upload of the audit log has failed although both logs are sound.
-// Damage must not change the ID, because a repair finds the copy of the log by that.
+// hasOtherHistory reports whether the local audit log and its copy differ although neither is damaged. Mere damage must not
+// change the node's ID, because a repair finds the copy of the log by that ID.
 func (u *uploader) hasOtherHistory(a *store.Archive, failure error) bool {
 	if !errors.Is(failure, errOtherLog) || !hasIntactLines(u.audit.lastLine) {
 		return false
@@ -30,8 +32,9 @@ func (u *uploader) hasOtherHistory(a *store.Archive, failure error) bool {
 	return err == nil && !isBroken && len(entries) > 0 && entries[0].BeginsLog()
 }
 
-// uploadNew is uploadUnderID, and changes the ID if its folder has another history. A process does that only once until
-// an upload succeeds. A new folder has no history, so further IDs would only fill the bucket.
+// uploadNew calls uploadUnderID. If the folder of the current ID has another history, it takes a new ID and tries again. It
+// does not change the ID a second time until an upload has succeeded: a new folder has no history, so further IDs would only
+// fill the bucket.
 func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
 	fileErr, err = u.uploadUnderID(ctx, a, progress)
 	hasDiverged := errors.Is(err, errOtherLog) || errors.Is(err, errOtherSegment)

@@ -14,8 +14,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// The faults that were found by reading a recording are an object beside its segments. Each
-// change is a new object with a higher number, so nobody needs the permission to delete.
+// Findings are the faults that only reading a recording shows, such as a damaged block. They are stored, so that later commands
+// give the right verdict without reading everything again. A directory keeps them in the manifest. A bucket has no manifest, so
+// they are an object beside the segments.
+//
+// Each change adds an object with a higher number, and only the highest one counts. So nobody needs the permission to delete or
+// replace an object.
+
+// foundPrefix begins the name of an object with findings.
 const foundPrefix = "found-"
 
 var foundPattern = regexp.MustCompile(`^(.+)/found-(\d{12})\.json$`)
@@ -42,7 +48,8 @@ func findingsIn(l listing) lastFindings {
 	return last
 }
 
-// of returns the findings that count for a recording, or the zero value.
+// of returns the newest findings in the directories of a recording, or the zero value. A recording has one part for each node
+// that has uploaded it.
 func (l lastFindings) of(parts []*part) (last numberedObject) {
 	for _, p := range parts {
 		if l[p.dir].number > last.number {
@@ -52,7 +59,8 @@ func (l lastFindings) of(parts []*part) (last numberedObject) {
 	return last
 }
 
-// storeFindings stores nothing about one node alone, because another may have the same messages.
+// storeFindings replaces the findings of a recording. It stores nothing if only one node is shown, because findings concern the
+// joined recording, and another node may have intact copies of the damaged messages.
 func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 	parts := c.partsOf(v)
 	if parts == nil || c.onlyNode != "" {
@@ -79,8 +87,8 @@ func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 	return nil
 }
 
-// addFindings reads the findings of a recording. A damaged object has none, so the next
-// verification stores them again.
+// addFindings reads the findings of a recording into s. A damaged object counts as empty, so the next verification stores the
+// findings again.
 func (c *backend) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error {
 	if o.Size == 0 || c.onlyNode != "" {
 		return nil

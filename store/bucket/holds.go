@@ -13,7 +13,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// applyHolds places and releases the holds that the logs of all nodes name.
+// This file decides which recordings of a bucket are on hold, so that no prune deletes them. A hold is an entry in an audit
+// log, and concerns one part: the directory in which one node has uploaded its copy of a recording. It has one of two origins:
+//
+//   - A node has placed it on its own archive. The entry names the session, and the part is that node's.
+//   - A command has placed it on the bucket. The entry names the directory of the part in its File.
+//
+// The hold of one part protects the whole recording. It also protects each other recording of that session name, unless the two
+// are proved to differ. Such a recording borrows the hold, and the directory on hold is its lender. When in doubt, data is
+// kept.
+
+// applyHolds fills holds from the logs of all nodes. For each directory, the latest hold or release counts.
 func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {
 	latest, onBucket := lastHolds{}, lastHolds{}
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
@@ -25,7 +35,7 @@ func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {
 		}
 	}
 	for dir, last := range latest {
-		if onBucket[dir].entry.Event == history.AuditHold { // A node does not know this hold, so its release cannot end it.
+		if onBucket[dir].entry.Event == history.AuditHold { // A node does not know a hold on the bucket, so the node's release cannot end it.
 			last = onBucket[dir]
 		}
 		holds.Apply(dir, last.entry)
@@ -60,7 +70,7 @@ func heldByName(holds history.Holds) map[store.Ref][]string {
 	return held
 }
 
-// holdOf returns the hold of a part of a recording, or else one that it borrows.
+// holdOf returns the hold of one of the parts of a recording, or else a hold that the recording borrows.
 func (c *backend) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bool) {
 	if own := c.firstHold(dirsOf(t.parts)); own != nil {
 		return own, false
@@ -69,9 +79,9 @@ func (c *backend) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bo
 	return hold, hold != nil
 }
 
-// lenders returns the directories on hold that may have the messages of a recording. These
-// are all of its name that are not proved to differ. Their node may not have uploaded the
-// common messages yet, or its segment with them may be pruned, damaged or deleted.
+// lenders returns the directories on hold that may have the messages of a recording: all with its session name that are not
+// proved to differ. Such a part may not be joined with the recording only because nothing can be compared. Its node may not
+// have uploaded the common messages yet, or the segment with them may be pruned, damaged or deleted.
 func (c *backend) lenders(ref store.Ref, t take) []string {
 	if c.onlyNode != "" {
 		return nil // The parts of the other nodes are hidden on purpose.
@@ -101,8 +111,8 @@ func dirsOf(parts []*part) (dirs []string) {
 	return dirs
 }
 
-// readNewHolds refreshes the catalog at once if a hold has arrived since the last listing.
-// Each hold adds a copy, so that costs one request, and a whole listing may cost thousands.
+// readNewHolds refreshes the backend at once if a hold has arrived since the last listing. Each hold adds an object to the
+// folder of copies, so the check lists only that folder. A whole listing may cost thousands of requests.
 func (c *backend) readNewHolds(ctx context.Context) error {
 	l, err := c.bucket.List(ctx, holdsFolder+"/")
 	if err != nil {
@@ -149,8 +159,9 @@ func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	return c.checkEffect(v, e.Event, dirs)
 }
 
-// unshownLenders returns the lenders of a recording, which have no other way to be released
-// on the bucket. It fails if one of them belongs to a recording that can be named.
+// unshownLenders returns the lenders that a release of v should end. A lender without a visible segment has no name of its own,
+// so on the bucket it can be released only through a borrower. If a lender belongs to a visible recording, it fails: the user
+// must release that recording instead.
 func (c *backend) unshownLenders(v *store.View) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,7 +12,20 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// A take is what the parts of some nodes have in common.
+// Two nodes that record one feed upload two copies of each session. This file joins such copies, the parts, into the recordings
+// that readers see, so that one node fills the holes of the other.
+//
+// Names cannot decide that. A sender that restarts may use its session name again, each such run is a take, and each node
+// numbers the takes that it has seen. So the parts of a session are compared in pairs, by their messages:
+//
+//	node A:  DAY1@1 (first run)   DAY1@2 (second run)
+//	node B:                       DAY1@1 (second run)
+//	bucket:  DAY1@1 = A's @1      DAY1@2 = A's @2 and B's @1   (if A has uploaded first)
+//
+// Parts that differ in a message are never joined. The rank of a part is its place in the order of compareParts, the first
+// upload first.
+
+// A take is one recording of the bucket, which consists of the parts of one or more nodes.
 type take struct {
 	parts       []*part  // by rank
 	differsFrom []string // the directories of the parts that are proved to be other takes
@@ -26,8 +39,8 @@ type grouping struct {
 	differs     map[string][]string    // for each directory, those that are proved to be other takes
 }
 
-// show gives each recording its new value. A View only ever gains parts. Otherwise it is
-// replaced, so that a running reader never continues in another take.
+// show passes the joined recordings to the archive. An existing View only ever gains parts at its end. If its parts change in
+// any other way, it is replaced by a new View, so that a running reader never continues in another take.
 func (c *backend) show() error {
 	takes, err := c.takes()
 	if err != nil {
@@ -55,7 +68,7 @@ func (c *backend) show() error {
 	return nil
 }
 
-// takes returns the recordings of the last survey.
+// takes returns the recordings of the last listing, and updates c.groupings.
 func (c *backend) takes() (map[store.Ref]take, error) {
 	sessions := c.checked.sessions()
 	names := slices.Collect(maps.Keys(sessions))
@@ -85,7 +98,8 @@ func (c *backend) takes() (map[store.Ref]take, error) {
 	return takes, nil
 }
 
-// join divides the parts of one session into takes. Each take gets the name of its first upload.
+// join divides the parts of one session into takes. Each take gets the name of its first upload, or the next free number if an
+// earlier take has that name. If the parts have not changed, join returns the earlier grouping.
 func (c *backend) join(all []*part, earlier grouping) (grouping, error) {
 	g := grouping{takes: map[store.Ref][]string{}, differs: map[string][]string{}}
 	for _, p := range all {
@@ -94,7 +108,8 @@ func (c *backend) join(all []*part, earlier grouping) (grouping, error) {
 	if g.fingerprint == earlier.fingerprint {
 		return earlier, nil
 	}
-	// A pruned part can no longer be compared, and must not look like another take.
+	// A pruned part can no longer be compared. If another node still has the session, the pruned part is left out,
+	// so that it does not look like another take.
 	parts := slices.DeleteFunc(slices.Clone(all), func(p *part) bool {
 		replaces := func(o *part) bool {
 			isOtherCopy := o.node != p.node && o.patches() == nil && !slices.Contains(p.patches(), o.dir)
@@ -139,7 +154,8 @@ type pair struct {
 // labels returns the labels of the two candidates, the lower one first.
 func (p pair) labels() [2]int { return [2]int{min(p.x.label, p.y.label), max(p.x.label, p.y.label)} }
 
-// mayBeOfTwoDays reports whether the times speak against one take, and the messages do not decide it. Only a third part can join such a pair.
+// mayBeOfTwoDays reports whether the times of two parts lie on different days, and their messages do not prove that they are
+// one take. A venue may use one session name every day. Such a pair is joined only if a third part agrees with both.
 func (p pair) mayBeOfTwoDays() bool {
 	switch {
 	case p.agreement == compare.Different, p.agreement.IsBeyondBeginning():
@@ -154,7 +170,8 @@ func (p pair) mayBeOfTwoDays() bool {
 	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime) // Two days may begin alike.
 }
 
-// group returns a candidate with its final label for each part. It fills differs.
+// group compares each part with each other one, and returns them as candidates with their final labels. It enters the pairs
+// that are proved to be different takes in differs.
 func (c *backend) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
 	var pairs []pair
 	for i, p := range parts {
@@ -178,7 +195,7 @@ func (c *backend) group(parts []*part, differs map[string][]string) (candidates 
 	return candidates, nil
 }
 
-// mergeLabels gives the candidates that agree one label.
+// mergeLabels gives the candidates that agree one label. It never merges two labels if any of their candidates differ.
 func mergeLabels(candidates []*candidate, pairs []pair) {
 	readable := func(label int) bool {
 		return slices.ContainsFunc(candidates, func(x *candidate) bool { return x.label == label && len(x.view.Coverage()) > 0 })
@@ -201,7 +218,7 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 	}
 }
 
-// agree is compare.Agree with what the seals already say.
+// agree returns how far two parts are known to be one take. It reads their messages only if the seals do not decide that.
 func (c *backend) agree(x, y *candidate) (compare.Agreement, error) {
 	a, b := x.part, y.part
 	_, headOfA := x.view.Bounds()

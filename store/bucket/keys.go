@@ -19,7 +19,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Parts of keys; see cmd/manual/15-format.md.
+// This file builds and parses the keys of a bucket, and decodes its seal objects. cmd/manual/15-format.md defines both, so they
+// must not change. NODE is the ID of an archive that uploads:
+//
+//	NODE/CHANNEL/SESSION@TAKE/NUMBER-FIRST-NEXT.sst       a segment
+//	NODE/CHANNEL/SESSION@TAKE/NUMBER-FIRST-NEXT.seal      its description, which is uploaded after it
+//	NODE/CHANNEL/SESSION@TAKE/NUMBER-FIRST-NEXT.removed   the note that a prune has deleted it
+//	NODE/audit-OFFSET.log                                 a piece of the node's audit log
+//	holds/NODE-OFFSET-SIZE.copy                           a second copy of a piece that has a hold
+
+// Parts of keys.
 const (
 	sealSuffix    = ".seal"
 	removedSuffix = ".removed"
@@ -97,8 +106,8 @@ type logObject struct {
 
 func (s logObject) end() int64 { return s.offset + s.object.Size }
 
-// logObjectsIn returns the objects of a listing by key, so those of one kind and node are in order.
-// It takes their oldest versions, which object lock protects.
+// logObjectsIn returns the pieces and copies in a listing, sorted by key. So those of one kind and node are in the order of
+// their offsets. It takes their oldest versions, which object lock protects.
 func logObjectsIn(l listing) (objects []logObject) {
 	for key, versions := range l {
 		if m := logObjectPattern.FindStringSubmatch(key); m != nil {
@@ -138,11 +147,12 @@ func hasIntactLines(content []byte) bool {
 // sealObject is the content of the object that makes a segment visible.
 type sealObject struct {
 	segment.Info
-	Tail    string   `json:"tail,omitempty"`    // see tailHash
-	Patches []string `json:"patches,omitempty"` // directories; see OpenPatch
+	Tail    string   `json:"tail,omitempty"`    // a hash of the last messages; see tailHash
+	Patches []string `json:"patches,omitempty"` // for a repair: the directories whose holes it fills; see OpenPatch
 }
 
-// describing returns nil unless a seal, which may be nil, is that of a key of a part.
+// describing returns the description in a seal, if the seal belongs to the segment with this key in the part p. It returns nil
+// for a seal that was moved or copied there, and for a nil seal.
 func (s *sealObject) describing(p *part, key string) *segment.Info {
 	if s == nil || s.IsLost() || s.Recording != p.ref.String() || segmentKey(p.dir, s.Number, s.Bounds) != key {
 		return nil

@@ -9,12 +9,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// A nodeLog is the audit log of one node, as the pieces in a bucket give it. Its positions are
-// the times at which the store received the pieces, so those of all nodes can be compared.
+// A nodeLog is the audit log of one node, as a reader of the bucket has put it together from its pieces. A piece is an object
+// with some lines. The nodeLog checks the hash chain of the lines, and so notices a piece that is damaged or missing.
+//
+// An inventory.Log needs a position for each entry, to find the recordings that a gap may concern. Here that is the time at
+// which the object store received the piece. Unlike offsets or the clocks of the nodes, these times can be compared across
+// nodes.
 type nodeLog struct {
 	*inventory.Log
 	node    string
-	pieces  []logObject        // that it was made from, in order
+	pieces  []logObject        // those that were read so far, in order
 	entries []store.AuditEntry // the intact ones, in order
 	breaks  []store.Break
 	chain   history.Chain
@@ -30,7 +34,7 @@ func newNodeLog(node string) *nodeLog {
 	return &nodeLog{Log: inventory.NewLog(), node: node, confirmed: map[destination]int64{}}
 }
 
-// add appends a piece.
+// add appends the next piece, and records the breaks in it.
 func (l *nodeLog) add(piece logObject, content []byte) {
 	l.pieces = append(l.pieces, piece)
 	l.newest = max(l.newest, piece.object.Stored)
@@ -70,11 +74,12 @@ func (l *nodeLog) addBreak(b store.Break, piece logObject) {
 	l.breaks = append(l.breaks, b)
 }
 
-// A logGap is one in the log of a node. Its Fault has the ID under which a repair of the bucket settles it.
+// A logGap is a place at which the log of a node has lost entries. The node may settle it in its own log, or a repair may
+// settle it on the bucket, and the two use different IDs. The embedded Gap has the ID for the bucket.
 type logGap struct {
 	inventory.Gap
 	log      *nodeLog
-	idOnNode string // under which the node itself settles it
+	idOnNode string // the ID that the node itself uses
 }
 
 // gaps returns the places at which the log has lost entries.
@@ -90,6 +95,7 @@ func (l *nodeLog) gaps() (gaps []logGap) {
 	return gaps
 }
 
+// idInBucket makes the ID of a fault unique among the nodes.
 func (l *nodeLog) idInBucket(id string) string { return history.HashOf([]byte(l.node + id)) }
 
 // holdsIn returns the holds of recordings and of dates among some lines of a log.

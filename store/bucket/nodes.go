@@ -16,7 +16,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// A Node is what one archive has uploaded, with its own numbers of takes. A restore reads it.
+// This file shows a bucket to `moldtape restore`, which rebuilds the directory of one node. Other readers see recordings that
+// are joined from all nodes. A restore needs the opposite: the audit log, the statements and the segments of one node, exactly
+// as that node has uploaded them.
+
+// A Node is what one archive has uploaded. Its recordings have the take numbers of that archive, and not those of the bucket.
 type Node struct {
 	ID, URL     string
 	IsNamed     bool             // the bucket was opened with this URL
@@ -27,8 +31,8 @@ type Node struct {
 	pruned  map[string]bool
 }
 
-// Nodes lists the archives that have uploaded to a bucket, without the commands that have changed it.
-// A directory has none.
+// Nodes lists the archives that have uploaded to a bucket. It leaves out the IDs under which a repair, a hold or a prune has
+// changed the bucket itself. If a is a directory, the result is empty.
 func Nodes(a *store.Archive) (nodes []Node) {
 	c, isBucket := a.Backend().(*backend)
 	if !isBucket {

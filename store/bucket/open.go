@@ -43,7 +43,8 @@ type Options struct {
 	// ChecksLogs reads the audit logs, seals and statements from the bucket, because a cache or a bundle would hide their damage.
 	ChecksLogs bool
 
-	// UploadsHaveEnded makes a segment that an audit log names a hole, if its upload is not finished.
+	// UploadsHaveEnded says that no node will finish its uploads. A segment that is in an audit log but not in the bucket
+	// is then a hole, instead of being awaited.
 	UploadsHaveEnded bool
 
 	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.

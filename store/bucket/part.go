@@ -18,13 +18,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// A part is what one node has uploaded of one of its recordings.
+// A part is what one node has uploaded of one of its recordings: the objects in NODE/CHANNEL/SESSION@TAKE/. A node is one
+// archive that uploads to the bucket. If two nodes record the same feed, a recording of the bucket has two parts.
+//
+// Each listing builds the parts anew. check.go compares each with the audit log of its node, and join.go decides which of them
+// form one recording. This file has what they need to know about a part, and turns joined parts into the files of a View.
 type part struct {
 	node, dir string
-	ref       store.Ref // with the take number of that node
-	keys      []string  // of the segments that have any object, in order
-	recorded  inventory.Recorded
-	times     store.Times // see inventory.Recorded
+	ref       store.Ref          // with the take number of that node
+	keys      []string           // of the segments that have any object, in order
+	recorded  inventory.Recorded // what the audit log of the node says about it
+	times     store.Times        // of its messages, according to that log
 
 	inventory.Comparison
 	segments []listedSegment // for each of Comparison.Segments
@@ -79,8 +83,8 @@ func (p *part) facts() (facts ledger.Facts) {
 	return facts
 }
 
-// runsBeside reports whether two parts have messages of the same time. The lines of one node may lag, so the
-// end of one session may seem to overlap with the beginning of the next.
+// runsBeside reports whether two parts have messages of the same time. A short overlap does not count: one line of a feed may
+// lag behind the other, so the end of one session may seem to overlap with the beginning of the next.
 func (p *part) runsBeside(o *part) bool {
 	return p.times.Overlap(o.times) > moldcast.Stamp(moldcast.LongestLag)
 }
@@ -123,7 +127,7 @@ func (p *part) hasRecentSeal() bool {
 	return time.Unix(0, p.stored).Sub(p.firstSealed()) <= time.Minute
 }
 
-// patches returns the directories of the parts whose holes this one fills, if any.
+// patches returns the directories of the parts whose holes this one fills. It is nil unless a repair has uploaded the part.
 func (p *part) patches() []string {
 	for _, s := range p.segments {
 		if s.seal.Patches != nil {
@@ -133,6 +137,7 @@ func (p *part) patches() []string {
 	return nil
 }
 
+// pruned reports whether all segments of the part were pruned.
 func (p *part) pruned() bool {
 	return !slices.ContainsFunc(p.segments, func(s listedSegment) bool { return s.State != inventory.Pruned })
 }
@@ -161,7 +166,8 @@ func tailHash(ctx context.Context, v *store.View, next moldcast.Seq) string {
 	return history.HashOf(fmt.Append(nil, hashes))
 }
 
-// sealedOf describes the segments of the parts of one take, which are sorted by rank.
+// sealedOf lists the segments of one recording for its View. The parts must be sorted by compareParts. A segment is marked as
+// spare if an earlier part covers its time, so that statistics do not count the same traffic twice.
 func (c *backend) sealedOf(parts []*part) store.Sealed {
 	sealed := store.Sealed{Facts: new(ledger.Facts)}
 	var covered []ledger.TimedRange // by each part so far
@@ -185,7 +191,7 @@ func (c *backend) sealedOf(parts []*part) store.Sealed {
 	return sealed
 }
 
-// partsOf returns the parts of a View by rank, or nil if it was replaced.
+// partsOf returns the parts of a View in the order of compareParts, or nil if a refresh has replaced that View.
 func (c *backend) partsOf(v *store.View) []*part {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,11 +10,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
+// This file has the two methods of store.Backend with which retention deletes a segment from a bucket: Keeps asks whether it
+// may, and Remove does it. Unlike a directory, a bucket has no lock that keeps other machines out, and the object store may
+// itself refuse a deletion. So both methods ask the store again, instead of trusting the last listing.
+
 // abandonedAfter is the age at which a prune removes an unfinished upload. Its node may
 // never return.
 const abandonedAfter = 24 * time.Hour
 
-// versionsOf returns the versions of a segment that still exist, or says which lock one has.
+// versionsOf returns the versions of a segment that still exist. If object lock protects one of them, it returns only the
+// reason.
 func (c *backend) versionsOf(ctx context.Context, f store.File) (versions []s3.Object, locked string, err error) {
 	c.mu.Lock()
 	listed := c.checked.listing[f.Name]
@@ -31,8 +36,8 @@ func (c *backend) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	return versions, "", nil
 }
 
-// Keeps returns the lock of any version of a segment. It also makes the Change that follows
-// see the newest holds, because no lock keeps other machines from placing one.
+// Keeps returns why object lock forbids deleting a segment, or "". Unless this is a dry run, it also reads new holds, which
+// another machine may place at any time. The caller checks the holds afterwards.
 func (c *backend) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
 	if c.onlyNode != "" {
 		return "", fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
@@ -60,7 +65,7 @@ func (c *backend) Remove(ctx context.Context, f store.File, e store.AuditEntry, 
 		return err
 	}
 	// The note is for the node, which does not read the audit logs of others.
-	ctx = context.WithoutCancel(ctx) // What is logged is also done.
+	ctx = context.WithoutCancel(ctx) // Once the prune is logged, an interruption must not leave it half done.
 	note := fmt.Appendf(nil, "%s by %s: %s\n", e.Time.Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
 	if err := c.bucket.Create(ctx, sibling(f.Name, removedSuffix), note); err != nil {
 		return err

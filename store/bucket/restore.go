@@ -11,7 +11,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// AuditCopies lists the pieces of the audit log of the directory a that source has, if that is a bucket.
+// This file has three small things that concern repairs and restores: the copies of the audit log from which a repair mends
+// damaged lines, the rule that protects restored segments from keep_local, and the origin of a file in a bucket.
+
+// AuditCopies lists the pieces of the audit log that the directory a has uploaded to source. The result is empty unless source
+// is a bucket.
 func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 	url := source.Dir()
 	if !IsURL(url) {
@@ -37,14 +41,17 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 	return copies, err
 }
 
-// restoredFiles are the segments that a restore has put into a directory. It may have done so to undo a
-// prune of the bucket, so such a prune does not allow keep_local to delete them.
+// restoredFiles finds the segments that a restore has put into a directory.
+//
+// The key keep_local deletes a local file if the bucket has its copy, or has pruned it on purpose. But a user may have restored
+// the file just to undo that prune, and it is then the only copy. So such a file stays.
 type restoredFiles struct {
-	last   uint64          // the highest number at the last restore
+	last   uint64          // the highest journal number at the last restore; later segments were not restored
 	isKept map[string]bool // by name; nil until the audit log is read
 }
 
-// keep decides about a segment that the bucket has pruned. It reads the audit log once, because no restore changes an open archive.
+// keep reports whether the local file of a segment must stay although the bucket has pruned it. It reads the audit log only
+// once, because no restore changes an open archive.
 func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
 	if r.isKept == nil {
 		log := inventory.NewLog()

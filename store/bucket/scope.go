@@ -12,13 +12,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A scope has the recordings that a catalog hides, with the take 0; see Options.Names.
+// A scope has the sessions that a reader of a bucket leaves out. The take of each key is 0.
+//
+// Opening a bucket costs one request for the seal of each segment, and after years there are very many. A command that names
+// its recordings (Options.Names) needs only a few of them. The scope hides the others before any seal is read. It may show more
+// than the names select, but never less.
 type scope map[store.Ref]bool
 
 func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
-// scopeOf finds dates with the times in the audit logs, so it reads no seal. It hides
-// nothing if a name selects nothing, because that may be the name of a channel.
+// scopeOf returns the sessions that no name can mean. For a date it uses the times in the audit logs, so it reads no seal. void
+// has the directories of the parts that belong to no date. If a name selects nothing, scopeOf hides nothing, because that may
+// be the name of a channel.
 func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	times := map[store.Ref]store.Times{}
 	hidden := scope{}
@@ -29,7 +34,7 @@ func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 		}
 		hidden[nameOf(p.ref)] = len(names) > 0
 	}
-	aliases := aliasesOf(slices.Collect(maps.Values(parts))) // Half of a recording would hide the holds of the other half.
+	aliases := aliasesOf(slices.Collect(maps.Values(parts))) // All names of a session are shown together, or some of its holds would be missed.
 	shown := map[store.Ref]bool{}                            // by alias
 	for _, name := range names {
 		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
@@ -49,12 +54,13 @@ func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	return hidden
 }
 
-// onNode names a part as if each node had its own channels.
+// onNode names a part as if each node had its own channels. So the neighbours of a date are found for each node.
 func (p *part) onNode() store.Ref {
 	return store.Ref{Channel: path.Dir(p.dir), Session: p.ref.Session, Take: p.ref.Take}
 }
 
-// periodOf encloses the time that a name may mean. The zone moves a date, and hours that pass midnight begin on the day before.
+// periodOf returns a period that encloses all times which a name such as a date may mean. It is generous, because the zone and
+// the trading hours are not known yet: a zone shifts a date, and hours that pass midnight begin on the day before.
 func periodOf(name string, now time.Time) store.Times {
 	if _, word := store.SplitName(name); word == "latest" {
 		return store.Times{To: store.Forever}
@@ -67,7 +73,8 @@ func periodOf(name string, now time.Time) store.Times {
 	return store.Times{From: moldcast.StampOf(date.Add(-38 * time.Hour)), To: moldcast.StampOf(date.Add(36 * time.Hour))}
 }
 
-// mayMean ignores the take, because that is known only after the parts are joined.
+// mayMean reports whether a name may select a recording. It ignores the take, because that is known only after the parts are
+// joined.
 func mayMean(name string, r store.Ref) bool {
 	named, ok := disk.ParseSession(r.Channel, strings.TrimPrefix(name, r.Channel+"/"))
 	return ok && named.Session == r.Session

@@ -18,7 +18,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/statement"
 )
 
-// A statementCopy is the folder of statements of one node in a bucket. It belongs to one goroutine.
+// This file uploads the signed statements of a node, and reads them from a bucket. A statement is a signed list of the hashes
+// of stored messages; see package evidence. Its files lie in the node's folder under their local names. They are never
+// replaced, so a local file that differs from its object is an error.
+
+// A statementCopy uploads the statements of one node. It belongs to one goroutine.
 type statementCopy struct {
 	bucket *s3.Bucket
 	node   string
@@ -38,7 +42,8 @@ func statementFiles(dir disk.Dir) (files []string, err error) {
 	return files, err
 }
 
-// update uploads the files that the bucket lacks. It continues after one that differs.
+// update uploads the files that the bucket lacks, and continues after one that differs. Of the files that the bucket has, it
+// compares only those of the newest statement.
 func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string) (failure error) {
 	files = slices.DeleteFunc(files, func(name string) bool { return c.done[name] })
 	if len(files) == 0 {
@@ -50,7 +55,7 @@ func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string
 	}
 	for i, name := range files {
 		versions := l[c.node+"/"+name]
-		isNewest := i >= len(files)-len(statement.Suffixes) // It has the hash of all earlier ones.
+		isNewest := i >= len(files)-len(statement.Suffixes) // The statements form a hash chain, so the newest stands for all.
 		if versions != nil && !isNewest {
 			c.done[name] = true
 			continue
@@ -91,8 +96,8 @@ func (c *statementCopy) upload(ctx context.Context, dir disk.Dir, name string, v
 	return err
 }
 
-// ShowPrunes makes a node show the prunes of its bucket now, instead of when it reads those
-// segments. It does nothing without Options.URL.
+// ShowPrunes marks the segments as pruned that a node has moved to its bucket, and that were pruned there. Otherwise the node
+// notices that only when it reads them. It does nothing without Options.URL.
 func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	u := uploaderOf(a)
 	if u == nil {
@@ -121,8 +126,8 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	return nil
 }
 
-// absentStatements returns a note for each node whose audit log names a statement that the
-// bucket lacks. The log is uploaded first, so that proves no deletion. The caller holds c.mu.
+// absentStatements returns a note for each node whose newest logged statement is not in the bucket. That is no fault, because
+// the audit log is uploaded first, so the statement may still arrive. The caller holds c.mu.
 func (c *backend) absentStatements() (notes []store.Fault) {
 	for _, node := range slices.Sorted(maps.Keys(c.logs.nodes)) {
 		for _, e := range slices.Backward(c.logs.nodes[node].entries) {
@@ -138,7 +143,8 @@ func (c *backend) absentStatements() (notes []store.Fault) {
 	return notes
 }
 
-// Statements refuses several nodes, because their takes and times differ from the joined ones.
+// Statements implements store.Backend. It fails for a bucket with statements and several nodes. A statement describes the takes
+// and times of one node, which differ from those of the joined recordings.
 func (c *backend) Statements() (disk.Reader, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,7 +170,7 @@ func (c *backend) Statements() (disk.Reader, error) {
 	return files, nil
 }
 
-// statementFolder is the folder of statements of one node, and has no other folder.
+// statementFolder is a disk.Reader for the statements of one node. It has no other folder.
 type statementFolder struct {
 	backend *backend
 	objects map[string]s3.Object // by their names in that folder

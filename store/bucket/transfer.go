@@ -22,7 +22,11 @@ const rejectionLasts = time.Hour
 
 var errDiffers = errors.New("differs from its SHA-256 in the manifest")
 
-// A transfer brings one segment of a directory to one key.
+// A transfer uploads one segment of a directory, and checks the uploaded copy before the local file is deleted.
+//
+// The file goes first and its seal object second, because the seal makes the segment visible to readers. Each step first looks
+// at what the bucket has, so a transfer can be repeated after a crash or a failure. It never replaces another segment, and
+// never uploads one again that a prune of the bucket has deleted.
 type transfer struct {
 	client *client
 	bucket *s3.Bucket
@@ -90,8 +94,8 @@ func (t *transfer) send(ctx context.Context) error {
 	return t.sendSeal(ctx)
 }
 
-// withoutOutage is for a read that has failed although the bucket has just been listed. Its
-// error must not pass for an outage, which would stop the work on all later segments.
+// withoutOutage wraps the error of a read that has failed although the bucket has just been listed. So the fault lies with that
+// one object. The result no longer matches store.ErrUnavailable, which would stop the work on all later segments.
 func withoutOutage(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -99,7 +103,8 @@ func withoutOutage(ctx context.Context, err error) error {
 	return fmt.Errorf("the local copy is kept: %v", err)
 }
 
-// checkSeals fails if a listing has another segment with our number.
+// checkSeals fails with errOtherSegment if the bucket has another segment under our number. That happens after the disk has
+// gone back in time; see diverged.go.
 func (t *transfer) checkSeals(ctx context.Context, l listing) error {
 	tables := map[string]bool{}
 	for key := range l {
@@ -118,9 +123,9 @@ func (t *transfer) checkSeals(ctx context.Context, l listing) error {
 	return nil
 }
 
-// sendFile also uploads a damaged file, because most of its blocks are intact. But that
-// never replaces an object, which may be the better copy. Of a missing file the bucket
-// gets only the seal, so that its readers see the loss.
+// sendFile uploads the local file. It uploads a damaged file too, because most of its blocks are intact, but not over an
+// existing object, which may be the better copy. If the file is missing, sendFile succeeds: the bucket then gets only the seal,
+// so that its readers see the loss.
 func (t *transfer) sendFile(ctx context.Context, objectExists bool) error {
 	tag, size, err := disk.HashFile(ctx, t.open)
 	if err != nil {
@@ -138,7 +143,7 @@ func (t *transfer) sendFile(ctx context.Context, objectExists bool) error {
 		return t.unlessLost(err)
 	}
 	defer f.Close()
-	t.client.abortUploads(ctx, t.bucket, t.upload.Key, 0) // MinIO lists them only by their whole key.
+	t.client.abortUploads(ctx, t.bucket, t.upload.Key, 0) // MinIO lists unfinished uploads only by their whole key.
 	o, err := t.bucket.Put(ctx, s3.Object{Key: t.upload.Key, Size: size}, io.NewSectionReader(f, 0, size), tag)
 	if err != nil {
 		return err
@@ -185,7 +190,7 @@ func (t *transfer) readBack(ctx context.Context) error {
 		return rejection
 	}
 	err := t.compare(ctx)
-	// In a bucket with versions, readers would still use the damaged one.
+	// A new upload helps only without versions. Otherwise readers would still use the oldest version, which is damaged.
 	if err == errDiffers && t.upload.Version == "" {
 		t.client.opts.Log.Warn("an uploaded segment is damaged; an intact local copy replaces it", "object", url)
 		if err := t.sendFile(ctx, true); err != nil {

@@ -29,19 +29,30 @@ const (
 	lockedEvery = 20 * time.Millisecond
 )
 
-// The uploader copies the sealed segments, the audit log and the statements to Options.URL. It has no
-// queue: the manifests say what is left to do, also after a crash.
+// The uploader copies the sealed segments, the audit log and the statements of a directory to Options.URL. It also removes the
+// local copies that are older than Options.KeepLocal.
+//
+// It works in passes, each of which does all that is due. It has no queue: the manifests say what is left to do, also after a
+// crash or a long outage of the bucket. The order within a pass matters to readers, who may list the bucket at any moment:
+//
+//  1. the audit log, so that each segment is logged before it appears
+//  2. the segments, and then the lines of the log that confirm them
+//  3. the legal holds of the objects
+//  4. the statements, which list the messages of these segments
+//
+// A local copy is removed only after its object was read back and compared.
 type uploader struct {
 	client      *client
 	running     sync.WaitGroup
 	started     bool // it runs in the background
 	lastFailure background.LastFailure
-	lost        sync.Map // the names of the segments that were uploaded, but that the bucket lacks, and their Refs
+	lost        sync.Map // a set of the uploaded segments that the bucket has lost: their names, and their store.Refs
 
 	announcing  chan struct{} // a lock for announceErr, whose wait can be interrupted
 	announceErr error         // of the last attempt
 
-	// mu orders the passes of this process, and the lock of disk.UploadDir the processes.
+	// mu guards the fields below, and allows one pass at a time in this process.
+	// The lock of disk.UploadDir does the same among processes.
 	mu         sync.Mutex
 	watch      store.Watch
 	bucket     *s3.Bucket
@@ -50,7 +61,7 @@ type uploader struct {
 	statements statementCopy
 	restored   restoredFiles
 
-	hasUntriedID bool // see uploadNew
+	hasUntriedID bool // the node has taken a new ID, and no pass has succeeded since
 }
 
 // hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
@@ -104,7 +115,7 @@ func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)
 	}
 }
 
-// uploadOnce does all that is due. It returns store.ErrLocked if another pass is running.
+// uploadOnce runs one pass. It returns store.ErrLocked if another pass is running.
 func (u *uploader) uploadOnce(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
 	if !u.mu.TryLock() {
 		return store.ErrLocked
@@ -123,7 +134,7 @@ func (u *uploader) uploadOnce(ctx context.Context, a *store.Archive, progress fu
 	return err
 }
 
-// uploadAll continues after a failure that concerns only one file.
+// uploadAll uploads what is new, and then removes old local copies. It continues after a failure that concerns only one file.
 func (u *uploader) uploadAll(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
 	fileErr, err := u.uploadNew(ctx, a, progress)
 	if err != nil {
@@ -148,7 +159,8 @@ func (u *uploader) uploadAll(ctx context.Context, a *store.Archive, progress fun
 	return cmp.Or(err, fileErr, removalErr)
 }
 
-// uploadUnderID uploads the audit log, the segments that wait, changed legal holds, and statements.
+// uploadUnderID uploads the audit log, the waiting segments, changed legal holds and the statements below the node's current
+// ID. fileErr is the first failure after which it has continued, and err is one that has stopped it.
 func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
@@ -229,7 +241,8 @@ func (u *uploader) uploadAudit(ctx context.Context, a *store.Archive) error {
 	return u.audit.update(ctx, io.NewSectionReader(f, 0, info.Size()))
 }
 
-// checkHoldIsLogged fails for a hold that the audit log cannot bring to the bucket.
+// checkHoldIsLogged fails if the manifest has a hold that the audit log lacks. Readers of the bucket know holds only from that
+// log.
 func checkHoldIsLogged(v *store.View) error {
 	if !v.Protection().Unlogged {
 		return nil
@@ -257,6 +270,7 @@ func (u *uploader) isInTarget(f store.File) bool {
 	return f.Upload != nil && f.Upload.URL == u.client.opts.URL && f.Rank == 0
 }
 
+// updateLegalHold makes the object store's own legal hold on an uploaded segment follow the hold of its recording.
 func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
 	on := f.View.Protection().Hold != nil
 	if !u.isInTarget(f) || f.Upload.Held == on {
@@ -283,6 +297,8 @@ func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
 	return keep != 0 && a.Now().Sub(sealed) >= keep
 }
 
+// removeLocalCopy deletes the local file of a segment after it has checked the copy in the bucket, unless a hold has arrived
+// meanwhile.
 func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 	t, err := u.client.secure(ctx, f)
 	if err != nil {
@@ -299,7 +315,8 @@ func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 		if c.Protection().Err() != nil {
 			return nil
 		}
-		// The file goes first, which works on a full disk. Readers then use the bucket.
+		// The file is deleted before the manifest says so, because only that order works on a full disk.
+		// Readers that miss the file use the bucket.
 		if err := dir.RemoveDurably(f.Name, disk.Copied(nil)); err != nil { // secure has read the copy back.
 			return err
 		}

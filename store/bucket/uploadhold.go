@@ -11,12 +11,16 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// A hold on a node must also protect the copies in its bucket, which another machine may prune. Such a prune knows only the
+// holds in the uploaded audit logs. So the commands hold and release upload the log at once, and report success only if the
+// bucket then shows the change.
+
 // UploadHold is Upload after a hold or a release of a local recording. It returns nil only if
 // each bucket with segments of the recording then shows the same state. To find that out, it
 // reads the buckets as a prune does.
 func UploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
-	// With a mistyped URL, the upload makes the manifest forget the right bucket.
+	// The directories are also collected before the upload. With a mistyped URL, it makes the manifest forget the right bucket.
 	dirs := map[string][]string{}
 	addUploadedDirs(dirs, v)
 	if err := UploadLog(ctx, a); err != nil {

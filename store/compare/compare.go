@@ -1,5 +1,9 @@
-// Package compare finds out whether two recordings hold the same messages. It compares
-// them directly, or gives hashes that are equal for equal messages.
+// Package compare finds out whether two recordings hold the same messages. It answers that in four ways:
+//
+//   - [Messages] and [Views] compare messages with stored ones, up to a difference.
+//   - [Takes] and [Agree] decide from samples whether two recordings are the same take: the same run of a sender's numbers.
+//   - [Pairs] and [Diff] report every difference between two sites, for `moldtape diff`.
+//   - [Hashes] and [DigestOf] give hashes that are equal for equal messages in any archive.
 package compare
 
 import (

@@ -15,6 +15,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
+// This file is the core of `moldtape diff`. It compares two sites' recordings of one take, message by message.
+//
+// The sites may have packed the same messages into different packets, and each has its own holes. So a walk reads both sides in
+// step, and cuts the sequence numbers at each edge of a packet or a hole. Within a step, each side has either all messages or
+// none:
+//
+//	here    [1 2 3][4 5]  hole  [8 9]
+//	there   [1 2][3 4 5 6 7 8 9]
+//	steps   1-2, 3, 4-5, 6-7 (only there), 8-9
+
 // Diff compares each pair message by message. Its memory does not grow with the messages.
 // A pair that cannot be read is Unknown, so the only error is that of ctx. The function
 // progress may be nil.
@@ -64,7 +74,8 @@ func summaryOf(v *store.View) *store.Summary {
 	return new(v.Summary())
 }
 
-// addUntimed adds the messages whose times were invented, or measured by another site.
+// addUntimed adds the messages whose times were invented, or measured by another site. They cannot show which site receives a
+// message earlier.
 func addUntimed(untimed *moldcast.Set, v *store.View) {
 	for f := range v.Files() {
 		for _, fill := range f.Fills {
@@ -78,15 +89,15 @@ func addUntimed(untimed *moldcast.Set, v *store.View) {
 	}
 }
 
-// A side reads a range of one recording. The next sequence lies in piece or in lack.
+// A side reads a range of one recording. The next sequence number lies either in piece or in absent.
 type side struct {
 	name   string
 	view   *store.View
 	within moldcast.Range
 	cursor *store.Cursor
-	piece  moldcast.Piece
-	absent moldcast.Hole
-	read   uint64 // messages
+	piece  moldcast.Piece // the rest of the current packet
+	absent moldcast.Hole  // the latest range without messages, with its reason
+	read   uint64         // the number of messages so far
 }
 
 func newSide(name string, v *store.View, within moldcast.Range) *side {
@@ -97,7 +108,7 @@ func newSide(name string, v *store.View, within moldcast.Range) *side {
 
 func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }
 
-// advanceTo reads what lies at a sequence, and returns the end of that packet or hole.
+// advanceTo makes the packet or the hole at a sequence number the current one, and returns its end.
 func (s *side) advanceTo(at moldcast.Seq) (moldcast.Seq, error) {
 	if !s.holds() && at >= s.absent.Range.Next {
 		p, err := s.cursor.Next()
@@ -125,7 +136,7 @@ func (s *side) errChanged() error {
 	return fmt.Errorf("the recording %s has changed during the comparison; repeat the command", s.name)
 }
 
-// consume removes the messages of r from the packet, if the side holds them.
+// consume removes the messages of r from the current packet, and returns them. Within a hole, it returns none.
 func (s *side) consume(r moldcast.Range) (messages moldcast.Messages) {
 	if s.holds() {
 		messages, s.piece.Msgs = s.piece.Msgs.Split(int(r.Len()))
@@ -135,7 +146,7 @@ func (s *side) consume(r moldcast.Range) (messages moldcast.Messages) {
 	return messages
 }
 
-// awaitedOf counts the lacking messages r if the side may yet receive them.
+// awaitedOf returns the length of r, which the side lacks, if the side is live and may yet receive it. Otherwise it returns 0.
 func (s *side) awaitedOf(r moldcast.Range) uint64 {
 	if s.absent.Reason == StillLive {
 		return r.Len()
@@ -169,7 +180,7 @@ func (w *walk) run(ctx context.Context, seqs moldcast.Range) error {
 	const stepsPerCheck = 1024
 	for at, steps := seqs.First, 0; at < seqs.Next; steps++ {
 		if steps%stepsPerCheck == 0 {
-			w.meter.Add(0) // The steps count without a report.
+			w.meter.Add(0) // Each step only adds to Done. This call reports the progress.
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -223,7 +234,8 @@ func (w *walk) compareOne(q moldcast.Seq, here, there []byte) {
 	w.result.Different.add(r, "", "")
 }
 
-// addEqual counts equal messages of the current packets, and their lead if it was measured.
+// addEqual counts equal messages of the current packets. If both sites have measured their arrival, it also counts by how much
+// one was earlier.
 func (w *walk) addEqual(r moldcast.Range) {
 	w.result.Equal += r.Len()
 	x, y := &w.here.piece, &w.there.piece
@@ -239,7 +251,7 @@ func (w *walk) addEqual(r moldcast.Range) {
 // judge completes the result. The error is the one that has ended the walk.
 func (w *walk) judge(err error) Result {
 	r := w.result
-	r.Here = summaryOf(w.here.view) // Only now does it know the damage.
+	r.Here = summaryOf(w.here.view) // Reading may have revealed damage, so the summary is taken afterwards.
 	r.There = summaryOf(w.there.view)
 	r.Lead = w.leads.summary()
 	unequal := r.Different.Messages + r.OnlyHere.Messages + r.OnlyThere.Messages

@@ -10,6 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file hashes messages independently of how they are stored. The hash of a segment's file depends on packets and
+// compression, so it differs between sites. These hashes cover only the messages, in a plain form that an auditor can check
+// with sha256sum. Signed statements store them, so their form must never change.
+
 // RangeHash is the SHA-256 of consecutive messages as a BinaryFILE, in which each message
 // follows its length (16 bits, big-endian). It is equal for equal messages in any archive.
 type RangeHash struct {

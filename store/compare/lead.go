@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// This file measures which of two sites receives the same messages earlier, and by how much, for `moldtape diff`. A day has
+// billions of messages, so the percentiles come from a table of bounded size.
+
 // A Lead says how much earlier the messages arrived here than there, in seconds. It is
 // negative if they arrived later, and includes the offset between the two clocks.
 type Lead struct {
@@ -21,9 +24,11 @@ type Lead struct {
 // maxLeads bounds the table of leads. It has room for the 9 leading bits of any values.
 const maxLeads = 1 << 15
 
-// leads counts messages by their lead in ns. It is exact until the table is full, and then
-// keeps fewer leading bits of each value. measure.Histogram does not fit: it has no negative
-// values, and would be wrong by 17 s if a clock is wrong by 10 minutes.
+// leads counts messages by their lead in ns. It is exact until the table is full. Then it rounds all values to fewer
+// significant bits, until they fit again.
+//
+// measure.Histogram is not used, because it has no negative values and a fixed precision. If one clock is wrong by 10 minutes,
+// its result would be wrong by 17 s.
 type leads struct {
 	counts  map[int64]uint64
 	dropped int // A value keeps its 64-dropped leading bits.
@@ -44,7 +49,7 @@ func (l *leads) add(lead int64, messages uint64) {
 	}
 }
 
-// round rounds toward 0, and keeps the sign.
+// round keeps the significant bits of a lead that the table has room for. It rounds toward 0.
 func (l *leads) round(lead int64) int64 {
 	size := max(lead, -lead)
 	shift := max(0, bits.Len64(uint64(size))-(64-l.dropped))

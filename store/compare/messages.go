@@ -17,8 +17,11 @@ type Comparison struct {
 	At              moldcast.Seq // the first one that differs
 }
 
-// Messages compares m with the stored messages from first on. Unless cold is set,
-// it returns store.ErrCold instead of reading the disk.
+// Messages compares the messages m, whose first sequence number is first, with those that a recording has stored. A capture, an
+// import or a repair uses it to find out whether a packet belongs to that recording. Messages that the recording lacks count
+// neither as the same nor as different.
+//
+// If cold is false, it returns store.ErrCold instead of reading the disk, so that the caller never waits for I/O.
 func Messages(v *store.View, first moldcast.Seq, m moldcast.Messages, cold bool) (c Comparison, err error) {
 	buf := buffers.Get().(*[2048]byte)
 	defer buffers.Put(buf)

@@ -11,6 +11,13 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// Before `moldtape diff` can compare two sites, it must know which recording here belongs to which one there. Names are not
+// enough. A sender that restarts begins a new take under the same session name, each site numbers the takes that it has seen,
+// and the sites may name their channels differently.
+//
+// So this file tries rules from the strongest to the weakest, and pairs two recordings only if a rule leaves no other choice. A
+// recording without a partner is reported alone.
+
 // ErrItself means that both sides of a pair are one recording of one archive.
 var ErrItself = errors.New("a recording cannot be compared with itself")
 
@@ -24,7 +31,7 @@ type Pair struct {
 type Site struct {
 	Archive  *store.Archive
 	Selected []store.Ref
-	Spans    []span.Span // may limit these to a day
+	Spans    []span.Span // may limit the selected recordings to the messages of a day
 
 	// IsNamed says that the user has chosen the partners, so only selected recordings are paired.
 	IsNamed bool
@@ -46,7 +53,8 @@ func Pairs(ctx context.Context, here, there Site) (pairs []Pair, err error) {
 	} else {
 		pairs = pairBySession(ctx, here, there)
 	}
-	for i, p := range pairs { // The sites may see the border of a day at different messages.
+	// The sites may see the border of a day at different messages, so a pair covers the messages that either has on that day.
+	for i, p := range pairs {
 		isOfOtherPair := func(s span.Span) bool { return s.View != p.Here && s.View != p.There }
 		pairs[i].Within = span.Union(slices.DeleteFunc(slices.Concat(here.Spans, there.Spans), isOfOtherPair))
 	}
@@ -79,9 +87,9 @@ func pairBySession(ctx context.Context, here, there Site) (pairs []Pair) {
 // A rule says whether two recordings of one session name may be partners.
 type rule func(x, y *store.View) bool
 
-// rules lists the rules from the strongest to the weakest. Each site has its own take
-// numbers and channel names, so equal messages count for more than an equal take number. The other
-// rules decide nothing about takes. They find a partner whose differences are worth showing.
+// rules lists the rules from the strongest to the weakest. Each site has its own take numbers and channel names, so equal
+// messages count for more than an equal take number. The rules that do not compare messages prove nothing. They only find a
+// partner whose differences are worth showing.
 func rules(ctx context.Context, isWanted rule) []rule {
 	sameName := func(x, y *store.View) bool { return x.Ref() == y.Ref() }
 	sameChannel := func(x, y *store.View) bool { return x.Ref().Channel == y.Ref().Channel }

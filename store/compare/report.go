@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file has the result of Diff, which is also the JSON of `moldtape diff`. "Here" and "there" are the two sites. The lists
+// are limited, so that a report stays small even if every message differs.
+
 // An Outcome says whether two sides hold the same messages.
 type Outcome string
 

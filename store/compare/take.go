@@ -10,11 +10,16 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file decides whether two recordings are the same take, for a repair, a bucket and a diff.
-// Take numbers are local to an archive, and so are channel names and dates as session names. So only the messages decide.
+// This file decides whether two recordings are the same take, for a repair, a bucket and a diff. A take is one run of a
+// sender's sequence numbers; after a restart, the same numbers mean other messages. A wrong answer would mix two takes in one
+// recording.
 //
-// Two takes may begin alike, and a recording may have continued in another take at each of its doubts.
-// So the highest common messages of each run between the doubts are compared, and also the lowest ones:
+// Take numbers are local to an archive, and so are channel names and dates as session names. So only the messages decide. The
+// other recording may be remote, so only samples are compared.
+//
+// Two takes may begin alike, and a recording may have continued in another take at each of its doubts, which are the places
+// where the sender may have restarted. So the samples are the highest common messages of each run between the doubts, and also
+// the lowest ones:
 //
 //	ours      [==========?=====      =========]      ? is a doubt
 //	theirs        [==============================]
@@ -81,6 +86,7 @@ func Takes(ctx context.Context, ours, theirs *listing.Recording, read Reader) (m
 	return m, err
 }
 
+// samplesOf returns the messages to compare: the first common ones, and the last common ones of each run of either recording.
 func samplesOf(x, y *listing.Recording) (samples moldcast.Set) {
 	common, inY := moldcast.SetOf(x.Held), moldcast.SetOf(y.Held)
 	for _, r := range inY.Missing(x.Held...) {
@@ -132,6 +138,7 @@ func Agree(ctx context.Context, x, y *store.View) (Agreement, error) {
 	}
 }
 
+// hasLost reports whether a View lacks messages that it held before.
 func hasLost(v *store.View, before []moldcast.Range) bool {
 	now := moldcast.SetOf(v.Coverage())
 	return len(now.Missing(before...)) > 0

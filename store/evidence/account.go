@@ -15,12 +15,20 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// A subject is a recording that the archive or the chain has.
+// This file writes the main part of a statement: one account for each recording that has changed since the earlier statements.
+// An account lists the new ranges of sealed messages with their hashes, and gives the recording's current state, such as its
+// verdict and its holes.
+//
+// Each message is listed once in the whole chain. So a daily statement reads only the new segments, however large the archive
+// is.
+
+// A subject is a recording that the next statement may have to describe. It is in the archive, in the earlier statements, or in
+// both.
 type subject struct {
 	ref    store.Ref
 	view   *store.View         // nil if it has vanished without a trace
-	stated statement.Recording // by the earlier statements
-	parts  []part              // that are to be listed
+	stated statement.Recording // what the earlier statements say about it
+	parts  []part              // the ranges that no statement lists yet
 }
 
 // A part is a range that is to be listed, with the segment from which it is read.
@@ -67,8 +75,9 @@ func (s *signer) subjects() []*subject {
 	return slices.SortedFunc(maps.Values(all), func(a, b *subject) int { return a.ref.Compare(b.ref) })
 }
 
-// unlistedParts returns the sealed ranges that are held and not listed, in order. Each lies
-// wholly inside or outside of each segment, so that retention never cuts one.
+// unlistedParts returns the sealed ranges that are held and not listed, in order. It cuts them at the edges of all segments.
+// Retention deletes whole segments, so it then never removes only a part of a listed range, whose rest could no longer be
+// checked.
 func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
 	open := moldcast.SetOf(v.Coverage())
 	for _, r := range listed.Ranges() {
@@ -76,7 +85,7 @@ func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
 	}
 	segments := slices.DeleteFunc(v.Segments(), func(f store.File) bool { return f.State == store.Pruned })
 	edges := edgesOf(segments)
-	for i := range slices.Backward(segments) { // Readers prefer the later one.
+	for i := range slices.Backward(segments) { // If two segments have a message, readers use the later segment.
 		for _, r := range segments[i].Ranges {
 			for rest := range open.Parts(r.Seqs(), true) {
 				open.Remove(rest)
@@ -103,6 +112,7 @@ func edgesOf(segments []store.File) (edges []moldcast.Seq) {
 	return edges
 }
 
+// addAccount hashes the new ranges of a recording, and adds its account to the next statement if anything has changed.
 func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	stored, files, err := s.hashParts(ctx, x)
 	if err != nil {
@@ -114,7 +124,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
 			return err
 		}
-		state = stateOf(x.view, x.stated)
+		state = stateOf(x.view, x.stated) // The check may have found a fault.
 	}
 	s.reportLosses(x, state)
 	if !state.hasChanged(x.stated.State, stored) {
@@ -133,8 +143,8 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	return nil
 }
 
-// reportLosses names the messages that no auditor can get. Those that were never listed are
-// named only once, because no prune can end their state.
+// reportLosses tells the user about the messages that no auditor can get. A listed range that has vanished is reported by each
+// run. Messages that were never listed are reported only once, because not even a prune would end that report.
 func (s *signer) reportLosses(x *subject, now recordingState) {
 	var vanished, pruned moldcast.Set
 	for _, line := range now.lines {
@@ -155,7 +165,8 @@ func (s *signer) reportLosses(x *subject, now recordingState) {
 	}
 }
 
-// hashParts returns the new ranges, and the segment of each. Damage that it finds divides a part.
+// hashParts returns the new ranges with their hashes, and the segment of each. If it finds damage within a part, it lists the
+// intact ranges on both sides.
 func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.Stored, files []*store.File, _ error) {
 	for _, p := range x.parts {
 		for rest := p.seqs; !rest.Empty(); {

@@ -23,6 +23,12 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// This file writes the folder that an auditor gets. It has the whole chain of signed statements, two plain files for each
+// listed range (the messages, and their arrival times), and the script check.sh, which checks all that without moldtape.
+//
+// The operator should learn of a failing check before the auditor does. So the export compares each file with its hash, and
+// reports as a problem whatever will make check.sh fail.
+
 // These files are the same in each folder, so that an auditor can compare them with a trusted copy.
 var (
 	//go:embed check.sh
@@ -45,7 +51,7 @@ type Exported struct {
 	Notes    []string `json:"notes"`
 
 	Report []*verify.Day     `json:"report,omitempty"` // see CompareHours
-	hours  map[string]string // of the chain
+	hours  map[string]string // the verdicts on trading hours that the statements have, by hoursKey
 }
 
 // Export writes all statements and the listed files of some recordings into a new or empty
@@ -98,7 +104,7 @@ type exporter struct {
 	meter   background.Meter
 	result  Exported
 
-	names map[string]store.FileNames // of each folder
+	names map[string]store.FileNames // the file names that are used in each folder
 }
 
 func (x *exporter) problemf(format string, args ...any) {
@@ -232,7 +238,8 @@ func (x *exporter) copyStatements(ctx context.Context) error {
 	return nil
 }
 
-// findDays selects the days without a gap that reach the last statement about the recordings.
+// findDays sets the days that the auditor can pass to check.sh. The script fails on a gap, which is a too long pause between
+// two timestamps. So these are the days without a gap around the last statement that mentions the recordings.
 func (x *exporter) findDays(refs []store.Ref) {
 	var needed uint64
 	for _, ref := range refs {
@@ -288,6 +295,7 @@ func (x *exporter) write(name string, fill func(io.Writer) error) error {
 	return errors.Join(err, f.Close())
 }
 
+// writeRecording writes the listed ranges of a recording, and adds it to the result.
 func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 	v, stated := x.archive.Loaded(ref), x.chain.Recordings[ref]
 	if err := os.MkdirAll(x.path(statement.Folder(ref)), 0o755); err != nil {
@@ -306,7 +314,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		x.meter.Add(want.Range.Len())
 	}
 	current := *stated
-	current.State = nil // A prune counts here only if the messages are absent.
+	current.State = nil // Ignore the prunes that statements record; only messages that are absent now count as pruned.
 	now := stateOf(v, current)
 	result := now.summary(ref)
 	result.Verdict = verdictIn(stated.State)

@@ -13,12 +13,17 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file states the verdicts on trading hours, so that they are signed and stamped too.
+// The verdict on a recording does not say whether a trading day was covered: a day may have several recordings, or none. So a
+// statement also has one line for each channel and trading day that is over, with the verdict of package verify on its hours.
+// That verdict is then signed and timestamped like the messages.
+//
+// A verdict can change later, such as by a repair or by corrected hours. The next statement then has a new line for that day,
+// and the newest one counts.
 
-// maxNamed keeps a line about hours below the 64 KiB that readers accept.
+// maxNamed limits the recordings that a line about hours names, so that it stays below the 64 KiB that readers accept.
 const maxNamed = 300
 
-// hoursOf returns what a statement says about a day. It is false unless the day had trading hours that are over.
+// hoursOf returns the line of a statement about a day, and whether the day had trading hours that are over.
 func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 	text := fmt.Sprintf("%s, %s to %s", day.Verdict, day.From.UTC().Format(time.RFC3339), day.To.UTC().Format(time.RFC3339))
 	for _, r := range day.Recordings[:min(len(day.Recordings), maxNamed)] {
@@ -34,7 +39,8 @@ func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
 }
 
-// addHours judges the trading days of the recordings that the next statement describes.
+// addHours judges the recent trading days and those whose facts have changed. It adds each verdict that the chain does not have
+// yet to the next statement.
 func (s *signer) addHours(ctx context.Context) error {
 	var refs []store.Ref
 	for _, account := range s.next.Accounts {
@@ -74,8 +80,9 @@ func (s *signer) addHours(ctx context.Context) error {
 	return nil
 }
 
-// witnessedDates returns the stated dates of the recordings that have got evidence from a source since the last statement.
-// Its packets or its clock can change a verdict without changing a message, so no account shows them.
+// witnessedDates returns the dates that must be judged again, because another site's observations have been added to their
+// recordings since the last statement. Its heartbeats or its clock can change a verdict without adding a message, so the
+// recording does not count as changed. Only dates that a statement has judged are returned.
 func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 	since := s.chain.Newest().Signed.Add(-time.Hour) // The signing may have taken that long.
 	hasNews := func(f store.File) bool {
@@ -96,7 +103,8 @@ func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 	return dates
 }
 
-// addCorrections states the corrections that no statement has. It returns the dates that must be judged again.
+// addCorrections adds the corrections of trading hours that a user has made, and that no statement has. It returns their dates,
+// which must be judged again.
 func (s *signer) addCorrections(calendars store.Calendars) (dates []string) {
 	for _, channel := range calendars.Channels("") {
 		seen := map[string]bool{}
@@ -147,8 +155,8 @@ func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 	}
 }
 
-// excuseOutsideHours accepts the unlisted messages of a recording whose hours are all stated as complete.
-// A session of a week continues after each statement.
+// excuseOutsideHours turns the problem of unlisted messages into a note, if the statements call all exported days of that
+// recording complete. A session of a week continues after each statement, so it nearly always has such messages.
 func (x *Exported) excuseOutsideHours(now time.Time) {
 	isStated, isOpen := map[string]bool{}, map[string]bool{} // by the problem of a recording
 	for _, day := range x.Report {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// A Key signs statements.
+// A Key signs statements. It is an SSH key, so that an auditor can check the signatures with `ssh-keygen -Y verify`.
 type Key struct{ signer ssh.Signer }
 
 // Fingerprint returns what `ssh-keygen -l` prints, such as "SHA256:uJ8…".

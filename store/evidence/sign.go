@@ -153,7 +153,8 @@ func (s *signer) prepare(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// findPlace reads the chain, and makes the next statement follow it.
+// findPlace reads the chain, and gives the next statement its number, the hash of its predecessor, and the offset at which its
+// part of the audit log begins.
 func (s *signer) findPlace(ctx context.Context) (err error) {
 	s.chain, err = statement.Read(ctx, s.dir, func(store.Ref) bool { return true })
 	if err != nil {
@@ -189,7 +190,8 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 
 func brokenError(c *statement.Chain) error { return fmt.Errorf("%w: %v", ErrBroken, c.Faults[0]) }
 
-// copyLog writes the new lines of the audit log into their file.
+// copyLog copies the lines that the audit log has gained since the last statement into a file beside the next one. The
+// statement has their hash, so a later change of the log shows.
 func (s *signer) copyLog(log io.ReaderAt) error {
 	part := &s.next.Log
 	end, err := history.End(s.dir, disk.AuditFile)
@@ -208,8 +210,8 @@ func (s *signer) copyLog(log io.ReaderAt) error {
 	return err
 }
 
-// commit signs and writes the statement. The signature comes first, so that no later run
-// has to sign a text that it has only found on the disk.
+// commit signs and writes the statement. It writes the signature before the text. Otherwise a crash could leave an unsigned
+// text, and a later run would have to sign what it has only found on the disk.
 func (s *signer) commit() error {
 	r := &s.result
 	s.next.Signed = s.archive.Now().UTC().Truncate(time.Second)

@@ -13,17 +13,23 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// A recordingState is what a statement says about a recording, besides its new ranges.
+// A recordingState is what a statement says about a recording besides the hashes of its new ranges: its verdict, its holes and
+// doubts, and the messages that are unlisted, pruned, replaced or have vanished. A range is listed once a statement has its
+// hash.
+//
+// Each run computes the state of each recording anew, and states it only if it differs from the last stated one. So the lines
+// must be deterministic, and have exactly the form in which they are read back.
 type recordingState struct {
 	verdict store.Verdict
-	lines   []statement.Line
-	isIdle  bool // it never had a message, and nothing is wrong
+	lines   []statement.Line // the first one has the verdict
+	isIdle  bool             // it never had a message, and nothing is wrong
 }
 
-// stateOf describes a recording after what the statements say about it. The View may be nil.
+// stateOf returns the current state of a recording, given what the statements list of it. The View is nil if the archive has no
+// trace of the recording.
 //
-// An auditor sees only the listed messages. So the verdict is that of the View, but it is
-// not complete unless they are the whole recording.
+// An auditor sees only the listed messages. So the verdict is that of the View, but it is not complete unless they are the
+// whole recording.
 func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
 	info := store.Info{Assessment: store.Assessment{Verdict: store.Incomplete}}
 	var listed moldcast.Set
@@ -48,7 +54,7 @@ func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
 	s.verdict = verdict.Worst(info.Verdict, ofListing)
 	s.isIdle = whole.Empty() && len(s.lines) == 0 && s.verdict == store.Intact
 	s.add(statement.Verdict, whole, describe(s.verdict, v != nil, info))
-	last := len(s.lines) - 1
+	last := len(s.lines) - 1 // The verdict is known last, but its line must come first.
 	s.lines = slices.Concat(s.lines[last:], s.lines[:last])
 	return s
 }
@@ -61,8 +67,9 @@ func (s *recordingState) add(k statement.Kind, r moldcast.Range, text string) {
 	s.lines = append(s.lines, statement.Line{Kind: k, Range: r, Text: statement.Printable(text)})
 }
 
-// addFates adds what has become of the messages that statements name. A prune lasts until a
-// restore gives the archive that file again. The View may not know that of a bucket, while the bucket cannot be reached.
+// addFates adds what has become of the messages that statements name. A range that was once stated as pruned stays so, until a
+// restore gives the archive a local file again. Otherwise the state would change whenever the bucket cannot be reached, because
+// the View then does not know of a prune there.
 func (s *recordingState) addFates(v *store.View, stated statement.Recording) {
 	available := verify.AvailabilityOf(v)
 	pruned := (&recordingState{lines: stated.State}).rangesOf(statement.Pruned)
@@ -93,6 +100,7 @@ func localSegments(v *store.View) map[uint64]bool {
 	return isLocal
 }
 
+// addDoubts adds a line for each hole, doubt and fault.
 func (s *recordingState) addDoubts(holes []moldcast.Hole, info store.Info) {
 	for _, h := range holes {
 		reason := fmt.Sprint(h.Reason)
@@ -161,7 +169,8 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	return strings.Join(words, ", ")
 }
 
-// hasChanged reports whether a statement has something to say after an earlier state.
+// hasChanged reports whether the next statement must describe the recording, because it has new ranges (stored) or differs from
+// its earlier state. An idle recording that no statement has is left out.
 func (s *recordingState) hasChanged(earlier []statement.Line, stored []statement.Stored) bool {
 	if s.isIdle && earlier == nil {
 		return false
@@ -185,7 +194,7 @@ func (s *recordingState) summary(ref store.Ref) Stated {
 	return Stated{Session: ref.String(), Verdict: s.verdict, Unlisted: unlisted.Count(), Pruned: pruned.Count()}
 }
 
-// verdictIn returns the verdict of a state. Without one, it is the worst.
+// verdictIn returns the verdict in the lines of a stated recording. Without any line, it returns the worst verdict.
 func verdictIn(lines []statement.Line) store.Verdict {
 	if len(lines) == 0 {
 		return store.Incomplete

@@ -16,7 +16,8 @@ import (
 // tsaTimeout bounds one request with its answer.
 const tsaTimeout = 30 * time.Second
 
-// A TSA is a timestamp authority that speaks RFC 3161 over HTTP; see its section 3.4.
+// A TSA is a timestamp authority that speaks RFC 3161 over HTTP; see its section 3.4. It gets only the hash of a statement, and
+// signs that with its own time. This proves that the statement existed then, which the operator's key alone cannot.
 type TSA struct{ url *url.URL }
 
 // ParseTSA reads an http:// or https:// URL. It may have a user and a password.

@@ -31,12 +31,12 @@ type Listing struct {
 	Messages  uint64    // in all statements
 }
 
-// A Watcher keeps the Status of one archive. Its zero value is ready, and it is safe for
-// concurrent use.
+// A Watcher keeps the Status of one archive for a server, which asks for it often. Checking the chain reads every statement, so
+// the Watcher does that only when something may have changed. Its zero value is ready, and it is safe for concurrent use.
 type Watcher struct {
 	mu     sync.Mutex
-	names  []string // of the files when they were read
-	read   time.Time
+	names  []string  // the files of the statements at the last reading
+	read   time.Time // of the last reading
 	status Status
 }
 

@@ -10,9 +10,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
-// This file reads what the archive knows about the clocks of its sources.
+// A day is complete only if the times of observed packets cover its trading hours. Some of these times may come from another
+// clock: a peer, an imported file or the venue. If that clock is fast, it could hide an outage before the close. So package
+// judge needs to know whose clock gave each time, and how far that clock is from ours.
+//
+// This file reads that from the witnesses of a recording. A witness is the note in which a repair or an import has stored what
+// another site has observed. The parameter node names the node of a bucket that has stored the note, and is "" in a directory.
 
-// clockOf returns the clock of a witness that a node has stored.
+// clockOf returns the clock that has given the times of a witness. A witness without a site name counts as an unknown peer of
+// the node.
 func clockOf(node string, w store.Witness) judge.Clock {
 	switch w.Site {
 	case "":
@@ -23,11 +29,12 @@ func clockOf(node string, w store.Witness) judge.Clock {
 	return judge.Clock{Node: w.Site}
 }
 
+// offsetOf returns how far the clock of a witness is ahead. The witness must have an offset.
 func offsetOf(node string, w store.Witness) judge.Offset {
 	return judge.Offset{Clock: clockOf(node, w), Base: cmp.Or(w.Base, node), Ahead: time.Duration(*w.Offset)}
 }
 
-// storedOffsets returns those that repairs and imports have measured for a recording, here or at a source.
+// storedOffsets returns the clock offsets that repairs and imports have measured for a recording, here or at a source.
 func storedOffsets(v *store.View) (offsets []judge.Offset) {
 	for node, w := range store.Witnesses(v) {
 		if w.Offset != nil {
@@ -37,7 +44,7 @@ func storedOffsets(v *store.View) (offsets []judge.Offset) {
 	return offsets
 }
 
-// restartsElsewhere returns judge.Facts.Restarts.
+// restartsElsewhere returns the restarts of the captures at other sites, for judge.Facts.Restarts.
 func restartsElsewhere(channel []*store.View) (restarts []judge.Restart) {
 	for node, w := range store.Witnesses(channel...) {
 		for _, r := range w.Restarts {
@@ -58,7 +65,8 @@ func uncomparedPeers(takes []*store.View) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(isCompared)), func(name string) bool { return isCompared[name] })
 }
 
-// ownersOf names whose clock has given times to some recordings. For a copied time, that is the source which has supplied it.
+// ownersOf returns the names by which a report shows a clock to the user. For copied times, these are the sources that have
+// supplied them.
 func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
 	switch clock.Owner {
 	case judge.Venue:
@@ -77,7 +85,7 @@ func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
 	return names
 }
 
-// unnamedSources is ownersOf for the times without a site name.
+// unnamedSources returns the sources that may have supplied the times which have no site name.
 func unnamedSources(takes []*store.View) (names []string) {
 	if peers := uncomparedPeers(takes); len(peers) > 0 {
 		return peers

@@ -12,7 +12,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// This file turns the result of package judge into the types of a Report. It decides nothing.
+// This file has the result of a verification for one channel on one date, as the user sees it. Package judge has already
+// decided the verdict, and has divided the holes of each recording into those that count and those that are excused. The
+// functions here only copy and count that into the types of a Report.
 
 // Day is the result for one channel on one date. Each unit is a channel.
 type Day struct {
@@ -47,7 +49,7 @@ type Day struct {
 	LostOutside uint64 `json:"lost_outside,omitempty"`
 
 	Outages store.Outages `json:"outages,omitempty"`
-	Blind   store.Outages `json:"blind,omitempty"` // see Recording.Blind
+	Blind   store.Outages `json:"blind,omitempty"` // the times within the hours that no packets cover, each with its cause
 
 	// UnusedLines have delivered nothing, so the channel may lack a unit. The key units settles that.
 	UnusedLines []string `json:"unused_lines,omitempty"`
@@ -107,13 +109,14 @@ type Period struct {
 	IsUnconfirmed bool `json:"is_unconfirmed,omitempty"`
 }
 
-// overlaps is store.Info.Overlaps.
+// overlaps reports whether a recording may have messages within the period.
 func (p Period) overlaps(i store.Info) bool {
 	forever := store.Forever.Time()
 	return i.Overlaps(p.From, cmp.Or(p.To, forever))
 }
 
-// setResult fills s.day, and keeps the scopes for the cache.
+// setResult fills s.day from the result of package judge. It also keeps the scope of each recording, with which a cached
+// verdict is checked later.
 func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Result) {
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
@@ -138,6 +141,8 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	}
 }
 
+// addPart adds the judged part of one recording to s.day. It counts each missing message by why it is missing, and by whether
+// it lies within the hours.
 func (r *factReader) addPart(s *subject, v *store.View, part judge.Part) {
 	d, all := &s.day, ledger.Onward(1)
 	s.scopes = append(s.scopes, takeScope{v.Ref(), part.Scope})
@@ -191,7 +196,8 @@ func (s *subject) recordingOf(v *store.View, whole store.Summary, part judge.Par
 	return r
 }
 
-// narrow returns a summary with the messages of the hours, and with all that counts against them.
+// narrow limits the summary of a whole recording to its judged part: the messages of the hours, and the holes, doubts and
+// faults that count against them.
 func narrow(v *store.View, s store.Summary, part judge.Part) store.Summary {
 	s.Verdict = part.Verdict
 	s.Doubts, s.Faults = part.Doubts, part.Faults

@@ -8,15 +8,21 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file finds what the configuration has named for a date; see judge.Facts.IsExpected.
-// hours.History.Add has decided from which date on a new configuration applies.
+// A channel that has recorded nothing on a trading day must fail that day, although no recording shows a fault. So a
+// verification must know which channels were expected. This file decides that for one date; see judge.Facts.IsExpected.
+//
+// Some feeds divide a channel into units, each with its own recordings. A new channel or unit must not fail the days before it
+// existed, and a retired one must not fail all later days. hours.History.Add has already decided from which date on a new
+// configuration applies.
 
-// expected returns the names that must have a recording on a date: that of the channel, or those of its units.
+// expected returns the names that must have a recording on the date of s: that of the channel, or those of its units. infos are
+// all recordings of the channel in the order of time. The result is empty if the channel was neither configured nor recorded by
+// then.
 func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	h, date := p.Of(s.day.Base), s.day.Date
 	untilClose := store.Times{To: cmp.Or(s.facts.Hours.To, s.facts.Date.To)}
 	isConfigured := date >= p.expectedFrom(s.day.Base)
-	if !s.hasHours() { // The archive does not store such a configuration, so the earlier recordings stand for it.
+	if !s.hasHours() { // The archive stores no configuration without hours, so only earlier recordings show that the channel exists.
 		untilClose.From = stampOf(h.RemovedAt(date))
 		isConfigured = isConfigured && len(infos)+len(h.Changes) == 0
 	}
@@ -28,7 +34,7 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	if s.hasHours() || len(names) > 0 {
 		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.
 	}
-	isOld := map[string]bool{}
+	isOld := map[string]bool{} // the units with a recording before the date
 	for _, info := range infos {
 		hasReturned := isOld[info.Channel] && reaches(info, s.facts.Date) // So the venue has not retired it.
 		isExpected := !s.hasUnitsKey && (hasReturned || reaches(info, untilClose))
@@ -43,13 +49,13 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	return names
 }
 
-// expectedFrom returns the first date on which a channel without recordings needs one.
+// expectedFrom returns the first date on which a channel without recordings needs one. The result "" precedes all dates.
 func (p *plant) expectedFrom(base string) string {
 	h := p.Of(base)
 	switch first := slices.IndexFunc(h.Changes, hours.Change.IsSet); {
 	case first >= 0:
 		return h.Changes[first].First
-	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
+	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. A check of yesterday must still report it as missing.
 		yesterday := hours.AddDays(p.Today(), -1)
 		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
 	}

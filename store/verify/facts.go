@@ -19,9 +19,16 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file reads the facts of a subject from the archive.
+// Package judge decides whether a day is complete. It is pure, so that its rules can be tested with timelines, and gets all
+// that it needs as judge.Facts. This file collects these facts from the archive: the holes and doubts of each take, the packets
+// near the open and the close, the times at which captures ran, and the lines.
+//
+// A subject is what one verdict is about: one channel on one date, or in one period. A take is one recording, which is one run
+// of a sender's sequence numbers. Nothing here decides a verdict.
 
-// load loads the recordings of some subjects, and then drops the neighbours that have no packet on the date.
+// load loads the recordings of some subjects. Their takes include the recordings before and after the date, whose heartbeats
+// may lie on it. Only a loaded recording shows the times of those, so load then drops the neighbours that have no packet near
+// the date.
 func load(a *store.Archive, subjects ...*subject) error {
 	var refs []store.Ref
 	for _, s := range subjects {
@@ -48,7 +55,7 @@ func load(a *store.Archive, subjects ...*subject) error {
 type factReader struct {
 	archive  *store.Archive
 	channels map[string][]*store.View    // all loaded recordings, by the channel with its unit
-	verified map[store.Ref]store.Summary // Unlike those of a View, their faults have remedies.
+	verified map[store.Ref]store.Summary // the results of this verification; unlike in the summary of a View, their faults have remedies
 }
 
 func newFactReader(a *store.Archive, verified []Recording) *factReader {
@@ -92,6 +99,7 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 	return nil
 }
 
+// read completes the facts of a subject, which so far has only those of the calendar.
 func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) {
 	f := s.facts
 	takes := r.views(s.takes)
@@ -151,7 +159,8 @@ func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) e
 	return err
 }
 
-// bordersOf returns the times next to which a verdict needs the packets of a node.
+// bordersOf returns the times that matter for a verdict: the ends of the date and of the hours, and each stop of the node's
+// capture. The verdict needs the packets just before and after each of them.
 func bordersOf(f judge.Facts, node string) []moldcast.Stamp {
 	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, f.OtherHours.From, f.OtherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
 	f.Processes = slices.DeleteFunc(slices.Clone(f.Processes), func(p uptime.Process) bool { return p.Node != node })
@@ -168,9 +177,11 @@ func contentsOf(v *store.View, s store.Summary) judge.Contents {
 	}
 }
 
-// repeats reports whether two recordings have the same message at the first or the last number that both hold.
-// That lasts while a repair replaces a recording. Takes that only begin alike have such a message at different times.
-// But a time may be an estimate, or from a wrong clock, so beyond such a beginning the bytes decide alone.
+// repeats reports whether two recordings hold the same messages, so that a replay of their date would send them twice. That is
+// the case while a repair replaces a recording. It compares the first and the last number that both hold.
+//
+// Two different takes may begin with equal messages, so near the beginning the times must agree too. Beyond
+// moldcast.LongestAlike the bytes decide alone, because a time may be an estimate, or come from a wrong clock.
 func repeats(v, other *store.View) bool {
 	if v == other || v.Activity().IsVoid() || other.Activity().IsVoid() {
 		return false
@@ -189,7 +200,8 @@ func repeats(v, other *store.View) bool {
 	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(common.Bounds().Next-1))
 }
 
-// estimatedSides returns judge.Take.Estimated.
+// estimatedSides returns the messages before or after a date that may belong to it, for judge.Take.Estimated. A fetched message
+// may have only an estimated time. So if the message just outside the date was fetched, that border is uncertain.
 func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 	isFetched := func(q moldcast.Seq) bool {
 		p, err := v.Cursor(q).Next()
@@ -205,7 +217,7 @@ func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 	return sides
 }
 
-// refusalsOf returns the last message that each journal has refused.
+// refusalsOf returns the last message that each file of a recording has noted as refused, because the disk could not take it.
 func refusalsOf(v *store.View) (refused []store.Observation) {
 	for f := range v.Files() {
 		if f.Facts != nil && f.Facts.Refused > 0 {
@@ -215,7 +227,8 @@ func refusalsOf(v *store.View) (refused []store.Observation) {
 	return refused
 }
 
-// watchedElsewhere returns judge.Facts.Watched. The times of imported files count once for each owner whose clock they may have.
+// watchedElsewhere returns the periods in which another site or the writer of an imported file was listening, for
+// judge.Facts.Watched. The times of imported files count once for each owner whose clock they may have.
 func watchedElsewhere(views []*store.View, ownersOfFiles ...judge.Owner) (watched []judge.Period) {
 	for node, w := range store.Witnesses(views...) {
 		watched = append(watched, periodsOf(w.Watched, clockOf(node, w))...)
@@ -235,7 +248,9 @@ func periodsOf(times []store.Times, clock judge.Clock) (periods []judge.Period) 
 	return periods
 }
 
-// pausesBetweenFiles returns judge.Facts.BetweenFiles. Whoever has written the files has stopped between two of them.
+// pausesBetweenFiles returns the pauses in which messages are missing between two imported files, for judge.Facts.BetweenFiles.
+// A long pause counts as an orderly stop of whoever wrote the files. A short one is only the rotation of a file, which excuses
+// no loss.
 func pausesBetweenFiles(takes []*store.View) (stops []uptime.Outage) {
 	for _, v := range takes {
 		var imported moldcast.Set
@@ -283,7 +298,9 @@ type storedLine struct {
 
 func (l storedLine) String() string { return fmt.Sprintf("%s (%s)", l.Line, l.Addr) }
 
-// linesOf returns judge.Facts.Lines. For a capture, they are those that were configured at the close.
+// linesOf returns the lines of a feed with units, and whether each has delivered a packet, for judge.Facts.Lines. A line that
+// never has may carry a unit of which we know nothing. The result is empty if the key units names the expected ones. For a
+// capture, the lines are those that were configured at the close.
 func (r *factReader) linesOf(s *subject) (lines []judge.Line) {
 	units := r.views(s.allUnits)
 	if s.hasUnitsKey || len(units) == 0 || units[0].Info().Properties().Covers != feed.CoversUnit {

@@ -10,6 +10,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
+// This file gives the console its grid of channels and dates. Verifying a week would take far too long for a page, so the grid
+// shows the cached results of earlier verifications; see results.go. It shows a verdict only while the recordings and hours on
+// which it rests are unchanged. Otherwise the day is NotVerified.
+
 // A State is what is known about a channel on a date: a verdict, an Absence, or one of the constants.
 type State string
 
@@ -36,7 +40,7 @@ type Cell struct {
 
 	// These describe the last verification, even if it is no longer valid.
 	Verified  time.Time `json:"verified,omitzero"`
-	IsCurrent bool      `json:"is_current,omitempty"` // it has given the State
+	IsCurrent bool      `json:"is_current,omitempty"` // that verification is still valid, and has given the State
 	Fault     string    `json:"fault,omitempty"`      // of the archive as a whole
 	Result    Day       `json:"-"`                    // its reasons, and the judged parts as they are now
 }
@@ -72,13 +76,14 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	return cells, nil
 }
 
+// hasJudged reports whether a cached result for one of the days rests on a recording.
 func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 	return slices.ContainsFunc(days, func(day hours.Day) bool {
 		return slices.ContainsFunc(all.Days[resultKey{day.Date, ref.Channel}].Scopes, func(t takeScope) bool { return t.Ref == ref })
 	})
 }
 
-// cellOf takes the last result of a subject, which is zero if it was never verified.
+// cellOf returns the cell of a channel on a date. last is its cached result, which is zero if it was never verified.
 func (p *plant) cellOf(a *store.Archive, s *subject, last result) Cell {
 	s.day.Blind = last.Day.Blind
 	recordings, basis := s.review(a, last)
@@ -94,7 +99,7 @@ func (p *plant) cellOf(a *store.Archive, s *subject, last result) Cell {
 	if !s.hasHours() {
 		end = s.facts.Date.To
 	}
-	absence := State(judge.Day(s.facts).Absence) // These facts have no recording.
+	absence := State(judge.Day(s.facts).Absence) // The facts have no recording yet, so this says what an empty day would mean.
 	mayHaveLoss := slices.ContainsFunc(p.recordings[s.day.Base], func(i store.Info) bool { return !i.Verdict.Sound() && slices.Contains(s.onDate, i.Ref()) })
 	switch {
 	case s.facts.Now < end:

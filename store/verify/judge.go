@@ -14,6 +14,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
+// This file is the entrance for `moldtape verify`. It turns the names that a user has typed into verdicts, in three steps:
+//
+//	1. newPlan       selects the recordings, and makes a subject for each channel on each date or in each period
+//	2. plan.verify   reads these recordings, and finds their damage
+//	3. plan.judge    lets package judge decide on each subject
+//
+// A name of a recording needs no subject, because the recording is judged as a whole. A date does: its trading hours may span
+// several recordings, a part of one, or none at all.
+
 // A Request says what a verdict is about.
 type Request struct {
 	Names []string  // see store.Select; without one, it is about the whole archive
@@ -44,10 +53,10 @@ type plan struct {
 	Request
 	archive    *store.Archive
 	selection  store.Selection
-	whole      []store.Ref // are reported without a period
+	whole      []store.Ref // the recordings that are reported as a whole, without a period
 	subjects   []*subject
-	absences   []store.Absence
-	unrecorded []*subject // with a Period: the trading days that no recording leads to
+	absences   []store.Absence // for each of selection.Days: what that date lacks
+	unrecorded []*subject      // with a Period: the channels that trade on a named date, but have no recording on it
 }
 
 // Judge selects the recordings that a verdict covers, and verifies them as Run does. Then it reads the facts
@@ -115,6 +124,8 @@ func newPlan(a *store.Archive, q Request) (*plan, error) {
 	return p, load(a, p.subjects...)
 }
 
+// addName adds what one name selects. A date without any recording is no error if a channel has hours on it, because its
+// verdict reports that.
 func (p *plan) addName(name string) error {
 	scope := store.WithCopies
 	if p.NeedsProof || p.Period != nil {
@@ -160,7 +171,8 @@ func (p *plan) addSelection(s store.Selection) {
 	}
 }
 
-// addDate adds the subjects of one name. Of its absent channels, it keeps those that no hours give a verdict.
+// addDate adds the subjects of a name that means a date. A channel with hours gets a verdict even without a recording. So of
+// the absent channels, only those without hours remain in the list of absences, unless the request has a period.
 func (p *plan) addDate(absent store.Absence, subjects []*subject) {
 	var silent []string
 	for _, s := range subjects {
@@ -180,7 +192,8 @@ func (p *plan) addDate(absent store.Absence, subjects []*subject) {
 	p.subjects = append(p.subjects, subjects...)
 }
 
-// addPeriods adds the subjects for the period of the request. A time of day gives each day its own one.
+// addPeriods adds one subject for each channel and each distinct period. If the user has typed a time of day, recordings of
+// different days get different periods.
 func (p *plan) addPeriods() error {
 	a := p.archive
 	p.whole = nil
@@ -215,6 +228,7 @@ func (p *plan) addPeriods() error {
 	return load(a, p.unrecorded...)
 }
 
+// tradesWithin reports whether the trading hours of s overlap with the period of another subject.
 func (s *subject) tradesWithin(period *subject) bool {
 	return s.facts.Hours.From < period.facts.Hours.To && period.facts.Hours.From < s.facts.Hours.To
 }
@@ -342,7 +356,8 @@ func (r *Report) addAbsence(absent store.Absence) {
 	}
 }
 
-// A source has the recordings that can cover a period for each other.
+// A source identifies the recordings that can cover a period for each other: those of one channel. Void recordings, such as
+// those of an unknown sender, are kept apart, so that they cover nothing for the venue's.
 type source struct {
 	channel string
 	isVoid  bool

@@ -8,6 +8,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file names the ways in which a recording can differ from its signed statements; statements.go finds them. A person can
+// accept such a fault, and the audit log then stores its ID. A later version must compute the same ID, or the accepted fault
+// would return. So the text for people is kept apart from the text that is hashed.
+
 // The kinds of differences between a recording and its statements.
 const (
 	listedVanished verdict.Kind = "listed vanished" // messages with a hash are neither held nor pruned

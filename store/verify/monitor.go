@@ -10,8 +10,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A Monitor finds the recent days that fail although no recording shows a fault, such as one on which both
-// lines died. It judges a day again only when its recordings change. The zero value is ready for one goroutine.
+// A Monitor lets the status of a running node report the recent days that fail although no recording shows a fault. For
+// example, both lines may have died before the close, so that no later packet has revealed a loss.
+//
+// Judging a day reads packets, and the status is computed often. So the Monitor keeps each result, and judges a day again only
+// when its recordings change. The zero value is ready for one goroutine.
 type Monitor struct{ judged map[resultKey]result }
 
 // Unproved returns the days that have closed since some time, and whose hours are not covered. They
@@ -24,7 +27,7 @@ func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Over
 	if len(calendars.Stored) == 0 {
 		return nil
 	}
-	weekBefore := since.AddDate(0, 0, -7) // It shows which units are expected.
+	weekBefore := since.AddDate(0, 0, -7) // The recordings of that week show which units are expected.
 	all.Outlines = slices.DeleteFunc(slices.Clone(all.Outlines), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
 	p := newPlant(calendars, all.Infos())
 	reader := newFactReader(a, nil)
@@ -51,12 +54,15 @@ func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Over
 	return unproved
 }
 
-// isUnproved ignores an outage that has begun before the channel was configured.
+// isUnproved reports whether a day has no recording, or a time within its hours that no packets cover. An outage that began
+// before the channel was configured does not count.
 func isUnproved(d *Day, configured time.Time) bool {
 	counts := func(o store.Outage) bool { return o.Cause != store.Down || o.From.After(configured) }
 	return d.Absence == NotRecorded || d.Verdict == store.Unverified && slices.ContainsFunc(d.Blind, counts)
 }
 
+// judge returns the result for a day. It reuses the last one if that was final and its basis is unchanged, or if the day cannot
+// be judged now.
 func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) result {
 	const settling = moldcast.Stamp(2 * time.Minute) // After the close, a missing heartbeat is not overdue at once.
 	a, last := reader.archive, m.judged[s.key()]

@@ -11,25 +11,30 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
-// This file finds the channels, hours and recordings of a date. It needs only their descriptions.
+// The verdict on a date is about channels, and not about recordings: a channel may have several recordings on that date, or
+// none. This file finds the channels that a date concerns, with their trading hours and their recordings, and makes a subject
+// of each. It needs only the descriptions of the recordings, so it reads no message.
+//
+// Some feeds divide a channel into units, and each unit is then judged like a channel. A line copy is the raw recording of one
+// line, which can never be complete. A take is one recording, which is one run of a sender's sequence numbers.
 
 // A subject is what one verdict is about: one channel or unit, on one date or in one period.
 type subject struct {
 	day   Day         // gets the result
 	facts judge.Facts // only those that the calendar gives
 
-	hasUnitsKey bool // the key units applies
+	hasUnitsKey bool // the configuration names the expected units
 
-	takes           []store.Ref // may have a packet on the date
-	onDate, inHours []store.Ref // see judge.Take
+	takes           []store.Ref // the recordings that may have a packet on the date, if only a heartbeat
+	onDate, inHours []store.Ref // those of them that reach the date, and the hours
 	allUnits        []store.Ref // the recordings of all units of the channel on the date
 
-	scopes []takeScope // are set with the result
+	scopes []takeScope // which messages of each take were judged; set with the result
 }
 
 func (s *subject) hasHours() bool { return s.facts.Kind != judge.DateWithoutHours }
 
-// A plant has all channels that are recorded or configured.
+// A plant is the whole installation: all channels that are recorded or configured, with their hours and recordings.
 type plant struct {
 	store.Calendars
 	recordings map[string][]store.Info // by the channel without its unit, in the order of time
@@ -157,8 +162,9 @@ func (p *plant) byCalendar(base, date string) subject {
 	return s
 }
 
-// addRecordings takes those of one unit in the order of time. The times of a recording are those
-// of its messages. So its neighbours, and one without messages, may have heartbeats on the date.
+// addRecordings picks the recordings that concern the date of s from those of its unit, which must be in the order of time. The
+// times of a recording are those of its messages. So the recordings just before and after the date, and those without messages,
+// are picked too: they may have heartbeats on the date.
 func (s *subject) addRecordings(infos []store.Info) {
 	date, hours := s.facts.Date, s.facts.Hours
 	if !s.hasHours() {

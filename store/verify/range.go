@@ -7,8 +7,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// OfRange judges some messages of a recording by the same rules as a period. It reads no
-// file, so it knows only the damage that was found, and the inventory that was last taken.
+// OfRange gives the verdict on some messages of a recording, by the same rules as for a period. A hole or a doubt counts only
+// if it concerns these messages. The range can be complete if the recording reaches back to its first message, and if a later
+// message or the End of Session closes it.
+//
+// OfRange reads no file. So it knows only the damage that was found before, and what the last load of the View has compared.
 func OfRange(v *store.View, seqs moldcast.Range) store.Summary {
 	whole := v.Summary()
 	end, hasEnded := v.Ended()

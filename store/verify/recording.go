@@ -18,7 +18,11 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
-// A recordingCheck is the verification of one recording.
+// A recordingCheck reads all files of one recording, and collects their faults. Loading the View has already compared the audit
+// log, the manifest and the list of files. This check adds what only the content shows: damaged blocks, changed files and
+// descriptions, nodes of a bucket that disagree, and differences from the signed statements.
+//
+// A capture may seal or prune files meanwhile. That is no fault, so a file that has become stale is skipped.
 type recordingCheck struct {
 	*verifier
 	view   *store.View
@@ -26,7 +30,8 @@ type recordingCheck struct {
 	faults []store.Fault
 }
 
-// checkRecording fails only if a file cannot be reached.
+// checkRecording verifies one recording, and adds it to the report. Damage is a result, so it fails only if a file cannot be
+// reached.
 func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	k := &recordingCheck{verifier: c, view: v}
 	if err := k.checkFiles(ctx); err != nil || ctx.Err() != nil {
@@ -72,8 +77,8 @@ func (k *recordingCheck) checkFiles(ctx context.Context) error {
 	return k.checkListed(ctx)
 }
 
-// checkManifest reports the breaks of its chain. They cost nothing by themselves, because
-// the audit log shows each segment and hold that they have lost.
+// checkManifest reports the breaks in the manifest's hash chain. A repair may end them without a proof, because the audit log
+// shows each segment and hold that a break has lost.
 func (k *recordingCheck) checkManifest() {
 	name := k.view.Ref().File(disk.ManifestFile)
 	breaks, err := k.view.ManifestBreaks()
@@ -108,6 +113,7 @@ func (k *recordingCheck) read(ctx context.Context, f store.File) (found store.Ch
 	return found, err == nil, nil
 }
 
+// checkSegment decodes a segment, and compares it with its hash, its name and its description.
 func (k *recordingCheck) checkSegment(ctx context.Context, f store.File) error {
 	found, ok, err := k.read(ctx, f)
 	if !ok {
@@ -124,10 +130,10 @@ func (k *recordingCheck) checkSegment(ctx context.Context, f store.File) error {
 		fault.Unreadable = !disk.NotExist(found.Lost) // A file that returns is used at once.
 		k.faults = append(k.faults, fault)
 	}
-	isUnrecorded := f.Unlisted && want == "" // The inventory has that fault.
+	isUnrecorded := f.Unlisted && want == "" // Loading the View has already reported that.
 	switch {
-	case len(found.Damaged) > 0 || found.DamagedControls > 0:
-	case f.Rank == 0 && f.Recording != k.view.Ref().String(): // Each node has its own takes.
+	case len(found.Damaged) > 0 || found.DamagedControls > 0: // The damage is reported above.
+	case f.Rank == 0 && f.Recording != k.view.Ref().String(): // In a bucket (Rank > 0), a take may have another number than on its node.
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
 	case isUnrecorded:
 	case found.SHA256 != want || f.IsLost():
@@ -159,8 +165,8 @@ func (k *recordingCheck) checkDescription(f store.File) error {
 	return nil
 }
 
-// checkNodes compares all common messages of the nodes that have recorded the session. Their
-// parts were joined because the last ones are equal.
+// checkNodes compares all common messages of the nodes that have uploaded the recording to a bucket. The bucket has joined
+// their copies after comparing only some messages, so others may still differ.
 func (k *recordingCheck) checkNodes(ctx context.Context) error {
 	parts := k.view.Parts()
 	for i, x := range parts {
@@ -210,6 +216,7 @@ func (k *recordingCheck) fault(file, problem string) store.Fault {
 	return store.NewFault(k.view.Ref(), file, moldcast.Range{}, problem)
 }
 
+// add records a fault. One that was already proved harmless or accepted becomes a note.
 func (k *recordingCheck) add(f store.Fault, isSettled bool) {
 	if isSettled {
 		k.report.Notes = append(k.report.Notes, f)

@@ -13,7 +13,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// This file keeps the last verdict on each day in a cache. Only a Grid reads it, so no verification depends on it.
+// Verifying a day reads all its messages, so the console cannot do that to show a week. This file keeps the last verdict on
+// each channel and date in a cache, from which Grid reads. No verification depends on that cache.
+//
+// A cached verdict must not outlive its facts: a repair, a prune or new hours can change it. So each result has a basis, which
+// is a hash of all that the verdict rests on. The basis can be computed again without reading a message, and the result is
+// valid while it is the same.
 
 const (
 	// resultLayout must change with result, and with each rule that can make a verdict worse.
@@ -32,7 +37,8 @@ type result struct {
 	Day     Day               // with its reasons, and without its recordings
 }
 
-// A takeScope is what a verification has learned about a recording by reading its packets.
+// A takeScope says which messages of a recording belong to the day. Finding that out needs the packets' times, so it is cached
+// with the result.
 type takeScope struct {
 	Ref   store.Ref
 	Scope judge.Scope
@@ -54,6 +60,7 @@ func readResults(a *store.Archive) results {
 	return all
 }
 
+// put stores a result, and drops the date that was verified longest ago from Dates if there are too many.
 func (all *results) put(key resultKey, r result) {
 	others := slices.DeleteFunc(all.Dates, func(date string) bool { return date == key.Date })
 	all.Dates = slices.Insert(others[:min(len(others), maxResultDates-1)], 0, key.Date)
@@ -72,7 +79,8 @@ func (p *plan) storeResults(r Report) {
 	})
 }
 
-// result lets a fault of the whole archive fail each channel, because it fails the report.
+// result returns the cache entry for a judged subject. A fault of the whole archive (shared) fails each channel, because it
+// fails the report too.
 func (s *subject) result(a *store.Archive, shared []store.Fault) result {
 	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Day: s.day}
 	r.Day.Recordings = nil
@@ -84,8 +92,8 @@ func (s *subject) result(a *store.Archive, shared []store.Fault) result {
 	return r
 }
 
-// review judges the takes of an earlier result again, without reading a message. It also returns a hash of all
-// that their verdict rests on. The other days of a long session do not change that hash.
+// review judges the recordings of an earlier result again with their cached scopes, without reading a message. It also returns
+// the basis: a hash of all that their verdict rests on. The other days of a long session do not change that hash.
 func (s *subject) review(a *store.Archive, last result) (recordings []Recording, basis [sha256.Size]byte) {
 	f := s.facts
 	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnitsKey, s.onDate)

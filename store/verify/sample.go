@@ -15,10 +15,18 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A sample has the few packets of one node's recording that a verdict needs; see judge.Take.Packets.
+// A sample picks the few packets of a recording that the verdict on a day needs; see judge.Take.Packets. In a bucket, each
+// node's copy has a sample of its own, because each node has its own clock.
 //
-// Borders such as the open and the close divide time into intervals. The sample keeps the outermost packets
-// of each interval. The index shows where the messages change their interval, so all other blocks stay unread.
+// The time between two packets of one take is proved, because the sequence numbers would reveal a loss. So of billions of
+// packets, only those next to a border matter: the open, the close, the ends of the date, or a stop of the capture. The borders
+// divide time into intervals, and the sample keeps the outermost packets of each:
+//
+//	       open                 close
+//	x . . x | x . . . . . . . x | x . . x       x is kept
+//
+// It does so for each clock, because a copied or fetched packet has the time of another site or of the venue. The index shows
+// where the messages enter the next interval, so all other blocks stay unread.
 type sample struct {
 	whole *store.View  // in a bucket, the copies of all nodes together
 	view  *store.View  // the copy of this node
@@ -27,30 +35,31 @@ type sample struct {
 
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
 
-	listing.OtherTimes
-	sources []*sourceTimes
-	venue   venueTimes
+	listing.OtherTimes // the messages whose times our capture has not measured
+	sources            []*sourceTimes
+	venue              venueTimes
 
 	outermost map[packetClass]*extremes
-	fetched   extremes // the answers to requests, whose times may be estimates
-	repeated  []judge.Period
+	fetched   extremes       // the answers to requests, whose times may be estimates
+	repeated  []judge.Period // in which only repetitions of the end may have arrived
 }
 
-// sourceTimes has all witnesses of one clock.
+// sourceTimes is what another site has observed by one clock. It merges all witnesses (the notes about that site) with this
+// clock.
 type sourceTimes struct {
 	store.Witness
 	clock judge.Clock
-	timed moldcast.Set // Witness.Timed
+	timed moldcast.Set // the copied messages whose times come from this clock
 }
 
-// A packetClass has the packets that can stand for each other.
+// A packetClass has the packets that prove the same thing for a verdict, so only its outermost ones are kept.
 type packetClass struct {
 	interval                             int
 	clock                                judge.Clock
 	isCopied, hasMessages, isLast, isEnd bool
 }
 
-// extremes are outermost by time and by number. These differ if a time is wrong.
+// extremes are the outermost packets of a class, both by time and by sequence number. The two orders differ if a time is wrong.
 type extremes struct{ earliest, latest, lowest, highest judge.Packet }
 
 func (e *extremes) add(p judge.Packet) {
@@ -75,7 +84,7 @@ func byTime(a, b judge.Packet) int {
 	return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.First, b.First))
 }
 
-// read takes the borders in any order.
+// read fills the sample. The borders may be in any order.
 func (s *sample) read(ctx context.Context, borders []moldcast.Stamp) error {
 	s.outermost = map[packetClass]*extremes{}
 	s.borders = append([]moldcast.Stamp{math.MinInt64, store.Forever}, borders...)
@@ -137,7 +146,8 @@ func (s *sample) add(p judge.Packet) {
 	s.outermost[class].add(p)
 }
 
-// addReceived adds a packet of a line.
+// addReceived adds a packet that has arrived on a line, here or at the site from which it was copied. A packet whose time an
+// import has invented proves nothing, and is skipped.
 func (s *sample) addReceived(seen store.Observation) {
 	switch {
 	case s.Invented.Contains(seen.Next - 1):
@@ -228,7 +238,8 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 	return hasReceived
 }
 
-// addFetched uses the times within the messages. That in the packet's header may be the time of the retransmission.
+// addFetched adds a packet that a request has fetched. It uses the venue's times within the messages, because the time in the
+// packet's header may be that of the retransmission.
 func (s *sample) addFetched(p moldcast.Piece) {
 	if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
 		s.fetched.add(judge.Packet{Observation: observationOf(&p), Clock: s.clockOf(judge.Peer), IsFetched: true})
@@ -267,7 +278,7 @@ func (s *sample) readControls(ctx context.Context) error {
 	return err
 }
 
-// list returns the packets in the order of time.
+// list returns the kept packets in the order of time, each with the number of the file that has it.
 func (s *sample) list() (packets []judge.Packet) {
 	var measured store.Times
 	for class, e := range s.outermost {
@@ -276,8 +287,9 @@ func (s *sample) list() (packets []judge.Packet) {
 			measured.Add(e.earliest.Time, e.latest.Time)
 		}
 	}
-	// An estimate lies between two measured times. So another node has measured the time of an answer beyond those.
-	// That holds only for the outermost answers. Any other one may be an estimate between those and our packets.
+	// A fetched packet may have an estimated time, which proves nothing. But an estimate always lies between two measured
+	// times. So if the earliest or the latest fetched packet lies beyond all our measured times, another node has measured
+	// its time. Any other fetched packet may be an estimate between that one and our packets.
 	if earliest, latest := s.fetched.earliest, s.fetched.latest; earliest.Time != 0 && s.Invented.Len() == 0 {
 		if earliest.Time < cmp.Or(measured.From, store.Forever) {
 			packets = append(packets, earliest)
@@ -322,7 +334,7 @@ type venueTimes struct {
 	offsets  []time.Duration // the venue's time minus ours; at most one
 }
 
-// detect uses only the first block that it gets.
+// detect finds the protocol of the messages from the first block that it gets, and ignores later calls.
 func (v *venueTimes) detect(view *store.View, block []moldcast.Piece) {
 	if !v.isDetected {
 		v.isDetected = true
@@ -342,7 +354,7 @@ func (v *venueTimes) timeOf(message []byte, p *moldcast.Piece) moldcast.Stamp {
 	return 0
 }
 
-// compare measures the offset on a packet of a line.
+// compare measures how far the venue's clock is ahead of ours, on a packet of a line. The first plausible result is kept.
 func (v *venueTimes) compare(p *moldcast.Piece) {
 	if len(v.offsets) > 0 {
 		return

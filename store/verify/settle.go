@@ -14,6 +14,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// Some faults cannot be repaired by fetching messages. If a line of a manifest is damaged or a journal was deleted, all
+// messages may be there, but the archive cannot prove it. Such a fault would fail the recording forever, so a repair can settle
+// it in one of two ways:
+//
+//   - It is proved harmless, because a source has the same messages. The remedy of the fault says how much must be compared.
+//   - A person accepts it and gives a reason. The recording is then never complete.
+//
+// A repair asks Report.Needs what to compare, passes its Proof to Report.Classify, and records the outcome with Settle.
+
 // Proof is what a repair has compared with its sources, or has taken from them.
 type Proof struct {
 	Messages moldcast.Set
@@ -23,7 +32,7 @@ type Proof struct {
 	AllUntil moldcast.Stamp
 }
 
-// Needs says what a Proof must cover to end the faults of a report.
+// Needs says what a Proof must cover to end the faults of a report: some messages, or all of the recording.
 func (r Report) Needs() (messages moldcast.Set, all bool) {
 	for _, f := range r.Faults {
 		all = all || f.Remedy == verdict.CompareAll
@@ -41,8 +50,8 @@ func (r Report) NeedsRepair() bool { return len(r.Faults) > r.chainFaults }
 // NeedsItsFile reports whether no comparison with a source can end a fault.
 func NeedsItsFile(f store.Fault) bool { return f.Remedy == verdict.AcceptOnly }
 
-// Classify divides the faults of the report on one recording. The unproved ones can only be
-// accepted. Faults in neither list need other files or messages.
+// Classify divides the faults of the report on one recording into those that a proof ends, and those that can only be accepted.
+// Faults in neither list cannot be settled, and need other files or messages.
 func (r Report) Classify(v *store.View, p Proof) (proved, unproved []store.Fault) {
 	for _, f := range verdict.Union(r.Faults, r.unassigned) {
 		switch {
@@ -56,6 +65,7 @@ func (r Report) Classify(v *store.View, p Proof) (proved, unproved []store.Fault
 	return proved, unproved
 }
 
+// covers reports whether the proof is enough for the remedy of a fault.
 func (p *Proof) covers(v *store.View, f store.Fault) bool {
 	switch f.Remedy {
 	case verdict.Harmless:
@@ -110,6 +120,7 @@ func Settle(ctx context.Context, v *store.View, faults []store.Fault, by, reason
 	})
 }
 
+// settle logs the end of one fault, and adds the line that the manifest needs for it, if any.
 func settle(ctx context.Context, c *store.Change, f store.Fault, e store.AuditEntry) error {
 	var line *history.Entry
 	segments := c.View().Segments()

@@ -16,6 +16,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file compares an archive with its signed statements; see package evidence. A statement lists ranges of messages with
+// their hashes, and the statements form a chain. Whoever changes messages can also correct the manifest and the audit log, but
+// needs the key to correct a statement. So each listed range is read and hashed again. It must still be there, unless it was
+// pruned.
+
 // Statements describes the chain of signed statements. Only an auditor can tell whether its
 // key and its timestamp authority are the right ones.
 type Statements struct {
@@ -29,8 +34,8 @@ type Statements struct {
 	Unstamped int `json:"unstamped"` // the statements after the last timestamp
 }
 
-// readChain reads the statements, and notes their faults. It runs before the inventory is
-// taken, so that the Views have all that is listed.
+// readChain reads the statements, and notes their faults. It must run before the recordings are loaded. Otherwise a statement
+// that is signed meanwhile could list messages that the Views do not have yet.
 func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
 	r := &c.report
 	c.chain = &statement.Chain{}
@@ -104,8 +109,8 @@ func (c *verifier) findVanished(hidden map[store.Ref]bool) error {
 	return nil
 }
 
-// countVanished adds a fault for each recording that only the statements still have. No name
-// selects it, so a report on a whole day needs this call. Run makes it for a whole archive.
+// countVanished adds a fault for each recording that only the statements still have. No name can select such a recording, so it
+// must count for each report on a whole day or a whole archive.
 func (r *Report) countVanished() {
 	r.shared = slices.Concat(r.shared, r.vanished)
 	r.vanished = nil
@@ -141,6 +146,7 @@ func (k *recordingCheck) checkListed(ctx context.Context) error {
 	return nil
 }
 
+// checkHashes reads a listed range, and compares its messages and their arrival times with the statement.
 func (k *recordingCheck) checkHashes(ctx context.Context, want statement.Stored, fate statement.Kind) error {
 	got, err := compare.DigestOf(ctx, k.view, want.Range)
 	switch {
@@ -176,41 +182,42 @@ func (k *recordingCheck) addListed(want statement.Stored, kind verdict.Kind, fou
 	k.add(f, k.sealed.Settled.Has(f.ID))
 }
 
-// Availability say what a recording held at one moment.
+// An Availability says which messages of a recording were held, pruned or in a hole at one moment. It tells what has become of
+// the ranges that a statement lists.
 type Availability struct {
 	held, pruned, holes moldcast.Set
 	files               ledger.Places[*store.File]
 }
 
-// AvailabilityOf returns the available of a View, which may be nil.
-func AvailabilityOf(v *store.View) (h Availability) {
+// AvailabilityOf returns the current Availability of a View. A nil View has no messages.
+func AvailabilityOf(v *store.View) (a Availability) {
 	if v == nil {
-		return h
+		return a
 	}
 	// In this order, a range that is pruned meanwhile is in one of the sets.
-	h.held = moldcast.SetOf(v.Coverage())
-	h.pruned = moldcast.SetOf(v.Pruned())
+	a.held = moldcast.SetOf(v.Coverage())
+	a.pruned = moldcast.SetOf(v.Pruned())
 	for _, hole := range v.Holes() {
-		h.holes.Add(hole.Range)
+		a.holes.Add(hole.Range)
 	}
 	var files []*store.File
 	for _, f := range v.Segments() {
 		files = append(files, &f)
 	}
-	h.files = ledger.NewPlaces(files, func(f *store.File) []ledger.TimedRange { return f.Ranges })
-	return h
+	a.files = ledger.NewPlaces(files, func(f *store.File) []ledger.TimedRange { return f.Ranges })
+	return a
 }
 
-// FateOf says what has become of a listed range: it has Vanished, it was Pruned or Replaced,
-// or the result is "".
-func (h *Availability) FateOf(listed statement.Stored) (fate statement.Kind) {
-	for _, absent := range h.held.Missing(listed.Range) {
-		if len(h.pruned.Missing(absent)) > 0 {
+// FateOf says what has become of a listed range. It has Vanished if some of its messages are neither held nor pruned. Otherwise
+// it was Pruned, or a later segment has Replaced some of its messages. If it is unchanged, the result is "".
+func (a *Availability) FateOf(listed statement.Stored) (fate statement.Kind) {
+	for _, absent := range a.held.Missing(listed.Range) {
+		if len(a.pruned.Missing(absent)) > 0 {
 			return statement.Vanished
 		}
 		fate = statement.Pruned
 	}
-	for _, place := range h.files.Near(listed.Range) {
+	for _, place := range a.files.Near(listed.Range) {
 		isLaterCopy := place.File.Number > listed.Segment && !place.Seqs().Intersect(listed.Range).Empty()
 		if fate == "" && isLaterCopy {
 			fate = statement.Replaced
@@ -220,11 +227,11 @@ func (h *Availability) FateOf(listed statement.Stored) (fate statement.Kind) {
 }
 
 // Forgotten returns the parts of some ranges that are not held, not pruned, and not in a hole.
-func (h *Availability) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
-	kept := ledger.Onward(h.pruned.Bounds().Next) // A prune also ends the holes below it.
+func (a *Availability) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
+	kept := ledger.Onward(a.pruned.Bounds().Next) // A prune also ends the holes below it.
 	for _, r := range ranges {
-		absent := h.held.Missing(r.Intersect(kept))
-		forgotten = append(forgotten, h.holes.Missing(absent...)...)
+		absent := a.held.Missing(r.Intersect(kept))
+		forgotten = append(forgotten, a.holes.Missing(absent...)...)
 	}
 	return forgotten
 }

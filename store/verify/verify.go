@@ -36,22 +36,25 @@ type Report struct {
 	Days     []*Day `json:"days,omitempty"`   // for each name that means a day, by date and channel
 	IsClosed bool   `json:"closed,omitempty"` // there was nothing to judge, because no channel has traded
 
-	FromUnknownSenders []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
-	Deleted            []string    `json:"deleted,omitempty"`    // likewise
-	Redundant          []string    `json:"redundant,omitempty"`  // likewise
-	Uncovered          []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
-	Statements         *Statements `json:"statements,omitempty"` // nil if the archive has none
+	// The verdict leaves out the recordings of an unknown sender, those that a user has deleted,
+	// and those whose messages a repair has stored in other recordings.
+	FromUnknownSenders []string `json:"strangers,omitempty"`
+	Deleted            []string `json:"deleted,omitempty"`
+	Redundant          []string `json:"redundant,omitempty"`
+
+	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
+	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
 	Absences []store.Absence `json:"-"` // the reasons for Uncovered, for each day
 
 	shared      []store.Fault   // those of Faults that no recording has
-	unassigned  []store.Fault   // see store.Shared
-	isPending   bool            // likewise
-	awaited     []store.Awaited // likewise
-	vanished    []store.Fault   // see countVanished
+	unassigned  []store.Fault   // faults of the archive as a whole; a report on only some recordings may list them as notes
+	isPending   bool            // a bucket awaits uploads that may change the verdict
+	awaited     []store.Awaited // the recordings of which a bucket has no segment yet
+	vanished    []store.Fault   // for the recordings that only the statements still have; not counted yet
 	chainFaults int             // how many of Faults concern only the statements
 
-	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
+	segments map[string]moldcast.Range // the bounds of the segments that differ from their hash, by name
 }
 
 // Recording is the result for one recording.
@@ -157,8 +160,9 @@ func bytesOf(info store.Info, messages uint64) uint64 {
 	return uint64(share * float64(info.BytesDisk))
 }
 
-// leaveOutVoid keeps what strangers have sent or a user has deleted out of the verdict, unless the
-// archive has damaged it or has nothing else. One stray packet would otherwise spoil the verdict for good.
+// leaveOutVoid keeps the recordings out of the verdict that belong to no day: those of an unknown sender, deleted ones and
+// redundant ones. One stray packet would otherwise spoil the verdict for good. It leaves out nothing if the archive has only
+// such recordings. One that was not deleted still counts if it has a fault.
 func (r *Report) leaveOutVoid() {
 	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.IsVoid() }) {
 		return
