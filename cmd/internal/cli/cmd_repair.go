@@ -288,7 +288,8 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 	return job.Run(ctx, a)
 }
 
-// prepare selects the recording and its sources. It leaves out a source that cannot serve a recording, if there are other sources or recordings.
+// prepare selects the recording and its sources. It leaves out a source that cannot serve the recording, if there are other
+// sources or recordings.
 func (c *repairCommand) prepare(ctx context.Context, job *repair.Job, a *store.Archive, ref store.Ref) error {
 	job.Synced = c.synced[ref]
 	if err := job.Select(a, ref); err != nil {
