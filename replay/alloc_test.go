@@ -81,7 +81,7 @@ func TestSendingDoesNotAllocate(t *testing.T) {
 		cd := runningConductor(t, c)
 		turns := func() {
 			for range 20_000 {
-				if done, err := cd.turn(); done || err != nil {
+				if done, err := cd.runOnce(); done || err != nil {
 					t.Fatalf("ended: %v", err)
 				}
 			}
@@ -113,11 +113,11 @@ func BenchmarkSend(b *testing.B) {
 			b.ReportAllocs()
 			b.ResetTimer()
 			for d.packets < b.N {
-				if _, err := cd.turn(); err != nil {
+				if _, err := cd.runOnce(); err != nil {
 					b.Fatal(err)
 				}
 			}
-			b.SetBytes(int64(cd.rep.Bytes) / int64(max(d.packets, 1)))
+			b.SetBytes(int64(cd.counts.Bytes) / int64(max(d.packets, 1)))
 		})
 	}
 }

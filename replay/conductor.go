@@ -13,7 +13,14 @@ const (
 	longPause = 10 * time.Minute // of real time; a user may take it for a hang
 )
 
-// The conductor sends each item at its time. One thread owns it.
+// The conductor is the main loop of a replay. It takes items (packets, holes, heartbeats and ends) from the read-ahead,
+// waits until each is due, and sends it. In between, it runs the user's commands, such as pause and seek.
+//
+// One goroutine with a thread of its own owns the conductor. It never reads the disk, because that would make packets late.
+// Other goroutines reach it only through Player.commands, and see its progress in Player.status.
+//
+// Times of type Instant are real time, and those of type Stamp are recorded time. This file has the loop, and outlet.go has
+// the sending for a single stream.
 type conductor struct {
 	player   *Player
 	cfg      *Config
@@ -24,44 +31,45 @@ type conductor struct {
 
 	ahead   *readAhead
 	chunk   chunk
-	items   []item // the rest of chunk
+	items   []item // the part of chunk that is not played yet
 	drained bool   // no further chunk follows
 
 	outlets []*outlet
-	now     moldcast.Instant                   // when this turn began
-	beats   ordered.Earliest[moldcast.Instant] // by stream: no heartbeat is due earlier
-	delays  ordered.Earliest[moldcast.Instant] // by stream: when its lines have something to send
-	ended   int                                // streams
+	now     moldcast.Instant                   // when the current runOnce began
+	beats   ordered.Earliest[moldcast.Instant] // by stream: the earliest time at which a heartbeat may be due
+	delays  ordered.Earliest[moldcast.Instant] // by stream: when its impaired lines have a delayed packet to send
+	ended   int                                // how many streams have ended in this loop
 
 	batch         [][]byte
-	dues          [batchSize]moldcast.Instant // of the packets in batch
-	controlPacket []byte
+	dues          [batchSize]moldcast.Instant // when each packet of batch was due
+	controlPacket []byte                      // the buffer for a heartbeat or End of Session
 
 	status  Status
 	steps   steps
-	settled chan struct{} // closed when the steps are done; nil if nobody waits
+	settled chan struct{} // closed when the commands and steps have taken effect; nil if no Player.Settled waits
 
-	announced moldcast.Stamp // the end of the last long pause
-	offset    moldcast.Stamp // the schedule is this much ahead of the recorded times
-	firstTime moldcast.Stamp // recorded time of the first packet
+	loggedPauseEnd moldcast.Stamp // the recorded time at which the last logged pause ends
+	offset         moldcast.Stamp // what was added to the recorded times to correct steps of their clock
+	firstTime      moldcast.Stamp // recorded time of the first packet
 
 	tally
 }
 
 // A tally is what the conductor counts for its report and its status.
 type tally struct {
-	rep                 Report
-	recorder            recorder
+	counts              Report
+	timing              timingMeter
 	holesMet            int
-	passed, total       float64 // sequence numbers of all streams in this loop
-	firstSent, firstDue moldcast.Instant
+	passed, total       float64          // sequence numbers of all streams in this loop, for Status.Percent
+	firstSent, firstDue moldcast.Instant // when the first packet was sent, and when it was due
 }
 
 func newConductor(p *Player, s *pace.Schedule) *conductor {
 	return &conductor{player: p, cfg: &p.cfg, clock: p.cfg.Waiter, schedule: s, status: p.Status(),
-		limiter: pace.NewLimiter(p.cfg.CatchUp), tally: tally{recorder: newRecorder(!p.cfg.Pace.Max)}, batch: make([][]byte, 0, batchSize)}
+		limiter: pace.NewLimiter(p.cfg.CatchUp), tally: tally{timing: newTimingMeter(!p.cfg.Pace.Max)}, batch: make([][]byte, 0, batchSize)}
 }
 
+// run plays all loops, until the replay is over, fails or is interrupted.
 func (c *conductor) run() (err error) {
 	now := c.clock.Now()
 	if c.cfg.StartAt != 0 && c.cfg.StartAt < c.clock.Wall() {
@@ -70,15 +78,15 @@ func (c *conductor) run() (err error) {
 	c.startAt = now + moldcast.Instant(max(0, c.cfg.StartAt-c.clock.Wall()))
 	c.beginLoop(now)
 	for done := false; !done && err == nil; {
-		done, err = c.turn()
+		done, err = c.runOnce()
 	}
-	for _, o := range c.outlets { // Packets that are held back count as published.
+	for _, o := range c.outlets { // Packets that impaired lines hold back count as published, so they must be sent.
 		if o.lines == nil {
 			continue
 		}
 		o.lines.settle()
 		if err := o.lines.advance(moldcast.Never); err != nil {
-			c.rep.SendErrors++
+			c.counts.SendErrors++
 		}
 		c.scheduleLines(o)
 	}
@@ -89,6 +97,7 @@ func (c *conductor) run() (err error) {
 	return err
 }
 
+// beginLoop starts one pass through all streams; see Config.Loop. The clock stays paused until the read-ahead is full.
 func (c *conductor) beginLoop(now moldcast.Instant) {
 	c.outlets = nil
 	c.now = now
@@ -106,7 +115,7 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		c.total += float64(s.Range.Len())
 		o.lines, _ = s.Sender.(*Impaired)
 		c.beats.Set(i, now)
-		c.findTurn(o, &s)
+		c.findOtherTakes(o, &s)
 		o.venue, _ = s.newEncoder() // New has checked the feed.
 		if o.venue == nil {
 			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
@@ -114,11 +123,12 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 			o.recordedEnd, _ = s.View.Ended()
 		}
 	}
-	c.read(c.beginning)
+	c.restartReadAhead(c.beginning)
 }
 
-// findTurn lets only one take of a session send at a time.
-func (c *conductor) findTurn(o *outlet, s *Stream) {
+// findOtherTakes finds the streams that share the session name of s because the recorded sender restarted. Only one of
+// these takes may send at a time, and only the last one ends the session.
+func (c *conductor) findOtherTakes(o *outlet, s *Stream) {
 	for i := range c.cfg.Streams {
 		switch other := &c.cfg.Streams[i]; {
 		case !s.takesTurnsWith(other):
@@ -130,14 +140,14 @@ func (c *conductor) findTurn(o *outlet, s *Stream) {
 	}
 }
 
-// beginning is the origin of a loop.
+// beginning returns where a stream starts in each loop. It is an origin.
 func (c *conductor) beginning(stream int) (moldcast.Seq, moldcast.Stamp, error) {
 	s := &c.cfg.Streams[stream]
 	return s.Range.First, s.Since, nil
 }
 
-// read replaces the read-ahead.
-func (c *conductor) read(from origin) {
+// restartReadAhead discards what was read ahead, and reads the streams from a new position.
+func (c *conductor) restartReadAhead(from origin) {
 	if c.ahead != nil {
 		c.ahead.close()
 	}
@@ -150,8 +160,8 @@ func (c *conductor) read(from origin) {
 	c.ahead = c.player.startReadAhead(from, c.schedule.Speed())
 }
 
-// turn does what is due now, or waits until something may be due.
-func (c *conductor) turn() (done bool, err error) {
+// runOnce is one round of the main loop. It does what is due now, or waits until something may be due.
+func (c *conductor) runOnce() (done bool, err error) {
 	for range len(c.player.commands) {
 		(<-c.player.commands)(c)
 	}
@@ -161,7 +171,8 @@ func (c *conductor) turn() (done bool, err error) {
 	if c.player.quit.Load() {
 		return true, ErrInterrupted
 	}
-	due, busy := moldcast.Never, -1
+	due := moldcast.Never
+	busy := -1 // the stream that is about to send a packet, and so needs no heartbeat
 	if it != nil {
 		due = c.schedule.Due(it.time)
 		if it.kind == packet {
@@ -181,7 +192,7 @@ func (c *conductor) turn() (done bool, err error) {
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
 	case !c.drained || !c.lingered():
-		c.announcePause(it, now, due)
+		c.logLongPause(it, now, due)
 		c.clock.Until(min(due, c.delays.Time(), c.beats.Time(), c.nextStatus(now, due)), c.player.wake)
 	case c.status.Over():
 		return true, nil
@@ -193,18 +204,18 @@ func (c *conductor) turn() (done bool, err error) {
 	return false, nil
 }
 
-// announcePause logs a long wait for an item once. A clock that has stepped forwards looks the same.
-func (c *conductor) announcePause(it *item, now, due moldcast.Instant) {
+// logLongPause warns once of a long wait for an item. A recorded clock that has jumped forwards looks the same.
+func (c *conductor) logLongPause(it *item, now, due moldcast.Instant) {
 	isLong := due != moldcast.Never && due.Sub(max(now, c.startAt)) >= longPause
-	if isLong && it.time != c.announced {
-		c.announced = it.time
+	if isLong && it.time != c.loggedPauseEnd {
+		c.loggedPauseEnd = it.time
 		c.cfg.Log.Warn("the recording has a long pause, or its clock has jumped forwards", "session", c.outlets[it.stream].window.session.String(),
 			"seq", it.First, "wait", due.Sub(now).Round(time.Second), "help", "--max-idle 1s shortens it")
 	}
 }
 
-// nextStatus keeps the position moving while a venue's feed is silent. It avoids a
-// wake-up just before a packet is due.
+// nextStatus returns when to wake up only to update the status, so that its position moves while a feed is silent. It
+// returns Never if the next item is due soon, because a wake-up just before a packet could delay it.
 func (c *conductor) nextStatus(now, due moldcast.Instant) moldcast.Instant {
 	if due == moldcast.Never || due < now.Add(2*time.Second) {
 		return moldcast.Never
@@ -212,8 +223,8 @@ func (c *conductor) nextStatus(now, due moldcast.Instant) moldcast.Instant {
 	return now.Add(time.Second)
 }
 
-// playsAtOnce reports whether an item does not wait for its time. It then sends nothing,
-// or the user has requested a step.
+// playsAtOnce reports whether an item need not wait for its time, because it sends nothing or the user has requested a
+// step.
 func (c *conductor) playsAtOnce(it *item) bool {
 	return it.kind == hole || it.kind == omitted || c.steps != steps{}
 }
@@ -240,7 +251,7 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 		s.Position = c.player.firstTime()
 	}
 	s.Percent = 100 * c.passed / max(c.total, 1)
-	s.Packets, s.Messages = c.rep.Packets, c.rep.Messages
+	s.Packets, s.Messages = c.counts.Packets, c.counts.Messages
 	if !c.cfg.Pace.Max {
 		s.Speed = c.schedule.Speed()
 	}
@@ -263,10 +274,11 @@ func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
 func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
 	c.passed += float64(int64(seq - o.next))
 	o.next = seq
-	o.window.at.Store(uint64(seq))
+	o.window.position.Store(uint64(seq))
 }
 
-// fetch reports whether an item is ready. It never blocks.
+// fetch takes the next chunk from the read-ahead if the current one is used up. It reports whether an item is ready, and
+// never blocks.
 func (c *conductor) fetch() bool {
 	if len(c.items) > 0 {
 		return true
@@ -281,13 +293,13 @@ func (c *conductor) fetch() bool {
 		c.drained = c.chunk.items == nil
 	default:
 		if !c.ahead.starving.Swap(true) && c.schedule.Running() {
-			c.rep.Starved++
+			c.counts.Starved++
 		}
 	}
 	return len(c.items) > 0
 }
 
-// play handles the next item. In a pause, that is a step.
+// play handles the next item. While the replay is paused, a packet or an end uses up one of the requested steps.
 func (c *conductor) play(it *item, now moldcast.Instant) error {
 	o := c.outlets[it.stream]
 	if c.status.Paused && (it.kind == packet || it.kind == end) {
@@ -300,11 +312,11 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 	c.items = c.items[1:]
 	switch {
 	case it.kind == hole:
-		return c.meetHole(o, it)
+		return c.handleHole(o, it)
 	case it.kind == end:
 		return c.end(o, it.First)
 	case it.kind == omitted:
-		c.rep.Unconverted++
+		c.counts.Unconverted++
 	case o.venue != nil:
 		return c.sendRecorded(o, it)
 	case !c.status.Paused:
@@ -313,7 +325,8 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 	return nil
 }
 
-// collect moves the due packets of one stream to the batch, or one for a step.
+// collect fills c.batch with the next packet, and with those after it that are due and belong to the same stream. It
+// returns their items. During a pause nothing is due, so a step sends exactly one packet.
 func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 	c.batch = c.batch[:0]
 	for i := range min(len(c.items), batchSize) {
@@ -332,19 +345,20 @@ func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 	return batch
 }
 
-func (c *conductor) meetHole(o *outlet, it *item) error {
+// handleHole applies Config.OnHole to a range of messages that the recording lacks.
+func (c *conductor) handleHole(o *outlet, it *item) error {
 	text := "a hole was skipped"
 	switch c.cfg.OnHole {
 	case Stop:
-		c.rep.Holes++
+		c.counts.Holes++
 		return &StopError{o.window.session, it.Range, it.reason}
 	case Wait:
 		c.status.Waiting = true
 		text = "the replay waits until a hole is filled"
 	case Skip:
-		c.rep.Holes++
+		c.counts.Holes++
 		if it.reason == moldcast.Damaged {
-			c.rep.Damaged++
+			c.counts.Damaged++
 		}
 	}
 	c.holesMet++
@@ -356,13 +370,13 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 	return nil
 }
 
-// meetFault reports a packet whose recorded time was corrected.
-func (c *conductor) meetFault(o *outlet, it *item) {
+// reportTimeFault counts and logs a packet whose recorded time was corrected.
+func (c *conductor) reportTimeFault(o *outlet, it *item) {
 	text := "a packet has a wrong time, which is ignored"
-	count := &c.rep.TimeOutliers
+	count := &c.counts.TimeOutliers
 	if it.fault.Kind == moldcast.StepBack {
 		text = "the clock of the recording was set back; the schedule continues from the new time"
-		count = &c.rep.ClockSteps
+		count = &c.counts.ClockSteps
 	}
 	*count++
 	if *count <= maxLogs {
@@ -370,26 +384,27 @@ func (c *conductor) meetFault(o *outlet, it *item) {
 	}
 }
 
-// account records packets whose Send began at a time and has just returned.
+// account updates the report, the status and the stream's window for packets that were just sent. The clock is read only
+// before the Send (began) and after it, so the packets get times that are spread evenly between the two.
 func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, began moldcast.Instant) {
 	o.lastSent = c.clock.Now()
 	for i := range items {
 		it := &items[i]
 		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
-		c.rep.Packets++
-		if c.rep.Packets == 1 {
+		c.counts.Packets++
+		if c.counts.Packets == 1 {
 			if c.firstTime == 0 {
 				c.firstTime = it.time
 			}
 			c.firstSent = sent
 			c.firstDue = dues[i]
 		}
-		c.rep.Messages += it.Len()
-		c.rep.Bytes += uint64(it.size)
+		c.counts.Messages += it.Len()
+		c.counts.Bytes += uint64(it.size)
 		if it.Empty() {
-			c.rep.Unsequenced++
+			c.counts.Unsequenced++
 		}
-		c.recorder.add(dues[i], sent)
+		c.timing.add(dues[i], sent)
 		if !c.cfg.Pace.Max {
 			c.status.Late = time.Duration(sent - dues[i])
 			c.status.MostLate = max(c.status.MostLate, c.status.Late)
@@ -398,21 +413,21 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		o.afterSeek = false
 		c.offset = max(c.offset, it.offset)
 		if it.fault.Kind != moldcast.NoFault {
-			c.meetFault(o, it)
+			c.reportTimeFault(o, it)
 		}
 	}
 	c.moveTo(o, items[len(items)-1].Next)
-	c.rep.Elapsed = time.Duration(o.lastSent - c.firstSent).Seconds()
-	c.rep.Scheduled = time.Duration(dues[len(items)-1] - c.firstDue).Seconds()
+	c.counts.Elapsed = time.Duration(o.lastSent - c.firstSent).Seconds()
+	c.counts.Scheduled = time.Duration(dues[len(items)-1] - c.firstDue).Seconds()
 }
 
 func (c *conductor) report() Report {
-	r := c.rep
+	r := c.counts
 	r.Losses = c.player.losses()
 	r.Impaired = c.player.Impaired()
 	if c.status.Waiting {
 		r.Holes++
 	}
-	c.recorder.fill(&r)
+	c.timing.fill(&r)
 	return r
 }

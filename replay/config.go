@@ -30,26 +30,27 @@ type Sender interface {
 	Send(batch [][]byte) (n int, err error)
 }
 
-// Stream is one recording and its destination.
+// Stream is one recording and its destination. It is called native if it is sent in the packets of a venue that does not
+// use MoldUDP64; see Native.
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
-	Servers string           // the channel whose own servers answer for it; "" for the common ones
+	Servers string           // the channel whose own request servers answer for the stream; "" for the shared ones
 	Sender  Sender
 	View    *store.View    // the recording
 	Range   moldcast.Range // the messages to publish; only a native stream may have none
 	Convert bool           // send MoldUDP64, whatever the feed of the recording is
-	Cuts    impair.Script  // A packet is divided where one of these faults begins or ends.
+	Cuts    impair.Script  // A packet is split where one of these faults begins or ends, so that drop= loses exactly its messages.
 
-	// Since and Until bound the control packets of a native stream before its first message and
-	// after its last one. With 0, they are all sent unless Range omits messages on that side.
+	// Since and Until limit which control packets (heartbeats and the like) a native stream sends before its first message
+	// and after its last one. With 0, all of them are sent, or none if Range omits messages on that side.
 	Since, Until moldcast.Stamp
 
-	// Begins is the time of the first message if a date has selected the stream, and else 0.
-	// Such takes of a session follow each other under one name, as the venue has sent them.
+	// Begins is the time of the first message if the stream was selected by a date, and else 0. A restart of the sender
+	// splits a session into takes. The takes of a date follow each other under one name, as the venue has sent them.
 	Begins moldcast.Stamp
 
-	recordedLines int  // the lines of its capture, if it goes to their groups; else 0
+	recordedLines int  // how many lines were recorded, if the stream goes to their groups; else 0
 	uncorrected   bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
@@ -58,7 +59,7 @@ type Stream struct {
 	seqAt    func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
-// StreamOf returns the stream of a span under its own session name.
+// StreamOf returns the stream that plays the selected part of a recording under its recorded session name.
 func StreamOf(part span.Span) Stream {
 	s := Stream{Session: part.View.Ref().Session, View: part.View, Range: part.Held()}
 	s.Since, s.Until = part.Bounds()
@@ -68,16 +69,17 @@ func StreamOf(part span.Span) Stream {
 	return s
 }
 
-// takesTurnsWith reports whether two streams are parts of one session; see Begins.
+// takesTurnsWith reports whether two streams are takes of one session, which are sent one after the other; see Begins.
 func (s *Stream) takesTurnsWith(o *Stream) bool {
 	return min(s.Begins, o.Begins) > 0 && s.Session == o.Session && s.View.Ref().Channel == o.View.Ref().Channel
 }
 
-// bind makes s read its View.
+// bind sets the functions through which s reads its View. Tests set them directly, and need no archive.
 func (s *Stream) bind() {
 	v := s.View
 	if s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
-		s.Until = moldcast.MinNonZero(s.Until, moldcast.StampOf(time.Now())) // Later control packets follow messages that are not in Range.
+		// The recording still grows. Control packets that arrive from now on follow messages that are not in Range.
+		s.Until = moldcast.MinNonZero(s.Until, moldcast.StampOf(time.Now()))
 	}
 	s.open = func(from moldcast.Seq) (steady.Cursor, error) {
 		// Another process may have filled the hole that the replay waits for.
@@ -90,7 +92,7 @@ func (s *Stream) bind() {
 	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return store.SeqAt(v, from, t) }
 }
 
-// HoleAction says what a replay does at a hole.
+// HoleAction says what a replay does at a hole, which is a range of messages that the recording lacks.
 type HoleAction uint8
 
 // The actions at a hole.

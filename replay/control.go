@@ -8,6 +8,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the commands with which a user steers a running replay. Any goroutine may call them. Each queues a function
+// that the conductor, the goroutine that sends the packets, runs between two sends. So the conductor's state needs no lock,
+// and a command returns before it has taken effect. Settled waits for the effect.
+
 // maxCommands bounds the commands that wait for the conductor. More callers block.
 const maxCommands = 256
 
@@ -45,7 +49,7 @@ func (p *Player) Scale(by float64) {
 	p.command(func(c *conductor) { c.schedule.Scale(c.clock.Now(), by) })
 }
 
-// steps is what a paused replay still has to send.
+// steps counts what the user has told a paused replay to send, and it has not sent yet.
 type steps struct{ packets, messages int }
 
 // Step pauses and sends the next packet at once.
@@ -93,22 +97,25 @@ func (p *Player) firstTime() moldcast.Stamp {
 // backwards finds the first.
 func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
 
-// SeekSeq moves one stream to seq, and the others to its time t from steady.TimeOf.
+// SeekSeq moves one stream to the message seq, and the others to the time t of that message, as store.TimeOf returns it.
 func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 	p.command(func(c *conductor) { c.seek(t, stream, seq) })
 }
 
+// seek restarts the read-ahead at the recorded time t. If stream is not -1, that stream restarts at seq instead. The search
+// for t reads the disk, so it is left to the read-ahead's goroutine.
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	planned := c.player.firstTime()
 	if c.firstTime == 0 {
 		c.firstTime = planned
 	}
-	hasTimes := c.rep.Packets > 0 || c.firstTime != 0
+	hasTimes := c.counts.Packets > 0 || c.firstTime != 0
 	if !hasTimes || c.status.Ended {
 		return
 	}
 	now := c.clock.Now()
 	position := c.position(now)
+	// A recorded time may occur twice. So a seek backwards searches from the start, and one forwards from the position.
 	backwards := t <= cmp.Or(position, c.firstTime)
 	rewind := backwards && stream < 0 && t <= c.firstTime
 	if rewind {
@@ -128,7 +135,7 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		c.beats.Set(i, now)
 	}
 	c.ended = 0
-	c.read(func(i int) (moldcast.Seq, moldcast.Stamp, error) {
+	c.restartReadAhead(func(i int) (moldcast.Seq, moldcast.Stamp, error) {
 		switch {
 		case i == stream:
 			return seq, t, nil
@@ -150,7 +157,7 @@ func (p *Player) Settled(ctx context.Context) error {
 		}
 		reply <- c.settled
 	})
-	for settled := p.done; ; {
+	for settled := p.done; ; { // p.done stands in until the conductor has replied with the real channel.
 		select {
 		case settled = <-reply:
 		case <-settled:

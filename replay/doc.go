@@ -8,6 +8,10 @@
 // a thread of its own. It waits for the due times from package pace, and sends
 // without allocating. Connect opens the Senders, and RetransmitWindow answers requests.
 //
+// A stream is one recording together with its destination. It is native if it is sent in the packets of a venue that
+// does not use MoldUDP64. A line is one address to which a stream goes, and an impaired line loses, delays or repeats
+// packets on purpose. A hole is a range of messages that the recording lacks.
+//
 //   - All streams share one clock. It starts when the read-ahead is full, also
 //     after a seek. A slow disk makes packets late, but does not move the schedule.
 //   - A stream is sent in sequence order, whatever its recorded times are.

@@ -8,11 +8,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// controlFeed places the recorded heartbeats of a MoldUDP64 stream between its items. It
-// reads only one ahead, because a busy feed has few, and they may lie in far segments.
-type controlFeed struct {
-	src     controlCursor // nil if there are no more
-	copies  feed.CopyFilter
+// recordedHeartbeats lets a MoldUDP64 stream send its heartbeats at the times at which the venue sent them. The archive
+// stores heartbeats apart from the messages, so a track merges them back in: it calls before for each of its items.
+//
+// Only one heartbeat is read ahead, because a busy feed has few, and the next may lie in a distant segment.
+type recordedHeartbeats struct {
+	src     controlCursor   // nil if there are no more
+	copies  feed.CopyFilter // Each recorded line has delivered its own copy of a heartbeat.
 	control moldcast.ControlPacket
 	pending bool // control was read and is not used yet
 
@@ -20,9 +22,9 @@ type controlFeed struct {
 	latest moldcast.Stamp // time of the newest item
 }
 
-// before reports whether a heartbeat is due before the item e, and when.
-// Heartbeats before the first item and after the last one are skipped.
-func (m *controlFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
+// before returns the time of the next heartbeat if that belongs before the item e. Call it with the same item until due is
+// false. Heartbeats before the first item and after the last one are skipped.
+func (m *recordedHeartbeats) before(e *item) (at moldcast.Stamp, due bool, err error) {
 	if !m.begun {
 		m.begun = true
 		m.latest = e.time
@@ -39,7 +41,7 @@ func (m *controlFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 			}
 			m.pending = true
 		}
-		at = m.control.Stamp + e.offset
+		at = m.control.Stamp + e.offset // It gets the same correction of the clock as the item.
 		if at > e.time {
 			break
 		}

@@ -7,13 +7,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 )
 
+// This file sends one stream on several lines, such as A and B, and lets each line lose, delay, reorder or duplicate
+// packets, so that a receiver's gap recovery can be tested. Package impair decides the fate of each packet. The code here
+// sends what comes out of it, and keeps whatever a socket refuses for the next attempt.
+
 // Link is one line of a stream.
 type Link struct {
-	Name string // such as "A"
-	Next Sender
+	Name string       // such as "A"
+	Next Sender       // the socket behind the impairment
 	Line *impair.Line // nil: not impaired
 
-	label LineReport // has no counts; Connect sets it for an impaired line
+	label LineReport // the names for the report, without counts; Connect sets it for an impaired line
 }
 
 func (l Link) report(c impair.Counters) LineReport {
@@ -37,25 +41,26 @@ type Outcome struct {
 	Fate     impair.Fate
 }
 
-// Impaired is the Sender of one stream that has several lines, or impaired ones.
-// Heartbeats and End of Session are never impaired.
+// Impaired is the Sender of one stream that has several lines, or impaired ones. Heartbeats and End of Session are never
+// impaired. Only the conductor, which is the sending goroutine of a Player, may use it.
 type Impaired struct {
 	links   []*link
 	note    func(Outcome)
 	now     moldcast.Instant // the conductor sets it before each use
-	offered int              // packets of a failed Send that are on the lines already
+	offered int              // how many packets of a failed Send the lines already have; its repetition must not offer them again
 
-	// The conductor describes each batch, since only it knows the framing.
+	// The conductor sets these before each Send, so that Impaired knows the messages of each packet without parsing it.
 	window *RetransmitWindow
 	items  []item
 }
 
+// A link is a Link together with its queue of packets to send.
 type link struct {
 	Link
-	arena  []byte
-	unsent [][]byte // in arena
+	arena  []byte   // holds the bytes of unsent, and is reused
+	unsent [][]byte // packets that have left the impairment, and that Next has not accepted yet
 
-	published impair.Counters // guarded by Player.mu
+	counters impair.Counters // a copy of the counters of Line for other goroutines; guarded by Player.mu
 }
 
 // NewImpaired combines lines. Unless note is nil, it receives each impaired packet.
@@ -88,7 +93,8 @@ func (s *Impaired) Send(batch [][]byte) (int, error) {
 	return len(batch), nil
 }
 
-// offer puts one packet on all lines.
+// offer puts one packet on all lines. It records in the window whether any line delivers it, because otherwise the receiver
+// has to request it.
 func (s *Impaired) offer(packet []byte, messages moldcast.Range) {
 	passed := false
 	for _, l := range s.links {
@@ -112,10 +118,10 @@ func (s *Impaired) emitControl(batch [][]byte) error {
 	return err
 }
 
-// publish copies the counters for Player.Impaired. The caller holds Player.mu.
-func (s *Impaired) publish() {
+// copyCounters copies the counters for Player.Impaired. The caller holds Player.mu.
+func (s *Impaired) copyCounters() {
 	for _, l := range s.links {
-		l.published = l.Line.Counters()
+		l.counters = l.Line.Counters()
 	}
 }
 
@@ -130,7 +136,7 @@ func (p *Player) Impaired() (lines []LineReport) {
 		}
 		for _, l := range sender.links {
 			if l.label.Impairment != "" {
-				lines = append(lines, l.report(l.published))
+				lines = append(lines, l.report(l.counters))
 			}
 		}
 	}
@@ -142,7 +148,7 @@ func (s *Impaired) hasLost() bool {
 	return slices.ContainsFunc(s.links, func(l *link) bool { return l.Line.Counters().Lost > 0 })
 }
 
-// settle releases the packets that wait for later ones.
+// settle releases the packets that the lines hold back in order to reorder them with later ones.
 func (s *Impaired) settle() {
 	for _, l := range s.links {
 		l.Line.Settle(s.now, l.enqueue)
@@ -171,6 +177,7 @@ func (s *Impaired) deadline() moldcast.Instant {
 	return next
 }
 
+// drain sends the unsent packets in batches.
 func (l *link) drain() error {
 	for sent := 0; sent < len(l.unsent); {
 		n, err := l.Next.Send(l.unsent[sent:min(sent+batchSize, len(l.unsent))])

@@ -14,9 +14,11 @@ import (
 
 const impairLogQueue = 16 << 10 // entries
 
-// impairLog writes one line of JSON for each impaired packet. It has a goroutine
-// of its own, so the disk delays the replay only when the queue is full. It never
-// omits an entry. A nil impairLog writes nothing.
+// impairLog writes one line of JSON for each packet that a replay has lost, delayed, reordered or duplicated on purpose, so
+// that a user can compare it with what a receiver has reported.
+//
+// It has a goroutine of its own, so the disk delays the replay only when the queue is full. It never omits an entry. A nil
+// impairLog writes nothing.
 type impairLog struct {
 	queue chan impairEntry
 	done  chan error

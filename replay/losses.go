@@ -4,7 +4,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// maxRanges bounds the ranges of a boundedSet. It then has 16 MiB.
+// This file checks whether a receiver recovers what an impaired replay has dropped. The window of each stream remembers the
+// messages that were lost on all lines, and strikes them off when they are requested and when they are resent. What remains
+// at the end is reported as Losses. Package conformance judges a handler by the same accounts.
+
+// maxRanges bounds the ranges of a boundedSet, which then takes 16 MiB.
 const maxRanges = 1 << 20
 
 // Losses counts the messages that the impairment has dropped on all lines.
@@ -22,35 +26,36 @@ func (l *Losses) add(o Losses) {
 	l.NeverResent += o.NeverResent
 }
 
-// A boundedSet forgets its oldest range when it is full.
+// A boundedSet is a set of sequence numbers with bounded memory. When it is full, it forgets its lowest range, but still
+// counts those messages.
 type boundedSet struct {
-	open    moldcast.Set
+	ranges  moldcast.Set
 	expired uint64 // messages that were forgotten
 }
 
 func (b *boundedSet) add(r moldcast.Range) {
-	b.open.Add(r)
+	b.ranges.Add(r)
 	b.trim()
 }
 
 func (b *boundedSet) remove(r moldcast.Range) {
-	b.open.Remove(r) // It may divide a range.
+	b.ranges.Remove(r) // It may divide a range.
 	b.trim()
 }
 
 func (b *boundedSet) trim() {
-	if b.open.Len() > maxRanges {
-		oldest := b.open.Ranges()[0]
+	if b.ranges.Len() > maxRanges {
+		oldest := b.ranges.Ranges()[0]
 		b.expired += oldest.Len()
-		b.open.Remove(oldest)
+		b.ranges.Remove(oldest)
 	}
 }
 
-func (b *boundedSet) count() uint64 { return b.open.Count() + b.expired }
+func (b *boundedSet) count() uint64 { return b.ranges.Count() + b.expired }
 
 func (b *boundedSet) first() (r moldcast.Range) {
-	if b.open.Len() > 0 {
-		r = b.open.Ranges()[0]
+	if b.ranges.Len() > 0 {
+		r = b.ranges.Ranges()[0]
 	}
 	return r
 }
@@ -61,7 +66,7 @@ func (s *RetransmitWindow) Drop(r moldcast.Range) {
 	defer s.mu.Unlock()
 	s.dropped += r.Len()
 	for !r.Empty() {
-		part, wasResent := s.resent.open.Cut(r)
+		part, wasResent := s.resent.ranges.Cut(r)
 		r.First = part.Next
 		if !wasResent {
 			s.unrequested.add(part)
@@ -70,8 +75,8 @@ func (s *RetransmitWindow) Drop(r moldcast.Range) {
 	}
 }
 
-// Requested notes a request and its answer, which may be empty. Only the answer counts for
-// messages that are dropped later, as after a seek backwards.
+// Requested notes a request and its answer, which may be empty. The answer is also remembered for messages that are dropped
+// later, as after a seek backwards: the receiver already has those, and need not request them again.
 func (s *RetransmitWindow) Requested(wanted, answered moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +85,8 @@ func (s *RetransmitWindow) Requested(wanted, answered moldcast.Range) {
 	s.resent.add(answered)
 }
 
-// Owed returns the first dropped range that was not requested, and the first that was not
-// resent. They are empty if there is none.
+// Owed returns what is still outstanding: the first dropped range that the receiver has not requested, and the first that
+// was not resent. Each is empty if there is none.
 func (s *RetransmitWindow) Owed() (unrequested, unanswered moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +106,7 @@ func (s *RetransmitWindow) offered(r moldcast.Range, passed bool) {
 		return // Nobody can request a datagram without a number.
 	}
 	for rest := r; !rest.Empty(); {
-		part, isRepeat := s.everOffered.open.Cut(rest)
+		part, isRepeat := s.everOffered.ranges.Cut(rest)
 		rest.First = part.Next
 		switch {
 		case passed && isRepeat:

@@ -20,7 +20,7 @@ func TestAPacketVisitsNoOtherStream(t *testing.T) {
 	c := runningConductor(t, Config{Streams: streams, Waiter: &jump{}, Heartbeat: time.Hour})
 	playUntil := func(packets int) {
 		for busy.packets < packets {
-			if done, err := c.turn(); done {
+			if done, err := c.runOnce(); done {
 				t.Fatalf("ended: %v", err)
 			}
 		}

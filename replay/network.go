@@ -13,21 +13,34 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
+// This file opens the sockets of a replay before it starts. Each stream goes to one or more lines, which are addresses such
+// as the groups A and B. Connect gives each stream a Sender for its lines, with the impairments (loss, delay and so on)
+// that the user has configured.
+
 // CheckNames returns an error if receivers could not tell two streams apart.
 func CheckNames(streams []Stream) error {
 	for i, a := range streams {
 		for _, b := range streams[i+1:] {
 			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
-			switch {
-			case a.Session != b.Session, a.takesTurnsWith(&b):
-			case a.Native() && b.Native() && (a.View.Ref().Channel == b.View.Ref().Channel || isRaw(a.View) || isRaw(b.View)):
-				// The venue has sent these takes to one group too, and raw datagrams have no name.
-			case shared >= 0:
+			if shared >= 0 && !mayShareLine(&a, &b) {
 				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])
 			}
 		}
 	}
 	return nil
+}
+
+// mayShareLine reports whether two streams may go to the same address.
+func mayShareLine(a, b *Stream) bool {
+	if a.Session != b.Session || a.takesTurnsWith(b) {
+		return true
+	}
+	if !a.Native() || !b.Native() {
+		return false
+	}
+	sameChannel := a.View.Ref().Channel == b.View.Ref().Channel // The venue has sent these to one group too.
+	hasNoName := isRaw(a.View) || isRaw(b.View)                 // Raw datagrams carry no session name that could clash.
+	return sameChannel || hasNoName
 }
 
 // Impairment applies to one line of each stream, or to all lines that have none of their own.
@@ -56,8 +69,8 @@ var ErrImpairment = errors.New("wrong impairment")
 
 // NetworkConfig configures a Network.
 type NetworkConfig struct {
-	Socket    mcast.SendConfig // with Log, and without Addr
-	TX        string           // "udp", "packet" for Ethernet frames, or else frames where they work
+	Socket    mcast.SendConfig // for all sockets; Log must be set, and Addr is ignored
+	TX        string           // "udp", or "packet" for Ethernet frames; any other value uses frames where they work
 	Impair    []Impairment
 	ImpairLog string // the file that lists impaired packets; may be empty
 }
@@ -67,13 +80,14 @@ type Network struct {
 	cfg     NetworkConfig
 	sockets map[netip.AddrPort]mcast.InOrder
 	frames  *mcast.Frames
-	tx      string
-	logged  map[string]bool // see logOnce
+	tx      string          // how the sockets send: "udp", "packet" or "both"
+	logged  map[string]bool // the messages that logOnce has logged
 	log     *impairLog
 }
 
-// Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
-// A raw stream is not impaired beside numbered ones, because its losses cannot be requested.
+// Connect opens one socket for each address in Stream.Lines, and sets the Sender and the Cuts of each stream. A raw stream,
+// whose datagrams have no sequence numbers, is not impaired if there are numbered streams too, because a receiver cannot
+// request its losses.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}, logged: map[string]bool{}}
 	if err := checkLines(streams, c.Impair); err != nil {
@@ -101,6 +115,7 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	return n, nil
 }
 
+// checkLines rejects lines and impairments that cannot be what the user means.
 func checkLines(streams []Stream, impairments []Impairment) error {
 	for _, s := range streams {
 		if len(s.Lines) > 1 && s.Lines[0] == s.Lines[1] {
@@ -128,7 +143,7 @@ func (s *Stream) hasSomeOf(r moldcast.Range) bool {
 	return slices.ContainsFunc(s.View.Coverage(), func(stored moldcast.Range) bool { return !stored.Intersect(r).Empty() })
 }
 
-// connect returns the Sender of the stream with an index.
+// connect returns the Sender of a stream. The index is the stream's place among all streams.
 func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sender, error) {
 	var links []Link
 	for i, addr := range s.Lines {
@@ -140,7 +155,7 @@ func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sende
 		if c := impairmentOf(impairments, link.Name); !c.Harmless() {
 			link.label = LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
 			s.Cuts = append(s.Cuts, c.Script...)
-			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
+			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index)) // Each line and stream loses other packets.
 			link.Line = impair.New(c)
 		}
 		links = append(links, link)
@@ -151,6 +166,7 @@ func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sende
 	return NewImpaired(links, n.log.recorder(s.View.Ref())), nil
 }
 
+// impairmentOf returns the impairment that names a line, or else the one for all lines.
 func impairmentOf(impairments []Impairment, line string) (c impair.Config) {
 	for _, m := range impairments {
 		if m.Line == line {

@@ -12,36 +12,51 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file is the sending half of the conductor, the main loop of a replay. For each stream it sends batches of packets,
+// retries after errors, fills silence with heartbeats, and ends the session. A stream goes through these states:
+//
+//	playing     packets are sent, and a heartbeat after each Config.Heartbeat of silence
+//	ending      the range is played, but an impaired line still holds delayed packets
+//	lingering   End of Session is repeated for Config.Linger, so that receivers can request what they have lost
+//
+// A native stream is sent in the packets of a venue that does not use MoldUDP64. It sends the recorded heartbeats instead
+// of generated ones, and an end only where one was recorded.
+
 const (
-	batchSize  = 64 // most datagrams of one Send
+	batchSize = 64 // most datagrams of one Send
+
+	// The pause after a failed Send doubles from firstRetry to lastRetry.
 	firstRetry = moldcast.Instant(100 * time.Microsecond)
 	lastRetry  = moldcast.Instant(100 * time.Millisecond)
 )
 
 // An outlet is the conductor's state of one stream.
 type outlet struct {
-	stream    int
+	stream    int // the index in Config.Streams
 	sender    Sender
 	lines     *Impaired     // the sender, if it has that type
 	venue     *feed.Encoder // nil unless the stream is native
 	window    *RetransmitWindow
-	next      moldcast.Seq // the position in the recording; unlike window, it follows seeks
+	next      moldcast.Seq // the position in the recording; unlike window.Published, it follows a seek backwards
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 
 	ending      bool // End of Session waits for delayed packets
-	endSeq      moldcast.Seq
-	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
-
-	earlier     []*RetransmitWindow // of the takes that must end before this one sends heartbeats
-	isContinued bool                // a later take ends the session
 	lingerEnd   moldcast.Instant
-	lastPacket  []byte         // see revealLostTail
-	lastRange   moldcast.Range // of lastPacket
-	tailBeat    []byte         // see revealLostTail
+	endSeq      moldcast.Seq // the sequence number that End of Session carries
+	recordedEnd moldcast.Seq // where the venue has ended the session; a native stream sends no other end
+
+	// After a restart of the recorded sender, several streams (takes) follow each other under one session name.
+	earlier     []*RetransmitWindow // of the takes that must end before this stream sends heartbeats
+	isContinued bool                // a later take follows, so this stream sends no End of Session
+
+	// revealLostTail uses these to show receivers that they have lost the last packets.
+	lastPacket []byte         // the last numbered packet
+	lastRange  moldcast.Range // of lastPacket
+	tailBeat   []byte         // the heartbeat that follows lastPacket, or nil
 }
 
-// send sends the whole batch, which holds items.
+// send sends all of c.batch, which holds the datagrams of items.
 func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
 		o.lines.window = o.window
@@ -50,7 +65,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 		defer c.scheduleLines(o)
 	}
 	if c.cfg.Answers {
-		c.announce(o, items)
+		c.noteSending(o, items)
 	}
 	c.player.makeCurrent(o.window, items[len(items)-1].Next)
 	sent := 0
@@ -70,12 +85,12 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 	var since, pause moldcast.Instant
 	var packets uint64
 	for err := try(); err != nil; err = try() {
-		c.rep.SendErrors++
+		c.counts.SendErrors++
 		now := c.clock.Now()
-		if pause == 0 || c.rep.Packets > packets {
+		if pause == 0 || c.counts.Packets > packets {
 			since = now
 			pause = firstRetry
-			packets = c.rep.Packets
+			packets = c.counts.Packets
 			c.cfg.Log.Debug("sending failed, trying again", "session", o.window.session.String(), "err", err)
 		}
 		permanent := errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE)
@@ -94,7 +109,8 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 	return nil
 }
 
-// sendDelayed sends what is due on impaired lines.
+// sendDelayed sends the packets that impaired lines have held back and that are now due. It also ends a stream that was
+// waiting for them.
 func (c *conductor) sendDelayed(now moldcast.Instant) error {
 	for c.delays.Time() <= now {
 		o := c.outlets[c.delays.Source()]
@@ -111,11 +127,12 @@ func (c *conductor) sendDelayed(now moldcast.Instant) error {
 	return nil
 }
 
-// scheduleLines notes the deadline and the counters of lines that have just sent.
+// scheduleLines is called after impaired lines have sent. It notes when they must send next, and copies their counters for
+// the status.
 func (c *conductor) scheduleLines(o *outlet) {
 	c.delays.Set(o.stream, o.lines.deadline())
 	c.player.mu.Lock()
-	o.lines.publish()
+	o.lines.copyCounters()
 	c.player.mu.Unlock()
 }
 
@@ -137,7 +154,8 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 		}
 	}
 	var linger time.Duration
-	sendsEnd := o.venue == nil && !o.isContinued || seq == o.recordedEnd
+	isLastMoldTake := o.venue == nil && !o.isContinued
+	sendsEnd := isLastMoldTake || seq == o.recordedEnd
 	if control := c.makeControl(o, seq, moldcast.EndCount); len(control) > 0 && sendsEnd {
 		if err := c.retry(o, func() error { return c.sendControl(o, control) }); err != nil {
 			return err
@@ -167,8 +185,8 @@ func (c *conductor) lingered() bool {
 	return c.status.Ended && c.beats.Time() == moldcast.Never
 }
 
-// makeControl returns a heartbeat or End of Session. A native stream needs only the
-// latter, which is empty if its feed has none.
+// makeControl returns a MoldUDP64 heartbeat if count is 0, or End of Session. For a native stream it always returns the
+// venue's end, which is empty if the feed has none.
 func (c *conductor) makeControl(o *outlet, seq moldcast.Seq, count uint16) []byte {
 	if o.venue != nil {
 		c.controlPacket = o.venue.AppendControl(c.controlPacket[:0], moldcast.ControlPacket{Kind: moldcast.End, Next: seq})
@@ -191,7 +209,7 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 		c.firstTime = it.time
 	}
 	c.status.SentHeartbeat = true
-	c.rep.Heartbeats++
+	c.counts.Heartbeats++
 	return nil
 }
 
@@ -222,14 +240,17 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 		return
 	}
 	if c.sendControl(o, c.makeControl(o, seq, count)) != nil {
-		c.rep.SendErrors++
+		c.counts.SendErrors++
 	} else if count == 0 {
-		c.rep.Heartbeats++
+		c.counts.Heartbeats++
 	}
 }
 
-// beat sends heartbeats on silent streams. The stream busy needs none, because it has a packet due.
-// A packet does not move its stream's deadline, so each stream is visited about once in an interval.
+// beat sends the heartbeats that are due on silent streams. busy is the index of a stream that is about to send a packet
+// and so needs none, or -1.
+//
+// Sending a packet does not update c.beats. Instead, each stream is visited about once in a heartbeat interval, and
+// beatStream then checks when it last sent.
 func (c *conductor) beat(now moldcast.Instant, busy int) {
 	for c.beats.Time() <= now {
 		stream := c.beats.Source()
@@ -237,22 +258,22 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 	}
 }
 
-// beatStream sends a heartbeat if one is due. It returns the next deadline, which is after now.
-// A stream that has ended has one until its linger is over.
+// beatStream sends a heartbeat if one is due, and returns when the stream must be visited again, which is after now. A
+// stream that has ended is visited until its linger is over. After that, the result is Never.
 func (c *conductor) beatStream(o *outlet, now moldcast.Instant, isBusy bool) moldcast.Instant {
 	interval := moldcast.Instant(c.cfg.Heartbeat)
 	due, last := o.lastSent+interval, moldcast.Never
 	if o.window.Ended() {
 		last = o.lingerEnd
 	} else if o.venue != nil {
-		return moldcast.Never // Only its end is generated.
+		return moldcast.Never // A native stream sends the recorded heartbeats only.
 	}
 	switch recorded := c.recordedBeat(o.stream); {
-	case due > min(now, last):
+	case due > min(now, last): // It has sent recently, or the linger ends first.
 	case isBusy:
 		due = now + interval
 	case recorded <= now+interval/2:
-		due = max(recorded, now) + interval/4 // The recorded one replaces it.
+		due = max(recorded, now) + interval/4 // A recorded heartbeat is due soon, and replaces the generated one.
 	default:
 		c.heartbeat(o, min(o.window.Published(), o.window.Position()), now) // After a seek backwards, a new receiver must see no gap.
 		due = now + interval

@@ -19,7 +19,7 @@ import (
 var (
 	ErrInterrupted = errors.New("replay interrupted")       // by the context or by Quit
 	ErrHole        = errors.New("replay stopped by a hole") // wrapped by a *StopError
-	ErrSend        = errors.New("sending failed")           // for Config.SendRetry
+	ErrSend        = errors.New("sending failed")           // at each attempt during Config.SendRetry, or for good
 )
 
 // longLead is a wait for the first message that a user may take for a hang.
@@ -38,18 +38,22 @@ func (e *StopError) Error() string {
 
 func (e *StopError) Unwrap() error { return ErrHole }
 
-// Player runs one replay. It is safe for concurrent use.
+// Player runs one replay. Create it with New, and call Run. Meanwhile, other goroutines may steer it (Pause, SeekTo and so
+// on), read its Status, and answer retransmission requests from its windows. It is safe for concurrent use.
+//
+// The packets are sent by the conductor, a goroutine that Run starts. Player holds what that shares with the other
+// goroutines.
 type Player struct {
 	cfg         Config
 	first, last time.Time                           // see Span
-	windows     atomic.Pointer[[]*RetransmitWindow] // by stream; those of the previous loop follow
-	index       atomic.Pointer[windowIndex]         // of windows
-	turns       atomic.Uint64                       // the highest RetransmitWindow.turn
-	retired     Losses                              // of earlier loops; the conductor owns it
+	windows     atomic.Pointer[[]*RetransmitWindow] // what each stream has published in this loop, followed by the same for the previous loop
+	index       atomic.Pointer[windowIndex]         // finds the window for a request
+	recency     atomic.Uint64                       // the highest RetransmitWindow.recency so far
+	retired     Losses                              // of the loops whose windows were discarded; the conductor owns it
 
-	commands chan func(*conductor)
-	wake     chan struct{} // interrupts a wait of the conductor
-	done     chan struct{} // closed when the conductor has returned
+	commands chan func(*conductor) // The conductor runs these between two sends.
+	wake     chan struct{}         // interrupts a wait of the conductor
+	done     chan struct{}         // closed when the conductor has returned
 	quit     atomic.Bool
 
 	mu     sync.Mutex
@@ -72,6 +76,7 @@ func New(c Config) (*Player, error) {
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newWindows(1)
 	p.first, p.last = timesOf(c.Streams)
+	// A native stream may begin with a long run of heartbeats. Tell a user who would have to wait for them.
 	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
 	lead := leadOf(c.Streams, p.first)
 	p.first = p.first.Add(-lead)
@@ -81,13 +86,14 @@ func New(c Config) (*Player, error) {
 	return p, nil
 }
 
-// newWindows begins a loop. Receivers may still request messages of the previous one.
+// newWindows creates the windows of a new loop. It keeps those of the previous loop, because receivers may still request
+// its messages.
 func (p *Player) newWindows(loop int) {
 	var all []*RetransmitWindow
 	for _, s := range p.cfg.Streams {
 		s.Session, _ = LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
 		window := NewRetransmitWindow(&s)
-		window.window = p.cfg.RequestWindow
+		window.servedLimit = p.cfg.RequestWindow
 		all = append(all, window)
 	}
 	if old := p.windows.Load(); old != nil {
@@ -134,7 +140,7 @@ func (p *Player) Run(ctx context.Context) (Report, error) {
 		p.Quit()
 	}
 	defer context.AfterFunc(ctx, p.Quit)()
-	go func() { // A SystemWaiter keeps the thread of its goroutine.
+	go func() { // A SystemWaiter locks its goroutine to a thread for good, so this must not be the caller's.
 		defer close(p.done)
 		err = c.run()
 	}()
@@ -142,8 +148,9 @@ func (p *Player) Run(ctx context.Context) (Report, error) {
 	return c.report(), err
 }
 
-// FollowRepairs lets the replay and its servers use what other processes repair, until ctx is done.
-// A hole that the replay has already read ahead stays one, but receivers can request its messages.
+// FollowRepairs lets the replay and its servers see the messages that other processes repair in the archive, until ctx is
+// done. If the replay has already read ahead past a hole, it does not send the repaired messages, but receivers can request
+// them.
 func (p *Player) FollowRepairs(ctx context.Context) {
 	var flawed []store.Ref
 	for _, s := range p.cfg.Streams {

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	chunks     = 16   // of a read-ahead
+	chunks     = 16   // how many a read-ahead has
 	chunkItems = 4096 // most items of a chunk
 
 	repackWait = time.Millisecond       // most real time that a message waits for a fuller packet
@@ -31,11 +31,18 @@ type chunk struct {
 	arena []byte // holds their datagrams
 }
 
-// origin returns the sequence at which a stream starts, and the time as in Stream.Since.
-// It may read the disk.
+// An origin says where a stream starts: at which sequence number, and from which time on its control packets are sent (see
+// Stream.Since). It may read the disk.
 type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 
-// readAhead reads all streams into chunks. A seek or a new loop replaces it.
+// readAhead is the goroutine that keeps the disk away from the conductor, which has to send each packet on time. It reads
+// all streams, merges their items by time, and passes them on as finished datagrams.
+//
+// A fixed number of chunks circulates, so the memory is bounded and the conductor never allocates:
+//
+//	free ──▶ readAhead fills current ──▶ ready ──▶ the conductor sends ──▶ free
+//
+// A seek or a new loop replaces the whole readAhead.
 type readAhead struct {
 	player  *Player
 	windows []*RetransmitWindow
@@ -45,8 +52,8 @@ type readAhead struct {
 
 	ready, free chan chunk  // each has room for all chunks
 	err         error       // set before ready is closed
-	full        atomic.Bool // the clock may start
-	starving    atomic.Bool // the conductor waits, so a partial chunk is passed on
+	full        atomic.Bool // no more can be read for now, so the clock of the replay may start
+	starving    atomic.Bool // the conductor has run out of items, so even a partial chunk is passed on
 }
 
 func (p *Player) startReadAhead(from origin, speed float64) *readAhead {
@@ -72,17 +79,19 @@ func (r *readAhead) close() {
 	}
 }
 
+// newTrack opens the stream i at its origin.
 func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) {
 	cfg := &r.player.cfg
-	f := &track{Stream: &cfg.Streams[i], index: i, repack: cfg.Packets == Repack, window: math.MaxUint64}
-	f.size = moldcast.PayloadSize(cfg.MTU) - moldcast.HeaderSize
+	f := &track{Stream: &cfg.Streams[i], index: i, repack: cfg.Packets == Repack, repackSpan: math.MaxUint64}
+	f.repackSize = moldcast.PayloadSize(cfg.MTU) - moldcast.HeaderSize
 	first, since, err := from(i)
 	if err != nil {
 		return nil, err
 	}
 	first = min(max(first, f.Range.First), f.Range.Next)
+	// Only a replay that follows the recorded times has to limit repacking by time, and can send the recorded heartbeats.
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
-		f.window = uint64(float64(repackWait) * speed)
+		f.repackSpan = uint64(float64(repackWait) * speed)
 		if f.controls != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {
 			f.heartbeats.src = f.controls(first)
 		}
@@ -93,6 +102,7 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 // run merges the streams by time, and by their order where times are equal.
 func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	var tracks []*track
+	// heads has the time of the next item of each track. Such a time is kept below afterEnd, which marks a finished track.
 	heads := ordered.NewEarliest[moldcast.Stamp](len(r.player.cfg.Streams))
 	for i, s := range r.player.cfg.Streams {
 		f, err := r.newTrack(i, from, speed)
@@ -102,7 +112,7 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		tracks = append(tracks, f)
 		heads.Set(i, min(f.head.time, afterEnd-1))
 	}
-	r.showPositions(tracks)
+	r.publishPositions(tracks)
 	for heads.Time() != afterEnd {
 		f := tracks[heads.Source()]
 		err := r.add(ctx, f)
@@ -124,9 +134,12 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	return nil
 }
 
-// showPositions tells the servers where the streams continue, because a pause may delay their next packets.
-// The current take of a channel is the one that sends next, or else the last one.
-func (r *readAhead) showPositions(tracks []*track) {
+// publishPositions tells the servers where the streams continue. That cannot wait for their next packets, because the
+// replay may be paused.
+//
+// If a channel has several streams (takes), the one that is passed to makeCurrent last answers its requests. The first loop
+// favours the latest stream. The second one overrides that with the stream that sends next, unless all have ended.
+func (r *readAhead) publishPositions(tracks []*track) {
 	tracks = slices.SortedStableFunc(slices.Values(tracks), func(a, b *track) int { return cmp.Compare(a.head.time, b.head.time) })
 	for _, f := range tracks {
 		r.player.makeCurrent(r.windows[f.index], f.head.First)
@@ -138,7 +151,7 @@ func (r *readAhead) showPositions(tracks []*track) {
 	}
 }
 
-// add copies the head of a track into the current chunk.
+// add copies the next item of a track into the current chunk. It blocks while no chunk is free.
 func (r *readAhead) add(ctx context.Context, f *track) error {
 	c, it := &r.current, f.head
 	if len(c.items) == cap(c.items) || len(c.arena)+moldcast.HeaderSize+len(it.data) > cap(c.arena) {
@@ -183,7 +196,7 @@ func (r *readAhead) push() {
 	}
 }
 
-// waitForFill reopens f until its head is no longer a hole.
+// waitForFill polls the recording until another process has filled the hole at the head of a track.
 func (r *readAhead) waitForFill(ctx context.Context, f *track) error {
 	r.push()
 	r.becomeFull()

@@ -41,7 +41,7 @@ type remote struct {
 	streams   []Stream
 }
 
-// Handler returns the handler of all paths.
+// Handler returns the handler of all the paths above. parseTime reads the parameter time of a seek.
 func Handler(p *Player, parseTime func(string) (time.Time, error)) http.Handler {
 	s := &remote{p, parseTime, p.cfg.Streams}
 	mux := http.NewServeMux()

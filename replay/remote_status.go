@@ -7,18 +7,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// RemoteStatus is the answer to every request.
+// RemoteStatus is the JSON with which a replay answers every HTTP request; see Handler.
 type RemoteStatus struct {
 	Role     string          `json:"role"`  // always "replay"
 	State    string          `json:"state"` // see Status.State
 	Loop     int             `json:"loop"`  // from 1
 	Loops    int             `json:"loops"`
-	Position *time.Time      `json:"position"` // recorded time; null before the first packet
-	Pace     string          `json:"pace"`     // speed, rate or max
-	Speed    float64         `json:"speed"`    // messages per second with rate; 0 with max
-	Late     float64         `json:"late_seconds"`
+	Position *time.Time      `json:"position"`     // recorded time; null before the first packet
+	Pace     string          `json:"pace"`         // "speed", "rate" or "max"
+	Speed    float64         `json:"speed"`        // the factor with "speed", messages per second with "rate", and 0 with "max"
+	Late     float64         `json:"late_seconds"` // of the last packet
 	MostLate float64         `json:"late_max_seconds"`
-	IsLate   bool            `json:"late"` // It plays, and is more than 0.1 s late.
+	IsLate   bool            `json:"late"` // The replay is playing, and is more than 0.1 s late.
 	Packets  uint64          `json:"packets"`
 	Messages uint64          `json:"messages"`
 	Start    time.Time       `json:"start_time"` // recorded time of the first packet

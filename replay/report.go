@@ -7,24 +7,25 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// Report summarizes a replay.
+// Report is the result of a replay: what it has sent, and how closely it has kept to its schedule. The rest of this file
+// measures the timing.
 type Report struct {
 	Packets  uint64 `json:"packets"`  // data packets that were sent
 	Messages uint64 `json:"messages"` // in those packets
 	Bytes    uint64 `json:"bytes"`    // of message data, without framing
 
-	Unsequenced uint64 `json:"unsequenced,omitempty"` // of Packets, those outside the venue's sequence
-	Unconverted uint64 `json:"unconverted,omitempty"` // such packets that MoldUDP64 could not carry
+	Unsequenced uint64 `json:"unsequenced,omitempty"` // those of Packets that use no sequence number of the venue
+	Unconverted uint64 `json:"unconverted,omitempty"` // unsequenced packets that were left out in a conversion to MoldUDP64
 
 	Elapsed     float64 `json:"elapsed_seconds"`   // from the first packet to the last, as sent
-	Scheduled   float64 `json:"scheduled_seconds"` // the same, as scheduled
+	Scheduled   float64 `json:"scheduled_seconds"` // from the first packet to the last, as scheduled
 	PacingError Errors  `json:"pacing_error_seconds"`
 
 	// Drift is the mean lateness in the last tenth of the time minus that in the first.
 	Drift float64 `json:"drift_seconds"`
 
 	PacketRate  float64  `json:"packets_per_second"`  // over Elapsed; 0 if that is 0
-	MessageRate float64  `json:"messages_per_second"` // the same
+	MessageRate float64  `json:"messages_per_second"` // over Elapsed; 0 if that is 0
 	Busiest     []Window `json:"busiest_windows"`     // of 1, 10, 100 and 1000 ms
 
 	Holes          uint64 `json:"holes"`           // missing ranges that were not filled
@@ -66,27 +67,29 @@ type Errors struct {
 	Max  float64 `json:"max"`
 }
 
-// Window has the highest packet counts in any period of one length.
+// Window has the highest packet counts in any period of one length. Comparing the two shows whether the replay has kept the
+// bursts of the recording.
 type Window struct {
 	Length    float64 `json:"seconds"`
 	Scheduled uint64  `json:"packets_scheduled"` // 0 with Pace.Max
 	Sent      uint64  `json:"packets_sent"`
 }
 
-// recorder measures lateness and rates in a fixed amount of memory.
-type recorder struct {
+// A timingMeter measures lateness and peak rates. It is called for each packet of a replay that may last all day, so it
+// uses a fixed amount of memory.
+type timingMeter struct {
 	paced   bool
 	late    measure.Histogram
-	windows [4]struct{ due, sent window }
-	line    timeline
+	windows [4]struct{ due, sent peakCounter } // by windowLengths
+	drift   driftMeter
 }
 
-// lengths of the windows.
-var lengths = [4]time.Duration{time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond, time.Second}
+// windowLengths are the periods of Report.Busiest.
+var windowLengths = [4]time.Duration{time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond, time.Second}
 
-func newRecorder(paced bool) recorder {
-	r := recorder{paced: paced}
-	for i, d := range lengths {
+func newTimingMeter(paced bool) timingMeter {
+	r := timingMeter{paced: paced}
+	for i, d := range windowLengths {
 		r.windows[i].due.step = moldcast.Instant(d / windowSteps)
 		r.windows[i].sent.step = moldcast.Instant(d / windowSteps)
 	}
@@ -94,7 +97,7 @@ func newRecorder(paced bool) recorder {
 }
 
 // add records a packet.
-func (r *recorder) add(due, sent moldcast.Instant) {
+func (r *timingMeter) add(due, sent moldcast.Instant) {
 	for i := range r.windows {
 		w := &r.windows[i]
 		w.sent.add(sent)
@@ -104,49 +107,51 @@ func (r *recorder) add(due, sent moldcast.Instant) {
 	}
 	if r.paced {
 		r.late.Add(int64(sent - due))
-		r.line.add(due, sent)
+		r.drift.add(due, sent)
 	}
 }
 
 // fill copies the measurements into a report.
-func (r *recorder) fill(rep *Report) {
+func (r *timingMeter) fill(rep *Report) {
 	q := func(q float64) float64 { return time.Duration(r.late.Quantile(q)).Seconds() }
 	rep.PacingError = Errors{P50: q(0.5), P99: q(0.99), P999: q(0.999), Max: time.Duration(r.late.Max()).Seconds()}
 	if rep.Elapsed > 0 {
 		rep.PacketRate = float64(rep.Packets) / rep.Elapsed
 		rep.MessageRate = float64(rep.Messages) / rep.Elapsed
 	}
-	rep.Busiest = make([]Window, len(lengths))
-	for i := range lengths {
-		rep.Busiest[i] = Window{Length: lengths[i].Seconds(), Scheduled: r.windows[i].due.most, Sent: r.windows[i].sent.most}
+	rep.Busiest = make([]Window, len(windowLengths))
+	for i := range windowLengths {
+		rep.Busiest[i] = Window{Length: windowLengths[i].Seconds(), Scheduled: r.windows[i].due.most, Sent: r.windows[i].sent.most}
 	}
-	rep.Drift = r.line.drift()
+	rep.Drift = r.drift.result()
 	rep.Paced = r.late.Count() > 0
 }
 
 const windowSteps = 16
 
-// window finds the most events in any window of windowSteps steps.
-type window struct {
-	step  moldcast.Instant
+// A peakCounter finds the highest number of events in a sliding window. The window is a ring of windowSteps counters, and
+// moves one step at a time: for a window of 1 ms, a step is 62.5 µs.
+type peakCounter struct {
+	step  moldcast.Instant // the length of a step
 	end   moldcast.Instant // of the present step
-	at    int              // the present step
+	at    int              // the index of the present step in count
 	count [windowSteps]uint64
-	sum   uint64
-	most  uint64
+	sum   uint64 // of count
+	most  uint64 // the highest sum so far
 }
 
 // add counts an event at t, or in the current step if t is earlier.
-func (w *window) add(t moldcast.Instant) {
+func (w *peakCounter) add(t moldcast.Instant) {
 	if t >= w.end {
-		w.turn(t)
+		w.advanceTo(t)
 	}
 	w.count[w.at]++
 	w.sum++
 	w.most = max(w.most, w.sum)
 }
 
-func (w *window) turn(t moldcast.Instant) {
+// advanceTo moves the window until its present step contains t.
+func (w *peakCounter) advanceTo(t moldcast.Instant) {
 	if w.end == 0 || t-w.end >= windowSteps*w.step {
 		clear(w.count[:])
 		w.sum = 0
@@ -163,24 +168,26 @@ func (w *window) turn(t moldcast.Instant) {
 
 const (
 	maxIntervals  = 512
-	firstInterval = 20 // the initial timeline.shift: about 1 ms
+	firstInterval = 20 // the initial driftMeter.shift: about 1 ms
 )
 
-// timeline sums the lateness in at most maxIntervals intervals, whose length doubles as needed.
-type timeline struct {
+// A driftMeter shows whether a replay falls further behind as it goes on. It sums the lateness in intervals of equal
+// length. The length of the replay is not known in advance, so when the intervals run out, neighbours are merged and their
+// length doubles.
+type driftMeter struct {
 	origin    moldcast.Instant // when the first packet was due
 	shift     int              // an interval is 1<<shift ns
-	used      int
+	used      int              // how many intervals the replay has reached
 	intervals [maxIntervals]interval
 }
 
 // An interval is a part of a replay's time.
 type interval struct {
-	due  uint64 // packets
+	due  uint64 // how many packets were due in it
 	late uint64 // the sum of their lateness, in ns
 }
 
-func (l *timeline) add(due, sent moldcast.Instant) {
+func (l *driftMeter) add(due, sent moldcast.Instant) {
 	if l.used == 0 {
 		l.origin = due
 		l.shift = firstInterval
@@ -192,7 +199,7 @@ func (l *timeline) add(due, sent moldcast.Instant) {
 }
 
 // extendTo returns the interval that contains t, or the first one if t is earlier.
-func (l *timeline) extendTo(t moldcast.Instant) *interval {
+func (l *driftMeter) extendTo(t moldcast.Instant) *interval {
 	d := uint64(max(t-l.origin, 0))
 	for d>>l.shift >= maxIntervals {
 		for i := range maxIntervals / 2 {
@@ -208,13 +215,13 @@ func (l *timeline) extendTo(t moldcast.Instant) *interval {
 	return &l.intervals[i]
 }
 
-// drift computes Report.Drift.
-func (l *timeline) drift() float64 {
+// result computes Report.Drift.
+func (l *driftMeter) result() float64 {
 	tenth := (l.used + 9) / 10
 	return meanLateness(l.intervals[l.used-tenth:l.used]) - meanLateness(l.intervals[:tenth])
 }
 
-// meanLateness is in seconds.
+// meanLateness returns the mean lateness of the packets in some intervals, in seconds.
 func meanLateness(intervals []interval) float64 {
 	var seconds, packets float64
 	for _, s := range intervals {

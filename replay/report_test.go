@@ -12,7 +12,7 @@ import (
 func TestBusiestWindowAgreesWithAFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		step := moldcast.Instant(rapid.IntRange(1, 50).Draw(t, "step"))
-		w := window{step: step}
+		w := peakCounter{step: step}
 		var times []moldcast.Instant
 		at := moldcast.Instant(rapid.Int64Range(1, 1000).Draw(t, "first"))
 		for range rapid.IntRange(1, 200).Draw(t, "events") {
@@ -36,10 +36,10 @@ func TestBusiestWindowAgreesWithAFullSearch(t *testing.T) {
 	})
 }
 
-// The timeline stays bounded and counts every packet, however long the replay is.
+// The driftMeter stays bounded and counts every packet, however long the replay is.
 func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var l timeline
+		var l driftMeter
 		due := moldcast.Instant(rapid.Int64Range(1, s1).Draw(t, "first"))
 		n := rapid.IntRange(1, 300).Draw(t, "packets")
 		origin, last := due, due
@@ -64,7 +64,7 @@ func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 }
 
 func TestReportMeasuresDrift(t *testing.T) {
-	r := newRecorder(true)
+	r := newTimingMeter(true)
 	for i := range moldcast.Instant(10_000) { // 100 s, 100 ppm slow
 		due := moldcast.Instant(s1) + i*moldcast.Instant(10*ms)
 		r.add(due, due+i*moldcast.Instant(us))

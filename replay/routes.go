@@ -17,6 +17,10 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
+// This file decides to which addresses each stream of a replay goes, from the user's flags and configuration file. Each
+// address is a line of the stream; the first two are called A and B. CheckSilence guards against sending into groups that a
+// production feed is using.
+
 // Destination is a group or a unicast address, optionally for one channel only.
 type Destination struct {
 	Channel string
@@ -40,18 +44,18 @@ func (d *Destination) UnmarshalText(text []byte) (err error) {
 	return nil
 }
 
-// Routes say where the streams go. For each stream, the first field that applies to it counts.
-// A unit or a line without its own address uses that of its channel.
+// Routes say where the streams go. For each stream, the first field that applies to it counts. A channel may be recorded in
+// parts, one for each unit of the venue or for each raw line. A part without its own address uses that of its channel.
 type Routes struct {
 	// Group has one destination for all streams, one for each stream in their order, or one for
 	// each of some channels.
 	Group []Destination
 
-	Recorded bool                        // the groups on which a stream was recorded
+	Recorded bool                        // send each stream to the groups on which it was recorded
 	Channels map[string][]netip.AddrPort // the lines of each channel
 }
 
-// Apply sets Stream.Lines. It returns the streams that have used Group.
+// Apply sets Stream.Lines. It returns the streams whose address comes from Group, to which the caller may add a line B.
 func (r Routes) Apply(streams []Stream) (given []*Stream, err error) {
 	named, listed := channelsOf(r.Group), slices.Collect(maps.Keys(r.Channels))
 	for i := range streams {
@@ -112,7 +116,8 @@ func AddLine(streams []*Stream, to []Destination) error {
 	return nil
 }
 
-// OwnLines returns the lines of a channel that carry a recording. A raw recording is that of one line.
+// OwnLines returns those of a channel's lines that carry a recording. That is all of them, except for a raw recording,
+// which holds the datagrams of a single line.
 func OwnLines[T any](v *store.View, lines []T) []T {
 	if line := lineOf(v); isRaw(v) && line < len(lines) {
 		return lines[line : line+1]
@@ -123,8 +128,9 @@ func OwnLines[T any](v *store.View, lines []T) []T {
 // lineOf returns the line of a raw recording, from 0.
 func lineOf(raw *store.View) int { return int(max(raw.Feed().Unit, 1) - 1) }
 
-// recordedGroups returns the multicast groups that have delivered a recording. A capture stores all
-// lines of its channel, also a standby line and those of other units. The measurements tell them apart.
+// recordedGroups returns the multicast groups that have delivered a recording. A capture lists all lines of its channel in
+// each recording, even a standby line and the lines of other units. So the stored packet counts of the lines decide, if
+// there are any.
 func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 	var lines []string
 	measured := report.LinesOf(v, report.Window{Steps: 1}).Lines

@@ -11,8 +11,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// AssignServers sets Stream.Servers to the name in channels that means a stream, if there is one.
-// The empty name stands for the shared servers. It fails if a request would not show which stream it means.
+// This file connects the requests of receivers with the streams of a replay.
+//
+// A replay may have one set of request servers that all channels share, and further sets for single channels. Before the
+// start, AssignServers gives each stream its set, and checks that no request can be ambiguous. During the replay, Served
+// finds the RetransmitWindow that answers a request.
+//
+// Several streams may have the same channel and session name, because a restart of the recorded sender begins a new take.
+// Then the one that has sent last answers.
+
+// AssignServers sets Stream.Servers for each stream whose channel is among channels, which are those with servers of their
+// own. The empty name stands for the shared servers. It fails if a request would not show which stream it means.
 func AssignServers(streams []Stream, channels []string) error {
 	for i := range streams {
 		if place := streams[i].placeIn(channels); place >= 0 {
@@ -27,8 +36,8 @@ func AssignServers(streams []Stream, channels []string) error {
 	return nil
 }
 
-// placeIn returns the index of the stream's channel, or -1. A unit or a line that is not
-// listed itself has the place of its channel.
+// placeIn returns the index of the stream's channel in channels, or -1. The recording of one unit or line, such as pitch.2,
+// has the index of its base channel, pitch, unless it is listed itself.
 func (s *Stream) placeIn(channels []string) int {
 	if i := slices.Index(channels, s.View.Ref().Channel); i >= 0 {
 		return i
@@ -86,9 +95,9 @@ func indexWindows(windows []*RetransmitWindow) *windowIndex {
 	return x
 }
 
-// latestOf returns the first window with the highest turn. There must be one.
+// latestOf returns the window that was made current last. takes must not be empty.
 func latestOf(takes []*RetransmitWindow) *RetransmitWindow {
-	return slices.MaxFunc(takes, func(a, b *RetransmitWindow) int { return cmp.Compare(a.turn.Load(), b.turn.Load()) })
+	return slices.MaxFunc(takes, func(a, b *RetransmitWindow) int { return cmp.Compare(a.recency.Load(), b.recency.Load()) })
 }
 
 // Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
@@ -137,6 +146,7 @@ func checkShared(a, b Stream) error {
 // isUnnumbered reports whether s is sent in raw datagrams, which nobody can request.
 func (s Stream) isUnnumbered() bool { return s.Native() && isRaw(s.View) }
 
+// sentFeed returns the name of the feed in whose packets s is sent.
 func (s *Stream) sentFeed() string {
 	if s.Native() {
 		return s.View.Feed().Name

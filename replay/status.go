@@ -13,7 +13,7 @@ import (
 type Status struct {
 	Packets, Messages uint64
 	Position          moldcast.Stamp // recorded time; 0 before the first packet
-	Percent           float64        // of the sequence numbers in this loop, which no fault of a clock distorts
+	Percent           float64        // of the sequence numbers in this loop, because the recorded times may be wrong
 	Speed             float64        // messages per second with Pace.Rate; 0 with Pace.Max
 	SentHeartbeat     bool           // a venue's recorded heartbeat was sent
 	Paused            bool           // by the user
@@ -95,7 +95,8 @@ func timesOf(streams []Stream) (first, last time.Time) {
 	return all.From.TimeOrZero(), all.To.TimeOrZero()
 }
 
-// leadOf returns how long before the first message the streams send their first packet.
+// leadOf returns how long before the first message the streams send their first packet. Only a native stream can have such
+// a lead, because it also sends the venue's recorded heartbeats from before that message.
 func leadOf(streams []Stream, firstMessage time.Time) (lead time.Duration) {
 	for i := range streams {
 		s := &streams[i]

@@ -10,58 +10,68 @@ import (
 	"github.com/moldtape/moldtape/store/steady"
 )
 
+// A kind says what an item stands for.
 type kind uint8
 
 const (
-	packet    kind = iota // an unsequenced one has an empty range
-	hole                  // the range is missing
+	packet    kind = iota // a datagram with messages; the range is empty if the venue has not numbered them
+	hole                  // the recording lacks the messages of the range
 	end                   // First is one past the stream's range
-	heartbeat             // a recorded one; First is its sequence
-	omitted               // an unsequenced packet that cannot be converted
+	heartbeat             // a recorded heartbeat; First is its sequence number
+	omitted               // an unnumbered packet that cannot be converted to MoldUDP64; it is only counted
 )
 
-// An item is one event of a stream.
+// An item is one event of a stream, on its way from the read-ahead to the conductor.
 type item struct {
 	moldcast.Range
 	kind   kind
-	stream uint16
+	stream uint16         // the index in Config.Streams
 	size   uint32         // of the messages, without framing
 	time   moldcast.Stamp // corrected by a steady.Reader
-	data   []byte         // the datagram; a track leaves the MoldUDP64 header to the chunk
+	data   []byte         // the datagram; for MoldUDP64, readAhead.add puts the header in front of it
 	reason moldcast.HoleReason
-	offset moldcast.Stamp // was added to the recorded time to correct steps
+	offset moldcast.Stamp // what was added to the recorded time to correct steps of the clock
 	fault  steady.Fault   // of the recorded time of a packet
 }
 
-// A track turns the pieces of one recording into items.
+// A track turns one recording into the items that a replay plays: packets, holes, heartbeats and the end. The archive
+// returns pieces, which are the stored messages of one received packet. Usually one piece becomes one packet, but a piece
+// may also be split, or joined with its neighbours.
+//
+// It is an iterator: head is the current item, and advance moves on. What is left to play lies in this order:
+//
+//	pos              holeEnd                     Range.Next
+//	 │ missing, if any │ rest │ unread pieces of src │
+//
+// The read-ahead goroutine owns the tracks. native.go has the methods for other feeds than MoldUDP64.
 type track struct {
 	*Stream
-	index  int
-	repack bool
-	size   int    // most framed bytes of a repacked packet
-	window uint64 // recorded ns within which pieces are repacked
+	index      int
+	repack     bool
+	repackSize int    // most framed bytes of a repacked packet
+	repackSpan uint64 // recorded ns within which pieces are joined into one packet
 
 	src     *steady.Reader
-	pos     moldcast.Seq // of the next item
-	holeEnd moldcast.Seq // if above pos, a hole comes before rest
+	pos     moldcast.Seq // the first message that no item has covered yet
+	holeEnd moldcast.Seq // if it is above pos, the messages from pos up to it are missing
 	reason  moldcast.HoleReason
-	rest    moldcast.Messages // read and not used yet
+	rest    moldcast.Messages // the messages of the current piece that no item has covered yet
 	time    moldcast.Stamp    // of rest; it never decreases
 	fault   steady.Fault      // of rest, until an item carries it
-	joined  []byte
+	joined  []byte            // the buffer of joinPieces
 
 	encoder  *feed.Encoder       // nil unless the stream is native
 	flags    moldcast.PieceFlags // of rest
 	header   moldcast.Header     // of rest
-	datagram []byte
+	datagram []byte              // the buffer for a native packet
 	venue    venueControls
 
-	heartbeats controlFeed
-	head       item // valid until the next advance
-	deferred   item // follows head if that is a heartbeat
+	heartbeats recordedHeartbeats
+	head       item // the current item; it is valid until the next advance
+	deferred   item // the item that follows head, if head is an inserted MoldUDP64 heartbeat
 }
 
-// begin makes head the first item. The time is as in Stream.Since.
+// begin makes head the first item from the message first on. since limits the control packets before it; see Stream.Since.
 func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.Stamp) (err error) {
 	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	f.pos = first
@@ -87,7 +97,8 @@ func (f *track) restart() error {
 	return f.advance()
 }
 
-// advance makes head the next item.
+// advance makes head the next item. If a recorded MoldUDP64 heartbeat belongs before that item, head becomes the heartbeat,
+// and the item waits in deferred.
 func (f *track) advance() error {
 	if f.head.kind == heartbeat && f.encoder == nil {
 		f.head = f.deferred
@@ -125,29 +136,29 @@ func (f *track) read() error {
 	case f.rest.Len() == 0:
 		f.head.kind = end
 	case f.encoder != nil && f.encoder.IsRemainder(f.rest):
-		f.take(f.rest.Len())
+		f.consume(f.rest.Len()) // These messages have no datagram of their own.
 		return f.read()
 	case f.encoder != nil:
 		f.encode()
 	case f.tooLong():
 		return fmt.Errorf("message %d does not fit into a MoldUDP64 packet; replay the recording without conversion", f.pos)
 	case f.repack:
-		return f.join()
-	case len(f.rest.Framed()) > moldcast.MaxDatagram-moldcast.HeaderSize: // It was imported.
-		f.head.data = f.take(max(1, f.rest.Fit(moldcast.MaxCount, f.size)))
+		return f.joinPieces()
+	case len(f.rest.Framed()) > moldcast.MaxDatagram-moldcast.HeaderSize: // Only an imported piece can exceed a datagram.
+		f.head.data = f.consume(max(1, f.rest.Fit(moldcast.MaxCount, f.repackSize)))
 	default:
-		f.head.data = f.take(f.rest.Len())
+		f.head.data = f.consume(f.rest.Len())
 	}
 	return nil
 }
 
-// room returns how many of n messages head can take before the next cut.
+// room returns how many of n messages fit into head before it must be split for a scripted fault; see Stream.Cuts.
 func (f *track) room(n int) int {
 	return int(min(moldcast.Seq(n), f.Cuts.NextCut(f.head.First)-f.head.Next))
 }
 
-// take extends head by up to n messages of rest, and returns their framed bytes.
-func (f *track) take(n int) []byte {
+// consume extends head by up to n messages of rest, and returns their framed bytes.
+func (f *track) consume(n int) []byte {
 	n = f.room(n)
 	taken, rest := f.rest.Split(n)
 	f.rest = rest
@@ -163,19 +174,19 @@ func (f *track) take(n int) []byte {
 	return taken.Framed()
 }
 
-// join fills head with consecutive messages that are close enough in time.
-func (f *track) join() error {
-	f.joined = append(f.joined[:0], f.take(1)...) // It may exceed the MTU alone.
+// joinPieces repacks: it fills head with consecutive messages, up to repackSize bytes and repackSpan of recorded time.
+func (f *track) joinPieces() error {
+	f.joined = append(f.joined[:0], f.consume(1)...) // It may exceed the MTU alone.
 	for start := f.time; ; {
 		err := f.fill()
-		n := f.rest.Fit(f.room(moldcast.MaxCount), f.size-len(f.joined))
+		n := f.rest.Fit(f.room(moldcast.MaxCount), f.repackSize-len(f.joined))
 		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
-		isCloseInTime := f.fault.Kind == moldcast.NoFault && uint64(f.time-start) <= f.window // A faulty time proves nothing.
+		isCloseInTime := f.fault.Kind == moldcast.NoFault && uint64(f.time-start) <= f.repackSpan // A faulty time proves nothing.
 		if err != nil || n == 0 || !adjacent || !isCloseInTime {
 			f.head.data = f.joined
 			return err
 		}
-		f.joined = append(f.joined, f.take(n)...)
+		f.joined = append(f.joined, f.consume(n)...)
 	}
 }
 

@@ -35,29 +35,35 @@ const (
 	minLead       = 30 * time.Microsecond
 	maxLead       = time.Millisecond
 	interruptible = 20 * time.Millisecond  // a shorter sleep ignores wake
-	longest       = time.Minute            // even SpinAlways sleeps in a longer wait
-	offCore       = 200 * time.Microsecond // a longer step of a spin means preemption
+	longestSpin   = time.Minute            // even SpinAlways sleeps in a longer wait
+	offCore       = 200 * time.Microsecond // if two readings of the clock in a spin are further apart, the thread was preempted
 )
 
-// SystemWaiter waits on the monotonic clock. SpinAuto stops sleeping a lead before
-// the due time, and adapts the lead to the lateness of recent sleeps. The kernel
-// preempts a spinning thread for long, so after a preemption it only sleeps for a
-// while. Use it from one goroutine. Until locks that to its thread for good.
+// SystemWaiter waits on the monotonic clock, more exactly than time.Sleep, because a replay must keep the spacing of its
+// packets. Sleeping wakes up late, and spinning costs a core. So SpinAuto waits in three stages:
+//
+//	│ timer of the runtime │ sleep in the kernel │ spin │ due
+//	                       10 ms before          lead before
+//
+// Only the first stage can be interrupted. The lead adapts to the lateness of recent sleeps. If the kernel preempts a
+// spinning thread, it does so for a long time, so after a preemption the waiter only sleeps for a while.
+//
+// Use it from one goroutine. Until locks that goroutine to its thread for good.
 type SystemWaiter struct {
-	origin time.Time
-	timer  *time.Timer
-	lead   time.Duration
-	spin   Spin
-	rest   moldcast.Instant // until then it does not spin
-	single bool             // one processor: a spin must let others run
-	tuned  bool
+	origin      time.Time
+	timer       *time.Timer
+	lead        time.Duration // how long before the due time SpinAuto stops sleeping
+	spin        Spin
+	noSpinUntil moldcast.Instant // set after a preemption
+	singleCPU   bool             // There is only one processor, so a spin must let other goroutines run.
+	tuned       bool             // The thread is locked, and its timer slack is set.
 }
 
 // NewWaiter returns a SystemWaiter.
 func NewWaiter(s Spin) *SystemWaiter {
 	t := time.NewTimer(time.Hour)
 	t.Stop()
-	return &SystemWaiter{origin: time.Now(), timer: t, spin: s, lead: 300 * time.Microsecond, single: min(runtime.GOMAXPROCS(0), runtime.NumCPU()) == 1}
+	return &SystemWaiter{origin: time.Now(), timer: t, spin: s, lead: 300 * time.Microsecond, singleCPU: min(runtime.GOMAXPROCS(0), runtime.NumCPU()) == 1}
 }
 
 // Now returns the ns since NewWaiter, from 1.
@@ -79,8 +85,8 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 		switch {
 		case left <= 0:
 			return
-		case w.spin == SpinAlways && left < longest:
-			w.burn(t, wake)
+		case w.spin == SpinAlways && left < longestSpin:
+			w.spinUntil(t, wake)
 			return
 		case left > interruptible:
 			w.timer.Reset(min(left-interruptible/2, time.Hour))
@@ -91,36 +97,36 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 				w.timer.Stop()
 				return
 			}
-		case w.spin == SpinNever, w.Now() < w.rest:
-			nap(left)
+		case w.spin == SpinNever, w.Now() < w.noSpinUntil:
+			sleepInKernel(left)
 			w.learn(time.Duration(w.Now() - t))
 		case left > w.lead:
 			aim := t - moldcast.Instant(w.lead)
-			nap(left - w.lead)
+			sleepInKernel(left - w.lead)
 			w.learn(time.Duration(w.Now() - aim))
 		default:
 			w.lead = max(w.lead-w.lead/1024, minLead) // Dense packets leave no sleep to learn from.
-			if w.burn(t, nil) {
+			if w.spinUntil(t, nil) {
 				return
 			}
 		}
 	}
 }
 
-// burn spins until t or wake. It returns false if it was preempted before t.
-func (w *SystemWaiter) burn(t moldcast.Instant, wake <-chan struct{}) bool {
+// spinUntil spins until t or wake. It returns false if it gave up before t, because the thread was preempted.
+func (w *SystemWaiter) spinUntil(t moldcast.Instant, wake <-chan struct{}) bool {
 	for last := w.Now(); last < t; {
 		select {
 		case <-wake:
 			return true
 		default:
-			if w.single {
+			if w.singleCPU {
 				runtime.Gosched()
 			}
 		}
 		now := w.Now()
 		if off := now - last; off > moldcast.Instant(offCore) && w.spin == SpinAuto {
-			w.rest = now + 4*off
+			w.noSpinUntil = now + 4*off
 			return now >= t
 		}
 		last = now
@@ -140,8 +146,8 @@ func (w *SystemWaiter) learn(d time.Duration) {
 	w.lead = min(max(w.lead, minLead), maxLead)
 }
 
-// nap sleeps in the kernel, because the runtime's timers are 0.5 to 1.2 ms late.
-func nap(d time.Duration) {
+// sleepInKernel sleeps in the kernel, because the runtime's timers are 0.5 to 1.2 ms late.
+func sleepInKernel(d time.Duration) {
 	ts := unix.NsecToTimespec(int64(d))
 	_ = unix.ClockNanosleep(unix.CLOCK_MONOTONIC, 0, &ts, nil) // After a signal, the caller sleeps again.
 }

@@ -12,7 +12,7 @@ import (
 func TestSystemWaiterIsNeverEarly(t *testing.T) {
 	for i, spin := range []Spin{SpinAuto, SpinAlways, SpinNever, SpinAuto, SpinAlways} {
 		w := NewWaiter(spin)
-		w.single = i > 2
+		w.singleCPU = i > 2
 		if w.Now() <= 0 || w.Wall() < moldcast.StampOf(time.Now().Add(-time.Minute)) {
 			t.Errorf("now %d, wall %d", w.Now(), w.Wall())
 		}
@@ -31,7 +31,7 @@ func TestSystemWaiterIsNeverEarly(t *testing.T) {
 
 func TestSystemWaiterWakes(t *testing.T) {
 	for _, spin := range []Spin{SpinAuto, SpinAlways, SpinNever} {
-		for _, d := range []time.Duration{longest / 2, time.Hour} {
+		for _, d := range []time.Duration{longestSpin / 2, time.Hour} {
 			w := NewWaiter(spin)
 			wake := make(chan struct{}, 1)
 			wake <- struct{}{}
@@ -89,7 +89,7 @@ func TestLeadDoesNotStick(t *testing.T) {
 		if i > 10_000 {
 			t.Fatalf("lead %v", w.lead)
 		}
-		w.rest = 0 // A quiet machine causes no rest.
+		w.noSpinUntil = 0 // A quiet machine causes no rest.
 		w.Until(w.Now()+moldcast.Instant(5*time.Microsecond), nil)
 	}
 }
@@ -99,8 +99,8 @@ func TestPreemptedWaiterStopsSpinningForAWhile(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	w.origin = time.Now().Add(-time.Hour)
 	stopped := 0
-	for deadline := time.Now().Add(20 * time.Second); w.rest == 0 && time.Now().Before(deadline); stopped++ {
-		w.single = true // This makes the waiter yield the core to the other goroutine.
+	for deadline := time.Now().Add(20 * time.Second); w.noSpinUntil == 0 && time.Now().Before(deadline); stopped++ {
+		w.singleCPU = true // This makes the waiter yield the core to the other goroutine.
 		done := make(chan struct{})
 		go func() {
 			for end := time.Now().Add(time.Millisecond); time.Now().Before(end); {
@@ -108,14 +108,14 @@ func TestPreemptedWaiterStopsSpinningForAWhile(t *testing.T) {
 			close(done)
 		}()
 		old := runtime.GOMAXPROCS(1)
-		w.burn(w.Now()+moldcast.Instant(5*time.Millisecond), nil)
+		w.spinUntil(w.Now()+moldcast.Instant(5*time.Millisecond), nil)
 		<-done
 		runtime.GOMAXPROCS(old)
 	}
-	if w.rest == 0 {
+	if w.noSpinUntil == 0 {
 		t.Fatal("the waiter never noticed that it was preempted")
 	}
-	w.rest = w.Now() + moldcast.Instant(time.Hour)
+	w.noSpinUntil = w.Now() + moldcast.Instant(time.Hour)
 	w.lead = maxLead
 	before := w.lead
 	at := w.Now() + moldcast.Instant(100*time.Microsecond)

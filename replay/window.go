@@ -12,34 +12,41 @@ import (
 // maxSkipped bounds the list of ranges that seeks have skipped.
 const maxSkipped = 256
 
-// RetransmitWindow records what one stream has published in one loop. It implements
-// retransmit.View for those messages, and for all before the first of them. It
-// is safe for concurrent use.
+// RetransmitWindow limits what the request servers of a replay may resend. The recording has the whole day, but a venue can
+// only resend what it has already sent. So the window records what one stream has published in one loop:
+//
+//	first        Range.First                                 Published
+//	  │  served    │  served  │ skipped by a seek │  served    │  not sent yet
+//
+// Messages before the replayed range are served too, as they would be for a receiver that joins the venue late.
+//
+// It implements retransmit.View, and is safe for concurrent use. The conductor, which is the sending goroutine of a Player,
+// writes it, and the servers read it. losses.go has the methods that account for dropped messages.
 type RetransmitWindow struct {
-	session moldcast.Session
-	view    *store.View
-	window  uint64       // see Config.RequestWindow
-	first   moldcast.Seq // the lowest message that is served
-	servers string       // see Stream.Servers
-	channel string
-	raw     bool // The packets have no numbers.
-	begun   bool // A message was published. Only the sender uses it.
-	next    atomic.Uint64
-	at      atomic.Uint64 // see Position
-	ended   atomic.Bool
+	session     moldcast.Session
+	view        *store.View
+	servedLimit uint64       // only this many of the newest messages are served; 0 is all
+	first       moldcast.Seq // the lowest message that is served
+	servers     string       // see Stream.Servers
+	channel     string
+	raw         bool          // The packets have no sequence numbers, so nothing can be requested.
+	begun       bool          // A message was published. Only the conductor uses it.
+	next        atomic.Uint64 // see Published
+	position    atomic.Uint64 // see Position
+	ended       atomic.Bool
 
-	everOffered boundedSet // to impaired lines; only the conductor uses it
+	everOffered boundedSet // the messages that were passed to impaired lines; only the conductor uses it
 
 	// The conductor sets these before it sends a batch.
-	sending atomic.Uint64 // one past its last message
-	turn    atomic.Uint64 // rises with each batch of any stream, and with each seek
+	sending atomic.Uint64 // one past the last message of the batch; see Await
+	recency atomic.Uint64 // of several windows that fit a request, the one with the highest value answers
 
-	mu      sync.Mutex // The conductor takes it only after a seek or a loss.
-	skipped moldcast.Set
+	mu      sync.Mutex   // The conductor takes it only after a seek or a loss.
+	skipped moldcast.Set // messages below Published that a seek has jumped over
 
-	dropped                 uint64
-	unrequested, unanswered boundedSet
-	resent                  boundedSet // also messages that were never dropped
+	dropped                 uint64     // how many messages were lost on all lines
+	unrequested, unanswered boundedSet // the dropped messages that were not requested yet, and those not resent yet
+	resent                  boundedSet // all messages that were resent, even if they were never dropped
 }
 
 func newRetransmitWindow(session moldcast.Session, first moldcast.Seq) *RetransmitWindow {
@@ -64,14 +71,14 @@ func NewRetransmitWindow(stream *Stream) *RetransmitWindow {
 // Publish lets s serve the messages below next. It is for a RetransmitWindow that no Player owns.
 func (s *RetransmitWindow) Publish(next moldcast.Seq) {
 	s.next.Store(uint64(next))
-	s.at.Store(uint64(next))
+	s.position.Store(uint64(next))
 }
 
-// Position returns the next message to be sent. Unlike Published, it follows a seek backwards.
-// It passes a packet before that is sent, so a snapshot is never older than what a receiver has seen.
-func (s *RetransmitWindow) Position() moldcast.Seq { return moldcast.Seq(s.at.Load()) }
+// Position returns the next message to be sent. Unlike Published, it follows a seek backwards. It moves past a packet
+// before the packet is sent, so a snapshot at this position is never older than what a receiver has seen.
+func (s *RetransmitWindow) Position() moldcast.Seq { return moldcast.Seq(s.position.Load()) }
 
-// Published is one past the highest message sent, or First.
+// Published returns one past the highest message that was sent. Before the first one, it is the start of the range.
 func (s *RetransmitWindow) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }
 
 // Ended reports whether End of Session was sent.
@@ -93,8 +100,8 @@ func (s *RetransmitWindow) Clip(r moldcast.Range) moldcast.Range {
 // Bounds returns the first message that may be served, and Published.
 func (s *RetransmitWindow) Bounds() (first, head moldcast.Seq) {
 	first, head = s.first, s.Published()
-	if s.window > 0 && uint64(head-first) > s.window {
-		first = head - moldcast.Seq(s.window)
+	if s.servedLimit > 0 && uint64(head-first) > s.servedLimit {
+		first = head - moldcast.Seq(s.servedLimit)
 	}
 	return first, head
 }
@@ -110,7 +117,8 @@ func (s *RetransmitWindow) Append(dst []byte, first moldcast.Seq, count, size in
 	return s.view.Append(dst, first, int(r.Len()), size, cold)
 }
 
-// Covers returns the leading part of r that seeks have skipped entirely or not at all.
+// Covers returns the longest leading part of r that seeks have either skipped entirely or not at all. published is false in
+// the first case.
 func (s *RetransmitWindow) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,6 +143,8 @@ func (s *RetransmitWindow) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 // Block is store.View.Block.
 func (s *RetransmitWindow) Block(q moldcast.Seq) any { return s.view.Block(q) }
 
+// sent records that the messages r were published. afterSeek says that they are the first ones since a seek. Messages that
+// a seek has jumped over count as skipped until they are sent after all.
 func (s *RetransmitWindow) sent(r moldcast.Range, afterSeek bool) {
 	next := s.Published()
 	hasSkipped := afterSeek && s.begun // A seek before the first message only moves the beginning.
@@ -144,9 +154,21 @@ func (s *RetransmitWindow) sent(r moldcast.Range, afterSeek bool) {
 		s.skipped.Add(moldcast.Range{First: next, Next: max(next, r.First)})
 		s.skipped.Remove(r)
 		if all := s.skipped.Ranges(); len(all) > maxSkipped {
-			s.skipped.Add(moldcast.Range{First: all[0].First, Next: all[1].Next}) // Answering less is safe.
+			s.skipped.Add(moldcast.Range{First: all[0].First, Next: all[1].Next}) // It merges two ranges, because serving less is safe.
 		}
 		s.mu.Unlock()
 	}
 	s.next.Store(uint64(max(next, r.Next)))
+}
+
+// Session returns the name under which the messages are published.
+func (s *RetransmitWindow) Session() moldcast.Session { return s.session }
+
+// View returns the recording.
+func (s *RetransmitWindow) View() *store.View { return s.view }
+
+// makeCurrent sets the position of a stream, and makes its window the one that answers the requests for its channel.
+func (p *Player) makeCurrent(s *RetransmitWindow, position moldcast.Seq) {
+	s.position.Store(uint64(position))
+	s.recency.Store(p.recency.Add(1))
 }

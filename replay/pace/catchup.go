@@ -21,33 +21,33 @@ const slack = Instant(100 * time.Microsecond)
 // After a stall of length d, the replay is on time again within d·k/(k-1). If the
 // lateness still grows, the slack grows fourfold, which permits larger batches.
 type Limiter struct {
-	part  float64 // 1/k; 0: no limit
-	slack Instant
-	due   Instant // of the previous packet
-	from  Instant // its release, at most slack before it was sent
-	worst Instant // lateness when the slack was last set; 0: on time
+	inverseFactor float64 // 1/k; 0: no limit
+	slack         Instant // the current slack, which grows while the replay falls further behind
+	due           Instant // when the previous packet was due
+	released      Instant // the release of the previous packet, but at most slack before it was really sent
+	worst         Instant // the lateness when the slack was last set; 0 while the replay is on time
 }
 
 // NewLimiter returns a Limiter for k in MinCatchUp..MaxCatchUp, or +Inf for no
 // limit.
 func NewLimiter(k float64) Limiter {
-	return Limiter{part: 1 / max(k, MinCatchUp), slack: slack}
+	return Limiter{inverseFactor: 1 / max(k, MinCatchUp), slack: slack}
 }
 
 // Release returns the earliest time for the next packet.
 func (l *Limiter) Release(due Instant) Instant {
-	return max(due, l.from+l.after(due))
+	return max(due, l.released+l.distanceTo(due))
 }
 
 // Forget resets the limiter, as after a seek.
-func (l *Limiter) Forget() { *l = Limiter{part: l.part, slack: slack} }
+func (l *Limiter) Forget() { *l = Limiter{inverseFactor: l.inverseFactor, slack: slack} }
 
-// after is the distance that late packets keep.
-func (l *Limiter) after(due Instant) Instant {
+// distanceTo returns the least time between the previous packet and one that is due at due.
+func (l *Limiter) distanceTo(due Instant) Instant {
 	if due <= l.due {
 		return 0
 	}
-	return Instant(float64(uint64(due)-uint64(l.due)) * l.part)
+	return Instant(float64(uint64(due)-uint64(l.due)) * l.inverseFactor)
 }
 
 // Sent records that a packet was sent at or after its release.
@@ -64,5 +64,5 @@ func (l *Limiter) Sent(due, now Instant) {
 		l.slack = min(4*l.slack, Instant(time.Minute))
 	}
 	l.due = due
-	l.from = max(min(at, now), now-l.slack)
+	l.released = max(min(at, now), now-l.slack)
 }

@@ -42,7 +42,7 @@ type Config struct {
 // EnsureDefaults fills in the fields that are zero.
 func (c *Config) EnsureDefaults() { c.Speed = cmp.Or(c.Speed, 1) }
 
-// ratio is num position units to den ns of real time.
+// A ratio is the pace: the position advances by num in den ns of real time.
 type ratio struct{ num, den uint64 }
 
 // real converts a position to ns of real time, rounded down.
@@ -66,15 +66,15 @@ func mulDiv(a, b, c uint64) uint64 {
 // use.
 type Schedule struct {
 	cfg   Config
-	scale ratio
+	scale ratio // converts between the position and real time
 
 	running bool
-	anchor  Instant // real time of base
+	anchor  Instant // the real time at which the position is base
 	base    uint64  // position that is due at anchor
 
 	placed bool   // first and high are set
-	first  Stamp  // the stamp of position 0
-	high   Stamp  // running maximum of the stamps of packets sent
+	first  Stamp  // the recorded time of position 0
+	high   Stamp  // the highest recorded time of the packets sent
 	cut    uint64 // recorded ns that MaxIdle has removed so far
 	msgs   uint64 // messages sent
 }
@@ -175,7 +175,8 @@ func (s *Schedule) Rewind(now Instant) {
 	s.placed = false
 }
 
-// place returns the position of a next packet at t, and the idle time cut before it.
+// place returns the position that the next packet has if its recorded time is t, and how much idle time MaxIdle removes
+// before it.
 func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 	if !s.placed || s.cfg.Rate != 0 {
 		return s.msgs, 0
@@ -193,7 +194,7 @@ func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 	return uint64(s.high) - uint64(s.first) - s.cut + quiet - cut, cut
 }
 
-// Due returns the due time of a next packet at t, or Never if the clock is stopped.
+// Due returns when the next packet, whose recorded time is t, must be sent. It returns Never if the clock is stopped.
 func (s *Schedule) Due(t Stamp) Instant {
 	if !s.running {
 		return moldcast.Never

@@ -7,12 +7,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file has what only the recordings of other feeds than MoldUDP64 need.
+// This file has the methods of a track for the recordings of other feeds than MoldUDP64, such as those of Cboe, NYSE or
+// CME.
+//
+// The archive stores the messages of a packet apart from control packets, which use no sequence number: heartbeats, the end
+// of a session, and unsequenced data. To send what the venue has sent, a track encodes the venue's header again, and merges
+// the control packets back in at their places.
 
 // Native reports whether s is sent in the packets of a venue that does not use
 // MoldUDP64. Such a stream has all recorded control packets, and no generated heartbeats.
 func (s *Stream) Native() bool { return s.foreign() && !s.Convert }
 
+// foreign reports whether s was recorded from another feed than MoldUDP64, whether or not it is converted.
 func (s *Stream) foreign() bool { return s.View != nil && s.View.Feed().Name != moldcast.DefaultFeed }
 
 // newEncoder returns nil unless s is native.
@@ -23,31 +29,32 @@ func (s *Stream) newEncoder() (*feed.Encoder, error) {
 	return feed.NewEncoder(s.View.Feed(), s.Session)
 }
 
-// venueControls selects the control packets of a track.
+// venueControls reads the control packets of a track, and has the bounds of those that are sent.
 type venueControls struct {
 	*feed.Controls // nil for a MoldUDP64 recording
 
 	first        moldcast.Seq   // where the track began
 	since, until moldcast.Stamp // bound the control packets before first and after the range; 0 is no bound
-	latest       moldcast.Stamp // of the previous packet or control packet
+	latest       moldcast.Stamp // the time of the previous packet or control packet
 }
 
-// openControls begins at f.pos. After a seek, since is its time.
+// openControls begins to read the control packets at f.pos. since is Stream.Since, or the time of a seek.
 func (f *track) openControls(since moldcast.Stamp) {
 	held, from := f.View.Extent(), f.pos
 	if since == 0 && from > held.First {
-		since = math.MaxInt64
+		since = math.MaxInt64 // The range omits earlier messages, so no control packet before it is sent.
 	} else if from <= held.First {
-		from = 0
+		from = 0 // Control packets may precede the first stored message.
 	}
 	controls := feed.NewControls(len(f.View.Groups()), func() feed.ControlCursor { return f.controls(from) })
 	f.venue = venueControls{Controls: controls, first: f.pos, since: since, until: f.Until}
 	if f.Until == 0 && f.Range.Next < held.Next {
-		f.venue.until = math.MinInt64
+		f.venue.until = math.MinInt64 // The range omits later messages, so no control packet after it is sent.
 	}
 }
 
-// readControl makes head the next control packet that is due before rest, or before the end.
+// readControl makes head the next control packet that belongs before the messages in f.rest, or before the end of the range
+// if f.rest is empty. It skips those that are not to be sent.
 func (f *track) readControl() (found bool, err error) {
 	v := &f.venue
 	for {
@@ -84,8 +91,8 @@ func (f *track) readControl() (found bool, err error) {
 	}
 }
 
-// timeOf returns when a control packet is sent: between the previous item and the next received packet.
-// A repaired piece has only an estimated time, so it waits for the control packet.
+// timeOf returns when a control packet is sent: at its recorded time, but not before the previous item or after the next
+// packet. If that packet was repaired, its time is only an estimate, so it waits for the control packet instead.
 func (f *track) timeOf(m moldcast.ControlPacket) moldcast.Stamp {
 	at := m.Stamp + f.head.offset
 	if f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0 {
@@ -96,12 +103,12 @@ func (f *track) timeOf(m moldcast.ControlPacket) moldcast.Stamp {
 	return f.venue.latest
 }
 
-// encode makes head the venue's next packet.
+// encode makes head the next datagram in the venue's own format, from as many messages of f.rest as belong into it.
 func (f *track) encode() {
 	p := moldcast.Piece{First: f.pos, Msgs: f.rest, Time: f.time - f.head.offset, Flags: f.flags, Header: f.header}
 	p.Msgs, _ = p.Msgs.Split(f.venue.Fit(&p))
 	n := f.room(f.encoder.Fit(&p))
-	p.Msgs = moldcast.MessagesOf(f.take(n), n)
+	p.Msgs = moldcast.MessagesOf(f.consume(n), n)
 	f.datagram = f.encoder.Append(f.datagram[:0], &p)
 	f.head.data = f.datagram
 	f.venue.latest = f.time

@@ -6,28 +6,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/store"
 )
 
-// This file has what the servers of a replay need from the player.
+// This file helps the receivers of a replay to recover the very last packets.
+//
+// A receiver notices a loss when a higher sequence number arrives. With MoldUDP64, End of Session follows the last packet
+// and is repeated for Config.Linger. A native stream, which is sent in the packets of another venue, may have no such
+// packet. If the replay has a server (Config.Answers), it therefore lingers all the same, and sends something that reveals
+// the loss.
 
-// Session returns the name under which the messages are published.
-func (s *RetransmitWindow) Session() moldcast.Session { return s.session }
-
-// View returns the recording.
-func (s *RetransmitWindow) View() *store.View { return s.view }
-
-// makeCurrent sets the position of a stream, and makes it the one that the servers of its channel serve.
-func (p *Player) makeCurrent(s *RetransmitWindow, position moldcast.Seq) {
-	s.at.Store(uint64(position))
-	s.turn.Store(p.turns.Add(1))
-}
-
+// answersAsVenue reports whether a stream is native, and the replay has a server for its requests.
 func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
 
-// announce tells the server of a batch before receivers can see it. It keeps the last
-// numbered packet if the lines may lose it.
-func (c *conductor) announce(o *outlet, items []item) {
+// noteSending publishes the end of a batch before the batch is sent, because a request can arrive before Send has returned;
+// see RetransmitWindow.Await. If the lines may lose packets, it also keeps the last numbered one for revealLostTail.
+func (c *conductor) noteSending(o *outlet, items []item) {
 	o.window.sending.Store(uint64(items[len(items)-1].Next))
 	if o.lines == nil {
 		return
@@ -41,7 +34,8 @@ func (c *conductor) announce(o *outlet, items []item) {
 	}
 }
 
-// lingerForRequests keeps an ended replay running, although a feed has no End of Session.
+// lingerForRequests is called when all streams have ended. It keeps the native streams that the servers currently answer
+// for alive for Config.Linger, even if their feed has no End of Session.
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
 		if o.venue != nil && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
@@ -51,8 +45,8 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	}
 }
 
-// beatAfterLast returns the heartbeat that would follow the last packet. CME has none,
-// because its heartbeat uses a number.
+// beatAfterLast returns the heartbeat that would follow the last packet, or nil. CME has no such heartbeat, because its
+// heartbeats use a sequence number.
 func (o *outlet) beatAfterLast() []byte {
 	var p feed.Packet
 	framing, _ := feed.Of(o.window.view.Feed()) // New has checked the feed.
@@ -62,16 +56,17 @@ func (o *outlet) beatAfterLast() []byte {
 	return o.venue.AppendHeartbeat(nil, o.lastRange.Next, p.Header.After(len(p.Msgs.Framed())))
 }
 
-// beatTail sends the heartbeat of revealLostTail, and reports whether there is one.
+// beatTail sends the heartbeat that revealLostTail has prepared, and reports whether there is one.
 func (c *conductor) beatTail(o *outlet) bool {
 	if len(o.tailBeat) > 0 && c.sendControl(o, o.tailBeat) != nil {
-		c.rep.SendErrors++
+		c.counts.SendErrors++
 	}
 	return len(o.tailBeat) > 0
 }
 
-// revealLostTail shows the receivers of impaired lines that they have lost the last packets.
-// It repeats the last one, or sends heartbeats if the user has dropped its messages by number.
+// revealLostTail makes sure that the receivers of impaired lines do not miss the last packets without noticing. Usually it
+// sends the last packet again, unimpaired. If the user has dropped those messages by number, they must stay lost, so it
+// sends a heartbeat with the following number instead.
 func (c *conductor) revealLostTail(o *outlet, drops impair.Script) {
 	o.tailBeat = nil
 	mayBeLost := len(o.lastPacket) > 0 && o.lines.hasLost()
@@ -88,7 +83,7 @@ func (c *conductor) revealLostTail(o *outlet, drops impair.Script) {
 			"session", o.window.session.String(), "messages", o.lastRange.String())
 	}
 	if c.sendControl(o, o.lastPacket) != nil {
-		c.rep.SendErrors++
+		c.counts.SendErrors++
 		return
 	}
 	o.window.offered(o.lastRange, true)

@@ -15,6 +15,12 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
+// This file implements `replay --as-received`, which tests a receiver's line arbitration with a real day.
+//
+// A normal recording is the merged result of all lines. With record_lines, a capture also stores each line as a raw
+// recording: every datagram as it arrived, with that line's own losses and delays. A raw recording knows nothing of
+// sessions or of the venue's sequence numbers. So the part of it that belongs to a stream is found by time.
+
 const (
 	// lineMargin extends the period of a recording on its lines. It covers what left no
 	// trace in the recording, such as the last packets of a line that lags.
@@ -32,12 +38,12 @@ var (
 	ErrNoAddress = errors.New("a recorded line has no address")
 )
 
-// AsReceived replaces streams by the raw recordings of their lines A and B, cut to the
-// same period. Each line goes to its address in Stream.Lines. The times of the result
-// are not corrected, because a step of the clock may show on only one line.
-// A stream that goes to its recorded groups may have more lines.
+// AsReceived replaces streams by the raw recordings of their lines A and B, cut to the same period. Each line goes to its
+// address in Stream.Lines. A stream that goes to its recorded groups may have more than two lines.
+//
+// The times of the result are not corrected, because a step of the clock may show on only one line.
 func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) {
-	l := &lineFinder{archive: a, named: streams}
+	l := &lineFinder{archive: a, replayed: streams}
 	for _, s := range streams {
 		found, err := l.find(s)
 		if err != nil {
@@ -61,7 +67,7 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 	return lines, nil
 }
 
-// addressOf returns where the copy of one line of s goes.
+// addressOf returns the addresses to which the raw recording of one line of s goes.
 func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
 	line := lineOf(lineCopy)
 	switch {
@@ -73,15 +79,19 @@ func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
 	return s.Lines[line : line+1], nil
 }
 
+// isRaw reports whether a recording holds whole datagrams, which were not parsed.
 func isRaw(v *store.View) bool { return v.Feed().Name == feed.Raw{}.Properties().Name }
 
+// A lineFinder finds the raw recordings of the lines of a stream.
 type lineFinder struct {
-	archive *store.Archive
-	named   []Stream
+	archive  *store.Archive
+	replayed []Stream // all streams that the user has selected
 }
 
-// A period says which datagrams of a line belong to a recording. If a bound is the
-// beginning of a session, the recording that ends there is set.
+// A period says which datagrams of a line belong to a recording: those from the time from, and before to.
+//
+// Where one session follows another, the time is not enough, because a slow line still delivers the old session after the
+// new one has begun. At such a bound, endsAtFrom or endsAtTo is the recording that ends there; see cutPoint.
 type period struct {
 	from, to             moldcast.Stamp
 	endsAtFrom, endsAtTo *store.View
@@ -98,7 +108,8 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 	}
 	for line := range uint32(max(2, s.recordedLines)) {
 		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), line+1)
-		if isRaw(s.View) && slices.ContainsFunc(l.named, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
+		// If the user has selected this line too, it gets its own call of find.
+		if isRaw(s.View) && slices.ContainsFunc(l.replayed, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
 			continue
 		}
 		views, err := l.viewsNear(channel, p.from, p.to)
@@ -109,8 +120,8 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 			if !isRaw(v) || v.Feed().Unit != line+1 {
 				continue
 			}
-			first, firstErr := cut(v, p.from, p.endsAtFrom)
-			next, nextErr := cut(v, p.to, p.endsAtTo)
+			first, firstErr := cutPoint(v, p.from, p.endsAtFrom)
+			next, nextErr := cutPoint(v, p.to, p.endsAtTo)
 			if err := cmp.Or(firstErr, nextErr); err != nil {
 				return nil, fmt.Errorf("%v: %w", v.Ref(), err)
 			} else if first < next {
@@ -144,8 +155,8 @@ func (l *lineFinder) viewsNear(channel string, from, to moldcast.Stamp) (views [
 	return views, nil
 }
 
-// periodOf returns the period of the range of s. An open side extends to the margin,
-// or to the neighbouring recording of the channel.
+// periodOf returns the period of the selected range of s. If the selection reaches the beginning or the end of the
+// recording, the period extends by lineMargin on that side, but not into the neighbouring recording of the channel.
 func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 	first, last := packetSpan(s.View)
 	views, err := l.viewsNear(s.View.Ref().Channel, first, last)
@@ -156,14 +167,18 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 	previousEnd := first - 2*lineMargin
 	for _, v := range views {
 		// Sessions that overlap for longer than a lag were sent side by side.
-		switch begin, end := packetSpan(v); {
-		case begin > first && begin > last-maxLineLag && begin < p.to:
+		begin, end := packetSpan(v)
+		follows := begin > first && begin > last-maxLineLag
+		precedes := begin < first && end < first+maxLineLag
+		switch {
+		case follows && begin < p.to:
 			p.to, p.endsAtTo = begin, s.View
-		case begin < first && end < first+maxLineLag && end > previousEnd:
+		case precedes && end > previousEnd:
 			p.from, p.endsAtFrom = first, v
 			previousEnd = end
 		}
 	}
+	// The user's selection, by time or by number, narrows the period.
 	held, r := s.View.Extent(), s.Range
 	if s.Since > p.from {
 		p.from, p.endsAtFrom = s.Since, nil
@@ -198,9 +213,9 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	return first, last
 }
 
-// cut returns the first datagram of a line at or after t. If the recording ended is
-// set, it returns the one after the last that a lagging line has delivered of it.
-func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
+// cutPoint returns the number of the first datagram of a line at or after t. If a recording has ended at t, the line may
+// still deliver its packets for up to maxLineLag. The result then lies behind the last of those.
+func cutPoint(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
 	q, err := store.RecordedSeqAt(line, 0, t)
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
@@ -221,8 +236,8 @@ func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, e
 	}
 }
 
-// belongs reports whether p is one of the last packets of a recording. The next take
-// may have the same name, so the numbers and the messages decide.
+// belongs reports whether p is one of the last packets of a recording. After a restart of the sender, the next recording
+// may have the same session name, so the sequence numbers and the messages are compared too.
 func belongs(p *feed.Packet, v *store.View) bool {
 	otherSession := p.Session != (moldcast.Session{}) && p.Session != v.Ref().Session
 	if p.Unit != v.Feed().Unit || otherSession || p.First == 0 {
