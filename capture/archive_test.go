@@ -87,7 +87,7 @@ func newArchiveWithBuffer(t *testing.T, bytes int64) *testArchive {
 // take returns a take of sess, counted from 1.
 func (a *testArchive) take(n int) *store.View {
 	a.t.Helper()
-	takes := a.Named(sess)
+	takes := a.Resident().Named(sess)
 	if len(takes) < n {
 		a.t.Fatalf("the archive has %d takes, want take %d", len(takes), n)
 	}

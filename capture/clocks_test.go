@@ -200,7 +200,7 @@ func (n *stampedNode) playDay(seed uint64) map[delivery]moldcast.Stamp {
 // outcome describes the takes without any time.
 func (n *stampedNode) outcome() string {
 	var b strings.Builder
-	for _, v := range n.archive.Views() {
+	for _, v := range n.archive.Resident().Views() {
 		info := v.Info()
 		fmt.Fprintln(&b, v.Ref(), info.Verdict, v.Coverage())
 		for _, d := range info.Doubts {
@@ -317,7 +317,7 @@ func TestAllTimesComeFromTheClockThatIsNearestToTheHost(t *testing.T) {
 				n.want(x.health)
 				n.stop()
 
-				main := must(n.archive.View(store.Ref{Channel: "test", Session: sess, Take: 1}))
+				main := must(n.archive.LoadOne(store.Ref{Channel: "test", Session: sess, Take: 1}, store.FilesOnly))
 				pieces := piecesOf(main)
 				for _, p := range pieces[1:] {
 					if p.Time != timeOf(p.First) {
@@ -327,7 +327,7 @@ func TestAllTimesComeFromTheClockThatIsNearestToTheHost(t *testing.T) {
 				if m := must(main.Controls(n.head).Next()); len(pieces) != 39 || m.Stamp != timeOf(39) {
 					t.Errorf("%d packets are stored, and the heartbeat is off by %v", len(pieces), time.Duration(m.Stamp-timeOf(39)))
 				}
-				copied := piecesOf(must(n.archive.View(must(n.archive.Refs("test.B"))[0])))[1]
+				copied := piecesOf(must(n.archive.LoadOne(must(n.archive.Refs("test.B"))[0], store.FilesOnly)))[1]
 				if copied.Time != pieces[3].Time || copied.Arrival != pieces[3].Arrival {
 					t.Errorf("the copy of line B has %+v, but the recording %+v", copied, pieces[3])
 				}

@@ -103,11 +103,11 @@ func (s *site) packets(redundant bool) map[string][]moldcast.Stamp {
 	a := must(store.Open(s.dir, store.Options{}))
 	defer a.Close()
 	times := map[string][]moldcast.Stamp{}
-	for _, info := range must(a.Sessions()) {
+	for _, info := range must(a.Load(store.Query{})).Infos() {
 		if info.Redundant != redundant {
 			continue
 		}
-		v := a.Loaded(info.Ref())
+		v := must(a.LoadOne(info.Ref(), store.FilesOnly))
 		own := listing.OwnTimes(v)
 		for block, err := range v.Scan(0).HeldBelow(s.plant.t.Context(), math.MaxUint64) {
 			for _, p := range must(block, err) {

@@ -19,11 +19,11 @@ import (
 //
 // It reads only the stored statistics. The units of a channel (its partitions, which have their own numbers) count together,
 // because a line may carry only some of them.
-func LinesOfDays(a *store.Archive, days []*verify.Day) []health.Group {
+func LinesOfDays(days []*verify.Day) []health.Group {
 	all := map[string]*channelDay{}
 	for _, day := range days {
 		for _, r := range day.Recordings {
-			v := a.Loaded(r.Ref())
+			v := r.View()
 			name := v.Info().BaseChannel() + "/" + day.Date
 			if all[name] == nil {
 				all[name] = &channelDay{lines: map[string]lineDay{}}

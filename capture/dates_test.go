@@ -105,7 +105,7 @@ func TestAFullDiskThatRefusesOnlyHeartbeatsOutsideTheHoursFailsNoDate(t *testing
 func (s *site) unproved(m *verify.Monitor) []*verify.Day {
 	a := must(store.Open(s.dir, store.Options{}))
 	defer a.Close()
-	return m.Unproved(s.plant.t.Context(), a, must(store.Survey(a, store.NoOutline)), s.plant.began.AddDate(0, 0, -7))
+	return m.Unproved(s.plant.t.Context(), a, must(a.Load(store.Query{NeedsView: store.NeedsNoView})), s.plant.began.AddDate(0, 0, -7))
 }
 
 func TestDeadLinesFailTheDayUntilAPeerCoversIt(t *testing.T) {

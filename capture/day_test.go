@@ -378,7 +378,8 @@ func (d *day) repair(backup *dayDisk) {
 		return
 	}
 	defer ours.Close()
-	infos, _ := ours.Sessions()
+	loaded, _ := ours.Load(store.Query{})
+	infos := loaded.Infos()
 	for _, info := range infos {
 		job := repair.Job{By: "test", Log: silent, Hurry: d.t.Context()}
 		job.Progress = func(string) (func(store.Progress), func()) { return nil, func() {} }
@@ -406,7 +407,7 @@ func (d *day) verify() verify.Report {
 	report := must(verify.Run(d.t.Context(), a, nil, nil))
 	for _, r := range report.Recordings {
 		if r.Verdict.Sound() && r.Feed == moldcast.DefaultFeed {
-			d.wantOneSender(a.Loaded(r.Ref()), r.Verdict)
+			d.wantOneSender(r.View(), r.Verdict)
 		}
 	}
 	if !d.disk.full.Load() {
@@ -444,7 +445,7 @@ func (d *day) wantSameVerdicts(report verify.Report) {
 	a := must(store.Open(dayArchive, d.disk.options()))
 	defer a.Close()
 	listed := map[store.Ref]store.Verdict{}
-	for _, info := range must(a.Sessions()) {
+	for _, info := range must(a.Load(store.Query{})).Infos() {
 		listed[info.Ref()] = info.Verdict
 	}
 	for _, r := range report.Recordings {

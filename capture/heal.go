@@ -391,7 +391,7 @@ func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*
 		return err
 	}
 	now := c.clock.Wall()
-	calendars, _ := s.Archive.Calendars(now.Time(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := s.Archive.Calendars(now.Time(), store.OwnLines) // Without hours, the evidence is only less exact.
 	search := func(from moldcast.Stamp) error {
 		return s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), store.Times{From: from, To: now + oneDay})
 	}

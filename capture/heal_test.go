@@ -290,7 +290,7 @@ func (s *site) serve(ctx context.Context, a *store.Archive) {
 		s.protect(&cfg)
 	}
 	server := retransmit.NewStream(cfg)
-	if err := a.Follow(); err != nil {
+	if err := a.Resident().Update(); err != nil {
 		s.plant.t.Error(err)
 	}
 	go server.Run(ctx)
@@ -366,9 +366,9 @@ func (s *site) outcome() siteDay {
 	defer a.Close()
 	ctx := s.plant.t.Context()
 	o := siteDay{site: s, Report: must(verify.Judge(ctx, a, verify.Request{Names: []string{plantDate}, Now: time.Now().UTC(), NeedsProof: true}))}
-	o.infos = must(a.Sessions())
+	o.infos = must(a.Load(store.Query{})).Infos()
 	for _, info := range o.infos {
-		for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(ctx, math.MaxUint64) {
+		for block, err := range must(a.LoadOne(info.Ref(), store.FilesOnly)).Scan(0).HeldBelow(ctx, math.MaxUint64) {
 			for _, p := range must(block, err) {
 				for p.Msgs.Len() > 0 && !info.IsVoid() {
 					o.messages = append(o.messages, string(p.Msgs.Next()[4:]))

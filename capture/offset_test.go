@@ -70,8 +70,8 @@ func (l skewedLine) ReadBatch(batch []mcast.Datagram) (int, error) {
 func (s *site) witnesses() (offsets []time.Duration, all []store.Witness) {
 	a := must(store.Open(s.dir, store.Options{}))
 	defer a.Close()
-	must(a.Sessions())
-	for _, f := range store.FilesOf(a.Views()) {
+	must(a.Load(store.Query{})).Infos()
+	for _, f := range store.FilesOf(a.Resident().Views()) {
 		all = append(all, f.Witnesses...)
 		for _, w := range f.Witnesses {
 			if w.Offset != nil {
@@ -86,7 +86,7 @@ func (s *site) witnesses() (offsets []time.Duration, all []store.Witness) {
 func repairFrom(ctx context.Context, source repair.Site, dir string) error {
 	a := must(store.OpenWriter(dir, store.Options{FS: PlantFS}))
 	defer a.Close()
-	calendars := must(a.Calendars(time.Now(), store.WholeDay))
+	calendars := must(a.Calendars(time.Now(), store.WholeLog))
 	midnight := moldcast.StampOf(must(time.Parse(time.DateOnly, plantDate)))
 	sync := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
 	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + oneDay})

@@ -45,6 +45,7 @@ type repairConn struct {
 	archive  *store.Archive
 	lastSeal *atomic.Int64 // is shared by all channels
 	ref      store.Ref     // is set by Open
+	view     *store.View   // of ref; Open sets it too
 
 	awaitTurn func() // waits until no other repair of the channel runs
 }
@@ -74,12 +75,13 @@ func (r *repairConn) Open(ref store.Ref, isSilent *bool) error {
 	r.awaitTurn()
 	r.ref = ref
 	err := r.withTake(func(t *merge.Take) {
+		r.view = recordingOf(t).View()
 		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silenceLimit()
 	})
 	if err != nil {
 		return err
 	}
-	return r.archive.Loaded(ref).Refresh() // The repair may have found damage.
+	return r.view.Refresh() // The repair may have found damage.
 }
 
 func (r *repairConn) Start(first moldcast.Seq, _ *nothing) error {
@@ -127,7 +129,7 @@ func (r *repairConn) Append(encoded []remote.Piece, _ *nothing) error {
 		return err
 	}
 	for _, p := range doubtful {
-		c, err := compare.Messages(r.archive.Loaded(r.ref), p.First, p.Msgs, true)
+		c, err := compare.Messages(r.view, p.First, p.Msgs, true)
 		if err != nil {
 			return err
 		}
@@ -139,7 +141,7 @@ func (r *repairConn) Append(encoded []remote.Piece, _ *nothing) error {
 }
 
 func (r *repairConn) Compare(e remote.Piece, c *compare.Comparison) (err error) {
-	*c, err = compare.Messages(r.archive.Loaded(r.ref), e.First, e.Decode().Msgs, true)
+	*c, err = compare.Messages(r.view, e.First, e.Decode().Msgs, true)
 	return err
 }
 

@@ -255,7 +255,7 @@ func (l *timeline) status(at time.Duration) {
 }
 
 func (l *timeline) summarize() {
-	for _, v := range l.archive.Views() {
+	for _, v := range l.archive.Resident().Views() {
 		fmt.Fprintln(&l.out, l.describe(v))
 	}
 	warnings := senderWarnings.FindAllString(l.log.b.String(), -1)

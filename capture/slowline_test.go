@@ -26,7 +26,7 @@ func TestARestartBetweenTheResetsOfTwoLinesAddsNoTake(t *testing.T) {
 		n.start()
 		time.Sleep(20 * time.Second)
 		n.stop()
-		views := n.archive.Views()
+		views := n.archive.Resident().Views()
 		if len(views) != 2 || len(views[1].Holes())+len(views[1].Info().Doubts) > 0 {
 			t.Errorf("want two takes without a hole or a doubt, got\n%s", n.outcome())
 		}

@@ -27,7 +27,7 @@ func currentView(a *store.Archive, channel string, s moldcast.Session) (highest 
 		return nil, err
 	}
 	for _, ref := range slices.Backward(takes) {
-		v, err := a.View(ref)
+		v, err := a.LoadOne(ref, store.FilesOnly)
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +52,7 @@ func newestTake(a *store.Archive, channel string, f moldcast.Feed) (*store.View,
 		return nil, err
 	}
 	for _, ref := range slices.Backward(refs) {
-		v, err := a.View(ref)
+		v, err := a.LoadOne(ref, store.FilesOnly)
 		if err != nil {
 			return nil, err
 		}

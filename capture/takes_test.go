@@ -76,8 +76,8 @@ func TestRestartedSenderBeginsANewTake(t *testing.T) {
 			if r.err != nil {
 				t.Fatal(r.err)
 			}
-			if len(archive.Views()) != 2 {
-				t.Fatalf("%d takes", len(archive.Views()))
+			if len(archive.Resident().Views()) != 2 {
+				t.Fatalf("%d takes", len(archive.Resident().Views()))
 			}
 			whole(t, archive, 1, n+1, 1<<62)
 			whole(t, archive, 2, n+201, same)
@@ -131,7 +131,7 @@ func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	r.send(0, control(31, moldcast.EndCount))
 	st := r.wait()
 	r.exactly(1, 31)
-	if len(archive.Views()) != 1 || st.Conflicts != 5 || len(st.Sessions) != 1 || st.Sessions[0].Take != 1 {
-		t.Errorf("%d takes, status %+v", len(archive.Views()), st)
+	if len(archive.Resident().Views()) != 1 || st.Conflicts != 5 || len(st.Sessions) != 1 || st.Sessions[0].Take != 1 {
+		t.Errorf("%d takes, status %+v", len(archive.Resident().Views()), st)
 	}
 }

@@ -116,11 +116,14 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 		return &expectedUnits{cs.ExpectedUnits(c.Name(), today.Date, nil), store.Forever}
 	}
 	earlier := h.Day(cmp.Or(h.TradingDayBefore(today.Date), today.Date))
-	recordings, err := store.Around(c.sink.archive, c.Name(), moldcast.StampOf(earlier.Begin), now)
+	found, err := c.sink.archive.Load(store.Query{
+		Channel: c.Name(), From: moldcast.StampOf(earlier.Begin), To: now, WithNeighbours: true, Check: store.OwnLines,
+	})
 	if err != nil {
 		c.log.Warn("the units of the last trading day cannot be read, so status may not miss one; set the key units", "err", err)
 		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)}
 	}
+	recordings := found.Infos()
 	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)
 	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // The units that were received today before this process started.
 	return &expectedUnits{append(names, beforeRestart...), moldcast.StampOf(today.End)}

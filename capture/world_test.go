@@ -547,13 +547,13 @@ func (w *world) verdict() {
 		cannot.Add(w.lost(w))
 	}
 	// What is stored is what was published.
-	if len(w.archive.Views()) != w.sessions {
-		t.Errorf("%d takes were recorded, want %d", len(w.archive.Views()), w.sessions)
+	if len(w.archive.Resident().Views()) != w.sessions {
+		t.Errorf("%d takes were recorded, want %d", len(w.archive.Resident().Views()), w.sessions)
 	}
 	n := st.Counters
 	var stored, missing, needed uint64
 	for i := range w.sessions {
-		view, err := w.archive.View(store.Ref{Channel: "test", Session: sessionOf(i), Take: 1})
+		view, err := w.archive.LoadOne(store.Ref{Channel: "test", Session: sessionOf(i), Take: 1}, store.FilesOnly)
 		if err != nil || view.Activity().Local {
 			t.Fatalf("session %d is missing or still open: %v", i, err)
 		}

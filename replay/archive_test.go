@@ -78,7 +78,7 @@ func TestChannelsInSegmentsAreMergedByTime(t *testing.T) {
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
-		view, err := a.View(w.Ref())
+		view, err := a.LoadOne(w.Ref(), store.FilesOnly)
 		if err != nil {
 			t.Fatal(err)
 		}

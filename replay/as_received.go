@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file implements `replay --as-received`, which tests a receiver's line arbitration with a real day.
@@ -137,17 +138,17 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 
 // viewsNear returns the recordings of a channel, except those that lie more than a day from a period.
 func (l *lineFinder) viewsNear(channel string, from, to moldcast.Stamp) (views []*store.View, err error) {
-	infos, err := l.archive.During(channel, from-day, to+day)
+	near, err := l.archive.Load(store.Query{Channel: channel, From: from - day, To: to + day, Check: store.OwnLines})
 	if err != nil {
 		return nil, err
 	}
-	for _, i := range infos {
+	for _, v := range near.Views {
+		i := v.Info()
 		daysApart := i.FirstTime != nil && (moldcast.StampOf(*i.LastTime) < from-day || moldcast.StampOf(*i.FirstTime) > to+day)
 		if i.Channel != channel || daysApart {
 			continue
 		}
-		v, err := l.archive.View(i.Ref())
-		if err != nil {
+		if err := v.Refresh(); err != nil { // The query returns a recording that cannot be read without an error.
 			return nil, err
 		}
 		views = append(views, v)
@@ -184,12 +185,12 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 		p.from, p.endsAtFrom = s.Since, nil
 	} else if s.Since == 0 && r.First > held.First {
 		p.endsAtFrom = nil
-		p.from, err = store.TimeOf(s.View, r.First)
+		p.from, err = span.TimeOf(s.View, r.First)
 	}
 	if s.Until != 0 && s.Until < p.to {
 		p.to, p.endsAtTo = s.Until, nil
 	} else if s.Until == 0 && r.Next < held.Next {
-		_, end := store.TimeSpan(s.View, r)
+		_, end := span.TimeSpan(s.View, r)
 		p.to, p.endsAtTo = moldcast.StampOf(end)+1, nil
 	}
 	if errors.Is(err, io.EOF) {
@@ -202,7 +203,7 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 // messages. They are 0 if there is none. Unreadable control packets are ignored.
 func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	if v.Info().FirstTime != nil && !v.Extent().Empty() {
-		begin, end := store.TimeSpan(v, v.Extent())
+		begin, end := span.TimeSpan(v, v.Extent())
 		first, last = moldcast.StampOf(begin), moldcast.StampOf(end)
 	}
 	controls := v.Controls(0)
@@ -216,7 +217,7 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 // cutPoint returns the number of the first datagram of a line at or after t. If a recording has ended at t, the line may
 // still deliver its packets for up to maxLineLag. The result then lies behind the last of those.
 func cutPoint(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
-	q, err := store.RecordedSeqAt(line, 0, t)
+	q, err := span.RecordedSeqAt(line, 0, t)
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
 	}

@@ -89,7 +89,7 @@ func (s *Stream) bind() {
 		return v.Scan(from), nil
 	}
 	s.controls = func(from moldcast.Seq) controlCursor { return v.Controls(from) }
-	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return store.SeqAt(v, from, t) }
+	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return span.SeqAt(v, from, t) }
 }
 
 // HoleAction says what a replay does at a hole, which is a range of messages that the recording lacks.

@@ -159,6 +159,6 @@ func (p *Player) FollowRepairs(ctx context.Context) {
 		}
 	}
 	for len(flawed) > 0 && mcast.Sleep(ctx, time.Second) == nil {
-		_, _ = p.cfg.Streams[0].View.Archive().Load(store.OwnFiles, flawed...) // A read reports what concerns the replay.
+		_, _ = p.cfg.Streams[0].View.Archive().Load(store.Query{Refs: flawed, Check: store.FilesOnly}) // A read reports what concerns the replay.
 	}
 }

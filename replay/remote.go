@@ -15,7 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file controls a replay over HTTP.
@@ -172,7 +172,7 @@ func (s *remote) seekSeq(session, text string) error {
 	if err != nil || !stream.Range.Contains(seq) {
 		return fmt.Errorf("seq %q: want %v, which is the replayed range of %s", text, stream.Range, names[index])
 	}
-	t, err := store.TimeOf(stream.View, seq)
+	t, err := span.TimeOf(stream.View, seq)
 	if err != nil {
 		return fmt.Errorf("no message at or after %d can be read: %w", seq, err)
 	}

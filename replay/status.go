@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/steady"
 )
 
@@ -88,7 +89,7 @@ func timesOf(streams []Stream) (first, last time.Time) {
 		if s.View != nil && s.View.Info().Messages == 0 {
 			all.Add(packetSpan(s.View))
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
-			first, last := store.TimeSpan(s.View, s.Range)
+			first, last := span.TimeSpan(s.View, s.Range)
 			all.Add(moldcast.StampOf(first), moldcast.StampOf(last))
 		}
 	}

@@ -52,7 +52,7 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 func (c *Catalog) Spelled(name moldcast.Session) *store.View {
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
-		if slices.ContainsFunc(c.archive.Named(spelling), c.serves) {
+		if slices.ContainsFunc(c.archive.Resident().Named(spelling), c.serves) {
 			return c.named(spelling)
 		}
 	}
@@ -68,10 +68,10 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 }
 
 // IsLoaded implements SessionLoader.
-func (c *Catalog) IsLoaded(name moldcast.Session) bool { return c.archive.IsFollowed(name) }
+func (c *Catalog) IsLoaded(name moldcast.Session) bool { return c.archive.Resident().HasAll(name) }
 
 // Load implements SessionLoader.
-func (c *Catalog) Load(name moldcast.Session) { c.archive.FollowNamed(name) }
+func (c *Catalog) Load(name moldcast.Session) { c.archive.Resident().LoadNamed(name) }
 
 // Recording implements Recordings. There is a current session only if the
 // catalog holds a single channel, not counting the copies of lines.
@@ -106,7 +106,8 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
 		return c.listed(ref)
 	}
-	_, _ = c.archive.During("", max(t.From, t.To-longestTake), t.To) // It loads more candidates. The follower reports an error.
+	period := store.Query{From: max(t.From, t.To-longestTake), To: max(t.To, 1), Check: store.OwnLines} // To a query, 0 would mean no end.
+	_, _ = c.archive.Load(period)                                                                       // It loads more candidates. The follower reports an error.
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
 		otherSession := !dated && !soup.SameName(v.Ref().Session, name)
@@ -208,14 +209,14 @@ func (c *Catalog) serves(v *store.View) bool {
 
 // served lists the loaded recordings that c serves, by channel, session and take.
 func (c *Catalog) served() []*store.View {
-	return slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool { return !c.serves(v) })
+	return slices.DeleteFunc(c.archive.Resident().Views(), func(v *store.View) bool { return !c.serves(v) })
 }
 
 func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed }
 
 // named returns the recording that answers for a name, or nil. It does not allocate.
 func (c *Catalog) named(name moldcast.Session) (current *store.View) {
-	for _, v := range c.archive.Named(name) {
+	for _, v := range c.archive.Resident().Named(name) {
 		switch {
 		case !c.serves(v):
 		case current == nil:

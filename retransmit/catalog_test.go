@@ -473,12 +473,12 @@ func TestLookupsWorkWhileSessionsChange(t *testing.T) {
 		})
 	}
 	for range 5 {
-		if err := a.Refresh(); err != nil {
+		if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 			t.Error(err)
 		}
 	}
 	writers.Wait()
-	if err := a.Refresh(); err != nil {
+	if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 		t.Error(err)
 	}
 	cancel()
@@ -498,7 +498,7 @@ func openReader(t *testing.T, dir string) *store.Archive {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { a.Close() })
-	if err := a.Refresh(); err != nil {
+	if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 		t.Fatal(err)
 	}
 	return a
@@ -548,7 +548,7 @@ func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 					w.Close()
 				}
 			}
-			if err := errors.Join(there.Flush(t.Context()), here.Refresh()); err != nil {
+			if err := errors.Join(there.Flush(t.Context()), here.Resident().Update()); err != nil {
 				t.Fatal(err)
 			}
 			catalog := retransmit.NewCatalog(here, c.channels, quiet)
@@ -574,7 +574,7 @@ func TestCatalogServesTheCurrentTake(t *testing.T) {
 	catalogs := []*retransmit.Catalog{retransmit.NewCatalog(here, nil, quiet), retransmit.NewCatalog(there, nil, quiet)}
 	check := func(want int) {
 		t.Helper()
-		if err := errors.Join(here.Flush(t.Context()), there.Refresh()); err != nil {
+		if err := errors.Join(here.Flush(t.Context()), there.Resident().Update()); err != nil {
 			t.Fatal(err)
 		}
 		for i, c := range catalogs {
@@ -684,8 +684,8 @@ func TestALargeArchiveAnswersForEachSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer reader.Close()
-	if err := reader.Follow(); err != nil || len(reader.Views()) != 1 {
-		t.Fatalf("%d recordings are loaded: %v", len(reader.Views()), err)
+	if err := reader.Resident().Update(); err != nil || len(reader.Resident().Views()) != 1 {
+		t.Fatalf("%d recordings are loaded: %v", len(reader.Resident().Views()), err)
 	}
 	catalog := retransmit.NewCatalog(reader, nil, quiet)
 	addr, stop := serveCatalog(t, catalog)
@@ -703,7 +703,7 @@ func TestALargeArchiveAnswersForEachSession(t *testing.T) {
 	// One that was moved away is served again when it is back.
 	folder := filepath.Join(dir, "recordings/feed/S0@1")
 	for _, move := range [][2]string{{folder, dir + "/away"}, {dir + "/away", folder}} {
-		if err := errors.Join(os.Rename(move[0], move[1]), reader.Audit(store.AuditEntry{Event: store.AuditRepair}), reader.Follow()); err != nil {
+		if err := errors.Join(os.Rename(move[0], move[1]), reader.Audit(store.AuditEntry{Event: store.AuditRepair}), reader.Resident().Update()); err != nil {
 			t.Fatal(err)
 		}
 		if _, isServed := catalog.Lookup(testSession(t, "S0")); isServed != (move[1] == folder) {

@@ -38,7 +38,7 @@ func (f *Follower) Run(ctx context.Context) {
 
 func (f *Follower) refresh() {
 	problem := ""
-	if err := f.archive.Follow(); err != nil {
+	if err := f.archive.Resident().Update(); err != nil {
 		problem = err.Error()
 	}
 	if f.lastError.Swap(problem) != problem && problem != "" {

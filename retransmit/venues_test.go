@@ -171,8 +171,8 @@ func captureFrom(t *testing.T, peer net.Addr, takes []venueTake, done func([]*st
 			must(t, err)
 		}
 	}
-	envtest.Eventually(t, "the capture is done", func() bool { return done(a.Views()) })
-	return a.Views()
+	envtest.Eventually(t, "the capture is done", func() bool { return done(a.Resident().Views()) })
+	return a.Resident().Views()
 }
 
 // The peer has other names for the channel and the session. It also has the previous day.
@@ -240,7 +240,7 @@ func repairFrom(t *testing.T, peer *store.Archive, stream bool, ours venueTake, 
 		must(t, job.AddArchive(t.Context(), peer.Dir()))
 	}
 	_, err = job.Run(t.Context(), a)
-	return openReader(t, dir).Views()[0], err
+	return openReader(t, dir).Resident().Views()[0], err
 }
 
 // The late join takes two steps of the repair, which meet within a packet.

@@ -1,55 +1,35 @@
 package store
 
 import (
+	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
-	"github.com/moldtape/moldtape/store/internal/segment"
-	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-const (
-	openTables   = 64  // segments that are kept open
-	cachedBlocks = 128 // decoded extents that are kept, about 64 MB at most
-)
-
-// Archive is an open archive. It is safe for concurrent use.
+// Archive is an open archive: a directory, or a bucket. It is safe for concurrent use.
+//
+// To read, call [Archive.Load] and use the Views that it returns. To write, open the archive with [OpenWriter],
+// and call [Archive.Record]. Any number of processes may read and write one directory at the same time.
 type Archive struct {
+	*settings
+	views   *Registry
 	backend Backend
-	local   *directory              // the backend, or nil if that is no directory
-	opts    Options                 // as at the start
-	tuned   atomic.Pointer[Options] // with the changes of Tune
-	writer  *writer                 // nil unless it was opened with OpenWriter
-	sealer  *sealer                 // nil like writer
+	local   *directory // the backend, or nil if that is no directory
+	writer  *writer    // nil unless the archive was opened with OpenWriter
 
-	tables *lru.Cache[*storedSegment, *segment.Table]
-	blocks *lru.Cache[Block, []moldcast.Piece]
-	seals  *traffic.Cache[*storedSegment] // separate, so that a timeline takes nothing away from requests
-
-	catalogue catalogue   // only a directory uses it
-	outlines  outlines    // likewise
-	schemas   schemaLines // likewise
-
-	closed    atomic.Bool
+	resident  Resident
+	decisions decisions
+	schemas   schemaLines
 	closeOnce sync.Once
-
-	changeMu sync.Mutex // held by View.Change
-
-	mu       sync.RWMutex // never held during I/O
-	views    map[Ref]*View
-	named    map[moldcast.Session][]*View // loaded views; a slice is never changed
-	followed map[moldcast.Session]Ref     // one recording of each name; see IsFollowed
 }
 
 // Open opens an existing archive in a directory, for everything except Record and Seal.
@@ -86,22 +66,21 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.writer = newWriter(a)
-	a.sealer = newSealer(a)
+	a.isCapture = !a.opts.Batch
+	a.writer = newWriter(a.local, a.holdWritten)
 	a.writer.start(root)
-	go a.sealer.Run(background.Schedule{Every: sealEvery, Longest: maxSealDelay}, a.sealer.pass)
 	return a, nil
 }
 
 // CheckOwner fails for root if dir belongs to another user, who could not write root's files.
 func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.CheckOwner() }
 
-// OpenBackend returns an Archive that lies in another place than a directory. It does
-// not call the backend, which fills the Archive later with Show.
-func OpenBackend(b Backend, o Options) *Archive {
+// OpenBackend returns an Archive that lies in another place than a directory; package bucket uses it.
+// It does not call the backend, which later puts the recordings that it finds into the Registry.
+func OpenBackend(b Backend, o Options) (*Archive, *Registry) {
 	a := newArchive(o)
 	a.backend = b
-	return a
+	return a, a.views
 }
 
 func newLocalArchive(dir string, o Options) (*Archive, error) {
@@ -109,24 +88,16 @@ func newLocalArchive(dir string, o Options) (*Archive, error) {
 		return nil, fmt.Errorf("%s: %w", dir, ErrInBucket)
 	}
 	a := newArchive(o)
-	a.local = newDirectory(a, dir)
+	a.local = newDirectory(a.views, dir)
 	a.backend = a.local
 	return a, nil
 }
 
 func newArchive(o Options) *Archive {
-	o = o.withDefaults()
-	a := &Archive{
-		opts:     o,
-		seals:    traffic.NewCache[*storedSegment](),
-		views:    map[Ref]*View{},
-		followed: map[moldcast.Session]Ref{},
-		named:    map[moldcast.Session][]*View{},
-	}
-	a.tuned.Store(&o)
-	// The constructors fail only for sizes below 1.
-	a.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
-	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
+	a := &Archive{settings: newSettings(o)}
+	a.views = newRegistry(newViewEnv(a.settings, a))
+	a.resident.archive = a
+	a.resident.followed = map[moldcast.Session]Ref{}
 	return a
 }
 
@@ -157,182 +128,70 @@ func (a *Archive) Close() error {
 		a.closed.Store(true)
 		a.opts.Remote.Close()
 		if a.writer != nil {
-			// The sealer stops first, because its unfinished file may fill the disk.
-			a.sealer.Stop()
 			a.writer.stop()
 		}
 		if a.local != nil {
 			a.local.close()
 		}
-		a.tables.Purge()
+		a.views.env.tables.Purge()
 	})
 	return a.Err()
-}
-
-// LockChannel reserves a channel for this capture until Close or UnlockChannel. The error wraps
-// ErrLocked if another capture has reserved it.
-// The name must be valid.
-func (a *Archive) LockChannel(channel string) error {
-	if a.writer == nil {
-		return errNotWriter
-	}
-	err := a.local.channels.Claim(a.local.disk, disk.RecordingsDir+"/"+channel)
-	if err == ErrLocked {
-		return fmt.Errorf("%w: channel %s of %s is being captured already", err, channel, a.Dir())
-	}
-	return err
-}
-
-// UnlockChannel undoes Archive.LockChannel, if that has succeeded. The archive must be a directory.
-func (a *Archive) UnlockChannel(channel string) {
-	a.local.channels.ReleaseOne(disk.RecordingsDir + "/" + channel)
-}
-
-// View returns a recording as it is now. Errors wrap ErrNotFound if the archive
-// does not have it.
-func (a *Archive) View(r Ref) (*View, error) {
-	if err := a.checkExists(r); err != nil {
-		return nil, err
-	}
-	v := a.view(r)
-	return v, v.Refresh()
-}
-
-func (a *Archive) checkExists(r Ref) error {
-	_, err := a.Find(r.String())
-	return err
-}
-
-// Loaded returns a recording as it was last read, without using the disk. It is
-// empty unless Sessions, View or Refresh has read the recording.
-func (a *Archive) Loaded(r Ref) *View { return a.view(r) }
-
-// view returns the one View of a recording, which may not be loaded yet.
-func (a *Archive) view(r Ref) *View {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.views[r] == nil {
-		a.views[r] = newView(a, r)
-	}
-	return a.views[r]
-}
-
-// Views lists the loaded recordings by channel, session and take.
-func (a *Archive) Views() (views []*View) {
-	a.mu.RLock()
-	for _, named := range a.named {
-		views = append(views, named...)
-	}
-	a.mu.RUnlock()
-	slices.SortFunc(views, compareViews)
-	return views
-}
-
-// sortedViews sorts a list, and removes its repetitions.
-func sortedViews(views []*View) []*View {
-	slices.SortFunc(views, compareViews)
-	return slices.Compact(views)
-}
-
-func compareViews(x, y *View) int { return x.ref.Compare(y.ref) }
-
-// Named lists the loaded recordings of a session name by channel and take. It
-// neither allocates nor reads the disk. The caller must not change the slice.
-func (a *Archive) Named(s moldcast.Session) []*View {
-	a.mu.RLock()
-	defer a.mu.RUnlock()
-	return a.named[s]
-}
-
-// addLoaded adds a view to Named and Views.
-func (a *Archive) addLoaded(v *View) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	named := a.named[v.ref.Session]
-	if i, found := slices.BinarySearchFunc(named, v, compareViews); !found && a.views[v.ref] == v {
-		a.named[v.ref.Session] = slices.Insert(slices.Clip(named), i, v)
-	}
-}
-
-// dropView forgets a recording that no longer exists, unless a journal still holds it.
-func (a *Archive) dropView(v *View) {
-	stored := v.contents()
-	if v.Activity().Local || len(stored.runs) > 0 {
-		return
-	}
-	for _, s := range stored.segments {
-		a.tables.Remove(s)
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.views, v.ref)
-	a.named[v.ref.Session] = slices.DeleteFunc(slices.Clone(a.named[v.ref.Session]), func(o *View) bool { return o == v })
-}
-
-// Refresh loads all recordings and reads what other processes have added or
-// removed. The first call scans all journals. Later calls are cheap enough for
-// twenty a second. A recording that cannot be read has the reason in Info.Fault.
-func (a *Archive) Refresh() error { return a.load(nil, OwnFiles) }
-
-func (a *Archive) load(views []*View, depth Depth) error {
-	_, err := a.backend.Load(views, depth)
-	return err
-}
-
-// Load loads some recordings, or all, to a depth. Errors wrap ErrNotFound for an unknown one.
-func (a *Archive) Load(depth Depth, refs ...Ref) (Shared, error) {
-	var views []*View
-	for _, r := range sorted(slices.Clone(refs)) {
-		if err := a.checkExists(r); err != nil {
-			return Shared{}, err
-		}
-		views = append(views, a.view(r))
-	}
-	return a.backend.Load(views, depth)
-}
-
-// TakeInventory loads some recordings, or all, and compares them with the audit log. Their
-// Views then show holds, differences, and the holes of deleted files. A deleted recording
-// can then be found. The first call reads the whole log, and later ones its new lines.
-func (a *Archive) TakeInventory(refs ...Ref) error {
-	_, err := a.Load(Audited, refs...)
-	return err
-}
-
-// Prepare is TakeInventory for a reader of some recordings. While the recordings agree with their own lines of
-// the audit log, it reads no others. So it knows only the damage of that log that was found before.
-func (a *Archive) Prepare(refs ...Ref) error {
-	_, err := a.Load(Compared, refs...)
-	return err
-}
-
-// Sessions describes all recordings, by channel, session and take.
-func (a *Archive) Sessions() ([]Info, error) {
-	if err := a.TakeInventory(); err != nil {
-		return nil, err
-	}
-	return infosOf(a.Views()), nil
-}
-
-func infosOf(views []*View) []Info {
-	infos := []Info{}
-	for _, v := range views {
-		infos = append(infos, v.Info())
-	}
-	return infos
 }
 
 // Audit appends an entry to the audit log, durably. It sets Prev, Time and Node.
 func (a *Archive) Audit(e AuditEntry) error { return a.backend.Write(new(a.stamped(e)), nil, nil) }
 
-// stamped returns an entry with the time and the node that the audit log stores.
-func (a *Archive) stamped(e AuditEntry) AuditEntry {
-	e.Prev = ""
-	e.Time = a.opts.Clock().UTC()
-	e.Node = a.opts.Node
-	return e
-}
-
 // AuditLog returns the intact entries of the audit log and the breaks of its
 // chain. The chain cannot show that whole lines were removed from its end.
 func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) { return a.backend.AuditLog(nil) }
+
+// Workers returns the number of cores that a job on the archive may use. In the
+// process of a capture that is one, so that the job does not delay the capture.
+func (a *Archive) Workers() int { return a.workers() }
+
+// KeepLogInMemory makes an archive read its whole audit log at the next comparison, and later only the new lines.
+// That is faster for a job with many channels, because the index would find the same long lines for each.
+func (a *Archive) KeepLogInMemory() {
+	if a.local != nil {
+		a.local.audit.isRead.Store(true)
+	}
+}
+
+// Uploads reports whether the archive relies on uploaded copies. That is also so if
+// this process lacks the configuration of the one that uploads.
+func (a *Archive) Uploads() bool {
+	return a.local != nil && a.local.uploads()
+}
+
+// BasePatchOn makes a new, empty directory show the segments of a recording in a bucket. A repair then
+// stores only what the recording lacks. Only package bucket calls it.
+func (a *Archive) BasePatchOn(v *View) {
+	a.views.Show(v.ref, Sealed{Files: v.Segments(), Facts: v.Sealed().Facts})
+}
+
+// Archive returns the archive of the recording, for a job that was given only the View. The View itself never uses it.
+func (v *View) Archive() *Archive { return v.env.owner.(*Archive) }
+
+// The following methods implement viewOwner.
+
+func (a *Archive) refresh(views ...*View) error {
+	_, err := a.backend.Load(views, FilesOnly)
+	return err
+}
+
+func (a *Archive) refreshHolds() error {
+	if a.local == nil {
+		return nil // Each refresh of a bucket reads its holds.
+	}
+	return a.local.audit.read(a.local.disk)
+}
+
+func (a *Archive) loggedHold(recording string) *Hold { return (*a.local.audit.holds.Load())[recording] }
+
+func (a *Archive) write(e *AuditEntry, v *View, line *history.Entry) error {
+	return a.backend.Write(e, v, line)
+}
+
+func (a *Archive) remove(ctx context.Context, f File, e AuditEntry, why disk.Reason) error {
+	return a.backend.Remove(ctx, f, e, why)
+}

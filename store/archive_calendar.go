@@ -15,20 +15,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/index"
 )
 
-// Hours are the calendars that a user has configured.
-type Hours struct {
-	Channels map[string]hours.Calendar // of a configuration file, by their names without a unit
-	Default  hours.Calendar            // of the other channels
-}
-
-// Of returns the configured calendar of a channel.
-func (h Hours) Of(channel string) hours.Calendar {
-	if c, isListed := h.Channels[channel]; isListed {
-		return c
-	}
-	return h.Default
-}
-
 // Calendars give each channel its dates and trading hours. Channels are named without a unit.
 //
 // The audit log stores the hours; see package calendar. So they also exist for a channel that has never
@@ -39,10 +25,10 @@ type Calendars struct {
 	Stored map[string][]hours.Change
 }
 
-// Calendars reads the stored hours, and adds those of Options.Hours. For the scope
-// Indexed, its cost does not grow with the audit log.
-func (a *Archive) Calendars(now time.Time, scope Scope) (Calendars, error) {
-	entries, err := a.hoursEntries(scope)
+// Calendars reads the stored hours, and adds those of Options.Hours. With any check
+// but WholeLog, the index finds the lines, so the cost does not grow with the audit log.
+func (a *Archive) Calendars(now time.Time, check Check) (Calendars, error) {
+	entries, err := a.hoursEntries(check)
 	return a.calendarsOf(now, entries), err
 }
 
@@ -62,8 +48,8 @@ func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
 	return cs
 }
 
-func (a *Archive) hoursEntries(scope Scope) ([]AuditEntry, error) {
-	if scope == Indexed {
+func (a *Archive) hoursEntries(check Check) ([]AuditEntry, error) {
+	if check != WholeLog {
 		if entries, ok := a.indexedEntries(func(x *index.Index) []int64 { return x.Hours }); ok {
 			return entries, nil
 		}

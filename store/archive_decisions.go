@@ -27,7 +27,7 @@ func (a *Archive) Decisions() ([]AuditEntry, error) {
 		}
 		return found, err
 	}
-	d := &a.local.decisions
+	d := &a.decisions
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.follower.Shorten = history.WithoutRecordings

@@ -2,12 +2,12 @@ package store
 
 import (
 	"errors"
-	"fmt"
 	"path"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
@@ -177,17 +177,14 @@ func (s holdSearch) dueHold(v *View) *Hold {
 
 // heldRedundant describes the loaded recordings that are redundant and on hold.
 func (a *Archive) heldRedundant() ([]Info, error) {
-	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return !v.Activity().Redundant })
+	views := slices.DeleteFunc(a.views.Views(), func(v *View) bool { return !v.Activity().Redundant })
 	if len(views) == 0 {
 		return nil, nil
 	}
 	for _, v := range views {
 		_ = v.Refresh() // The audit log also has the hold of a recording whose manifest is damaged.
 	}
-	var err error
-	if d := a.local; d != nil {
-		err = d.audit.read(d.disk)
-	}
+	err := a.refreshHolds()
 	return slices.DeleteFunc(infosOf(views), func(i Info) bool { return i.Hold == nil }), err
 }
 
@@ -205,7 +202,7 @@ func (s holdSearch) find(a *Archive, views []*View) (_ map[*View]*Hold, err erro
 	if err != nil || len(s.dates)+len(s.redundant) == 0 {
 		return nil, err
 	}
-	infos := infosOf(a.Views())
+	infos := infosOf(a.views.Views())
 	for _, h := range s.dates {
 		s.successors = append(s.successors, h.successors(infos))
 	}
@@ -237,7 +234,7 @@ func (s holdSearch) place(a *Archive, views []*View) error {
 
 // holdWritten is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
 func (a *Archive) holdWritten(channel string) {
-	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
+	views := slices.DeleteFunc(a.views.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
 	if err := (holdSearch{isUrgent: true}).place(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
 	}
@@ -249,26 +246,14 @@ func (a *Archive) DateHolds() ([]DateHold, error) {
 	return l.dates, err
 }
 
-// HoldDates makes the dates of a selection cover the recordings that they gain later.
-// It refuses an unknown channel, because a mistyped one would protect nothing.
-func (a *Archive) HoldDates(s Selection, reason, by string) error {
-	for _, d := range s.Days {
-		isKnown := d.Channel == "" || len(d.infos) > 0 || len(s.Calendars.Channels(d.Channel)) > 0
-		if !isKnown {
-			return fmt.Errorf("%w; to cover a new channel, hold the date without a channel", a.notFound(d.Channel+"/"+d.Date))
-		}
-	}
-	for _, d := range s.Days {
-		day := Calendars{Now: s.Calendars.Now}.Of("").Day(d.Date)
-		err := a.logDateHold(AuditEntry{
-			Event: history.AuditHoldDate, Channel: d.Channel, FirstDate: d.Date, Reason: reason, By: by,
-			From: moldcast.StampOf(day.Begin), Until: moldcast.StampOf(day.End),
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+// HoldDate makes the hold of a date cover the recordings that the date gains later. An empty channel means
+// all channels. The date has the form 2026-12-23; for a channel without trading hours, it is a day of the zone.
+func (a *Archive) HoldDate(h DateHold, zone *time.Location, by string) error {
+	day := hours.History{Zone: zone}.Day(h.Date)
+	return a.logDateHold(AuditEntry{
+		Event: history.AuditHoldDate, Channel: h.Channel, FirstDate: h.Date, Reason: h.Reason, By: by,
+		From: moldcast.StampOf(day.Begin), Until: moldcast.StampOf(day.End),
+	})
 }
 
 // ReleaseDate ends the hold of a date. Its recordings keep their own holds.

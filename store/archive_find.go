@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -18,7 +17,7 @@ func (a *Archive) Find(name string) (Ref, error) {
 	case err != nil:
 		return Ref{}, err
 	case len(found) == 0:
-		return Ref{}, a.notFound(name)
+		return Ref{}, a.NotFound(name)
 	case len(found) > 1:
 		return Ref{}, Ambiguous(name, found)
 	}
@@ -38,11 +37,12 @@ func (a *Archive) matching(name string) ([]Ref, error) {
 		return found, err
 	}
 	// The recording may have been deleted. After an error, it is not found.
-	_, _ = a.loadFound(func(x *index.Index) []Ref { return x.Named(r.Session) })
+	_ = a.loadIndexed(func(x *index.Index) []Ref { return x.Named(r.Session) })
 	return a.selected(s)
 }
 
-func (a *Archive) notFound(name string) error {
+// NotFound returns an error that wraps ErrNotFound, and suggests the recordings with the most similar names.
+func (a *Archive) NotFound(name string) error {
 	refs, _ := a.Refs("") // They are only a hint.
 	return fmt.Errorf("%w: %s; the archive has %s", ErrNotFound, name, disk.SomeOf(disk.SimilarFirst(refs, name)))
 }
@@ -60,21 +60,7 @@ func (a *Archive) Refs(channel string) ([]Ref, error) {
 
 func (a *Archive) selected(s disk.Selection) ([]Ref, error) {
 	refs, err := a.backend.List(s)
-	return sorted(refs), err
-}
-
-// sorted sorts a list, and removes its repetitions.
-func sorted(refs []Ref) []Ref {
-	slices.SortFunc(refs, Ref.Compare)
-	return slices.Compact(refs)
-}
-
-// RefsOf names some recordings.
-func RefsOf(views []*View) (refs []Ref) {
-	for _, v := range views {
-		refs = append(refs, v.ref)
-	}
-	return refs
+	return sortedRefs(refs), err
 }
 
 // Ambiguous returns an error that wraps ErrAmbiguous, and lists what a name may mean.

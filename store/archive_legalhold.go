@@ -1,61 +1,11 @@
 package store
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/inventory"
 )
-
-// Protection says why nothing of a recording may be removed.
-type Protection struct {
-	Hold *Hold
-
-	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
-	Unlogged bool
-
-	// Borrowed says that the hold belongs to another recording, which may have the same
-	// messages. It stops protecting this one when the two are proved to differ.
-	Borrowed bool
-
-	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
-	Damaged error
-
-	// LostEntries is set if the audit log may have lost entries about the recording, such as a
-	// hold. Only Archive.TakeInventory finds that out.
-	LostEntries *Fault
-}
-
-// Err is nil unless the recording is on hold, or its damaged manifest may hide a hold.
-func (p Protection) Err() error {
-	if p.Hold == nil {
-		return p.Damaged
-	}
-	return cmp.Or(p.Damaged, ErrOnHold)
-}
-
-// Protection returns what the last refresh has found. Only within Change is it certain.
-func (v *View) Protection() Protection {
-	s := v.Sealed()
-	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}
-	if s.IsReplaced {
-		p.Damaged = errors.New("the recording has changed meanwhile; repeat the command")
-	}
-	if i := slices.IndexFunc(s.Differences, inventory.ShowsLostEntries); i >= 0 {
-		p.LostEntries = &s.Differences[i]
-	}
-	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
-	if d := v.archive.local; d != nil {
-		logged := (*d.audit.holds.Load())[v.name]
-		p.Unlogged = p.Hold != nil && logged == nil
-		p.Hold = cmp.Or(p.Hold, logged)
-	}
-	return p
-}
 
 // Hold protects a recording from removal until Release. The argument by names
 // the user. A hold that is unlogged or borrowed may be placed again. Errors wrap
@@ -64,13 +14,13 @@ func (a *Archive) Hold(r Ref, reason, by string) error {
 	if err := a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by}); err != nil {
 		return err
 	}
-	if !a.view(r).Activity().Redundant {
+	if !a.views.view(r).Activity().Redundant {
 		return nil
 	}
-	if _, err := a.During(r.Channel, 0, Forever); err != nil { // This loads the recordings that have replaced it.
+	if _, err := a.Load(Query{Channel: r.Channel, Check: OwnLines}); err != nil { // This loads the recordings that have replaced it.
 		return err
 	}
-	return a.PlaceDueHolds(a.Views())
+	return a.PlaceDueHolds(a.views.Views())
 }
 
 // Release ends a hold. If a hold with another reason covers the recording, such as that of its date,
@@ -79,7 +29,7 @@ func (a *Archive) Release(r Ref, reason, by string) error {
 	if err := a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by}); err != nil {
 		return err
 	}
-	return a.PlaceDueHolds([]*View{a.view(r)})
+	return a.PlaceDueHolds([]*View{a.views.view(r)})
 }
 
 func checkReason(reason string) error {
@@ -93,7 +43,7 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 	if err := checkReason(e.Reason); err != nil {
 		return err
 	}
-	v, err := a.View(r)
+	v, err := a.LoadOne(r, FilesOnly)
 	if err != nil {
 		return err
 	}
@@ -114,6 +64,6 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 		if err := a.backend.Write(&e, v, &line); err != nil {
 			return err
 		}
-		return a.load([]*View{v}, WithHolds)
+		return v.refreshWithHolds()
 	})
 }

@@ -70,7 +70,7 @@ func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 // its channel, and then those of other channels with the same feed, each with the newest first.
 // An error says that some may be missing. The others are returned with it, and are intact.
 func (v *View) Schemas() ([]Schema, error) {
-	entries, err := v.archive.schemaEntries()
+	entries, err := v.Archive().schemaEntries()
 	entries = resolved(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
 	return decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name), err
@@ -81,7 +81,7 @@ func (v *View) CopySchemasFrom(theirs *View) error {
 	known, _ := v.Schemas()        // A damaged one is replaced.
 	offered, _ := theirs.Schemas() // A damaged one is of no use.
 	missing := distinct(slices.Concat(known, offered))[len(known):]
-	return v.archive.StoreSchemas(v.Info().BaseChannel(), v.Feed().Venue().Name, missing)
+	return v.Archive().StoreSchemas(v.Info().BaseChannel(), v.Feed().Venue().Name, missing)
 }
 
 var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may have held a schema")
@@ -129,7 +129,7 @@ func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []
 	if a.local == nil {
 		return nil, false
 	}
-	x, err := a.catalogue.index(a.local.disk)
+	x, err := a.local.index()
 	if err != nil {
 		return nil, false
 	}

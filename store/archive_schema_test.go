@@ -24,7 +24,7 @@ func storeSchemas(a *store.Archive, channel, feed string, names ...string) {
 func schemasOfDay1(d *Disk) (contents []string, err error) {
 	a := d.Reader()
 	defer a.Close()
-	schemas, err := Must(a.View(Day1)).Schemas()
+	schemas, err := Must(a.LoadOne(Day1, store.FilesOnly)).Schemas()
 	for _, s := range schemas {
 		contents = append(contents, strings.TrimPrefix(string(s.Content), "\xe9"))
 	}

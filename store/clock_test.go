@@ -39,7 +39,7 @@ func sealedClocks(d *Disk, ref store.Ref) string {
 	defer a.Close()
 	Check(a.Seal(Ctx, nil))
 	var clocks []string
-	for _, f := range Must(a.View(ref)).Segments() {
+	for _, f := range Must(a.LoadOne(ref, store.FilesOnly)).Segments() {
 		clocks = append(clocks, f.Clock.String())
 	}
 	return strings.Join(clocks, "; ")

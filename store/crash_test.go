@@ -75,7 +75,7 @@ func crashes(round uint64) (all []crash) {
 	}
 	a := d.Writer()
 	Check(a.Seal(Ctx, nil))
-	Must(snapshot.Put(Must(a.View(Day1)), 5, strings.NewReader("state"), "test"))
+	Must(snapshot.Put(Must(a.LoadOne(Day1, store.FilesOnly)), 5, strings.NewReader("state"), "test"))
 	Check(a.Hold(Day2, "case 7", "test"))
 	locked(func() { now.hold, now.prunable = true, 2001 })
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(d.Verify().Bytes * 3 / 4)}, false, "test"))
@@ -132,7 +132,7 @@ func (c crash) checkPromise(t *testing.T, a *store.Archive) {
 		if durable <= 1 {
 			continue
 		}
-		v := Must(a.View(ref))
+		v := Must(a.LoadOne(ref, store.FilesOnly))
 		got := ReadAll(t, v)
 		if ref == Day2 {
 			got.Add(c.damaged)

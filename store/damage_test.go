@@ -44,7 +44,7 @@ import (
 func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 	a := d.Reader()
 	defer a.Close()
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	var want []string
 	for i, lost := range ReadAll(t, v).Missing(Between(1, SampleEnd)) {
 		Equal(t, "too much is lost: "+lost.String(), i > 0 || lost.Len() > most, false)
@@ -65,7 +65,7 @@ func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 	Acknowledge(w, Day1, verify.Proof{})
 	Equal(t, "missing after a repair without a source", d.Verify().Missing, verified.Missing)
 	Repair(w, Day1)
-	Must(snapshot.Put(Must(w.View(Day1)), 5, strings.NewReader("state"), "test"))
+	Must(snapshot.Put(Must(w.LoadOne(Day1, store.FilesOnly)), 5, strings.NewReader("state"), "test"))
 	verified = d.Verify()
 	i := verified.Recordings[0]
 	Equal(t, "after the repair: faults", verified.Faults, nil)
@@ -183,7 +183,7 @@ func FuzzJournal(f *testing.F) {
 		d.Write(disk.JournalName(3), r.AppendTo(file, record.Magic(binary.BigEndian.Uint32(file[journal.FirstRecord:]))))
 		a := d.Reader()
 		defer a.Close()
-		Must(compare.Hashes(Ctx, Must(a.View(Day1)), ledger.Onward(0), nil))
+		Must(compare.Hashes(Ctx, Must(a.LoadOne(Day1, store.FilesOnly)), ledger.Onward(0), nil))
 		Must(report.Show(a, Day1))
 		Must(verify.Run(Ctx, a, nil, nil))
 	})
@@ -314,12 +314,12 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 	d := Sample()
 	a := d.Reader()
 	defer a.Close()
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	Check(d.Rename("/a", "/away"))
 	_, err := v.Cursor(1).Next()
 	WantError(t, err, store.ErrNotArchive)
-	WantError(t, a.Refresh(), store.ErrNotArchive)
-	Check(errors.Join(d.Rename("/away", "/a"), a.Refresh()))
+	WantError(t, a.Resident().Update(), store.ErrNotArchive)
+	Check(errors.Join(d.Rename("/away", "/a"), a.Resident().Update()))
 	Equal(t, "messages", ReadAll(t, v).Count(), SampleEnd-1)
 }
 
@@ -438,7 +438,7 @@ func TestARestoredFileIsReadWithoutAnotherVerification(t *testing.T) {
 		// The findings are dated back, because the times of files are coarse.
 		o := store.Options{Clock: func() time.Time { return time.Now().Add(-time.Second) }}
 		running := Must(store.Open(dir, o))
-		v := Must(running.View(Day1))
+		v := Must(running.LoadOne(Day1, store.FilesOnly))
 		if finder == "verification" {
 			Must(verify.Run(Ctx, running, nil, nil))
 		}
@@ -450,7 +450,7 @@ func TestARestoredFileIsReadWithoutAnotherVerification(t *testing.T) {
 		})
 		later := Must(store.Open(dir, o))
 		Equal(t, finder+": verdict", v.Info().Verdict, store.Intact)
-		Equal(t, finder+": verdict in a later reader", Must(later.View(Day1)).Info().Verdict, store.Intact)
+		Equal(t, finder+": verdict in a later reader", Must(later.LoadOne(Day1, store.FilesOnly)).Info().Verdict, store.Intact)
 		Check(errors.Join(running.Close(), later.Close()))
 	}
 }

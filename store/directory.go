@@ -19,8 +19,9 @@ const fullRefreshEvery = 10 * time.Second
 
 // A directory is the Backend of an archive on a file system. Only it has journals.
 type directory struct {
+	*settings
+	views    *Registry
 	disk     disk.Dir
-	archive  *Archive
 	journals journalSet
 	free     atomic.Int64 // bytes on the disk at the last checkFree
 	evictor  evictor
@@ -30,13 +31,14 @@ type directory struct {
 	appendMu sync.Mutex // orders the goroutines that append to manifests and the audit log
 
 	audit     auditLog
-	decisions decisions
+	cache     indexCache
 	deleted   sync.Map    // its keys are the Refs of which only the audit log knows
 	refreshed lastRefresh // of all recordings
 }
 
-func newDirectory(a *Archive, root string) *directory {
-	d := &directory{disk: disk.Dir{FS: a.opts.FS, Root: root}, archive: a}
+func newDirectory(views *Registry, root string) *directory {
+	d := &directory{settings: views.env.settings, views: views, disk: disk.Dir{FS: views.env.opts.FS, Root: root}}
+	views.env.disk = &d.disk
 	d.identity = identity.Keeper{Dir: d.disk, Renew: d.newIdentity}
 	d.journals.dir = d
 	d.journals.open = map[uint64]*openJournal{}
@@ -58,7 +60,7 @@ func (d *directory) has(r Ref) bool { return !d.disk.Missing(r.Dir()) }
 
 // existing sorts a list, and removes its repetitions and the recordings without a directory.
 func (d *directory) existing(refs []Ref) []Ref {
-	return slices.DeleteFunc(sorted(refs), func(r Ref) bool { return !d.has(r) })
+	return slices.DeleteFunc(sortedRefs(refs), func(r Ref) bool { return !d.has(r) })
 }
 
 func (d *directory) List(s disk.Selection) ([]Ref, error) {
@@ -89,32 +91,22 @@ func refsIn(journals []*openJournal) (refs []Ref) {
 	return refs
 }
 
-func (d *directory) Load(views []*View, depth Depth) (Shared, error) {
+// Load implements Backend.
+func (d *directory) Load(views []*View, check Check) (Shared, error) {
 	var err error
 	switch {
 	case len(views) > 0:
 		err = d.load(views)
-	case depth < Compared:
+	case check == FilesOnly:
 		err = d.refresh(&d.refreshed, d.listAll)
 	default:
 		err = d.refresh(new(lastRefresh), d.listAll)
 		views = d.withLogged()
 	}
-	if err != nil {
+	if err != nil || check == FilesOnly {
 		return Shared{}, err
 	}
-	return d.deepen(views, depth)
-}
-
-// deepen continues a load after the depth OwnFiles.
-func (d *directory) deepen(views []*View, depth Depth) (Shared, error) {
-	switch depth {
-	case OwnFiles:
-		return Shared{}, nil
-	case WithHolds:
-		return Shared{}, d.audit.read(d.disk)
-	}
-	return d.compare(views, depth)
+	return d.compare(views, check)
 }
 
 func (d *directory) listAll() ([]Ref, error) { return d.List(disk.Selection{}) }
@@ -146,8 +138,8 @@ func (d *directory) loadScanned(v *View) error {
 	err := v.readManifest()
 	v.recheck()
 	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
-	v.locked(func(h *viewState) { h.writtenElsewhere = claimed && h.recording == nil })
-	d.archive.addLoaded(v)
+	v.locked(func(h *viewState) { h.writtenElsewhere = claimed && h.writing == nil })
+	d.views.markLoaded(v)
 	return err
 }
 
@@ -178,7 +170,7 @@ func (d *directory) refresh(last *lastRefresh, list func() ([]Ref, error)) error
 		_ = j.scan() // The journal keeps an error, and its recordings report it.
 	}
 	for _, r := range append(refs, refsIn(journals)...) {
-		_ = d.loadScanned(d.archive.view(r)) // The error is in Info.Fault.
+		_ = d.loadScanned(d.views.view(r)) // The error is in Info.Fault.
 	}
 	return err
 }
@@ -188,15 +180,15 @@ func (d *directory) dropDeleted(list func() ([]Ref, error)) ([]Ref, error) {
 	if err := identity.CheckFormat(d.disk); err != nil {
 		return nil, err
 	}
-	loaded := d.archive.Views()
+	loaded := d.views.Views()
 	refs, err := list()
 	if err != nil {
 		return nil, err
 	}
-	refs = sorted(refs)
+	refs = sortedRefs(refs)
 	for _, v := range loaded {
 		if _, found := slices.BinarySearchFunc(refs, v.ref, Ref.Compare); !found {
-			d.archive.dropView(v)
+			d.views.drop(v)
 		}
 	}
 	return refs, nil
@@ -230,18 +222,21 @@ func (d *directory) Write(e *AuditEntry, v *View, line *history.Entry) error {
 			return err
 		}
 	}
-	line.Time = d.archive.opts.Clock().UTC()
+	line.Time = d.opts.Clock().UTC()
 	if err := d.appendLine(manifest, line); err != nil {
 		return err
 	}
 	return v.readManifest()
 }
 
+// log appends an entry to the audit log, as Archive.Audit does.
+func (d *directory) log(e AuditEntry) error { return d.appendEntry(new(d.stamped(e))) }
+
 // appendEntry appends to the audit log. It first begins that log, if a full disk has interrupted the creation of the archive.
 func (d *directory) appendEntry(e *AuditEntry) error {
 	end, _ := history.End(d.disk, disk.AuditFile) // The append reports an error.
 	if end == 0 && d.disk.Missing(disk.IdentityFile) {
-		if err := d.appendLine(disk.AuditFile, d.archive.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
+		if err := d.appendLine(disk.AuditFile, d.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
 			return err
 		}
 	}

@@ -40,29 +40,21 @@ func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	return err
 }
 
-// KeepLogInMemory makes an archive read its whole audit log at the next comparison, and later only the new lines.
-// That is faster for a job with many channels, because the index would find the same long lines for each.
-func (a *Archive) KeepLogInMemory() {
-	if a.local != nil {
-		a.local.audit.isRead.Store(true)
-	}
-}
-
 // withLogged returns the loaded recordings, and those that only the audit log has.
 func (d *directory) withLogged() []*View {
-	views := d.archive.Views()
+	views := d.views.Views()
 	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { // The comparison reports an error.
 		for ref := range log.Refs {
-			views = append(views, d.archive.view(ref))
+			views = append(views, d.views.view(ref))
 		}
 	})
 	return sortedViews(views)
 }
 
 // compare compares some recordings with the audit log.
-func (d *directory) compare(views []*View, depth Depth) (shared Shared, err error) {
+func (d *directory) compare(views []*View, check Check) (shared Shared, err error) {
 	// Once the whole log is read, following it is cheap, and it may know more than the index.
-	mayUseIndex := depth == Compared && !d.audit.isRead.Load()
+	mayUseIndex := check == OwnLines && !d.audit.isRead.Load()
 	if mayUseIndex && d.agreeWithTheirLines(views) {
 		return Shared{}, nil
 	}
@@ -85,7 +77,7 @@ func (d *directory) compare(views []*View, depth Depth) (shared Shared, err erro
 // agreeWithTheirLines compares recordings with the lines of the audit log that the index finds.
 // If it returns false, the whole log must decide. So a wrong index only costs time.
 func (d *directory) agreeWithTheirLines(views []*View) bool {
-	x, err := d.archive.catalogue.index(d.disk)
+	x, err := d.index()
 	if err != nil {
 		return false
 	}
@@ -166,7 +158,7 @@ func (d *directory) compareWith(v *View, log *logged) {
 		log.folder.Captures = append(log.folder.Captures, r.file().Captures...)
 	}
 	log.folder.IsDeleted = !log.folder.HasRuns && !d.has(v.ref)
-	v.Replace(func(old Sealed) Sealed {
+	v.replace(func(old Sealed) Sealed {
 		s := old.sources.refreshed(d.disk, v.ref)
 		log.folder.HasActions = s.manifest.Hold != nil || len(s.manifest.Snapshots) > 0
 		log.suspects = old.suspects
@@ -183,9 +175,9 @@ func (d *directory) noteDeleted(v *View) {
 	case !s.sources.logged.folder.IsDeleted:
 	case len(s.suspects) > 0:
 		d.deleted.Store(v.ref, true)
-		d.archive.addLoaded(v)
+		d.views.markLoaded(v)
 	default:
-		d.archive.dropView(v)
+		d.views.drop(v)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/journal"
@@ -62,7 +61,7 @@ func (s *journalSet) unsealed() (n int) {
 func (s *journalSet) list() ([]*openJournal, error) {
 	s.listMu.Lock()
 	defer s.listMu.Unlock()
-	if s.dir.archive.closed.Load() {
+	if s.dir.closed.Load() {
 		return nil, ErrClosed
 	}
 	numbers, err := s.dir.disk.PresentNumbers(disk.JournalDir, "")
@@ -100,33 +99,26 @@ func (s *journalSet) list() ([]*openJournal, error) {
 	return s.all(), nil
 }
 
-// An openJournal connects a journal file with the Views of its recordings.
+// An openJournal is a journalFile that the directory keeps up to date, logs and finally removes.
 type openJournal struct {
-	*journal.Journal
+	journalFile
 	dir *directory
-	own bool // this process writes it, and enters its records without a scan
 
-	scanMu    sync.Mutex
-	scanner   *journal.Scanner
-	runs      []*run // as in the slot
-	scanErr   atomic.Pointer[error]
-	isDamaged atomic.Bool
-
-	isPublished atomic.Bool // an own journal has its name
+	isPublished atomic.Bool // an own journal has got its final file name
 
 	logMu        sync.Mutex    // held while the audit log is written; guards the rest
-	logged       map[*run]bool // see logRuns; nil until the audit log has the journal
+	logged       map[*run]bool // the runs that the audit log names; nil until that log has the journal
 	sealIsLogged bool
 }
 
 func newOpenJournal(d *directory, file *journal.Journal) *openJournal {
-	return &openJournal{Journal: file, dir: d, scanner: journal.NewScanner(file)}
+	return &openJournal{journalFile: journalFile{Journal: file, scanner: journal.NewScanner(file)}, dir: d}
 }
 
 // readHeader reads the slots of another process's journal.
 func (j *openJournal) readHeader() {
 	if err := j.ReadHeader(); err != nil && err != ErrStale {
-		j.dir.archive.opts.Log.Error("a journal cannot be read", "file", j.dir.disk.Path(j.Name()), "err", err)
+		j.dir.opts.Log.Error("a journal cannot be read", "file", j.dir.disk.Path(j.Name()), "err", err)
 	}
 }
 
@@ -168,9 +160,8 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	if j.IsClosed() { // It was retired after it was listed, so nothing would remove a new run.
 		return ErrStale
 	}
-	a := j.dir.archive
 	for _, r := range h.Runs[min(len(j.runs), len(h.Runs)):] {
-		j.runs = append(j.runs, attachScanned(a.view(r.Ref), j))
+		j.runs = append(j.runs, attachScanned(j.dir.views.view(r.Ref), &j.journalFile))
 	}
 	beyondSync := make([]journal.Count, len(j.runs))
 	err := j.scanner.Scan(h, func(at int64, rec record.Record) error {
@@ -178,12 +169,12 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 		if at >= h.Length {
 			beyondSync[rec.Run].Add(rec)
 		}
-		if a.closed.Load() {
+		if j.dir.closed.Load() {
 			return ErrClosed
 		}
 		return nil
 	})
-	if a.closed.Load() {
+	if j.dir.closed.Load() {
 		return ErrClosed
 	}
 	if err != nil {
@@ -197,21 +188,4 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	}
 	j.isDamaged.Store(len(j.scanner.Damage) > 0)
 	return nil
-}
-
-// faults lists the damage that was found in a journal.
-func (j *openJournal) faults() (faults []Fault) {
-	j.scanMu.Lock()
-	defer j.scanMu.Unlock()
-	for _, r := range j.runs {
-		for _, h := range r.file().Holes {
-			if h.Reason == moldcast.Damaged {
-				faults = append(faults, NewFault(r.view.ref, j.Name(), h.Seqs(), "they are damaged in recording "+r.view.name))
-			}
-		}
-	}
-	for _, s := range j.scanner.Damage {
-		faults = append(faults, Fault{File: j.Name(), Problem: fmt.Sprintf("bytes %d..%d are damaged", s.At, s.End-1)})
-	}
-	return faults
 }

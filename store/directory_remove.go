@@ -9,16 +9,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// Uploads reports whether the archive relies on uploaded copies. That is also so if
-// this process lacks the configuration of the one that uploads.
-func (a *Archive) Uploads() bool {
-	return a.local != nil && (a.opts.Remote.Target() != "" || !a.local.disk.Missing(disk.UploadDir))
+// uploads implements Archive.Uploads.
+func (d *directory) uploads() bool {
+	return d.opts.Remote.Target() != "" || !d.disk.Missing(disk.UploadDir)
 }
 
 func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error) {
-	o := d.archive.opts
+	o := d.opts
 	switch {
-	case f.State == Moved || f.IsLost() || !d.archive.Uploads():
+	case f.State == Moved || f.IsLost() || !d.uploads():
 		return "", nil
 	case f.State == Local || f.AwaitsUpload(o.Remote.Target()):
 		return NotUploaded, nil
@@ -59,7 +58,7 @@ func (d *directory) logRemoval(s *storedSegment, why disk.Reason, write func() e
 	if err := write(); !disk.IsFull(err) {
 		return err
 	}
-	d.archive.tables.Remove(s)
+	d.views.env.tables.Remove(s)
 	if err := d.disk.Drop(s.name, "", why); err != nil {
 		return err
 	}

@@ -1,10 +1,66 @@
-// Package store keeps recorded messages in an archive. They are appended to a journal as
-// they arrive. In the background each journal is sealed into compressed, immutable
-// segments. A [Recording] writes, and a [View] reads both forms alike.
+// Package store keeps recorded market data in an archive. Messages are appended to a journal as they arrive.
+// In the background, each journal is sealed into compressed, immutable segments. A [Recording] writes,
+// and a [View] reads both forms alike.
 //
-// The name of a file gives its subject. The archive_ files find and select recordings in any
-// [Backend], and the directory_ files are the Backend of a local folder. The writer_ files
-// append and seal, and the view_ files read one recording.
+// # Reading
+//
+// [Open] opens a directory, and [Archive.Load] is the one way to get recordings from it. A [Query] says which
+// ones are wanted, and the result has a View of each that is ready to be read. This job prints each message that
+// the channel "itch" has recorded in a period:
+//
+//	a, err := store.Open("/var/lib/moldtape", store.Options{})
+//	...
+//	defer a.Close()
+//	from, to := moldcast.StampOf(begin), moldcast.StampOf(end)
+//	found, err := a.Load(store.Query{Channel: "itch", From: from, To: to})
+//	...
+//	for _, v := range found.Views {
+//		fmt.Println(v.Ref(), v.Info().Verdict)
+//		for c := v.Scan(0); ; {
+//			packet, err := c.Next()
+//			if err == io.EOF {
+//				break
+//			}
+//			if moldcast.IsHole(err) {
+//				continue // The error says which messages are missing, and why.
+//			}
+//			...
+//			for seq := packet.First; packet.Msgs.Len() > 0; seq++ {
+//				fmt.Println(seq, packet.Time.Time(), packet.Msgs.Next())
+//			}
+//		}
+//	}
+//
+// A query selects whole recordings. Package store/span resolves the names that users type, such as "itch/yesterday",
+// by the trading hours of each channel, and cuts a day out of a longer session. Package store/bucket opens an archive
+// in an object store. Programs outside this module should use package store/reader, whose API is stable.
+//
+// A server must answer from memory, so it has a second entrance: [Archive.Resident].
+//
+// # Words
+//
+// A channel is one feed, under the name that the user has given it. The sender numbers the messages of a session from 1.
+// If it starts again at a lower number under the same session name, the archive begins another take. A recording
+// is one take of one session on one channel, and a [Ref] such as "itch/DAY1@2" names it.
+//
+// A hole is a range of messages that is known to be missing. A doubt says that the recording may be wrong
+// although it has no hole, for example because the sender may have restarted unseen. A fault is damage to a file.
+// A hold forbids any deletion. The manifest of a recording lists its segments, and the archive's one audit log lists them
+// again, so that the loss of either shows.
+//
+// # Files
+//
+// The files of this package form four layers. A file uses only its own layer and those below it, which a test checks.
+//
+//	archive*    the API: opens, loads, holds, and starts the writer
+//	   ▼
+//	writer*     appends to journals and seals them; a Recording is its handle
+//	   ▼
+//	directory*  the Backend of a local folder: lists, scans journals, compares with the audit log
+//	   ▼
+//	view*       reads one recording; it reaches the layers above only through the interface viewOwner
+//
+// The files without such a prefix have the options, the errors and the shared types. They belong to the lowest layer.
 //
 // # Packages
 //
@@ -26,13 +82,14 @@
 //	   │      snapshot    stores the state of an application.
 //	   │      cache       keeps results that can be computed again.
 //	   ▼
-//	   │      span        turns names and times into ranges of messages.
 //	   │      listing     says what an archive holds, for the repairs of another one.
 //	   │      calendar    stores the trading hours of each date.
 //	   ▼
+//	   │      span        turns names and times into recordings and ranges of messages.
+//	   ▼
 //	archive   store       writes and reads recordings, and is the Backend of a directory.
 //	   ▼
-//	middle    index       finds recordings by name and time, and may be deleted.
+//	middle    index       finds and describes recordings without opening them, and may be deleted.
 //	   ▼
 //	   │      inventory   compares the audit log, the descriptions and the files.
 //	   │      statement   reads and writes the chain of signed statements.
@@ -69,9 +126,9 @@
 // [Sealed] value, which replaces the one of the View. A job sees it as a list of [File] values,
 // and alters a recording only within [View.Change].
 //
-// A directory loads only the recordings that a question needs (directory_catalogue.go). Its index finds
+// A directory loads only the recordings that a query needs (directory_index.go). Its index finds
 // them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
-// A job that concerns all recordings uses a [Watch]. It sees an [Outline] of each one that needs no work.
+// A job that concerns all recordings sets [Query.NeedsView], and gets a [CachedInfo] of each one that needs no work.
 //
 // # The path of a message
 //
@@ -98,8 +155,8 @@
 //
 // A reader of a Sealed value needs no lock. A goroutine takes the others in this order:
 //
-//  1. A writer's lock of the archive: Archive.changeMu or that of identity.Keeper, each with a disk.Lock.
-//  2. The lock of the outlines, and then that of the Backend. They are held while the audit log or the bucket is read.
+//  1. A writer's lock of the archive: viewEnv.changeMu or that of identity.Keeper, each with a disk.Lock.
+//  2. The lock of the infoCache, and then that of the Backend. They are held while the audit log or the bucket is read.
 //  3. The locks of the journals: journalSet.listMu, then logMu and scanMu of an openJournal.
 //  4. View.mu, which is never held during I/O. Only methods of View take it.
 //

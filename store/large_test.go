@@ -76,7 +76,7 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 			d.Options.Batch = true
 			a := d.Writer()
 			write(a)
-			written := Must(a.Sessions())
+			written := Must(a.Load(store.Query{})).Infos()
 			Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 			verified := d.Verify()
 			Equal(t, "faults", verified.Faults, nil)

@@ -67,7 +67,7 @@ func TestARunningProcessLeavesANewerJournalAlone(t *testing.T) {
 	writeLine(dir, disk.IdentityFile, newer)
 	Check(Must(journal.Create(dir, 1)).Publish())
 	wantRefusal(t, a.Seal(Ctx, nil))
-	wantRefusal(t, a.Refresh())
+	wantRefusal(t, a.Resident().Update())
 	Equal(t, "journals", d.Journals(), []uint64{1})
 }
 
@@ -80,7 +80,7 @@ func TestARunningWriterKeepsItsJournalInANewerArchive(t *testing.T) {
 	dir := Must(a.Disk())
 	writeLine(dir, disk.IdentityFile, newer)
 	wantRefusal(t, a.Seal(Ctx, nil))
-	wantRefusal(t, a.Refresh())
+	wantRefusal(t, a.Resident().Update())
 	Equal(t, "journals", d.Journals(), []uint64{1})
 	Equal(t, "no manifest", dir.Missing(Day1.File(disk.ManifestFile)), true)
 }
@@ -97,13 +97,14 @@ func TestARecordingFromANewerArchiveIsRefused(t *testing.T) {
 	Check(history.Append(Must(d.Reader().Disk()), Day1.File(disk.ManifestFile), json.RawMessage(newer)))
 	a := d.Reader()
 	for range 2 {
-		_, err := a.View(Day1)
+		_, err := a.LoadOne(Day1, store.FilesOnly)
 		wantRefusal(t, err)
 	}
-	_, _, err := a.Loaded(Day1).Append(nil, 1, 1, 1000, true) // A server reads in this way.
+	_, _, err := InMemory(a, Day1).Append(nil, 1, 1, 1000, true) // A server reads in this way.
 	wantRefusal(t, err)
 	wantRefusal(t, a.Release(Day1, "closed", "test"))
-	wantRefusal(t, a.TakeInventory())
+	_, loadErr := a.Load(store.Query{})
+	wantRefusal(t, loadErr)
 	wantRefusal(t, history.Append(Must(a.Disk()), Day1.File(disk.ManifestFile), history.Entry{}))
 }
 
@@ -142,7 +143,7 @@ func TestAdditionsAreSkippedAndKept(t *testing.T) {
 
 	a := d.Writer()
 	AddSegment(a, Named("c", "OTHER"), 1, 101)
-	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), []moldcast.Range{Between(1, SampleEnd)})
+	Equal(t, "messages", ReadAll(t, Must(a.LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, SampleEnd)})
 	Check(a.Release(Day1, "closed", "test"))
 	PruneOldest(a)
 	Check(a.Close())

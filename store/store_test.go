@@ -78,7 +78,7 @@ func TestRandomOperationsMatchAModel(t *testing.T) {
 			},
 			"read": func(t *rapid.T) {
 				Check(a.Flush(Ctx))
-				for _, v := range []*store.View{r.View(), Must(follower.View(Day1))} {
+				for _, v := range []*store.View{r.View(), Must(follower.LoadOne(Day1, store.FilesOnly))} {
 					Equal(t, "messages", ReadAll(t, v).Ranges(), want.Ranges())
 					for first, p := range origin {
 						Equal(t, "same packet", record.SamePiece(new(Must(v.Cursor(first).Next())), &p), true)
@@ -189,8 +189,8 @@ func TestReadersFollowAWriter(t *testing.T) {
 		durable = flushed.Load()
 		fresh := Must(store.Open(dir, store.Options{}))
 		for _, reader := range []*store.Archive{a, follower, fresh} {
-			Check(reader.Refresh())
-			v := reader.Named(Day1.Session)[0]
+			Must(reader.Load(store.Query{Check: store.FilesOnly}))
+			v := reader.Resident().Named(Day1.Session)[0]
 			Equal(t, "not visible", ReadAll(t, v).Missing(Between(1, Seq(durable)+1)), nil)
 			report := Must(verify.Run(Ctx, reader, nil, nil))
 			Equal(t, "verify: faults", report.Faults, nil)
@@ -214,11 +214,11 @@ func TestTwoWritersShareAnArchive(t *testing.T) {
 	WantError(t, err, store.ErrLocked)
 
 	AddSegment(b, Day2, 1, 100)
-	Equal(t, "segments from a running journal", Must(b.View(Day1)).Info().Segments, 0)
+	Equal(t, "segments from a running journal", Must(b.LoadOne(Day1, store.FilesOnly)).Info().Segments, 0)
 	Check(a.Close())
 	Check(b.LockChannel("itch"))
 	AddSegment(b, Day1, 50, 200)
-	Equal(t, "messages", ReadAll(t, Must(b.View(Day1))).Ranges(), []moldcast.Range{Between(1, 200)})
+	Equal(t, "messages", ReadAll(t, Must(b.LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, 200)})
 	Equal(t, "journals", Must(os.ReadDir(dir+"/journal")), nil)
 }
 
@@ -258,7 +258,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 		AddSegment(a, Day1, 1, 100)
 		PruneOldest(a)
 		if Check(d.RemoveAll("/a/" + Day1.Dir())); refresh {
-			Equal(t, "recordings", len(Must(a.Sessions())), 0)
+			Equal(t, "recordings", len(Must(a.Load(store.Query{})).Infos()), 0)
 		}
 		AddSegment(a, Day1, 1, 200)
 		Check(a.Close())
@@ -283,7 +283,7 @@ func TestWorkDoesNotGrowWithHistory(t *testing.T) {
 
 	a := d.Reader()
 	defer a.Close()
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	Equal(t, "ranges that a request searches", store.SearchedRanges(v)+len(v.Pruned()), 2)
 	d.Before(func(op errorfs.Op) error {
 		read := op.Kind == errorfs.OpFileRead || op.Kind == errorfs.OpFileReadAt

@@ -115,3 +115,12 @@ func Worst(verdicts ...Verdict) Verdict { return verdict.Worst(verdicts...) }
 func NewFault(ref Ref, file string, r moldcast.Range, problem string) Fault {
 	return Fault{Session: ref.String(), File: file, Problem: problem}.At(r)
 }
+
+// Forever is later than each time of a packet.
+const Forever = ledger.Forever
+
+// sortedRefs sorts a list, and removes its repetitions.
+func sortedRefs(refs []Ref) []Ref {
+	slices.SortFunc(refs, Ref.Compare)
+	return slices.Compact(refs)
+}

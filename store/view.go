@@ -19,7 +19,7 @@ import (
 // It is safe for concurrent use and valid until the Archive is closed. Only
 // methods that return an error use the disk.
 type View struct {
-	archive     *Archive
+	env         *viewEnv
 	ref         Ref
 	name        string        // of ref
 	lastSegment atomic.Uint64 // the highest number of a segment of rank 0
@@ -33,8 +33,15 @@ type View struct {
 	state viewState
 }
 
-func newView(a *Archive, r Ref) *View {
-	return &View{archive: a, ref: r, name: r.String(), state: viewState{Sealed: new(Sealed)}}
+func newView(env *viewEnv, r Ref) *View {
+	return &View{env: env, ref: r, name: r.String(), state: viewState{Sealed: new(Sealed)}}
+}
+
+// newPrivateView returns a View of some segments that is in no Registry, so it never gains others.
+func newPrivateView(env *viewEnv, r Ref, s Sealed) *View {
+	v := newView(env, r)
+	v.replace(func(Sealed) Sealed { return s })
+	return v
 }
 
 // locked runs fn with the mutex held. The parts of a recording, such as its runs and its
@@ -52,14 +59,14 @@ func (v *View) contents() files {
 }
 
 // Refresh reads what other processes have added to the recording or removed.
-func (v *View) Refresh() error { return v.archive.load([]*View{v}, OwnFiles) }
+func (v *View) Refresh() error { return v.env.owner.refresh(v) }
 
 func (v *View) logDamage(file string, r moldcast.Range) {
-	v.archive.opts.Log.Error("stored messages are damaged; run `moldtape verify`, and then `moldtape repair`", "recording", v.ref, "file", file, "range", r)
+	v.env.opts.Log.Error("stored messages are damaged; run `moldtape verify`, and then `moldtape repair`", "recording", v.ref, "file", file, "range", r)
 }
 
-// Archive returns the archive of the recording.
-func (v *View) Archive() *Archive { return v.archive }
+// String returns the name of the recording, such as "itch/DAY1" or "itch/DAY1@2".
+func (v *View) String() string { return v.name }
 
 // Ref names the recording.
 func (v *View) Ref() Ref { return v.ref }
@@ -81,7 +88,7 @@ func (v *View) Activity() Activity {
 	defer v.mu.Unlock()
 	h := &v.state
 	return Activity{
-		Local: h.recording != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
+		Local: h.writing != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
 		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.provenance(),
 		Blank: h.ledger.Revision == 0 && h.ledger.HighWaterMark() == 0,
 	}
@@ -265,4 +272,12 @@ func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
 	v.locked(func(h *viewState) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
 	return part
+}
+
+// RefsOf names some recordings.
+func RefsOf(views []*View) (refs []Ref) {
+	for _, v := range views {
+		refs = append(refs, v.ref)
+	}
+	return refs
 }

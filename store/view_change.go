@@ -12,20 +12,28 @@ type Change struct{ view *View }
 
 // Change runs fn with the current manifest and holds. Meanwhile no other goroutine, and
 // no other process on the same directory, places a hold, removes a file or adds a snapshot.
+// So a hold cannot arrive between the check for holds and a deletion.
 func (v *View) Change(fn func(*Change) error) error {
-	a := v.archive
+	env := v.env
 	change := func() error {
-		if err := a.load([]*View{v}, WithHolds); err != nil {
+		if err := v.refreshWithHolds(); err != nil {
 			return err
 		}
 		return fn(&Change{v})
 	}
-	if a.local != nil {
-		return a.local.disk.Locked(disk.RecordingsDir, &a.changeMu, change)
+	if env.disk != nil {
+		return env.disk.Locked(disk.RecordingsDir, &env.changeMu, change)
 	}
-	a.changeMu.Lock()
-	defer a.changeMu.Unlock()
+	env.changeMu.Lock()
+	defer env.changeMu.Unlock()
 	return change()
+}
+
+func (v *View) refreshWithHolds() error {
+	if err := v.Refresh(); err != nil {
+		return err
+	}
+	return v.env.owner.refreshHolds()
 }
 
 // View returns the recording that is changed.
@@ -38,7 +46,9 @@ func (c *Change) Protection() Protection { return c.view.Protection() }
 func (c *Change) Append(e history.Entry) error { return c.view.appendLine(e) }
 
 // Audit appends an entry to the audit log, as Archive.Audit does.
-func (c *Change) Audit(e AuditEntry) error { return c.view.archive.Audit(e) }
+func (c *Change) Audit(e AuditEntry) error {
+	return c.view.env.owner.write(new(c.view.env.stamped(e)), nil, nil)
+}
 
 // Deletion is the reason for deleting a file of the recording on purpose. It holds unless the recording is protected.
 func (c *Change) Deletion() disk.Reason { return disk.Deleted(c.Protection().Err()) }
@@ -46,21 +56,21 @@ func (c *Change) Deletion() disk.Reason { return disk.Deleted(c.Protection().Err
 // Remove deletes a segment and logs the entry, unless the recording is protected. The caller
 // has called Backend.Keeps before the Change.
 func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
-	a := c.view.archive
+	env := c.view.env
 	why := c.Deletion()
 	if err := why.Allows(f.Name); err != nil {
 		return err
 	}
-	return a.backend.Remove(ctx, f, a.stamped(e), why)
+	return env.owner.remove(ctx, f, env.stamped(e), why)
 }
 
 // Leftovers lists the pruned segments that still have a file, because their removal
 // was interrupted. Only within a Change is that certain.
 func (v *View) Leftovers() (files []File, err error) {
-	if v.archive.local == nil {
+	if v.env.disk == nil {
 		return nil, nil
 	}
-	numbers, err := v.archive.local.disk.Numbers(v.ref.Dir(), disk.SegmentSuffix)
+	numbers, err := v.env.disk.Numbers(v.ref.Dir(), disk.SegmentSuffix)
 	for _, number := range numbers {
 		if f := v.Sealed().file(fileID{number: number}); f.State == Pruned {
 			files = append(files, f)

@@ -54,7 +54,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 	if err != nil {
 		return c, err
 	}
-	s.view.archive.tables.Remove(s) // The file may have been restored.
+	s.view.env.tables.Remove(s) // The file may have been restored.
 	s.view.locked(func(h *viewState) {
 		for _, intact := range decoded.Ranges() {
 			h.markIntact(s, intact)
@@ -78,7 +78,7 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 		c.Lost = s.explain(c.Lost)
 	}
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
-	if s.file().Upload == nil && s.view.archive.Workers() > 1 {
+	if s.file().Upload == nil && s.view.env.workers() > 1 {
 		hashing.Go(hash)
 	} else {
 		hash()
@@ -100,7 +100,7 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 	}
 	if t != nil {
 		defer t.Close()
-		reader := segment.Reader{Workers: s.view.archive.Workers(), Reuse: true}
+		reader := segment.Reader{Workers: s.view.env.workers(), Reuse: true}
 		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {
 			pieces, err := reader.Pieces(t, e)
 			if ctx.Err() != nil {

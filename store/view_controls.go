@@ -37,7 +37,7 @@ func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64
 		var changed bool
 		v.locked(func(*viewState) { changed = set(count, damaged) })
 		if changed && damaged > 0 {
-			v.archive.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
+			v.env.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func (c *ControlCursor) Next() (moldcast.ControlPacket, error) {
 
 // open opens the next file. It returns io.EOF if that was pruned.
 func (c *ControlCursor) open() error {
-	if c.view.archive.closed.Load() {
+	if c.view.env.closed.Load() {
 		return ErrClosed
 	}
 	id := fileID{c.files[0].Rank, c.files[0].Number}

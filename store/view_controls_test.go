@@ -112,7 +112,7 @@ func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
 		Equal(t, "the file is named", d.Verify().Faults[0].File, file)
 
 		a = d.Writer()
-		v := Must(a.View(Day1))
+		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		Equal(t, "read", len(controlsOf(v, 0)), 2)
 		Equal(t, "lost", v.Info().UnsequencedLost, 1)
 		Repair(a, Day1)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"iter"
-	"runtime"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -29,7 +28,7 @@ func (v *View) Cursor(from moldcast.Seq) *Cursor {
 	if from == 0 {
 		from, _ = v.Bounds()
 	}
-	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.archive.Workers()}}
+	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.env.workers()}}
 }
 
 // Scan returns a Cursor for long reads. It reuses its memory, so a packet is valid only
@@ -42,15 +41,6 @@ func (v *View) Scan(from moldcast.Seq) *Cursor {
 
 // SetWorkers sets the number of cores that decode the blocks. Call it before the first read.
 func (c *Cursor) SetWorkers(n int) { c.reader.Workers = n }
-
-// Workers returns the number of cores that a job on the archive may use. In the
-// process of a capture that is one, so that the job does not delay the capture.
-func (a *Archive) Workers() int {
-	if a.writer != nil && !a.opts.Batch {
-		return 1
-	}
-	return runtime.GOMAXPROCS(0)
-}
 
 // WithLowPriority runs a job that reads an archive, and waits for it. The job has the priority of
 // a seal, so a capture gets the CPU first. It runs on another goroutine.
@@ -117,16 +107,16 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 	}
 }
 
-// skipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
+// SkipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
 // [since, before). It stops at the first block that may have such a time, or at the head.
 // It never returns less than from.
-func (v *View) skipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
+func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
 	h := &v.state
 	first := max(h.ledger.FirstRetained(), from)
 	segments := h.segments
 	start := h.ledger.Head()
-	if h.recording != nil {
+	if h.writing != nil {
 		start = ledger.FirstAbsent(&h.ledger.Synced, first) // The rest may be in no index yet.
 	}
 	for _, r := range h.runs {

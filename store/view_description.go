@@ -139,3 +139,11 @@ func WorstOf(list []Summary) verdict.Verdict {
 	}
 	return verdict.Worst(verdicts...)
 }
+
+func infosOf(views []*View) []Info {
+	infos := []Info{}
+	for _, v := range views {
+		infos = append(infos, v.Info())
+	}
+	return infos
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -163,7 +164,7 @@ func (f File) Traffic() (t traffic.Compact, err error) {
 		t.Gaps = traffic.JoinGaps(t.Gaps)
 		return t, err
 	}
-	t, err = f.View.archive.seals.Get(f.segment, f.segment.readCounts)
+	t, err = f.View.env.seals.Get(f.segment, f.segment.readCounts)
 	if err != nil {
 		return t, fmt.Errorf("the seal of %s cannot be read: %w", f.Name, err)
 	}
@@ -176,4 +177,17 @@ func (s *storedSegment) readCounts() (traffic.Counts, error) {
 		return traffic.Counts{}, errors.New("it belongs to another segment")
 	}
 	return seal.Counts, err
+}
+
+// Timings says where the times of the file's messages were taken. Repairs during a capture are not listed.
+func (f File) Timings() Timings {
+	switch {
+	case f.Timestamps != nil:
+		return f.Timestamps
+	case f.IsCaptured():
+		return Timings{{Source: moldcast.FromHost}}
+	case len(f.Fills) > 0:
+		return Timings{{Source: ledger.FromRepair}}
+	}
+	return Timings{{Source: ledger.FromFile}}
 }

@@ -15,7 +15,7 @@ import (
 
 // SetFindings replaces the findings of this process.
 func (v *View) SetFindings(faults []Fault) {
-	v.locked(func(h *viewState) { h.setFindings(faults, moldcast.StampOf(v.Archive().Now())) })
+	v.locked(func(h *viewState) { h.setFindings(faults, v.env.now()) })
 }
 
 // StoreFindings makes the findings of this process those of the archive, if that can be written.
@@ -25,8 +25,8 @@ func (v *View) StoreFindings() {
 	if slices.Equal(found, v.Sealed().Found) {
 		return
 	}
-	if err := v.archive.backend.Write(nil, v, &history.Entry{Found: &history.Found{Faults: found}}); err != nil {
-		v.archive.opts.Log.Warn("the result of this check cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
+	if err := v.env.owner.write(nil, v, &history.Entry{Found: &history.Found{Faults: found}}); err != nil {
+		v.env.opts.Log.Warn("the result of this check cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
 	}
 }
 
@@ -97,7 +97,7 @@ func (v *View) recheck() {
 // recheck reads a file that was placed at a time. It reads each such file only once.
 func (s *storedSegment) recheck(placed moldcast.Stamp) {
 	s.forget()
-	s.view.archive.tables.Remove(s)
+	s.view.env.tables.Remove(s)
 	sum, _, err := disk.HashFile(context.Background(), s.open)
 	if err != nil && !disk.LostForGood(err) {
 		return // The next refresh tries again.
@@ -116,5 +116,5 @@ func (f File) placed() moldcast.Stamp {
 	if f.Rank > 0 {
 		return f.Upload.Stored
 	}
-	return f.View.archive.local.disk.Status(f.Name).Placed
+	return f.View.env.disk.Status(f.Name).Placed
 }

@@ -82,7 +82,7 @@ func Await(ctx context.Context, followers ...*Follower) (err error) {
 	case <-time.After(FollowEvery):
 	}
 	if len(views) > 0 {
-		err = views[0].archive.load(views, OwnFiles)
+		err = views[0].env.owner.refresh(views...)
 	}
 	for _, f := range followers {
 		f.mayGrow = f.mayGrow || f.isGrowing()

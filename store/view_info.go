@@ -72,7 +72,7 @@ func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
 	}
 }
 
-func (h *viewState) isWritten() bool { return h.recording != nil || h.writtenElsewhere }
+func (h *viewState) isWritten() bool { return h.writing != nil || h.writtenElsewhere }
 
 // firstFault returns the text of Info.Fault.
 func (h *viewState) firstFault(i *Info) string {
@@ -119,7 +119,7 @@ func (h *viewState) state() State {
 func (h *viewState) sumFiles(i *Info) {
 	var bounds ledger.TimedRange
 	var controls record.ControlTotals
-	if l := &h.ledger; h.recording != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
+	if l := &h.ledger; h.writing != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
 		bounds = l.Bounds // This includes the messages that are not written yet.
 	}
 	add := func(t *record.Totals, size int64, lost, damaged uint64) {

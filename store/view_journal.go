@@ -2,7 +2,10 @@ package store
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/journal"
@@ -12,10 +15,42 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
+// A journalFile is an open journal with what has been read of it. One journal holds runs of many recordings,
+// so their Views share it.
+type journalFile struct {
+	*journal.Journal
+	own bool // this process writes the journal, and enters its records without a scan
+
+	scanMu  sync.Mutex // held during a scan; guards scanner and runs
+	scanner *journal.Scanner
+	runs    []*run // in the order of the journal's slot
+
+	// These are the results of the last scan.
+	scanErr   atomic.Pointer[error]
+	isDamaged atomic.Bool
+}
+
+// faults lists the damage that was found in a journal.
+func (j *journalFile) faults() (faults []Fault) {
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	for _, r := range j.runs {
+		for _, h := range r.file().Holes {
+			if h.Reason == moldcast.Damaged {
+				faults = append(faults, NewFault(r.view.ref, j.Name(), h.Seqs(), "they are damaged in recording "+r.view.name))
+			}
+		}
+	}
+	for _, s := range j.scanner.Damage {
+		faults = append(faults, Fault{File: j.Name(), Problem: fmt.Sprintf("bytes %d..%d are damaged", s.At, s.End-1)})
+	}
+	return faults
+}
+
 // A run is everything that one journal holds of one recording.
 type run struct {
 	view    *View
-	journal *openJournal
+	journal *journalFile
 	counts  *traffic.Growing
 
 	// The mutex of the View guards the rest.
@@ -35,7 +70,7 @@ type run struct {
 }
 
 // attach begins the run of a recording in a journal.
-func attach(v *View, j *openJournal) *run {
+func attach(v *View, j *journalFile) *run {
 	r := &run{view: v, journal: j, counts: traffic.NewGrowing(), index: record.NewIndex(), durable: ledger.MaxSeq}
 	v.locked(func(h *viewState) {
 		h.runs = append(slices.Clip(h.runs), r)
@@ -45,7 +80,7 @@ func attach(v *View, j *openJournal) *run {
 }
 
 // attachScanned is attach for a run that may have been sealed already.
-func attachScanned(v *View, j *openJournal) *run {
+func attachScanned(v *View, j *journalFile) *run {
 	r := attach(v, j)
 	_ = v.readManifest() // The next load reports an error.
 	if s := v.segment(r.id()); s != nil && s.replaces(r) {
@@ -90,7 +125,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 		case record.KindNotes:
 			r.addNotes(h, at, notes)
 		}
-		if w := h.recording; w != nil && r.journal.own {
+		if w := h.writing; w != nil && r.journal.own {
 			w.unenteredControls -= min(w.unenteredControls, controls.Unsequenced+notes.LostControls)
 		}
 		r.size += rec.Size()
@@ -149,7 +184,7 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 	// A scan must not displace the blocks that answer requests. It returns only to an extent with gaps.
 	isReadOnce := reader.Reuse && record.Consecutive(pieces) == len(pieces)
 	if !isReadOnce {
-		r.view.archive.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
+		r.view.env.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
 	}
 	return pieces, nil
 }
@@ -193,7 +228,7 @@ func (r *run) markDamaged(ranges []moldcast.Range) {
 	v := r.view
 	for _, damaged := range ranges {
 		v.logDamage(r.journal.Name(), damaged)
-		note := ledger.HoleNote{First: damaged.First, Next: damaged.Next, Reason: moldcast.Damaged, Time: v.archive.now()}
+		note := ledger.HoleNote{First: damaged.First, Next: damaged.Next, Reason: moldcast.Damaged, Time: v.env.now()}
 		v.locked(func(h *viewState) {
 			r.index.Remove(damaged)
 			r.held.Remove(damaged)
@@ -251,7 +286,7 @@ func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync jou
 // the slot of this run.
 func (r *run) isNewest(h *viewState) bool {
 	hasLaterFacts := func(o *run) bool { return o.journal.Number > r.journal.Number && o.notes.Facts != nil }
-	return h.recording == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(h.runs, hasLaterFacts)
+	return h.writing == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(h.runs, hasLaterFacts)
 }
 
 // file describes the run as it is now.

@@ -22,7 +22,7 @@ func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
 	capture(1, 1000, 2000)
 	capture(1, 3000, 4000) // The same process opens the recording again after a silence.
 	capture(4500, 5000, 6000)
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	holes := v.Holes()
 	Equal(t, "outages of the first hole", len(v.Explain(holes[:1], nil)), 0)
 	Equal(t, "outages of the second", v.Explain(holes[1:], nil), store.Outages{{From: Stamp(3995).Time(), To: Stamp(4500).Time()}})
@@ -51,7 +51,7 @@ func TestAWrongClockOfOneProcessHidesNoOutageOfTheOthers(t *testing.T) {
 			Check(r.Close())
 			Check(a.Seal(Ctx, nil))
 		}
-		watched := store.Watched(Must(a.View(Day1)))
+		watched := store.Watched(Must(a.LoadOne(Day1, store.FilesOnly)))
 		for _, from := range []moldcast.Seq{1000, 7000} {
 			got := watched.Missing(store.Times{From: Stamp(from), To: Stamp(from + 3000)})
 			Equal(t, name, got, []store.Times{{From: Stamp(from + 1000), To: Stamp(from + 2000)}})
@@ -69,7 +69,7 @@ func TestARestartIsAnOutageAlthoughTheClockWasSetBack(t *testing.T) {
 		Check(r.Close())
 		Check(a.Seal(Ctx, nil))
 	}
-	outages := store.OutagesOf(Must(a.View(Day1)))
+	outages := store.OutagesOf(Must(a.LoadOne(Day1, store.FilesOnly)))
 	Equal(t, "outages", len(outages), 1)
 	Equal(t, "text", outages[0].Describe(time.UTC), "the capture was down for an unknown time at 2027-01-15 08:00:30 UTC")
 }

@@ -25,7 +25,7 @@ func (v *View) blockAt(at location, q moldcast.Seq) Block {
 		return Block{v, at.run.id(), at.within.Seqs()}
 	}
 	b := Block{view: v, file: at.segment.id()}
-	if t, ok := v.archive.tables.Get(at.segment); ok {
+	if t, ok := v.env.tables.Get(at.segment); ok {
 		if e := t.Seek(q); e != nil {
 			b.seqs = e.Seqs()
 		}
@@ -59,14 +59,14 @@ func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
 func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece, error) {
 	// Each repetition follows a change: a copy was damaged, sealed or removed.
 	for range 100 {
-		if v.archive.closed.Load() {
+		if v.env.closed.Load() {
 			return nil, ErrClosed
 		}
 		at, pieces, err := v.lookUp(q)
 		if err != nil || pieces != nil {
 			return pieces, err
 		}
-		cached, _ := v.archive.blocks.Get(v.blockAt(at, q))
+		cached, _ := v.env.blocks.Get(v.blockAt(at, q))
 		pieces = record.From(cached, q)
 		switch {
 		case pieces != nil:

@@ -56,9 +56,9 @@ func (s *storedSegment) replaces(r *run) bool {
 
 // open opens the local file of a segment, or else its uploaded copy.
 func (s *storedSegment) open() (vfs.File, error) {
-	a := s.view.archive
+	env := s.view.env
 	if s.rank == 0 {
-		f, err := a.local.disk.Open(s.name)
+		f, err := env.disk.Open(s.name)
 		if !disk.NotExist(err) {
 			return f, err
 		}
@@ -68,32 +68,32 @@ func (s *storedSegment) open() (vfs.File, error) {
 	if f.Upload == nil || f.State == Pruned {
 		return nil, fmt.Errorf("%s: %w", s.name, fs.ErrNotExist)
 	}
-	return a.opts.Remote.Open(*f.Upload)
+	return env.opts.Remote.Open(*f.Upload)
 }
 
 // forget removes the uploaded copy from all caches.
 func (s *storedSegment) forget() {
 	if u := s.file().Upload; u != nil {
-		s.view.archive.opts.Remote.Forget(*u)
+		s.view.env.opts.Remote.Forget(*u)
 	}
 }
 
 // table returns the open file of the segment, or ErrStale if it was pruned.
 func (s *storedSegment) table() (*segment.Table, error) {
-	a := s.view.archive
-	if t, ok := a.tables.Get(s); ok {
+	env := s.view.env
+	if t, ok := env.tables.Get(s); ok {
 		return t, nil
 	}
 	t, err := segment.Open(s.open, s.Magic)
 	if err != nil {
 		return nil, s.explain(err)
 	}
-	if other, ok, _ := a.tables.PeekOrAdd(s, t); ok {
+	if other, ok, _ := env.tables.PeekOrAdd(s, t); ok {
 		t.Close()
 		t = other
 	}
-	if s.isPruned() || a.closed.Load() {
-		a.tables.Remove(s)
+	if s.isPruned() || env.closed.Load() {
+		env.tables.Remove(s)
 	}
 	return t, nil
 }
@@ -112,8 +112,8 @@ func (s *storedSegment) explain(err error) error {
 			return ErrStale
 		}
 	}
-	if d := s.view.archive.local; d != nil {
-		if err := d.disk.CheckPresent(); err != nil {
+	if d := s.view.env.disk; d != nil {
+		if err := d.CheckPresent(); err != nil {
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func (s *storedSegment) noteRemotePrune() error {
 	if f.Upload == nil || f.State == Pruned {
 		return nil
 	}
-	pruned, err := s.view.archive.opts.Remote.Pruned(*f.Upload)
+	pruned, err := s.view.env.opts.Remote.Pruned(*f.Upload)
 	if pruned {
 		f.NotePruned()
 	}
@@ -149,7 +149,7 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 	}
 	if record.From(pieces, q) != nil {
 		if !reader.Borrowed() {
-			s.view.archive.blocks.Add(Block{s.view, s.id(), suspect}, pieces)
+			s.view.env.blocks.Add(Block{s.view, s.id(), suspect}, pieces)
 		}
 		return pieces, nil
 	}

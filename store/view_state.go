@@ -16,7 +16,7 @@ type viewState struct {
 	runs             []*run // that are not sealed; the slice is replaced and never changed
 	ledger           ledger.Ledger
 	tail             journal.Tail
-	recording        *Recording // nil unless this Archive writes it
+	writing          *writerState // nil unless this Archive writes the recording
 	writtenElsewhere bool
 	prunedControls   record.ControlTotals
 	found            []Fault // see view_findings.go
@@ -187,4 +187,21 @@ func (at location) edgeTime(q moldcast.Seq) (t moldcast.Stamp, ok bool) {
 		return at.within.To, true
 	}
 	return 0, false
+}
+
+// set stores a value and reports whether it differs from the old one.
+func set[T comparable](field *T, value T) bool {
+	changed := *field != value
+	*field = value
+	return changed
+}
+
+// writerState is the part of an open Recording that the runs of its View need too. The mutex of the View guards it.
+type writerState struct {
+	onSync  chan struct{}     // see Recording.NotifySynced
+	refused ledger.TimedRange // the messages that Append has refused, and that the ledger does not show yet
+
+	// unenteredControls counts the unsequenced packets that no record of a journal counts yet.
+	// If the disk is full, the slot of the journal reports them as lost.
+	unenteredControls uint64
 }

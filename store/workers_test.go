@@ -82,7 +82,7 @@ func TestReadsDoNotDependOnTheWorkers(t *testing.T) {
 			runtime.GOMAXPROCS(workers)
 			a := d.Crash(100).Reader()
 			defer a.Close()
-			v := Must(a.View(Day1))
+			v := Must(a.LoadOne(Day1, store.FilesOnly))
 			lines := transcript(t, until, open(v))
 			return append(lines, HolesOf(v)...)
 		}

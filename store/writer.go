@@ -27,9 +27,14 @@ const (
 // The writer collects what all recordings of a process have appended, for its writeLoop.
 // Its mutex is taken after that of a View, never before.
 type writer struct {
-	archive *Archive
-	opts    Options
-	gate    *journal.Gate
+	*settings
+	dir    *directory
+	sealer *sealer
+
+	// placeHolds extends existing holds to the new recordings of a channel, or of all channels for "".
+	placeHolds func(channel string)
+
+	gate *journal.Gate
 
 	dropped      atomic.Uint64
 	sessionEnded atomic.Bool
@@ -50,19 +55,21 @@ type writer struct {
 	abandoned []*Recording // their Close failed
 }
 
-func newWriter(a *Archive) *writer {
+func newWriter(d *directory, placeHolds func(channel string)) *writer {
 	w := &writer{
-		archive:  a,
-		opts:     a.opts,
-		gate:     journal.NewGate(a.opts.QueueBytes, a.opts.Batch, a.opts.Clock),
-		queued:   make(chan struct{}, 1),
-		urgent:   make(chan struct{}, 1),
-		requests: make(chan flushRequest, sharedFlushes),
-		stopping: make(chan struct{}),
-		stopped:  make(chan struct{}),
-		open:     map[*Recording]bool{},
+		settings:   d.settings,
+		dir:        d,
+		placeHolds: placeHolds,
+		gate:       journal.NewGate(d.opts.QueueBytes, d.opts.Batch, d.opts.Clock),
+		queued:     make(chan struct{}, 1),
+		urgent:     make(chan struct{}, 1),
+		requests:   make(chan flushRequest, sharedFlushes),
+		stopping:   make(chan struct{}),
+		stopped:    make(chan struct{}),
+		open:       map[*Recording]bool{},
 	}
 	w.clock.Store(&Clock{})
+	w.sealer = newSealer(w)
 	return w
 }
 
@@ -73,11 +80,12 @@ func (w *writer) start(root *disk.Anchor) {
 	go newWriteLoop(w).run()
 	w.watching.Go(w.logJournals)
 	w.watching.Go(func() { w.repeat(lookEvery, w.giveWay) })
-	w.watching.Go(func() { w.repeat(watchEvery, w.archive.local.makeRoom) })
+	w.watching.Go(func() { w.repeat(watchEvery, w.dir.makeRoom) })
 	w.watching.Go(func() {
 		defer root.Close()
 		w.watch(root)
 	})
+	go w.sealer.Run(background.Schedule{Every: sealEvery, Longest: maxSealDelay}, w.sealer.pass)
 }
 
 // repeat calls job at an interval, and once more when the loop has ended.
@@ -97,6 +105,7 @@ func (w *writer) repeat(interval time.Duration, job func()) {
 
 // stop writes and syncs what waits, and closes all recordings.
 func (w *writer) stop() {
+	w.sealer.Stop() // The sealer stops first, because its unfinished file may fill the disk.
 	for _, r := range w.recordings() {
 		r.markClosed()
 	}
@@ -140,7 +149,7 @@ func (w *writer) enqueue(r *Recording) {
 }
 
 func (w *writer) addWaiting(size int64) {
-	if w.gate.Add(size) >= min(writeSize, w.archive.tuned.Load().QueueBytes/2) {
+	if w.gate.Add(size) >= min(writeSize, w.tuned.Load().QueueBytes/2) {
 		background.Signal(w.urgent)
 	}
 }
@@ -152,23 +161,16 @@ func (w *writer) noteEnd() {
 	}
 }
 
-// Flush returns when everything that was appended before is durable. Errors
-// wrap ErrDiskFull or ErrClosed, or they are Err or the error of ctx.
-func (a *Archive) Flush(ctx context.Context) error { return a.flush(ctx, false) }
-
-// flush also finishes the journal if finish is set.
-func (a *Archive) flush(ctx context.Context, finish bool) error {
-	if a.writer == nil {
-		return errNotWriter
-	}
+// flush returns when everything that was appended before is durable. With finish, it also finishes the journal.
+func (w *writer) flush(ctx context.Context, finish bool) error {
 	request := flushRequest{finish, make(chan error, 1)}
-	for requests := a.writer.requests; ; requests = nil {
+	for requests := w.requests; ; requests = nil {
 		select {
 		case requests <- request:
 		case err := <-request.result:
 			return err
-		case <-a.writer.stopped:
-			return cmp.Or(a.Err(), ErrClosed)
+		case <-w.stopped:
+			return cmp.Or(w.gate.Err(), ErrClosed)
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -49,14 +49,14 @@ type writtenRun struct {
 // job needs none, because its user sees the error.
 func (w *writer) prepareSpare() {
 	if !w.opts.Batch {
-		journal.PrepareSpare(w.archive.local.disk)
+		journal.PrepareSpare(w.dir.disk)
 	}
 }
 
 // beginJournal creates a journal whose number is higher than above.
 func (w *writer) beginJournal(above uint64) (p *appender, err error) {
-	w.archive.sealer.throttle()
-	d := w.archive.local
+	w.sealer.throttle()
+	d := w.dir
 	err = d.identity.With(func(id identity.Identity) error {
 		number, err := d.nextJournal(id, above)
 		if err != nil {
@@ -88,7 +88,7 @@ func (d *directory) nextJournal(id identity.Identity, above uint64) (uint64, err
 		return last + 1, err
 	}
 	const reason = "a recording has a higher number than archive.json; one of them was copied or restored"
-	return above + 1, d.archive.Audit(AuditEntry{Event: history.AuditSkipped, File: disk.JournalName(above), Reason: reason})
+	return above + 1, d.log(AuditEntry{Event: history.AuditSkipped, File: disk.JournalName(above), Reason: reason})
 }
 
 func newAppender(d *directory, number uint64) (*appender, error) {
@@ -125,7 +125,7 @@ func (p *appender) accepts(v *View) bool {
 
 // addRun begins a run. The caller then writes the slot.
 func (p *appender) addRun(v *View) {
-	r := attach(v, p.journal)
+	r := attach(v, &p.journal.journalFile)
 	p.journal.scanMu.Lock()
 	p.journal.runs = append(p.journal.runs, r)
 	p.journal.scanMu.Unlock()
@@ -221,8 +221,8 @@ func (r *run) confirm(stored, lost []moldcast.Range) {
 		for _, part := range lost {
 			h.ledger.Settled.Add(part)
 		}
-		if h.recording != nil {
-			background.Signal(h.recording.onSync)
+		if h.writing != nil {
+			background.Signal(h.writing.onSync)
 		}
 	})
 }
@@ -237,7 +237,7 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
 			Origin: l.Origin(), Durable: l.FirstUnsettled(), AnnouncedNext: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
-		if rec := h.recording; unwritten && rec != nil {
+		if rec := h.writing; unwritten && rec != nil {
 			entry.Origin = moldcast.MinNonZero(entry.Origin, rec.refused.First)
 			entry.Refused = max(l.HighWaterMark(), rec.refused.Next, 1)
 			entry.Unsequenced += rec.unenteredControls

@@ -20,7 +20,7 @@ const logEvery = 100 * time.Millisecond
 func (w *writer) logJournals() {
 	warning := rate.Sometimes{Interval: time.Minute}
 	w.repeat(logEvery, func() {
-		for _, j := range w.archive.local.journals.all() {
+		for _, j := range w.dir.journals.all() {
 			if err := j.logRuns(); err != nil && !disk.IsFull(err) && w.gate.Err() == nil {
 				warning.Do(func() { w.opts.Log.Error("the audit log cannot be written", "err", err) })
 			}
@@ -49,7 +49,7 @@ func (j *openJournal) logRuns() error {
 		e.Recordings = append(e.Recordings, history.Listed{Session: r.view.name})
 		logged[r] = true
 	}
-	if err := j.dir.archive.Audit(e); err != nil {
+	if err := j.dir.log(e); err != nil {
 		return err
 	}
 	j.logged = logged
@@ -81,7 +81,7 @@ func (j *openJournal) logSealed() error {
 	if err := j.dir.identity.CountJournal(j.Number); err != nil {
 		return err
 	}
-	err := j.dir.archive.Audit(e)
+	err := j.dir.log(e)
 	j.sealIsLogged = err == nil
 	return err
 }

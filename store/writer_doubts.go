@@ -12,7 +12,7 @@ import (
 // loss ends with a packet that has arrived after its time and shows the head.
 func (r *Recording) AddDoubt(d moldcast.Doubt) {
 	if d.Time == 0 {
-		d.Time = r.view.archive.now()
+		d.Time = r.writer.now()
 	}
 	r.update(func(l *ledger.Ledger) bool {
 		if !d.IsDiscontinuity() {

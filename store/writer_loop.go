@@ -92,7 +92,7 @@ func (s *writeLoop) repeatSteps() error {
 			return err
 		}
 		// Until the next sync is due, packets are collected into larger records.
-		if untilSync := s.archive.tuned.Load().Sync - time.Since(s.synced); s.journal != nil && (s.journal.file.Unsynced() || len(s.taken) > 0) {
+		if untilSync := s.tuned.Load().Sync - time.Since(s.synced); s.journal != nil && (s.journal.file.Unsynced() || len(s.taken) > 0) {
 			pause := max(minWritePause, time.Duration(len(s.taken))*pausePerRecording)
 			wake = s.urgent
 			timer.Reset(min(pause, maxWritePause, untilSync))
@@ -117,11 +117,11 @@ func (s *writeLoop) step() error {
 	finish = s.endIsDue() || finish || slices.ContainsFunc(s.flushes, func(r flushRequest) bool { return r.finish })
 	switch j, elapsed := s.journal, time.Since(s.synced); {
 	case err != nil || j == nil:
-	case finish || s.journalIsFull() || time.Since(j.began) >= s.archive.tuned.Load().SegmentTime:
+	case finish || s.journalIsFull() || time.Since(j.began) >= s.tuned.Load().SegmentTime:
 		err = s.finishJournal()
-	case j.file.Unsynced() && (elapsed >= s.archive.tuned.Load().Sync || len(s.flushes) > 0):
+	case j.file.Unsynced() && (elapsed >= s.tuned.Load().Sync || len(s.flushes) > 0):
 		err = s.sync()
-	case j.file.SlotUnsynced() && elapsed >= max(s.archive.tuned.Load().Sync, idleEvery):
+	case j.file.SlotUnsynced() && elapsed >= max(s.tuned.Load().Sync, idleEvery):
 		err = s.sync()
 	}
 	if err != nil {
@@ -167,7 +167,7 @@ func (s *writeLoop) journalIsFull() bool {
 
 // journalSize leaves room for the segments of a journal while the next one grows.
 func (s *writeLoop) journalSize() int64 {
-	return min(s.archive.tuned.Load().SegmentSize, max(s.archive.local.free.Load()/4, writeSize))
+	return min(s.tuned.Load().SegmentSize, max(s.dir.free.Load()/4, writeSize))
 }
 
 // writeQueue writes what the recordings have appended.
@@ -333,7 +333,7 @@ func (s *writeLoop) finishJournal() error {
 		return err
 	}
 	s.journal.file.Finish()
-	s.archive.sealer.Wake()
+	s.sealer.Wake()
 	s.journal = nil
 	return nil
 }
@@ -341,7 +341,7 @@ func (s *writeLoop) finishJournal() error {
 // whenRoom repeats a write while the disk is full. Another program can fill the
 // disk faster than checkSpace notices it.
 func (s *writeLoop) whenRoom(write func() error) error {
-	err := s.archive.local.beforeCaches(write)
+	err := s.dir.beforeCaches(write)
 	for lastTry := false; disk.IsFull(err); err = write() {
 		err = fmt.Errorf("%w: %w", ErrDiskFull, err)
 		if lastTry {

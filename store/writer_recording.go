@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -28,8 +27,6 @@ const (
 	maxStats = 64 << 10 // keeps a record of notes below record.MaxSize
 )
 
-var errNotWriter = errors.New("the archive was opened for reading")
-
 // Recording writes one recording. What it stores can be read at once through
 // its View, and is durable after the next sync. It is safe for concurrent use.
 // Only Held and Close wait for the disk, unless Options.Batch is set.
@@ -38,18 +35,16 @@ type Recording struct {
 	writer *writer
 
 	// The mutex of the View guards the rest.
+	writerState
 	lock            *disk.Lock // of the directory; nil after it was released
 	closed          bool
-	onSync          chan struct{} // see NotifySynced
 	unwritten       unwritten
-	takenControls   []byte            // the writer's until its next take; then the two buffers change places
-	refused         ledger.TimedRange // by Append, and not recorded yet
-	refusedControls uint64            // unsequenced packets, likewise
-	refusedAt       time.Time         // when refused messages were last recorded
+	takenControls   []byte    // the writer's until its next take; then the two buffers change places
+	refusedControls uint64    // unsequenced packets, likewise
+	refusedAt       time.Time // when refused messages were last recorded
 
-	unenteredControls uint64         // unsequenced packets that no record of a journal counts yet
-	headShownAt       moldcast.Stamp // see showHead
-	mayHaveLoss       bool           // otherwise a packet need not look at the doubts
+	headShownAt moldcast.Stamp // see showHead
+	mayHaveLoss bool           // otherwise a packet need not look at the doubts
 
 	timestamps moldcast.Timestamps // see Timed
 }
@@ -61,40 +56,6 @@ type unwritten struct {
 	factsChanged bool
 	controls     []byte // encoded
 	notes        []ledger.Notes
-}
-
-// Record opens a recording for writing and creates it if necessary. It waits for
-// the scan of left-behind journals that hold this recording. Errors wrap
-// ErrLocked if it is open already.
-func (a *Archive) Record(ref Ref) (*Recording, error) {
-	if a.writer == nil {
-		return nil, errNotWriter
-	}
-	if !ref.Valid() {
-		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)
-	}
-	if v := a.view(ref); v.lastSegment.Load() > 0 && !a.local.has(ref) {
-		a.dropView(v)
-	}
-	lock, err := a.local.disk.Claim(ref.Dir())
-	if err != nil {
-		return nil, fmt.Errorf("recording %v: %w", ref, err)
-	}
-	r := &Recording{view: a.view(ref), writer: a.writer, lock: lock}
-	if err := r.open(); err != nil {
-		lock.Release()
-		return nil, fmt.Errorf("recording %v: %w", ref, err)
-	}
-	return r, nil
-}
-
-// RecordNew creates the next take of a session.
-func (a *Archive) RecordNew(channel string, s moldcast.Session) (*Recording, error) {
-	last, err := a.lastTake(channel, s)
-	if err != nil {
-		return nil, err
-	}
-	return a.Record(Ref{Channel: channel, Session: s, Take: last + 1})
 }
 
 func (r *Recording) open() (err error) {
@@ -113,11 +74,11 @@ func (r *Recording) open() (err error) {
 		}
 	}
 	v.locked(func(h *viewState) {
-		if h.recording != nil {
+		if h.writing != nil {
 			err = ErrLocked
 			return
 		}
-		h.recording = r
+		h.writing = &r.writerState
 		h.tail = journal.NewTail()
 		h.writtenElsewhere = false
 		r.writer.setOpen(r, true)
@@ -140,14 +101,14 @@ func (r *Recording) Close() error {
 	if !isRepair { // A repair within a capture must not seal the journal of all channels.
 		r.writer.noteEnd()
 	}
-	if err := r.view.archive.Flush(context.Background()); err != nil {
+	if err := r.writer.flush(context.Background(), false); err != nil {
 		// The writer releases the recording when it has written the rest.
 		r.writer.abandon(r)
 		return err
 	}
 	r.release()
 	if isRepair || r.view.Activity().Redundant { // Within a capture, the next seal may be an hour away.
-		r.view.archive.holdWritten(r.Ref().Channel)
+		r.writer.placeHolds(r.Ref().Channel)
 	}
 	return nil
 }
@@ -171,7 +132,7 @@ func (r *Recording) release() {
 		r.lock.Release()
 		r.lock = nil
 		r.closed = true
-		h.recording = nil
+		h.writing = nil
 		h.tail = journal.Tail{}
 		r.writer.setOpen(r, false)
 	})
@@ -296,7 +257,7 @@ func (r *Recording) reviseFacts(l *ledger.Ledger) {
 // addNote stores a note. Notes may exceed the write buffer, because holes are
 // recorded exactly when it is full. The caller holds the mutex.
 func (r *Recording) addNote(n ledger.Notes, size int) {
-	if r.writer.gate.Waiting() > r.writer.archive.tuned.Load().QueueBytes+DefaultQueueBytes {
+	if r.writer.gate.Waiting() > r.writer.tuned.Load().QueueBytes+DefaultQueueBytes {
 		r.writer.dropped.Add(1)
 		return
 	}
@@ -312,13 +273,6 @@ func (r *Recording) update(change func(l *ledger.Ledger) bool) {
 			r.reviseFacts(&h.ledger)
 		}
 	})
-}
-
-// set stores a value and reports whether it differs from the old one.
-func set[T comparable](field *T, value T) bool {
-	changed := *field != value
-	*field = value
-	return changed
 }
 
 // Start records that the session begins at first, unless something lower is
@@ -357,7 +311,7 @@ func (r *Recording) AddWitness(w Witness) {
 func (r *Recording) AddHole(h moldcast.Hole) {
 	note := ledger.HoleNote{First: h.Range.First, Next: h.Range.Next, Reason: h.Reason, Time: h.Time}
 	if note.Time == 0 {
-		note.Time = r.view.archive.now()
+		note.Time = r.writer.now()
 	}
 	r.update(func(l *ledger.Ledger) bool {
 		if h.Range.Empty() || l.Origin() == 0 {
@@ -545,7 +499,7 @@ func (r *Recording) AddLineStats(s measure.Second) {
 func (r *Recording) AddFill(f Fill) {
 	f.Node = r.writer.opts.Node
 	if f.Time.IsZero() {
-		f.Time = r.view.archive.now().Time()
+		f.Time = r.writer.now().Time()
 	}
 	note := ledger.Notes{Fills: []Fill{f}}
 	if f.Imported > 0 {

@@ -49,7 +49,7 @@ func (j *openJournal) claim() error {
 
 // seal writes a segment for each run of a claimed journal, and removes the
 // journal. After a crash it is repeated for the runs without a segment.
-func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure error) {
+func (j *openJournal) seal(ctx context.Context, workers func() int, m *background.Meter) (failure error) {
 	if err := identity.CheckFormat(j.dir.disk); err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err := r.seal(ctx, m); err != nil && failure == nil {
+		if err := (runSeal{r, j.dir, workers}).seal(ctx, m); err != nil && failure == nil {
 			failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
 		}
 	}
@@ -65,14 +65,14 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 		return failure
 	}
 	if faults := j.faults(); len(faults) > 0 {
-		if err := j.dir.archive.Audit(AuditEntry{Event: history.AuditDamage, File: j.Name(), Reason: disk.SomeOf(faults)}); err != nil {
+		if err := j.dir.log(AuditEntry{Event: history.AuditDamage, File: j.Name(), Reason: disk.SomeOf(faults)}); err != nil {
 			return err
 		}
 	}
 	if err := j.logSealed(); err != nil {
 		return err
 	}
-	besideCapture := !j.dir.archive.opts.Batch
+	besideCapture := !j.dir.opts.Batch
 	return j.Remove(ctx, disk.Copied(j.checkReplaced()), besideCapture, func() { j.dir.journals.close(j) })
 }
 
@@ -86,9 +86,20 @@ func (j *openJournal) checkReplaced() error {
 	return nil
 }
 
+// A runSeal turns one run of a journal into a segment.
+//
+// The journal is the only copy of its messages until the segment is proved, so the steps have this order:
+// write under a temporary name, read back and compare with the journal, rename, add the line to the manifest.
+// A crash after any step leaves the journal in place, and the next attempt continues from what it finds.
+type runSeal struct {
+	*run
+	dir     *directory
+	workers func() int // returns the number of cores that may compress now
+}
+
 // seal makes sure that a durable segment has replaced the run.
-func (r *run) seal(ctx context.Context, m *background.Meter) error {
-	v, dir := r.view, r.journal.dir.disk
+func (r runSeal) seal(ctx context.Context, m *background.Meter) error {
+	v, dir := r.view, r.dir.disk
 	name := v.ref.File(disk.SegmentName(r.journal.Number))
 	if err := v.readManifest(); err != nil {
 		return err
@@ -118,17 +129,17 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 		return err
 	}
 	level := slog.LevelInfo
-	if v.archive.opts.Batch {
+	if r.dir.opts.Batch {
 		level = slog.LevelDebug
 	}
-	v.archive.opts.Log.Log(ctx, level, "segment sealed", "recording", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
+	r.dir.opts.Log.Log(ctx, level, "segment sealed", "recording", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
 	return nil
 }
 
 // protectUnlisted makes sure that a new segment replaces only an earlier attempt that has nothing more.
 // The journal may have been damaged since then, and after a restore a number may be used twice.
-func (r *run) protectUnlisted(name string, s segment.Summary) error {
-	dir := r.journal.dir.disk
+func (r runSeal) protectUnlisted(name string, s segment.Summary) error {
+	dir := r.dir.disk
 	if dir.Missing(name) {
 		return nil
 	}
@@ -140,15 +151,15 @@ func (r *run) protectUnlisted(name string, s segment.Summary) error {
 	if err != nil {
 		return err
 	}
-	r.view.archive.opts.Log.Warn("another file had the name of a new segment, and is kept under another name", "file", dir.Path(aside))
+	r.dir.opts.Log.Warn("another file had the name of a new segment, and is kept under another name", "file", dir.Path(aside))
 	return nil
 }
 
 // checkSealed checks the segment of an earlier attempt, before its journal is
 // removed.
-func (r *run) checkSealed(ctx context.Context, s *storedSegment) error {
-	dir := r.journal.dir.disk
-	if !s.replaces(r) {
+func (r runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
+	dir := r.dir.disk
+	if !s.replaces(r.run) {
 		return fmt.Errorf("%s comes from another archive; %s", s.name, disk.RestoreAdvice)
 	}
 	sum, _, err := disk.HashFile(ctx, s.open)
@@ -162,24 +173,24 @@ func (r *run) checkSealed(ctx context.Context, s *storedSegment) error {
 	return dir.Sync(r.view.ref.File(disk.ManifestFile))
 }
 
-func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
-	v, a := r.view, r.view.archive
-	if err := a.local.disk.Mkdir(v.ref.Dir()); err != nil {
+func (r runSeal) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
+	v, d := r.view, r.dir
+	if err := d.disk.Mkdir(v.ref.Dir()); err != nil {
 		return segment.Summary{}, err
 	}
-	plan, err := segment.Learn(ctx, r.journal.File, segment.Extents{All: r.extents, Count: r.extentCount()}, a.opts.BlockSize)
+	plan, err := segment.Learn(ctx, r.journal.File, segment.Extents{All: r.extents, Count: r.extentCount()}, d.opts.BlockSize)
 	if err != nil {
 		return segment.Summary{}, err
 	}
-	f, err := a.local.disk.Create(name)
+	f, err := d.disk.Create(name)
 	if err != nil {
 		return segment.Summary{}, err
 	}
 	s := segment.Summary{
 		Recording: v.name, Number: r.journal.Number, Journal: r.journal.Magic, Magic: record.NewMagic(),
-		Sealed: a.opts.Clock().UTC(), Node: a.opts.Node,
+		Sealed: d.opts.Clock().UTC(), Node: d.opts.Node,
 	}
-	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: a.opts.BlockSize, Workers: a.sealer.workers()})
+	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: d.opts.BlockSize, Workers: r.workers()})
 	defer func() {
 		closeErr := w.Close()
 		if err == nil {
@@ -199,7 +210,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err := r.openControls().Each(w.AddControls); err != nil {
 		return s, err
 	}
-	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r), w.AddUnknown); err != nil {
+	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r.run), w.AddUnknown); err != nil {
 		return s, err
 	}
 	var notes ledger.Notes
@@ -214,7 +225,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 
 // firstCopies removes the packets that replace damaged ones of a segment, because
 // the seal of that segment has counted them.
-func (r *run) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
+func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
 	r.view.locked(func(h *viewState) { sealed = h.places })
 	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
@@ -224,14 +235,14 @@ func (r *run) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 }
 
 // compareTable reads a new segment and compares every packet with the journal.
-func (r *run) compareTable(ctx context.Context, name string, m record.Magic) error {
-	open := r.journal.dir.disk.Opener(name)
+func (r runSeal) compareTable(ctx context.Context, name string, m record.Magic) error {
+	open := r.dir.disk.Opener(name)
 	t, err := segment.Open(open, m)
 	if err != nil {
 		return err
 	}
 	defer t.Close()
-	c, err := segment.NewComparer(t, r.view.archive.sealer.workers())
+	c, err := segment.NewComparer(t, r.workers())
 	if err != nil {
 		return err
 	}
@@ -261,14 +272,14 @@ const (
 // The sealer turns finished journals into segments, one journal at a time.
 type sealer struct {
 	*background.Worker
-	archive     *Archive
+	writer      *writer
 	sealed      chan struct{} // makes throttle look again
 	lastFailure background.LastFailure
 	indexing    rate.Sometimes
 }
 
-func newSealer(a *Archive) *sealer {
-	return &sealer{Worker: background.NewWorker(), archive: a, sealed: make(chan struct{}, 1), indexing: rate.Sometimes{Interval: indexEvery}}
+func newSealer(w *writer) *sealer {
+	return &sealer{Worker: background.NewWorker(), writer: w, sealed: make(chan struct{}, 1), indexing: rate.Sometimes{Interval: indexEvery}}
 }
 
 // pass seals what is finished, and answers one call of Seal.
@@ -278,19 +289,19 @@ func (s *sealer) pass(answer func(error) bool) (failed bool) {
 		failure = nil
 	}
 	// Users who may only read cannot store the index. After an error, they are only slower.
-	s.indexing.Do(func() { _, _ = index.Open(s.archive.local.disk) })
+	s.indexing.Do(func() { _, _ = index.Open(s.writer.dir.disk) })
 	err := cmp.Or(failure, unreadable)
 	writerReportsIt := errors.Is(err, ErrNotArchive)
-	if err == nil || writerReportsIt || s.archive.closed.Load() {
+	if err == nil || writerReportsIt || s.writer.closed.Load() {
 		return false
 	}
-	s.archive.opts.Log.Error("sealing failed; the journal is kept, and sealing is retried", "err", err)
+	s.writer.opts.Log.Error("sealing failed; the journal is kept, and sealing is retried", "err", err)
 	return true
 }
 
 // throttle makes the writer of a batch job wait until the sealer has caught up.
 func (s *sealer) throttle() {
-	for s.archive.opts.Batch && s.archive.local.journals.unsealed() >= maxUnsealed && s.lastFailure.Load() == nil {
+	for s.writer.opts.Batch && s.writer.dir.journals.unsealed() >= maxUnsealed && s.lastFailure.Load() == nil {
 		select {
 		case <-s.sealed:
 		case <-s.Context().Done():
@@ -301,30 +312,17 @@ func (s *sealer) throttle() {
 
 // workers leaves one core to the job that appends, as long as no second journal waits.
 func (s *sealer) workers() int {
-	if s.archive.local.journals.unsealed() <= 1 && len(s.archive.writer.recordings()) > 0 {
-		return max(1, s.archive.Workers()-1)
+	if s.writer.dir.journals.unsealed() <= 1 && len(s.writer.recordings()) > 0 {
+		return max(1, s.writer.workers()-1)
 	}
-	return s.archive.Workers()
-}
-
-// Seal finishes the current journal and waits until it is sealed, together with
-// all journals that were left behind. Recordings may stay open. The function
-// progress may be nil. After an error the unsealed journals remain readable.
-func (a *Archive) Seal(ctx context.Context, progress func(Progress)) error {
-	if err := a.flush(ctx, true); err != nil {
-		return err
-	}
-	if err := a.sealer.Await(ctx, progress); err != background.ErrStopped {
-		return err
-	}
-	return ErrClosed
+	return s.writer.workers()
 }
 
 // sealAll seals every finished journal. One that fails does not stop the others.
 // A left-behind journal that is unreadable does not fail the current job.
 func (s *sealer) sealAll() (failure, unreadable error) {
 	defer background.Signal(s.sealed)
-	journals, failure := s.archive.local.journals.list()
+	journals, failure := s.writer.dir.journals.list()
 	m := &background.Meter{Report: s.Report}
 	var ready []*openJournal
 	for _, j := range journals {
@@ -343,9 +341,9 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 	}
 	if len(ready) > 0 {
 		for _, r := range refsIn(ready) {
-			_ = s.archive.local.loadScanned(s.archive.view(r)) // The seal reports the error.
+			_ = s.writer.dir.loadScanned(s.writer.dir.views.view(r)) // The seal reports the error.
 		}
-		s.archive.holdWritten("")
+		s.writer.placeHolds("")
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)
@@ -357,15 +355,15 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		}
 		background.Signal(s.sealed)
 	}
-	s.lastFailure.Set(cmp.Or(failure, unreadable), s.archive.opts.Clock())
+	s.lastFailure.Set(cmp.Or(failure, unreadable), s.writer.opts.Clock())
 	return failure, unreadable
 }
 
 // seal seals one journal. Beside a capture it runs at a low priority.
 func (s *sealer) seal(j *openJournal, m *background.Meter) (err error) {
-	if s.archive.opts.Batch {
-		return j.seal(s.Context(), m)
+	if s.writer.opts.Batch {
+		return j.seal(s.Context(), s.workers, m)
 	}
-	background.WithLowPriority(func() { err = j.seal(s.Context(), m) })
+	background.WithLowPriority(func() { err = j.seal(s.Context(), s.workers, m) })
 	return err
 }

@@ -265,7 +265,7 @@ func TestDatagramsAndRequestsDoNotAllocate(t *testing.T) {
 
 	buf := make([]byte, 0, 1400)
 	request := func(q Seq, cold bool) error {
-		_, _, err := a.Named(Day1.Session)[0].Append(buf, q, 100, cap(buf), cold)
+		_, _, err := a.Resident().Named(Day1.Session)[0].Append(buf, q, 100, cap(buf), cold)
 		return err
 	}
 	Must(r.View().Scan(1).Next()) // A scan leaves the cache to the requests.

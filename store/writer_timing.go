@@ -42,16 +42,3 @@ func (s *writeLoop) noteTiming(run uint16, rec record.Record) {
 	}
 	w.timing = note.WithoutCount()
 }
-
-// Timings says where the times of the file's messages were taken. Repairs during a capture are not listed.
-func (f File) Timings() Timings {
-	switch {
-	case f.Timestamps != nil:
-		return f.Timestamps
-	case f.IsCaptured():
-		return Timings{{Source: moldcast.FromHost}}
-	case len(f.Fills) > 0:
-		return Timings{{Source: ledger.FromRepair}}
-	}
-	return Timings{{Source: ledger.FromFile}}
-}

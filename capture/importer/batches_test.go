@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 )
 
@@ -56,7 +57,7 @@ func shown(t *testing.T, dir string) (lines []string, added map[string]uint64, t
 	defer a.Close()
 	added = map[string]uint64{}
 	for _, ref := range must(a.Refs("")) {
-		d, v := must(report.Show(a, ref)), must(a.View(ref))
+		d, v := must(report.Show(a, ref)), must(a.LoadOne(ref, store.FilesOnly))
 		for _, part := range []any{ref.String(), v.Summary().Verdict, d.Groups, d.Lines, d.LineQuality, d.GapList, d.Rates} {
 			lines = append(lines, string(must(json.Marshal(part))))
 		}

@@ -80,7 +80,7 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 		return list, err
 	}
 	s := repair.NewSync(im.archive, im.By, im.Log)
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
 	if err := s.Channel(ctx, site, calendars, t.channel.name, theirs.Times); err != nil {
 		im.report.faultf("", "%v: %v", t.Ref(), err)
 	} else if len(s.Results) == 0 {
@@ -91,7 +91,7 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 	}
 	for _, ref := range slices.SortedFunc(maps.Keys(s.Results), store.Ref.Compare) {
 		r := t.result
-		r.describe(im.archive.Loaded(ref))
+		r.describe(s.Views[ref])
 		r.Messages = s.Results[ref].Messages
 		r.Duplicates += t.result.Messages - min(r.Messages, t.result.Messages)
 		im.report.add(r)

@@ -49,9 +49,10 @@ func tapFile(t testing.TB, all []tapped) string {
 func storedPieces(t *testing.T, dir string) (pieces []moldcast.Piece, description string) {
 	a := openArchive(t, dir)
 	defer a.Close()
-	infos, _ := a.Sessions()
+	loaded, _ := a.Load(store.Query{})
+	infos := loaded.Infos()
 	for _, info := range infos {
-		v, _ := a.View(info.Ref())
+		v, _ := a.LoadOne(info.Ref(), store.FilesOnly)
 		var content bytes.Buffer
 		for _, r := range v.Coverage() {
 			for c := v.Cursor(r.First); c.Seq() < r.Next; {
@@ -242,9 +243,10 @@ func wantNoMixedTake(t *testing.T, right, wrong string) {
 	takesOf := func(dir string, onlySound bool) (takes []map[message]bool) {
 		a := openArchive(t, dir)
 		defer a.Close()
-		infos, _ := a.Sessions()
+		loaded, _ := a.Load(store.Query{})
+		infos := loaded.Infos()
 		for _, info := range infos {
-			if v, _ := a.View(info.Ref()); !onlySound || v.Summary().Verdict.Sound() {
+			if v, _ := a.LoadOne(info.Ref(), store.FilesOnly); !onlySound || v.Summary().Verdict.Sound() {
 				takes = append(takes, messagesOf(v))
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -24,7 +25,8 @@ func openDiscontinuities(t *testing.T, dir string) string {
 	t.Helper()
 	a := openArchive(t, dir)
 	defer a.Close()
-	infos, err := a.Sessions()
+	loaded, err := a.Load(store.Query{})
+	infos := loaded.Infos()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,10 +308,10 @@ func vendorFile(t *testing.T, all []dgram) string {
 func judgedTakes(t *testing.T, dir string) (takes []string) {
 	a := openArchive(t, dir)
 	defer a.Close()
-	for _, info := range must(a.Sessions()) {
+	for _, info := range must(a.Load(store.Query{})).Infos() {
 		if !info.IsVoid() {
 			var text []byte
-			for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(t.Context(), info.HeadSeq) {
+			for block, err := range must(a.LoadOne(info.Ref(), store.FilesOnly)).Scan(0).HeldBelow(t.Context(), info.HeadSeq) {
 				for _, p := range must(block, err) {
 					text = fmt.Appendln(text, p.First, p.Time, p.Msgs.Framed())
 				}

@@ -17,8 +17,8 @@ import (
 
 func storedFiles(t *testing.T, dir string) []store.File {
 	a := openArchive(t, dir)
-	must(a.Sessions())
-	return store.FilesOf(a.Views())
+	must(a.Load(store.Query{})).Infos()
+	return store.FilesOf(a.Resident().Views())
 }
 
 // timedPart returns a file in which message q is sent at second q. Its clock is some seconds ahead.
@@ -37,8 +37,8 @@ func TestTheFastClockOfAFileProvesNoMoreInACopy(t *testing.T) {
 	mustImport(t, dir, config{}, timedPart(t, 1, 100, 0))
 	mustImport(t, dir, config{}, timedPart(t, 80, 200, 37))
 	source, copied := openArchive(t, dir), must(store.OpenWriter(t.TempDir(), store.Options{}))
-	channel := must(source.Sessions())[0].Channel
-	calendars := must(copied.Calendars(time.Now(), store.WholeDay))
+	channel := must(source.Load(store.Query{})).Infos()[0].Channel
+	calendars := must(copied.Calendars(time.Now(), store.WholeLog))
 	sync := repair.NewSync(copied, "test", slog.New(slog.DiscardHandler))
 	must(0, sync.Channel(t.Context(), repair.ArchiveSite(source, dir), calendars, channel, store.Times{From: atSecond(0), To: atSecond(300)}))
 	must(0, copied.Close())

@@ -106,7 +106,7 @@ func exportAs(t testing.TB, dir, name string, format capfile.Format) string {
 	if i < 0 {
 		t.Fatalf("%s is not among %v", name, refs)
 	}
-	v, err := a.View(refs[i])
+	v, err := a.LoadOne(refs[i], store.FilesOnly)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,7 +264,8 @@ func archiveState(t testing.TB, dir string) string {
 	t.Helper()
 	a := openArchive(t, dir)
 	defer a.Close()
-	infos, err := a.Sessions()
+	loaded, err := a.Load(store.Query{})
+	infos := loaded.Infos()
 	if err != nil {
 		t.Fatal(err)
 	}

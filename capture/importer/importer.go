@@ -331,9 +331,9 @@ func (im *importer) finish(ctx context.Context) (err error) {
 		err = im.Seal(im.archive, refs)
 	}
 	if err == nil && len(refs) > 0 {
-		err = im.archive.Prepare(refs...)
+		_, err = im.archive.Load(store.Query{Refs: refs, Check: store.OwnLines})
 	}
 	closeErr := im.archive.Close()
-	im.report.addVerdicts(im.archive)
+	im.report.addVerdicts()
 	return cmp.Or(err, closeErr)
 }

@@ -48,7 +48,7 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 		return nil, err
 	}
 	for _, ref := range refsAround(refs, sessions) {
-		v, err := im.archive.View(ref)
+		v, err := im.archive.LoadOne(ref, store.FilesOnly)
 		if err != nil {
 			im.report.notef("%v cannot be read, so its lines are unknown: %v", ref, err)
 		} else {

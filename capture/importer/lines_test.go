@@ -61,7 +61,7 @@ func must[T any](v T, err error) T {
 
 // linesIn describes the only recording of an archive.
 func linesIn(a *store.Archive) report.Lines {
-	return report.LinesOf(must(a.View(must(a.Refs(""))[0])), report.Window{})
+	return report.LinesOf(must(a.LoadOne(must(a.Refs(""))[0], store.FilesOnly)), report.Window{})
 }
 
 func importedLines(t *testing.T, dir string, cfg config, files ...string) report.Lines {

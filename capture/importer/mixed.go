@@ -62,7 +62,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		paths = append(paths, f.path())
 	}
 	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
 	for _, t := range mixed {
 		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
 	}
@@ -110,7 +110,7 @@ func (r *Report) addSync(s *repair.Sync) {
 			i = len(r.Sessions)
 			r.add(Result{})
 		}
-		r.Sessions[i].describe(s.Archive.Loaded(ref))
+		r.Sessions[i].describe(s.Views[ref])
 		r.Sessions[i].Messages += s.Results[ref].Messages
 	}
 	for _, ref := range s.Redundant {

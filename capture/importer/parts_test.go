@@ -77,7 +77,8 @@ func recordingsIn(t *testing.T, ar string) []store.Info {
 	t.Helper()
 	a := openArchive(t, ar)
 	defer a.Close()
-	infos, err := a.Sessions()
+	loaded, err := a.Load(store.Query{})
+	infos := loaded.Infos()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -156,14 +156,14 @@ func (r *Report) add(s Result) {
 }
 
 // addVerdicts completes the results and their sums. The archive may be closed.
-func (r *Report) addVerdicts(a *store.Archive) {
+func (r *Report) addVerdicts() {
 	for i, s := range r.Sessions {
 		r.Messages += s.Messages
 		r.Duplicates += s.Duplicates
 		r.Conflicts += s.Conflicts
 		r.NotStored += s.NotStored
 		r.Holes += s.Holes
-		summary := a.Loaded(s.Ref).Summary()
+		summary := s.view.Summary()
 		r.Sessions[i].Verdict = summary.Verdict
 		r.Recordings = append(r.Recordings, summary)
 	}

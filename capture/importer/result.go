@@ -27,13 +27,15 @@ type Result struct {
 	HoleList    moldcast.HoleList `json:"hole_list"`
 	NotStored   uint64            `json:"not_stored"` // new, but not durable because the disk failed
 
-	Ref  store.Ref        `json:"-"`
+	Ref  store.Ref `json:"-"`
+	view *store.View
 	lost []moldcast.Range // what NotStored counts
 }
 
 // describe sets the fields that describe the whole recording, as opposed to the counters of this import.
 func (r *Result) describe(v *store.View) {
 	info := v.Info()
+	r.view = v
 	r.Ref = v.Ref()
 	r.Channel = info.Channel
 	r.Session = info.Session

@@ -66,7 +66,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 				continue
 			}
 		}
-		v, err := a.View(ref)
+		v, err := a.LoadOne(ref, store.FilesOnly)
 		if err != nil {
 			return nil, err
 		}
@@ -82,7 +82,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 
 // hasOtherSpec reports whether a recording must not be continued, because it is read with another spec.
 func (s sink) hasOtherSpec(a *store.Archive, ref store.Ref) bool {
-	v, err := a.View(ref)
+	v, err := a.LoadOne(ref, store.FilesOnly)
 	return err == nil && v.Feed().Spec != s.feed.Spec // Load reports the error.
 }
 
@@ -107,16 +107,20 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	}
 	a := s.archiveOf(id)
 	refs, err := s.takes(id)
+	views := map[store.Ref]*store.View{}
 	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool {
-		v, err := a.View(ref) // Record reports the error.
+		v, err := a.LoadOne(ref, store.FilesOnly) // Record reports the error.
+		views[ref] = v
 		return err == nil && v.Activity().IsVoid()
 	})
 	if err != nil || len(refs) == 0 {
 		return nil, err
 	}
-	isCaptured := func(ref store.Ref) bool { return im.byRef[ref] == nil && a.Loaded(ref).Activity().Writing }
+	isCaptured := func(ref store.Ref) bool {
+		return im.byRef[ref] == nil && views[ref] != nil && views[ref].Activity().Writing
+	}
 	if i := slices.IndexFunc(refs, isCaptured); i >= 0 && remote.HasCapture(a, s.name) {
-		return nil, s.divert(id, a.Loaded(refs[i]))
+		return nil, s.divert(id, views[refs[i]])
 	}
 	newest := refs[len(refs)-1]
 	current, err := capture.CurrentTake(a, newest.Channel, newest.Session)
@@ -189,7 +193,7 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
 		refs, _ := a.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {
-			v, err := a.View(ref)
+			v, err := a.LoadOne(ref, store.FilesOnly)
 			isNew := s.im.byRef[ref] != nil && s.im.byRef[ref].created
 			if err != nil || isNew {
 				continue

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A take is a recording that the import has opened. It is the merge.TakeWriter through which the arbiter stores packets.
@@ -84,7 +85,7 @@ func (t *take) holds(p *merge.Packet) bool {
 func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 	v := t.View()
 	for p.First = 1; ; p.First++ {
-		found, err := store.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
+		found, err := span.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
 		t.failOn(err)
 		if found == 0 {
 			break

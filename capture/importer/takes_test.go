@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/store"
 )
 
 // timeline builds packets from steps that are separated by commas:
@@ -75,10 +76,11 @@ func checkTakes(t *testing.T, dir, want string) {
 	t.Helper()
 	a := openArchive(t, dir)
 	defer a.Close()
-	infos, _ := a.Sessions()
+	loaded, _ := a.Load(store.Query{})
+	infos := loaded.Infos()
 	var takes []string
 	for _, info := range infos {
-		v, _ := a.View(info.Ref())
+		v, _ := a.LoadOne(info.Ref(), store.FilesOnly)
 		var runs []string
 		for _, r := range v.Coverage() {
 			var first string
@@ -337,7 +339,8 @@ func TestReplacedTakesHaveEnded(t *testing.T) {
 	}
 	a := openArchive(t, ar)
 	defer a.Close()
-	infos, _ := a.Sessions()
+	loaded, _ := a.Load(store.Query{})
+	infos := loaded.Infos()
 	var got []string
 	for _, info := range infos {
 		got = append(got, fmt.Sprint(info.State, " ", strings.TrimPrefix(info.SupersededBy, info.Channel)))

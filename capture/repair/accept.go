@@ -16,9 +16,10 @@ import (
 
 // settle ends the faults that proof covers, and what the user accepts. It adds the resulting state to the report. The argument
 // before is the verification that preceded the fill.
-func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report, proof verify.Proof, r *Report) error {
+func (j *Job) settle(ctx context.Context, repaired *store.View, before verify.Report, proof verify.Proof, r *Report) error {
+	a := repaired.Archive()
 	if len(before.Faults) == 0 && j.Accept == "" && !j.isPatch(a) { // The seal has checked what was added.
-		r.Doubts = openDoubts(a.Loaded(j.ours.Ref()).Info())
+		r.Doubts = openDoubts(repaired.Info())
 		return nil
 	}
 	err := j.withResult(ctx, a, func(v *store.View, found verify.Report) error {
@@ -32,7 +33,7 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 			r.acceptable = len(unproved) > 0
 			return nil
 		}
-		if err := j.accept(ctx, a, len(unproved) > 0, r); err != nil {
+		if err := j.accept(ctx, repaired, len(unproved) > 0, r); err != nil {
 			return err
 		}
 		// The faults end last. After a crash in between, the recording is still incomplete.
@@ -49,8 +50,9 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 
 // accept records that the user accepts the open doubts. If faults are accepted too, it adds an accepted doubt over the whole
 // recording, so that its verdict is never complete.
-func (j *Job) accept(ctx context.Context, a *store.Archive, hasFaults bool, r *Report) error {
-	err := withWriter(ctx, remote.DialerOf(a), a.Loaded(j.ours.Ref()), func(_ context.Context, w writer) error {
+func (j *Job) accept(ctx context.Context, v *store.View, hasFaults bool, r *Report) error {
+	a := v.Archive()
+	err := withWriter(ctx, remote.DialerOf(a), v, func(_ context.Context, w writer) error {
 		err := j.acceptDoubts(w, r)
 		if err == nil && hasFaults {
 			all := moldcast.Range{First: 1, Next: max(w.View().Extent().Next, 2)}

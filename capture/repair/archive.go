@@ -32,14 +32,14 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 	if !feed.IsDated(ours.Feed()) {
 		all = slices.DeleteFunc(all, func(theirs store.Ref) bool { return theirs.Session != ref.Session })
 	}
-	if err := a.TakeInventory(all...); err != nil {
+	if len(all) == 0 { // A query without names would select all recordings.
+		return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
+	}
+	candidates, err := a.Load(store.Query{Refs: all})
+	if err != nil {
 		return nil, err
 	}
-	var candidates []*store.View
-	for _, theirs := range all {
-		candidates = append(candidates, a.Loaded(theirs))
-	}
-	best, agreement := compare.Best(ctx, ours, candidates)
+	best, agreement := compare.Best(ctx, ours, candidates.Views)
 	i := slices.IndexFunc(best, func(v *store.View) bool { return v.Ref() == ref })
 	switch {
 	case ctx.Err() != nil:

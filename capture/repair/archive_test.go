@@ -37,7 +37,7 @@ func TestATakeThatCannotBeReadDoesNotHideAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	if _, err := a.Sessions(); err != nil {
+	if _, err := a.Load(store.Query{}); err != nil {
 		t.Fatal(err)
 	}
 	failing.Store(true)

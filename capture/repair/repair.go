@@ -136,15 +136,15 @@ func openDoubts(i store.Info) []moldcast.Doubt {
 
 // Select chooses the recording, and restores the audit log from the archive's own copies. The
 // archive may be opened for reading, and must stay open until the sources are added.
-func (j *Job) Select(a *store.Archive, ref store.Ref) error {
+func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
 	j.oursDir = a.Dir()
 	j.restoreLog(a, a)
-	if err := a.TakeInventory(ref); err != nil {
-		return err
-	}
-	j.ours = a.Loaded(ref)
-	return nil
+	j.ours, err = a.LoadOne(ref, store.WholeLog)
+	return err
 }
+
+// View returns the recording that Select has chosen.
+func (j *Job) View() *store.View { return j.ours }
 
 // restoreLog replaces damaged lines of the audit log with those of source. It must run before the archive is opened for
 // writing, because a writer would overwrite a damaged end of the log. After a failure, the verification reports the lines that
@@ -175,7 +175,7 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 // reports why that cannot be used.
 func (j *Job) addListed(ctx context.Context, site Site) bool {
 	a, ours := j.ours.Archive(), listing.Describe(j.ours)
-	calendars, _ := a.Calendars(a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
 	q := queryFor(calendars, ours.BaseChannel(), store.Times{From: ours.From, To: ours.To + newDay})
 	q.Channel = ours.Channel
 	found, err := newPairing(ctx, a, site, q)
@@ -296,7 +296,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 		found.Faults = append(found.Faults, j.ours.Info().Faults...)
 	}
 	f := newFiller(j.Log, j.By, found)
-	err = f.runOn(ctx, remote.DialerOf(a), a.Loaded(j.ours.Ref()), j.sources)
+	err = f.runOn(ctx, remote.DialerOf(a), viewOf(found), j.sources)
 	if f.w == nil {
 		return nil, err
 	}
@@ -308,13 +308,13 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err := cmp.Or(err, sealErr); err != nil {
 		return report, err
 	}
-	return report, j.settle(ctx, a, found, f.proof, report)
+	return report, j.settle(ctx, f.w.View(), found, f.proof, report)
 }
 
 // restoreFiles copies segments, schemas and snapshots from other archives. It returns found, or a new verification if it has
 // restored a segment.
 func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.Report, r *Report) (_ verify.Report, err error) {
-	v := a.Loaded(j.ours.Ref())
+	v := viewOf(found)
 	var sources []*store.View
 	for _, src := range j.archives {
 		sources = append(sources, src.View)
@@ -332,7 +332,7 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 		if err != nil {
 			return found, err
 		}
-		r.countRestored(holes, a.Loaded(j.ours.Ref()).Coverage())
+		r.countRestored(holes, viewOf(found).Coverage())
 	}
 	r.Snapshots, err = j.restoreSnapshots(ctx, a)
 	return found, err
@@ -366,6 +366,9 @@ func (j *Job) verify(ctx context.Context, a *store.Archive) (verify.Report, erro
 	return verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 }
 
+// viewOf returns the recording that Job.verify has read. It belongs to the archive that is repaired, unlike Job.ours.
+func viewOf(found verify.Report) *store.View { return found.Recordings[0].View() }
+
 // isPatch reports whether a is a patch: a local archive that only collects what a repair adds to a bucket. It has the segments
 // of the recording, but not the audit logs, so only the bucket itself shows all faults.
 func (j *Job) isPatch(a *store.Archive) bool { return a.Dir() != j.oursDir }
@@ -396,7 +399,7 @@ func (j *Job) withResult(ctx context.Context, a *store.Archive, use func(*store.
 	if err != nil {
 		return err
 	}
-	return use(a.Loaded(j.ours.Ref()), found)
+	return use(viewOf(found), found)
 }
 
 // auditFills writes one entry for all fills.

@@ -28,7 +28,7 @@ func (r ForRestore) Sync(ctx context.Context, a *store.Archive, v *store.View) e
 	if err := s.checkUndamaged(theirs.Channel, theirs.Times); err != nil {
 		return err
 	}
-	calendars, _ := a.Calendars(a.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
 	c := &channelSync{Sync: s, site: ArchiveSite(v.Archive(), v.Archive().Dir())}
 	c.query = queryFor(calendars, theirs.BaseChannel(), store.Times{From: theirs.From, To: theirs.To + newDay})
 	c.query.Channel = theirs.Channel

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file retires a redundant recording: one of ours that mixes two takes, or repeats another recording. Retiring deletes
@@ -34,7 +35,7 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 		cuts.Add(narrow(ctx, redundant.View, d.Range))
 	}
 	for _, r := range s.theirs {
-		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
+		q, _ := span.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
 		if beginsWithin && !hasOnlyJoined(redundant, r, q) {
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})

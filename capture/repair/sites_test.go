@@ -243,7 +243,7 @@ func TestAShortTakeIsNoCopyOfTheNextOneIfASiteHasReceivedBoth(t *testing.T) {
 		s := NewSync(ours, "test", slog.New(slog.DiscardHandler))
 		err := s.Channel(t.Context(), ArchiveSite(theirs, "other"), store.Calendars{}, "test", store.Times{From: second, To: 2 * noon})
 		var messages uint64
-		for _, v := range ours.Views() {
+		for _, v := range ours.Resident().Views() {
 			messages += v.Info().Messages
 		}
 		if err != nil || messages != 5+dayLength || len(s.Redundant) > 0 {

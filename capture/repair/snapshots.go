@@ -47,7 +47,7 @@ func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast
 		return false, err
 	}
 	defer r.Close()
-	v, err := a.View(j.ours.Ref())
+	v, err := a.LoadOne(j.ours.Ref(), store.FilesOnly)
 	if err != nil {
 		return false, err
 	}

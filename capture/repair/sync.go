@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
@@ -17,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -56,14 +56,15 @@ type Sync struct {
 	HasOnlyPeers bool
 
 	// These collect the results.
-	Results    map[store.Ref]Result // of each recording that a source holds too
-	Redundant  []store.Ref          // the recordings that were retired
-	HasReached bool                 // Days has received the list of a site
+	Results    map[store.Ref]Result      // of each recording that a source holds too
+	Views      map[store.Ref]*store.View // of the recordings in Results
+	Redundant  []store.Ref               // the recordings that were retired
+	HasReached bool                      // Days has received the list of a site
 }
 
 // NewSync returns a Sync for an archive that is opened for writing.
 func NewSync(a *store.Archive, by string, log *slog.Logger) *Sync {
-	return &Sync{Archive: a, Dial: remote.DialerOf(a), By: by, Log: log, Results: map[store.Ref]Result{}}
+	return &Sync{Archive: a, Dial: remote.DialerOf(a), By: by, Log: log, Results: map[store.Ref]Result{}, Views: map[store.Ref]*store.View{}}
 }
 
 // A Beginning says how a capture wants the messages before its late join. With the zero value, they are fetched if a source has them.
@@ -73,31 +74,31 @@ type Beginning struct {
 }
 
 // Days calls Channel for some dates. Without the name of a channel, it leaves out those that we have never recorded or configured.
-func (s *Sync) Days(ctx context.Context, site Site, selected store.Selection) error {
-	err := s.Archive.Refresh()
+func (s *Sync) Days(ctx context.Context, site Site, selected span.Selection) error {
+	all, err := s.Archive.Load(store.Query{Check: store.FilesOnly})
+	ours := selected.Calendars.Channels("")
+	for _, v := range all.Views {
+		ours = append(ours, v.Info().BaseChannel())
+	}
 	for _, day := range selected.Days {
-		err = errors.Join(err, s.day(ctx, site, day, selected.Calendars))
+		err = errors.Join(err, s.day(ctx, site, day, selected.Calendars, ours))
 	}
 	return err
 }
 
-func (s *Sync) day(ctx context.Context, site Site, day store.Day, cs store.Calendars) error {
+func (s *Sync) day(ctx context.Context, site Site, day span.Day, cs store.Calendars, ours []string) error {
 	all := cs.Of("").Day(day.Date) // Other zones are within a day of it.
 	around := store.Times{From: moldcast.StampOf(all.Begin) - 2*newDay, To: moldcast.StampOf(all.End) + 2*newDay}
 	theirs, err := site.List(ctx, listing.Query{Channel: day.Channel, Times: around, IsBrief: true})
 	s.HasReached = s.HasReached || err == nil
-	ours := cs.Channels("")
-	for _, v := range s.Archive.Views() {
-		ours = append(ours, v.Info().BaseChannel())
-	}
 	var done []string
 	for _, r := range theirs {
 		channel := r.BaseChannel()
 		isWanted := day.Channel != "" || len(ours) == 0 || slices.Contains(ours, channel)
 		if isWanted && !slices.Contains(done, channel) {
 			done = append(done, channel)
-			span := cs.Of(channel).Day(day.Date)
-			err = errors.Join(err, s.Channel(ctx, site, cs, channel, store.Times{From: moldcast.StampOf(span.Begin), To: moldcast.StampOf(span.End)}))
+			own := cs.Of(channel).Day(day.Date)
+			err = errors.Join(err, s.Channel(ctx, site, cs, channel, store.Times{From: moldcast.StampOf(own.Begin), To: moldcast.StampOf(own.End)}))
 		}
 	}
 	return err
@@ -244,12 +245,12 @@ func originOf(r *listing.Recording) string { return cmp.Or(r.CopyOf, r.Site+":"+
 // checkUndamaged fails if a recording of the channel has damaged messages. A pairing would not recognize that recording, so a
 // Job must restore its files first.
 func (s *Sync) checkUndamaged(channel string, within store.Times) error {
-	infos, err := store.Around(s.Archive, channel, within.From, within.To)
-	for _, info := range infos {
+	near, err := s.Archive.Load(store.Query{Channel: channel, From: within.From, To: within.To, WithNeighbours: true, Check: store.OwnLines})
+	for _, v := range near.Views {
+		info := v.Info()
 		isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
-		isOfChannel := strings.HasPrefix(info.Channel+".", channel+".") // The unit of a deleted recording is unknown.
 		isNear := info.Earliest == nil || info.Overlaps((within.From-newDay).Time(), within.To.Time())
-		if isOfChannel && isNear && slices.ContainsFunc(s.Archive.Loaded(info.Ref()).Holes(), isDamaged) {
+		if isNear && slices.ContainsFunc(v.Holes(), isDamaged) {
 			return fmt.Errorf("%w: %v is damaged, and must be repaired first", ErrLeftOut, info.Ref())
 		}
 	}
@@ -333,6 +334,7 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	f.beginning = s.Beginning
 	f.hasOnlyPeers = s.HasOnlyPeers
 	err := f.runOn(ctx, s.Dial, v, sources)
+	s.Views[v.Ref()] = v
 	s.Results[v.Ref()] = f.Result.after(s.Results[v.Ref()])
 	return errors.Join(append(f.failures, err)...)
 }

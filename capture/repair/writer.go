@@ -96,7 +96,7 @@ func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted
 	a, ref := v.Archive(), v.Ref()
 	w, err := a.Record(ref)
 	if errors.Is(err, store.ErrLocked) {
-		captured, err := remote.Open(ctx, dial, a.Loaded(ref))
+		captured, err := remote.Open(ctx, dial, v)
 		if err != nil {
 			return nil, fmt.Errorf("%v is being written by an import or another repair, or its capture cannot be reached (%w); try again later", ref, err)
 		}
@@ -107,7 +107,7 @@ func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted
 	}
 	w.GiveWay(onWanted)
 	// A deleted recording has been created anew, so it has yet to learn of its holes.
-	if err := a.TakeInventory(ref); err != nil {
+	if _, err := a.LoadOne(ref, store.WholeLog); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
 	return localWriter{w, ctx}, nil

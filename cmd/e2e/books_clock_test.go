@@ -57,7 +57,7 @@ func (d delayedDay) storeCheckpoints(t *testing.T, clock books.Clock) {
 	defer a.Close()
 	refs, err := a.Refs("")
 	mustSucceed(t, err)
-	v, err := a.View(refs[0])
+	v, err := a.LoadOne(refs[0], store.FilesOnly)
 	mustSucceed(t, err)
 	rec, err := books.Open(v)
 	mustSucceed(t, err)

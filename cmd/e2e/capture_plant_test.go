@@ -359,8 +359,8 @@ func TestASilenceAroundAReloadIsNoOutage(t *testing.T) {
 	a, err := store.Open(filepath.Join(p.dir, "archive"), store.Options{})
 	mustSucceed(t, err)
 	defer a.Close()
-	mustSucceed(t, a.Refresh())
-	if missing := store.Watched(a.Views()...).Missing(watch); len(missing) > 0 {
+	mustSucceed(t, a.Resident().Update())
+	if missing := store.Watched(a.Resident().Views()...).Missing(watch); len(missing) > 0 {
 		t.Errorf("the capture seems to have been down during %v", missing)
 	}
 	WantComplete(t, p.dir, 11)

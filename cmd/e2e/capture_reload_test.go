@@ -487,8 +487,8 @@ func TestTheTimeBeforeALineOpensIsAnOutage(t *testing.T) {
 	node.Exit(0)
 	a := must(store.Open(filepath.Join(p.dir, "archive"), store.Options{}))
 	defer a.Close()
-	mustSucceed(t, a.Refresh())
-	if all := store.ProcessesOf(a.Views()...); !all[len(all)-1].From.Time().After(wasClosed) {
+	mustSucceed(t, a.Resident().Update())
+	if all := store.ProcessesOf(a.Resident().Views()...); !all[len(all)-1].From.Time().After(wasClosed) {
 		t.Errorf("the line was closed at %v, but the archive shows a watch: %+v", wasClosed, all)
 	}
 }
@@ -518,7 +518,7 @@ func TestHoursThatAFullDiskRefusesAreStoredWhenItHasRoom(t *testing.T) {
 	a := must(store.Open(filepath.Join(disk, "archive"), store.Options{}))
 	defer a.Close()
 	envtest.Eventually(t, "the hours of all channels", func() bool {
-		return len(must(a.Calendars(time.Now(), store.Indexed)).Channels("")) == 1+added
+		return len(must(a.Calendars(time.Now(), store.OwnLines)).Channels("")) == 1+added
 	})
 	node.Signal(syscall.SIGTERM)
 	node.Exit(0)

@@ -29,7 +29,7 @@ func timesOf(t *testing.T, dir string, r moldcast.Range) (times []moldcast.Stamp
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := a.View(ref)
+	v, err := a.LoadOne(ref, store.FilesOnly)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func hourlyPlant(channels int) (frames []timedFrame, config string) {
 func TestConsoleSaysWhetherADayIsComplete(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	frames, text := hourlyPlant(201) // So many recordings have outlines.
+	frames, text := hourlyPlant(201) // So many recordings have cached infos.
 	config := filepath.Join(t.TempDir(), "plant.yaml")
 	writeFile(t, config, []byte(text))
 	const c150 = 149 * 40

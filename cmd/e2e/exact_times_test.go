@@ -26,7 +26,7 @@ func withWrongArrivals(t *testing.T, dir string) (copied string) {
 	defer to.Close()
 	refs, err := from.Refs("")
 	mustSucceed(t, err)
-	v, err := from.View(refs[0])
+	v, err := from.LoadOne(refs[0], store.FilesOnly)
 	mustSucceed(t, err)
 	r, err := to.Record(refs[0])
 	mustSucceed(t, err)

@@ -113,7 +113,7 @@ func TestGoldenBackup12RestoresItsArchive(t *testing.T) {
 	WantGolden(t, dir, 1, want["archive"])
 }
 
-// Only a large archive reads the cache "outlines".
+// Only a large archive uses the cached descriptions. It must not trust those of version 1.2.
 func TestGoldenArchive12KeepsItsAdditionsWhenItGrows(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()

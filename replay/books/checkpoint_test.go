@@ -338,7 +338,7 @@ func TestFullDiskStillGivesTheBook(t *testing.T) {
 	full, err := store.Open(d.archive.Dir(), store.Options{MinFree: math.MaxInt64 / 4})
 	check(t, err)
 	defer full.Close()
-	v, err := full.View(d.writer.Ref())
+	v, err := full.LoadOne(d.writer.Ref(), store.FilesOnly)
 	check(t, err)
 	rec := d.openView(v)
 	d.want(rec, 3000, "")

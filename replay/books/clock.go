@@ -8,8 +8,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/steady"
 )
 
@@ -21,7 +21,7 @@ const (
 	// Venue is the time in the message.
 	Venue Clock = "venue"
 	// Arrival is the time at which a message and all stored ones before it have arrived, as in a
-	// feed handler. A message that is more than MaxWait late counts when it was due; see store.TimeOf.
+	// feed handler. A message that is more than MaxWait late counts when it was due; see span.TimeOf.
 	Arrival Clock = "arrival"
 )
 
@@ -51,7 +51,7 @@ func (r *Reader) arrivalTime() moldcast.Stamp {
 	due := m.Recorded
 	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
 	if mayBeOutlier { // The archive judges it, so that all commands agree. That is too slow for each packet.
-		judged, _ := store.TimeOf(r.rec.view, r.Seq()) // After an error, the own time counts.
+		judged, _ := span.TimeOf(r.rec.view, r.Seq()) // After an error, the own time counts.
 		if judged != 0 {
 			due = judged
 		}
@@ -66,7 +66,7 @@ func (r *Reader) arrivalTime() moldcast.Stamp {
 // It is 0 after an error, which the Reader reports if it concerns the result.
 func (rec *Recording) arrivalBefore(q moldcast.Seq) moldcast.Stamp {
 	p, _ := rec.view.Scan(q - 1).NextHeld()
-	judged, _ := store.TimeOf(rec.view, q-1)
+	judged, _ := span.TimeOf(rec.view, q-1)
 	return min(p.Time, judged)
 }
 
@@ -85,8 +85,8 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 // settledAt returns a sequence below which no message counts after a time of arrival.
 func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
 	// A search for a time before the first message could pass a step of the clock, which a Reader cannot.
-	first, _ := store.TimeOf(rec.view, 0) // SeqAt has the same error.
-	next, err := store.SeqAt(rec.view, 0, max(first, at-MaxWait))
+	first, _ := span.TimeOf(rec.view, 0) // SeqAt has the same error.
+	next, err := span.SeqAt(rec.view, 0, max(first, at-MaxWait))
 	if err != nil {
 		return 1 // The Reader reports the error if it concerns the result.
 	}
@@ -113,7 +113,7 @@ func (rec *Recording) SeqsAt(ctx context.Context, times ...moldcast.Stamp) (seqs
 
 // NoteLate says how late messages affect the books at a time of arrival. They lack the messages from next on; see SeqsAt.
 func (rec *Recording) NoteLate(at moldcast.Stamp, next moldcast.Seq, notef func(format string, args ...any)) {
-	if due, err := store.TimeOf(rec.view, next); err == nil && due <= at {
+	if due, err := span.TimeOf(rec.view, next); err == nil && due <= at {
 		notef("%v: message %d was due, but had not arrived yet; so the book lacks it and all later ones", rec.Ref(), next)
 	}
 	instant := report.Window{From: at.Time(), To: (at + 1).Time(), Steps: 1}

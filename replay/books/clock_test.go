@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 func (d *day) storePiece(p moldcast.Piece, count int) {
@@ -63,7 +64,7 @@ func (d *day) storeWithFaultyTimes() (times []moldcast.Stamp) {
 
 // firstAwaited returns the first message that had not arrived at a time, and was not so late that it counts when it was due.
 func firstAwaited(t *testing.T, v *store.View, at moldcast.Stamp) moldcast.Seq {
-	next, err := store.SeqAt(v, 0, at+1)
+	next, err := span.SeqAt(v, 0, at+1)
 	check(t, err)
 	for pieces, err := range v.Scan(1).HeldBelow(t.Context(), next) {
 		check(t, err)
@@ -71,7 +72,7 @@ func firstAwaited(t *testing.T, v *store.View, at moldcast.Stamp) moldcast.Seq {
 			if p.Arrival <= at {
 				continue
 			}
-			due, err := store.TimeOf(v, p.First)
+			due, err := span.TimeOf(v, p.First)
 			check(t, err)
 			if p.Arrival-due <= books.MaxWait {
 				return p.First
@@ -117,7 +118,7 @@ func TestLookByArrivalHasThePrefixThatHadArrived(t *testing.T) {
 			for m, err := r.Peek(); err == nil && m.Time <= at; m, err = r.Peek() {
 				r.Skip()
 			}
-			settled, err := store.SeqAt(v, 0, max(times[0], at-books.MaxWait))
+			settled, err := span.SeqAt(v, 0, max(times[0], at-books.MaxWait))
 			check(t, err)
 			isSkipped := func(c books.Checkpoint) bool { return began < c.Seq && c.Seq <= settled }
 			if r.Seq() != next || slices.ContainsFunc(stored, isSkipped) {

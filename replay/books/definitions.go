@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // CME's incremental feed has the definitions only at the start of its week. After a late join or a reset,
@@ -58,14 +59,14 @@ func (c *catalogue) read(parser *mdp.Parser) definitions {
 	distance := func(i store.Info) moldcast.Stamp {
 		return max(0, firstTime(i)-c.at, c.at-lastTime(i))
 	}
-	all, _ := store.Survey(c.archive, store.NoOutline)
+	all, _ := c.archive.Load(store.Query{NeedsView: store.NeedsNoView})
 	loops := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return i.LoopOf != feed.CMEName || distance(i) > maxLoopAge })
 	slices.SortStableFunc(loops, func(a, b store.Info) int { return cmp.Compare(distance(a), distance(b)) })
 	found := definitions{}
 	isRead := map[string]bool{}
 	for _, i := range loops {
 		if !isRead[i.BaseChannel()] && len(found) < maxDefinitions {
-			loop, err := c.archive.View(i.Ref())
+			loop, err := c.archive.LoadOne(i.Ref(), store.FilesOnly)
 			if err != nil {
 				continue
 			}
@@ -81,7 +82,7 @@ func (c *catalogue) read(parser *mdp.Parser) definitions {
 // roundAt returns the definitions of a loop near a time, and how many the venue has.
 func roundAt(loop *store.View, at moldcast.Stamp, parser *mdp.Parser) (round definitions, total int) {
 	round = definitions{}
-	near, _ := store.SeqAt(loop, 0, at)
+	near, _ := span.SeqAt(loop, 0, at)
 	var m mdp.Message
 	read := func(packets moldcast.Seq) {
 		for pieces := range loop.Scan(near-min(near, packets)).HeldBelow(context.Background(), near+packets) {
@@ -136,14 +137,14 @@ func (o *Opener) inherit(v *store.View) definitions {
 	found := definitions{}
 	began := firstTime(v.Info())
 	weekBegan := began - (began-saturdayNoon)%week
-	all, _ := store.Survey(v.Archive(), store.NoOutline)
+	all, _ := v.Archive().Load(store.Query{NeedsView: store.NeedsNoView})
 	earlier := slices.DeleteFunc(all.Infos(), func(i store.Info) bool {
 		return i.Channel != v.Ref().Channel || firstTime(i) < weekBegan || firstTime(i) >= began
 	})
 	if len(earlier) == 0 {
 		return found
 	}
-	previous, err := v.Archive().View(earlier[len(earlier)-1].Ref())
+	previous, err := v.Archive().LoadOne(earlier[len(earlier)-1].Ref(), store.FilesOnly)
 	if err != nil {
 		return found
 	}

@@ -114,7 +114,7 @@ func TestImagesFollowARecordingThatIsReplaced(t *testing.T) {
 	archive, err := store.Open(root, store.Options{})
 	check(t, err)
 	defer archive.Close()
-	view, err := archive.View(ref)
+	view, err := archive.LoadOne(ref, store.FilesOnly)
 	check(t, err)
 	source := newImages()
 	check(t, source.Prepare(t.Context(), view, 1001))

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const (
@@ -78,7 +79,7 @@ func Keep(ctx context.Context, o *Opener, a *store.Archive, wants func(store.Inf
 // Update deletes what is too old, and then prepares the last days of the selected recordings, the newest first.
 func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 	// It loads each recording that has a cache. The other jobs of the process report an error.
-	all, _ := store.Survey(k.archive, store.NoOutline)
+	all, _ := k.archive.Load(store.Query{NeedsView: store.NeedsNoView})
 	infos := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !k.wants(i) })
 	k.expire(all.Views, k.horizonsOf(infos))
 
@@ -89,7 +90,10 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 	earlier := k.jobs
 	k.jobs = map[*store.View]*job{}
 	for _, i := range infos {
-		v := k.archive.Loaded(i.Ref())
+		v, _ := k.archive.LoadOne(i.Ref(), store.FilesOnly) // The update reports a recording that cannot be read.
+		if v == nil {
+			continue // It was deleted meanwhile.
+		}
 		j := earlier[v]
 		if j == nil {
 			j = &job{indexer: indexer{opener: k.opener, view: v}}
@@ -139,7 +143,7 @@ func lastExpired(v *store.View, since moldcast.Stamp) moldcast.Seq {
 }
 
 func firstKept(v *store.View, since moldcast.Stamp) moldcast.Seq {
-	q, _ := store.SeqAt(v, 0, since) // After an error, more is kept.
+	q, _ := span.SeqAt(v, 0, since) // After an error, more is kept.
 	return max(q, 1)
 }
 

@@ -82,7 +82,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	for ref := rec.Ref(); ; {
 		ref.Take++
-		v, err := rec.view.Archive().View(ref)
+		v, err := rec.view.Archive().LoadOne(ref, store.FilesOnly)
 		if errors.Is(err, store.ErrNotFound) {
 			return nil, nil
 		}

@@ -245,10 +245,10 @@ func importFile(t *testing.T, file string) *store.View {
 		Log:      slog.New(slog.DiscardHandler),
 	}, []string{file})
 	check(t, err)
-	check(t, a.Refresh())
+	check(t, a.Resident().Update())
 	refs, err := a.Refs("")
 	check(t, err)
-	v, err := a.View(refs[0])
+	v, err := a.LoadOne(refs[0], store.FilesOnly)
 	check(t, err)
 	return v
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A reader stops when the times pass its goal. That is right only if they never come back.
@@ -40,7 +40,7 @@ type survey struct {
 // By the venue's clock, the first call reads all of r.
 func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, to moldcast.Stamp) (found moldcast.Seq, err error) {
 	if rec.Clock == Arrival {
-		return store.FirstWithin(rec.view, r, from, to)
+		return span.FirstWithin(rec.view, r, from, to)
 	}
 	surveys, err := rec.surveys(ctx, r)
 	for _, s := range surveys {

@@ -63,7 +63,7 @@ func (d *day) outputs(cores int) (text string) {
 	a, err := store.Open(d.archive.Dir(), store.Options{})
 	check(t, err)
 	defer a.Close()
-	v, err := a.View(d.writer.Ref())
+	v, err := a.LoadOne(d.writer.Ref(), store.FilesOnly)
 	check(t, err)
 	rec := d.openView(v)
 	rec.Interval = 10_000

@@ -40,7 +40,7 @@ func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ..
 		if !wrong.possible {
 			continue
 		}
-		seq, err := store.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
+		seq, err := span.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
 		if err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func NoteMisplaced(s span.Span, notef func(format string, args ...any)) error {
 	selected := Selection{Seqs: s.Seqs, Held: s.View.Extent(), From: s.From, To: s.To}
 	if s.HasDay() && s.To == 0 {
 		later := moldcast.Range{First: s.Whole.Next, Next: selected.Held.Next}
-		seq, err := store.FirstWithin(s.View, later, moldcast.StampOf(s.Day.Begin), moldcast.StampOf(s.Day.End.Add(-steady.Tolerance)))
+		seq, err := span.FirstWithin(s.View, later, moldcast.StampOf(s.Day.Begin), moldcast.StampOf(s.Day.End.Add(-steady.Tolerance)))
 		if err != nil {
 			return err
 		}

@@ -146,7 +146,7 @@ func (a *answer) notef(format string, args ...any) {
 func (a *answer) findSeqs() error {
 	s := inspect.Selection{Held: a.view.Extent(), From: moldcast.StampOf(a.From), To: moldcast.StampOf(a.To)}
 	var err error
-	s.Seqs, err = store.SeqsOf(a.view, s.From, s.To)
+	s.Seqs, err = span.SeqsOf(a.view, s.From, s.To)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (a *answer) findSeqs() error {
 	if a.query.MaxRead != 0 && a.Stored > a.query.MaxRead {
 		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
 	}
-	afterAt, err := store.SeqAt(a.view, a.FirstSeq, moldcast.StampOf(a.At)+1)
+	afterAt, err := span.SeqAt(a.view, a.FirstSeq, moldcast.StampOf(a.At)+1)
 	if err != nil {
 		return err
 	}

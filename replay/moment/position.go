@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
 
@@ -55,7 +54,7 @@ func (p Position) in(s span.Span) (instant, error) {
 	if !s.Whole.Contains(p.seq) {
 		return instant{}, fmt.Errorf("%v: message %d: %w; want one of %v", s, p.seq, books.ErrOutside, s.Whole)
 	}
-	at, err := store.TimeOf(s.View, min(p.seq, s.Head-1))
+	at, err := span.TimeOf(s.View, min(p.seq, s.Head-1))
 	return instant{at.Time(), p.seq + 1, p.seq + 1}, err
 }
 

@@ -297,7 +297,7 @@ func TestTheCurrentRecordingAnswersWhileItGrows(t *testing.T) {
 	reader, err := store.Open(writer.Dir(), store.Options{})
 	must(t, err)
 	t.Cleanup(func() { reader.Close() })
-	must(t, reader.Refresh())
+	must(t, reader.Resident().Update())
 	_, err = growing.Append(current.pieces[1])
 	must(t, err)
 	must(t, writer.Flush(t.Context()))

@@ -82,7 +82,7 @@ func (j *job) attempt(ctx context.Context) error {
 	if err := j.checkContinues(ctx, m); err != nil {
 		return err
 	}
-	if err := j.to.checkNames(store.RefsOf(j.archive.Views())); err != nil {
+	if err := j.to.checkNames(store.RefsOf(m.all.Views)); err != nil {
 		return err
 	}
 	earlier := j.report.Faults
@@ -113,13 +113,14 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 		return fmt.Errorf("%s does not continue %s: that is another archive, or one of them was changed, is damaged or has gone back in time; keep that copy, verify both, and back up into an empty folder",
 			j.from.Path(disk.AuditFile), j.to.dir.Path(disk.AuditFile))
 	}
-	return j.checkHasJournals()
+	return j.checkHasJournals(m)
 }
 
 // checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy.
-func (j *job) checkHasJournals() error {
+func (j *job) checkHasJournals(m *moment) error {
 	for _, run := range slices.Concat(slices.Collect(maps.Values(j.to.journals))...) {
-		if countKnown(j.archive.Loaded(run.Ref), run.Stored) < run.Messages {
+		held, pruned := rangesIn(m.all, run.Ref)
+		if moldcast.CountIn(held, run.Stored)+moldcast.CountIn(pruned, run.Stored) < run.Messages {
 			return fmt.Errorf("%s has lost messages that the copy has; run `moldtape repair %v --from %s`", j.from.Root, run.Ref, j.to.dir.Root)
 		}
 	}
@@ -156,10 +157,11 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 // removeSealedJournals deletes the journals of the copy whose segments it has now. It keeps a journal whose segment was pruned
 // before any backup had it, because that journal is the last copy, and a restore of pruned messages needs it.
 func (j *job) removeSealedJournals(m *moment) error {
-	objection := j.checkHasJournals()
+	objection := j.checkHasJournals(m)
 	for _, number := range slices.Sorted(maps.Keys(j.to.journals)) {
 		isLastCopy := func(run journal.SlotRun) bool {
-			isInOriginal := moldcast.CountIn(j.archive.Loaded(run.Ref).Coverage(), run.Stored) >= run.Messages
+			held, _ := rangesIn(m.all, run.Ref)
+			isInOriginal := moldcast.CountIn(held, run.Stored) >= run.Messages
 			return !isInOriginal && !j.to.has(run.Ref.File(disk.SegmentName(number)))
 		}
 		name := disk.JournalName(number)

@@ -46,7 +46,7 @@ func stateOf(t *testing.T, d *Disk, dir string) archiveState {
 		t.Fatalf("%s is %s: %v", dir, r.Verdict, r.Faults)
 	}
 	state := archiveState{Verdict: r.Verdict, Snapshots: r.Snapshots}
-	for _, v := range a.Views() {
+	for _, v := range a.Resident().Views() {
 		recording := recordingState{Ref: v.Ref(), Messages: ReadAll(t, v).Ranges(), IsHeld: v.Info().Hold != nil}
 		state.Recordings = append(state.Recordings, recording)
 	}
@@ -70,7 +70,7 @@ func changedSinceBackup(t *testing.T) *Disk {
 	AddSegment(a, Day2, 1, 101)
 	Check(errors.Join(a.Release(Day1, "closed", "test"), a.Hold(Day2, "case 8", "test")))
 	PruneOldest(a)
-	Must(snapshot.Put(Must(a.View(Day2)), 7, strings.NewReader("state"), "test"))
+	Must(snapshot.Put(Must(a.LoadOne(Day2, store.FilesOnly)), 7, strings.NewReader("state"), "test"))
 	Fill(Must(a.Record(Day1)), SampleEnd, SampleEnd+100)
 	Check(a.Close())
 	return d.Crash(100)

@@ -23,6 +23,7 @@ var errChanged = errors.New("the archive changes faster than it can be listed; r
 // states, such as a sealed journal that is missing and its segments that were not listed yet. But such changes add a line to
 // the audit log. So if the log has the same length before and after the listing, the listing shows one state.
 type moment struct {
+	all        store.Recordings
 	recordings []recording
 	statements []uint64
 	shared     map[string]content // the audit log, the identity and the journals, by name
@@ -44,12 +45,13 @@ func (m *moment) read(a *store.Archive, d disk.Dir) error {
 		disk.AuditFile:    linesOf(d, disk.AuditFile, end),
 		disk.IdentityFile: contentAt(bytes.NewReader(id)),
 	}
-	shared, err := a.Load(store.Audited)
+	all, err := a.Load(store.Query{})
 	if err != nil {
 		return err
 	}
-	faults := slices.Concat(shared.Faults, shared.Unassigned)
-	for _, v := range a.Views() {
+	m.all = all
+	faults := slices.Concat(all.Shared.Faults, all.Shared.Unassigned)
+	for _, v := range all.Views {
 		m.recordings = append(m.recordings, recording{v, v.Sealed()})
 		faults = append(faults, v.JournalFaults()...)
 	}
@@ -99,7 +101,11 @@ func (m *moment) close() {
 	}
 }
 
-// countKnown counts the messages of a range that are stored or pruned.
-func countKnown(v *store.View, r moldcast.Range) uint64 {
-	return moldcast.CountIn(v.Coverage(), r) + moldcast.CountIn(v.Pruned(), r)
+// rangesIn returns the held and the pruned messages of a recording. Both are empty if the archive lacks the recording.
+func rangesIn(all store.Recordings, ref store.Ref) (held, pruned []moldcast.Range) {
+	v := all.View(ref)
+	if v == nil {
+		return nil, nil
+	}
+	return v.Coverage(), v.Pruned()
 }

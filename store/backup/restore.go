@@ -270,7 +270,7 @@ func (r *restoration) commit(ctx context.Context) error {
 
 // check reads the result as any other command does, and compares it with its audit log.
 func (r *restoration) check(ctx context.Context, a *store.Archive) error {
-	shared, err := a.Load(store.Audited)
+	all, err := a.Load(store.Query{})
 	if err != nil {
 		return err
 	}
@@ -279,8 +279,8 @@ func (r *restoration) check(ctx context.Context, a *store.Archive) error {
 		return err
 	}
 	r.report.Statements = len(chain.Links)
-	found := slices.Concat(shared.Faults, shared.Unassigned, chain.Faults)
-	for _, v := range a.Views() {
+	found := slices.Concat(all.Shared.Faults, all.Shared.Unassigned, chain.Faults)
+	for _, v := range all.Views {
 		found = append(found, slices.Concat(v.Sealed().Differences, v.JournalFaults())...)
 		for _, f := range r.lostMessages[v.Ref()] {
 			if slices.ContainsFunc(v.Holes(), func(h moldcast.Hole) bool { return h.Range.Overlaps(f.Seqs()) }) {

@@ -76,7 +76,7 @@ func (m merge) placeDateHolds(from *store.Archive) error {
 			return err
 		}
 	}
-	return m.result.PlaceDueHolds(m.result.Views())
+	return m.result.PlaceDueHolds(m.views())
 }
 
 func lastLineOf(h store.DateHold, entries []store.AuditEntry) (last store.AuditEntry) {

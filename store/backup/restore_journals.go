@@ -90,7 +90,7 @@ func (r *restoredRecording) blocksItsJournal(ctx context.Context, c segmentCopy)
 // without any intact header gets the zero value.
 func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	isDamaged := map[string]bool{}
-	for _, v := range s.archive.Views() {
+	for _, v := range s.recordings.Views {
 		for _, f := range v.JournalFaults() {
 			isDamaged[f.File] = true
 		}
@@ -135,7 +135,11 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 		return err
 	}
 	for _, run := range runs {
-		v, recording := a.Loaded(run.Ref), r.recording(run.Ref)
+		v, err := a.LoadOne(run.Ref, store.FilesOnly)
+		if err != nil {
+			return err
+		}
+		recording := r.recording(run.Ref)
 		if r.Pruned && len(recording.deleted) > 0 {
 			isHeld, err := recording.isHeldAgain(ctx, v, looseFile{run.Ref, sealed.File, j.file})
 			if err != nil {

@@ -29,7 +29,7 @@ func (r *restoredRecording) hold() *store.Hold {
 		return hold
 	}
 	for _, s := range r.directories() {
-		hold := s.archive.Loaded(r.ref).Sealed().Hold
+		hold := s.sealedOf(r.ref).Hold
 		isItsLine := func(e store.AuditEntry) bool { return e.Event == history.AuditHold && e.Reason == hold.Reason }
 		if hold != nil && !slices.ContainsFunc(r.log.actions[name], isItsLine) {
 			return hold
@@ -45,8 +45,8 @@ func (r *restoredRecording) addSnapshots(ctx context.Context) error {
 		last[e.File] = e
 	}
 	for _, from := range r.directories() {
-		v := from.archive.Loaded(r.ref)
-		for seq, s := range v.Sealed().Snapshots {
+		v := from.recordings.View(r.ref)
+		for seq, s := range from.sealedOf(r.ref).Snapshots {
 			name := r.ref.File(disk.SnapshotName(seq))
 			if s == nil || r.to.has(name) {
 				continue

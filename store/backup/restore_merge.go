@@ -47,7 +47,7 @@ func without(ranges, others []moldcast.Range) []moldcast.Range {
 
 // takesOf returns the recordings with the channel and the session of ref.
 func takesOf(a *store.Archive, ref store.Ref) []*store.View {
-	return slices.DeleteFunc(slices.Clone(a.Named(ref.Session)), func(v *store.View) bool { return v.Ref().Channel != ref.Channel })
+	return slices.DeleteFunc(slices.Clone(a.Resident().Named(ref.Session)), func(v *store.View) bool { return v.Ref().Channel != ref.Channel })
 }
 
 // sameTakes returns the candidates whose content shows the take of v.
@@ -69,6 +69,9 @@ type merge struct {
 	*restoration
 	result *store.Archive
 }
+
+// views lists the recordings of the stage as they are now. Only this process changes the stage, so all of them are in memory.
+func (m merge) views() []*store.View { return m.result.Resident().Views() }
 
 // An addition is a recording of a source that may have something new, if only a hold.
 type addition struct {
@@ -97,8 +100,11 @@ func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func
 		}
 		return a.Seal(ctx, nil)
 	}
-	takeInventory := func() error { return a.TakeInventory() }
-	for _, step := range []func() error{seal, takeInventory, func() error { return change(merge{r, a}) }, seal, ctx.Err} {
+	loadAll := func() error {
+		_, err := a.Load(store.Query{})
+		return err
+	}
+	for _, step := range []func() error{seal, loadAll, func() error { return change(merge{r, a}) }, seal, ctx.Err} {
 		if err := step(); err != nil {
 			return errors.Join(err, a.Close())
 		}
@@ -141,7 +147,7 @@ func (r *restoration) mergeHistory(ctx context.Context, s *source) error {
 	}
 	o := r.Options
 	o.UploadsHaveEnded = true
-	if err := r.mergeFrom(ctx, s.name, o, func(a *store.Archive) []addition { return r.ofHistory(s, a) }); err != nil {
+	if err := r.mergeFrom(ctx, s.name, o, func(views []*store.View) []addition { return r.ofHistory(s, views) }); err != nil {
 		return err
 	}
 	var unsealed []looseFile // The readers of a bucket do not get a table without its seal.
@@ -198,7 +204,7 @@ func (r *restoration) withAlone(ctx context.Context, file looseFile, use func(*s
 	if err := a.Seal(ctx, nil); err != nil {
 		return err
 	}
-	v, err := a.View(file.ref)
+	v, err := a.LoadOne(file.ref, store.FilesOnly)
 	if err != nil {
 		return err
 	}
@@ -215,10 +221,12 @@ func (m merge) verifyDamaged(ctx context.Context) {
 		m.notef("the damaged files are not checked: %v; run `moldtape verify`", err)
 		return
 	}
+	verified := store.Recordings{Views: m.views()}
 	m.report.Faults = slices.DeleteFunc(m.report.Faults, func(f store.Fault) bool {
 		ref, wasDamaged := m.damaged[f.File]
 		remains := slices.ContainsFunc(found.Faults, func(o store.Fault) bool { return o.File == f.File })
-		return wasDamaged && !remains && moldcast.CountIn(m.result.Loaded(ref).Coverage(), f.Seqs()) == f.Seqs().Len()
+		held, _ := rangesIn(verified, ref)
+		return wasDamaged && !remains && moldcast.CountIn(held, f.Seqs()) == f.Seqs().Len()
 	})
 }
 
@@ -227,9 +235,9 @@ func (m merge) includes(s *source) bool {
 	if s.hasDiverged {
 		return false
 	}
+	stage := store.Recordings{Views: m.views()}
 	for ref, held := range s.held {
-		v := m.result.Loaded(ref)
-		if len(without(held, slices.Concat(v.Coverage(), v.Pruned()))) > 0 {
+		if len(without(held, slices.Concat(rangesIn(stage, ref)))) > 0 {
 			return false
 		}
 	}
@@ -242,9 +250,9 @@ func (r *restoration) isOtherSegment(c bucket.Segment) bool {
 	return ours == nil || ours.SHA256 != c.Info.SHA256 && ours.Magic != c.Info.Magic
 }
 
-// ofHistory returns the recordings of one source, which is open as a.
-func (r *restoration) ofHistory(s *source, a *store.Archive) (all []addition) {
-	for _, theirs := range a.Views() {
+// ofHistory returns the additions for the recordings of one source.
+func (r *restoration) ofHistory(s *source, views []*store.View) (all []addition) {
+	for _, theirs := range views {
 		x := addition{theirs: theirs}
 		known := theirs.Pruned()
 		for f := range theirs.Files() {
@@ -262,8 +270,8 @@ func (r *restoration) ofHistory(s *source, a *store.Archive) (all []addition) {
 }
 
 // ofBucket finds the repairs and holds that were made on the bucket. What other nodes have recorded is theirs.
-func (r *restoration) ofBucket(a *store.Archive) (all []addition) {
-	for _, theirs := range a.Views() {
+func (r *restoration) ofBucket(views []*store.View) (all []addition) {
+	for _, theirs := range views {
 		x := addition{theirs: theirs, isJoined: true}
 		var isOurs, isOfOthers bool
 		for _, f := range theirs.Segments() {
@@ -284,16 +292,17 @@ func (r *restoration) ofBucket(a *store.Archive) (all []addition) {
 	return all
 }
 
-func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Options, pick func(*store.Archive) []addition) error {
+func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Options, pick func([]*store.View) []addition) error {
 	from, err := bucket.Open(name, o)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	if err := from.TakeInventory(); err != nil {
+	found, err := from.Load(store.Query{})
+	if err != nil {
 		return err
 	}
-	all := pick(from)
+	all := pick(found.Views)
 	changed := slices.DeleteFunc(slices.Clone(all), func(x addition) bool {
 		return !x.needsRepair || x.theirs.Activity().IsVoid() || x.theirs.Info().IsPruned()
 	})
@@ -383,7 +392,7 @@ func (m merge) addUnsequenced(ctx context.Context, x addition) error {
 
 // around returns our recordings that may be of the same session as theirs, and were received within a margin of it.
 func (m merge) around(theirs *store.View, margin time.Duration) []*store.View {
-	return slices.DeleteFunc(m.result.Views(), func(v *store.View) bool {
+	return slices.DeleteFunc(m.views(), func(v *store.View) bool {
 		hasItsName := v.Ref().Session == theirs.Ref().Session || feed.IsDated(theirs.Feed())
 		return v.Ref().Channel != theirs.Ref().Channel || !hasItsName || v.Activity().IsVoid() || !areNear(v, theirs, margin)
 	})

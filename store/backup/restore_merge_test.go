@@ -19,17 +19,19 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
 func repairBucket() {
 	b := Must(bucket.Open(bucketURL, bucket.Options{}))
 	Must(verify.Run(Ctx, b, nil, nil))
-	patch := Must(bucket.OpenPatch(Must(b.View(Day1)), "/a", bucket.Options{Options: NewDisk().Options}))
+	patch := Must(bucket.OpenPatch(Must(b.LoadOne(Day1, store.FilesOnly)), "/a", bucket.Options{Options: NewDisk().Options}))
 	Repair(patch, Day1)
 	Check(errors.Join(bucket.Upload(Ctx, patch, nil), patch.Close(), b.Close()))
 	b = Must(bucket.Open(bucketURL, bucket.Options{}))
-	Acknowledge(b, Day1, verify.Proof{Messages: moldcast.SetOf(Must(b.View(Day1)).Coverage())})
+	Acknowledge(b, Day1, verify.Proof{Messages: moldcast.SetOf(Must(b.LoadOne(Day1, store.FilesOnly)).Coverage())})
 	Check(b.Close())
 }
 
@@ -115,7 +117,7 @@ func TestAnUnreadableRestIsAHoleOfItsDate(t *testing.T) {
 	Must(restoreWith(d, RestoreOptions{Repairer: failingRepairer{}}, "/a", "/new", "/b"))
 	a := d.Reader()
 	defer a.Close()
-	day := *Must(a.View(Day1)).Info().LastTime
+	day := *Must(a.LoadOne(Day1, store.FilesOnly)).Info().LastTime
 	found := Must(verify.Judge(Ctx, a, verify.Request{Names: []string{day.Format(time.DateOnly)}, Now: day.AddDate(0, 0, 2)}))
 	Equal(t, "verdict", found.Verdict, store.Incomplete)
 }
@@ -195,7 +197,7 @@ func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
 			return Must(a.DateHolds())
 		}
 		a := Must(bucket.Open(held, bucket.Options{Options: d.Options}))
-		Check(a.HoldDates(store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
+		Check(retention.HoldDates(a, span.Selection{Days: []span.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
 		Check(errors.Join(a.Close(), upload(d, url, 0)))
 		restore(d, "/before", url)
 		for _, o := range server.Objects(s3test.Plain, ".log") {
@@ -233,7 +235,7 @@ func TestARunningCloneTakesNothingFromARestore(t *testing.T) {
 		r := restore(d, "/a", "/b", url)
 		Equal(t, "all messages", r.Messages, uint64(want))
 		Equal(t, "ours", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 201)})
-		Equal(t, "on hold", Must(d.Reader().View(Day1)).Info().Hold != nil, true)
+		Equal(t, "on hold", Must(d.Reader().LoadOne(Day1, store.FilesOnly)).Info().Hold != nil, true)
 		for _, node := range []*Disk{clone, d} {
 			id := Must(node.Reader().ID())
 			addAs(node, Day2, Day2, 1)
@@ -252,8 +254,8 @@ func TestASegmentThatTheBucketHasLostIsFetchedIntoItsRecording(t *testing.T) {
 	Check(upload(d, bucketURL, time.Nanosecond))
 	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key)
 	a, peer := Must(bucket.OpenWriter("/a", bucket.Options{Options: d.Options})), Must(store.Open("/peer", d.Options))
-	Check(repair.ForRestore{Log: slog.New(slog.DiscardHandler)}.Sync(Ctx, a, Must(peer.View(Day1))))
-	Equal(t, "recordings", len(a.Views()), 1)
+	Check(repair.ForRestore{Log: slog.New(slog.DiscardHandler)}.Sync(Ctx, a, Must(peer.LoadOne(Day1, store.FilesOnly))))
+	Equal(t, "recordings", len(a.Resident().Views()), 1)
 	Check(errors.Join(a.Close(), peer.Close()))
 	Equal(t, "messages", messagesIn(t, d, "/a", Day1), []moldcast.Range{Between(1, 101)})
 }

@@ -136,7 +136,7 @@ func (r *restoredRecording) viewIn(ctx context.Context, stage *store.Archive) (*
 		}
 		r.isListed = true
 	}
-	return stage.View(r.ref)
+	return stage.LoadOne(r.ref, store.FilesOnly)
 }
 
 // isHeldAgain reports whether another recording has messages of a pruned file, as after a second import. It leaves such a file to mergeOverlaps.

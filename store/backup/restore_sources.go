@@ -35,9 +35,10 @@ type source struct {
 	held       map[store.Ref][]moldcast.Range         // the messages of each of its recordings
 
 	// Only a directory has these.
-	archive  *store.Archive
-	dir      disk.Dir
-	identity []byte
+	archive    *store.Archive
+	recordings store.Recordings
+	dir        disk.Dir
+	identity   []byte
 }
 
 // A segmentCopy is what one source has of a segment. In a directory, Upload repeats the manifest, or is zero.
@@ -207,19 +208,21 @@ func readDirectory(a *store.Archive) (*source, error) {
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err
 	}
-	if _, err := a.Load(store.Audited); err != nil {
+	all, err := a.Load(store.Query{})
+	if err != nil {
 		return nil, err
 	}
-	if len(log) == 0 && len(a.Views()) == 0 {
+	if len(log) == 0 && len(all.Views) == 0 {
 		return nil, fmt.Errorf("%s has no audit log and no recording, as after a first backup that has failed; leave that source out", a.Dir())
 	}
 	id, _ := a.ID() // Without one, another source gives the ID, or the archive gets a new one.
 	s := newSource(a.Dir(), id, log)
 	s.archive = a
+	s.recordings = all
 	s.dir = dir
 	s.statements = dir
 	s.identity, _ = dir.ReadFile(disk.IdentityFile, identity.MaxSize)
-	for _, v := range a.Views() {
+	for _, v := range all.Views {
 		s.held[v.Ref()] = v.Coverage()
 		for _, f := range v.Segments() {
 			c := bucket.Segment{Ref: v.Ref(), Info: f.Info}
@@ -233,4 +236,12 @@ func readDirectory(a *store.Archive) (*source, error) {
 		}
 	}
 	return s, nil
+}
+
+// sealedOf returns what a directory has of a recording, which may be nothing.
+func (s *source) sealedOf(ref store.Ref) *store.Sealed {
+	if v := s.recordings.View(ref); v != nil {
+		return v.Sealed()
+	}
+	return new(store.Sealed)
 }

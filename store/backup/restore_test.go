@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const bucketURL = "s3://" + s3test.Plain
@@ -81,7 +82,7 @@ func addSegment(d *Disk, first, next Seq) {
 func messagesIn(t *testing.T, d *Disk, dir string, ref store.Ref) []moldcast.Range {
 	a := Must(bucket.Open(dir, bucket.Options{Options: d.Options}))
 	defer a.Close()
-	return ReadAll(t, Must(a.View(ref))).Ranges()
+	return ReadAll(t, Must(a.LoadOne(ref, store.FilesOnly))).Ranges()
 }
 
 func TestARestoreTakesTheNewestStateInAnyOrder(t *testing.T) {
@@ -288,7 +289,7 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 		Equal(t, what+": in the bucket", messagesIn(t, d, url, Day1), []moldcast.Range{Between(1, 301)})
 		stateOf(t, d, "/a")
 		reader := Must(bucket.Open(url, bucket.Options{}))
-		Equal(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
+		Equal(t, what+": the bucket awaits more", Must(reader.Load(store.Query{})).Shared.IsPending, false)
 		Check(reader.Close())
 		Equal(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, nil)
 		Equal(t, what+": faults of the next restore", restore(d, "/again", url).Faults, nil)
@@ -392,8 +393,8 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addSegment(d, 101, 201)
 		addAs(d, Day2, Day1, 1)
 		Check(record(d, func(a *store.Archive) {
-			date := store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}
-			Check(errors.Join(a.Hold(Day1, "case 7", "test"), a.HoldDates(date, "case 8", "test")))
+			date := span.Selection{Days: []span.Day{{Date: "2001-02-03"}}}
+			Check(errors.Join(a.Hold(Day1, "case 7", "test"), retention.HoldDates(a, date, "case 8", "test")))
 		}))
 		Must(run(d, "/a", "/b"))
 		Check(d.RemoveAll("/a"))

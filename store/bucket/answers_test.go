@@ -58,7 +58,7 @@ func TestNewVersionIDsAreNoDamage(t *testing.T) {
 		copied.Put(s3test.Locked, o.Key, old.Read(s3test.Locked, o.Key))
 	}
 	a := openURL(t, "/a", n.options())
-	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), []moldcast.Range{Between(1, 101)})
+	Equal(t, "messages", ReadAll(t, Must(a.LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, 101)})
 	Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, nil)
 	Check(a.Hold(Day1, "case", "test"))
 	Check(Upload(Ctx, a, nil))
@@ -73,7 +73,7 @@ func wantNoDamage(t *testing.T, name string, o Options) {
 	a, err := Open(name, o)
 	if err == nil {
 		defer a.Close()
-		_, err = Must(a.View(Day1)).Cursor(1).Next()
+		_, err = Must(a.LoadOne(Day1, store.FilesOnly)).Cursor(1).Next()
 	}
 	if err == nil {
 		report, err = verify.Run(Ctx, a, nil, nil)
@@ -187,7 +187,7 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 	Check(errors.Join(a.Seal(Ctx, nil), a.Close(), n.upload(0, 0)))
 	for _, name := range []string{"DAY1", "itch/DAY1@1"} {
 		s.Requests()
-		v := Must(openURL(t, plainURL, Options{Names: []string{name}}).View(Day1))
+		v := Must(openURL(t, plainURL, Options{Names: []string{name}}).LoadOne(Day1, store.FilesOnly))
 		Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 11)})
 		requests := len(s.Requests())
 		Equal(t, fmt.Sprint(requests, " requests are few"), requests < 10, true)
@@ -196,8 +196,8 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 	dir := path.Dir(s.Objects(s3test.Plain, ".sst")[0].Key)
 	for _, stray := range []string{dir + "/000009-1-2.sst", path.Dir(dir) + "/STRAY@1/000009-1-2.sst"} {
 		s.Put(s3test.Plain, stray, []byte("stray"))
-		alone := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
-		amongAll := Must(openURL(t, plainURL, Options{}).View(Day1))
+		alone := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).LoadOne(Day1, store.FilesOnly))
+		amongAll := Must(openURL(t, plainURL, Options{}).LoadOne(Day1, store.FilesOnly))
 		Equal(t, "verdict", alone.Info().Verdict, amongAll.Info().Verdict)
 	}
 }
@@ -213,7 +213,7 @@ func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
 	}
 	requests := func() int {
 		s.Requests()
-		v := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
+		v := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).LoadOne(Day1, store.FilesOnly))
 		Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 11)})
 		Equal(t, "verdict", v.Info().Verdict, store.Intact)
 		return len(s.Requests())

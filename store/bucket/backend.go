@@ -43,6 +43,7 @@ const (
 // Listing a large bucket takes long, so callers between two refreshes get the last result.
 type backend struct {
 	archive  *store.Archive
+	views    *store.Registry // of archive
 	client   *client
 	bucket   *s3.Bucket
 	onlyNode string // the ID of the one node that is shown, or "" for all
@@ -78,7 +79,7 @@ func openBackend(url string, o Options) (_ *backend, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.archive = store.OpenBackend(c, c.client.opts.Options)
+	c.archive, c.views = store.OpenBackend(c, c.client.opts.Options)
 	c.own.copy = auditCopy{bucket: c.bucket, node: hex.EncodeToString(identity.New().ID)}
 	return c, c.refreshNow()
 }
@@ -89,13 +90,13 @@ func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(store.RefsOf(c.archive.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
+	return slices.DeleteFunc(store.RefsOf(c.views.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
 }
 
 // Load refreshes all recordings, whichever Views the caller names, because each listing is compared with the audit logs as a
-// whole. From the depth store.Audited on, it also returns the faults and notes that belong to no recording.
-func (c *backend) Load(_ []*store.View, depth store.Depth) (store.Shared, error) {
-	if err := c.refresh(); err != nil || depth < store.Audited {
+// whole. With the check store.WholeLog, it also returns the faults and notes that belong to no recording.
+func (c *backend) Load(_ []*store.View, check store.Check) (store.Shared, error) {
+	if err := c.refresh(); err != nil || check != store.WholeLog {
 		return store.Shared{}, err
 	}
 	c.mu.Lock()

@@ -93,7 +93,7 @@ func verified(t *testing.T, url string) verify.Report {
 }
 
 func listedVerdicts(t *testing.T, url string) (verdicts []store.Verdict) {
-	for _, info := range Must(openURL(t, url, Options{}).Sessions()) {
+	for _, info := range Must(openURL(t, url, Options{}).Load(store.Query{})).Infos() {
 		verdicts = append(verdicts, info.Verdict)
 	}
 	return verdicts
@@ -162,7 +162,7 @@ func checkChanged(t *testing.T, what, url string, original, changed objects) {
 	var verdicts []store.Verdict
 	for _, recording := range r.Recordings {
 		verdicts = append(verdicts, recording.Verdict)
-		held := ReadAll(t, a.Loaded(recording.Ref())) // Even an incomplete one has no wrong message.
+		held := ReadAll(t, InMemory(a, recording.Ref())) // Even an incomplete one has no wrong message.
 		if recording.Verdict == store.Complete {
 			Equal(t, what+": messages", held.Ranges(), []moldcast.Range{Between(1, 301)})
 		}
@@ -197,7 +197,7 @@ func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
 		}
 		original.become(s, changed)
 		a := openURL(t, n.url, Options{})
-		info := a.Loaded(Must(a.Find("DAY1"))).Info()
+		info := InMemory(a, Must(a.Find("DAY1"))).Info()
 		Equal(t, name+": verdict", info.Verdict, store.Incomplete)
 		Equal(t, name+": missing", info.Missing, c.missing)
 		Equal(t, name+": has faults", len(info.Faults) > 0, true)
@@ -367,7 +367,7 @@ func TestTheWorkForAPieceDoesNotGrowWithTheLog(t *testing.T) {
 	}
 	Check(follower.refreshNow())
 	Equal(t, "the reader has extended its log", slices.Equal(slices.Collect(maps.Values(follower.logs.nodes)), before), true)
-	Equal(t, "the verdict", follower.archive.Loaded(Day2).Info().Verdict, store.Complete)
+	Equal(t, "the verdict", InMemory(follower.archive, Day2).Info().Verdict, store.Complete)
 }
 
 // forge uploads other messages under the name of Day1. All its times are earlier.
@@ -405,7 +405,7 @@ func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
 	check := func(what string, want store.Verdict) {
 		t.Helper()
 		a := openURL(t, n.url, Options{})
-		v := Must(a.View(Day1))
+		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		Equal(t, what+": messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 301)})
 		Equal(t, what+": the hold is its own", v.Protection().Hold != nil && !v.Protection().Borrowed, true)
 		Equal(t, what+": verdict", verified(t, n.url).Verdict, want)
@@ -448,8 +448,8 @@ func TestALaterUploadWithEarlierTimesRanksLast(t *testing.T) {
 		awaitNextSecond(t, s)
 	}
 	a := openURL(t, plainURL, Options{})
-	Equal(t, "takes", len(a.Views()), 1)
-	Equal(t, "messages", ReadAll(t, a.Loaded(Day1)).Count(), 110)
+	Equal(t, "takes", len(a.Resident().Views()), 1)
+	Equal(t, "messages", ReadAll(t, InMemory(a, Day1)).Count(), 110)
 }
 
 func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
@@ -467,7 +467,7 @@ func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
 	Equal(t, "verify writes to an intact bucket", writes(func() { verified(t, url) }), false)
 
 	s.Corrupt(s3test.Plain, key, flipped)
-	Equal(t, "a reader writes", writes(func() { ReadAll(t, openURL(t, url, Options{}).Loaded(Day1)) }), false)
+	Equal(t, "a reader writes", writes(func() { ReadAll(t, InMemory(openURL(t, url, Options{}), Day1)) }), false)
 	s.Intercept(func(r s3test.Request) s3test.Fate {
 		if r.Method == http.MethodPut {
 			return s3test.Forbid
@@ -478,7 +478,7 @@ func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
 	Equal(t, "the listing without the permission", listedVerdicts(t, url), []store.Verdict{store.Complete})
 	s.Intercept(nil)
 	verified(t, url)
-	info := openURL(t, url, Options{}).Loaded(Day1).Info()
+	info := InMemory(openURL(t, url, Options{}), Day1).Info()
 	Equal(t, "verdict", info.Verdict, store.Incomplete)
 	Equal(t, "has a hole", info.Missing > 0, true)
 

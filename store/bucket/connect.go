@@ -88,7 +88,9 @@ func loadIncomplete(a *store.Archive, l listing) error {
 		k, _ := parseKey(key) // Other keys name no recording.
 		objects[k.ref]++
 	}
-	return new(store.Watch).Load(a, store.WithHolds, func(x *store.CachedInfo) bool { return objects[x.Ref()] != 2*x.Sealed })
+	lacksObject := func(x *store.CachedInfo) bool { return objects[x.Ref()] != 2*x.Sealed }
+	_, err := a.Load(store.Query{NeedsView: lacksObject, Check: store.FilesOnly})
+	return err
 }
 
 // findLost queues the segments again that the manifests call uploaded, but that the listing of this node lacks. The bucket may

@@ -79,11 +79,7 @@ func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 	if err := c.bucket.Create(c.client.ctx, key, append(history.WithChecksum(content), '\n')); err != nil {
 		return err
 	}
-	v.Replace(func(s store.Sealed) store.Sealed {
-		s.Found = found.Faults
-		s.FoundAt = moldcast.StampOf(v.Archive().Now())
-		return s
-	})
+	c.views.SetFound(v, found.Faults)
 	return nil
 }
 

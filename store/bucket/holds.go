@@ -166,7 +166,7 @@ func (c *backend) unshownLenders(v *store.View) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	dirs := c.lenders(v.Ref(), c.shown[v])
-	for _, other := range c.archive.Named(v.Ref().Session) {
+	for _, other := range c.views.Named(v.Ref().Session) {
 		if slices.ContainsFunc(c.shown[other].parts, func(p *part) bool { return slices.Contains(dirs, p.dir) }) {
 			return nil, fmt.Errorf("%v is protected by the hold of %v, which may have the same messages; release that recording", v.Ref(), other.Ref())
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -31,7 +32,7 @@ func (n *node) hold(ref store.Ref) error {
 	if err := a.Hold(ref, "case 17", "me"); err != nil {
 		return err
 	}
-	return UploadHold(Ctx, a.Loaded(ref))
+	return UploadHold(Ctx, InMemory(a, ref))
 }
 
 // holdDate holds the date of Day1 on another node, which has not recorded it.
@@ -40,8 +41,8 @@ func holdDate(url string) error {
 	Check(other.upload(0, 0))
 	a := Must(Open("/a", other.options()))
 	defer a.Close()
-	date := store.Selection{Days: []store.Day{{Date: Stamp(1).Time().UTC().Format(time.DateOnly)}}}
-	return errors.Join(a.HoldDates(date, "case 17", "me"), UploadLog(Ctx, a))
+	date := span.Selection{Days: []span.Day{{Date: Stamp(1).Time().UTC().Format(time.DateOnly)}}}
+	return errors.Join(retention.HoldDates(a, date, "case 17", "me"), UploadLog(Ctx, a))
 }
 
 // log adds lines to the audit log, and does not upload them.
@@ -163,14 +164,14 @@ func TestAReplacedViewIsNotPruned(t *testing.T) {
 	objects := s.Objects(s3test.Plain, "")
 	Check(second.upload(1, 101))
 	a := openURL(t, plainURL, Options{})
-	old := Must(a.View(Day1))
+	old := Must(a.LoadOne(Day1, store.FilesOnly))
 	for _, o := range objects {
 		s.Remove(s3test.Plain, o.Key)
 	}
 	Check(errors.Join(second.hold(Day1), a.Backend().(*backend).refreshNow()))
-	Equal(t, "replaced", a.Loaded(Day1) != old, true)
+	Equal(t, "replaced", InMemory(a, Day1) != old, true)
 	Equal(t, "kept", old.Protection().Damaged != nil, true)
-	Equal(t, "the new one is held", a.Loaded(Day1).Protection().Hold != nil, true)
+	Equal(t, "the new one is held", InMemory(a, Day1).Protection().Hold != nil, true)
 }
 
 // Another node's part may hold the same messages, although nothing joins it with ours.
@@ -212,7 +213,7 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 	a = Must(OpenWriter("/a", late.options()))
 	Check(errors.Join(a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
 	var reasons []string
-	for _, v := range openURL(t, plainURL, Options{}).Views() {
+	for _, v := range openURL(t, plainURL, Options{}).Resident().Views() {
 		reasons = append(reasons, cmp.Or(v.Protection().Hold, new(store.Hold)).Reason)
 	}
 	slices.Sort(reasons)
@@ -236,11 +237,11 @@ func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
 		Check(prune(url, Options{}))
 		second := store.Ref{Channel: Day1.Channel, Session: Day1.Session, Take: 2}
 		a := openURL(t, url, Options{})
-		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
+		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.LoadOne(second, store.FilesOnly))).Ranges(), []moldcast.Range{Between(151, 301)})
 
 		Equal(t, name+": its release fails", a.Release(second, "closed", "me") != nil, true)
 		Check(a.Release(Day1, "closed", "me"))
-		Equal(t, name+": on hold after the release of the first", Must(a.View(second)).Protection().Hold != nil, false)
+		Equal(t, name+": on hold after the release of the first", Must(a.LoadOne(second, store.FilesOnly)).Protection().Hold != nil, false)
 	}
 }
 
@@ -263,7 +264,7 @@ func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
 	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 18", "me"), n.hold(Day1)))
 	a := openURL(t, "/a", n.options())
 	Check(a.Release(Day1, "closed", "me"))
-	Equal(t, "the error names the hold", strings.Contains(fmt.Sprint(UploadHold(Ctx, a.Loaded(Day1))), "case 18"), true)
+	Equal(t, "the error names the hold", strings.Contains(fmt.Sprint(UploadHold(Ctx, InMemory(a, Day1))), "case 18"), true)
 }
 
 func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
@@ -389,7 +390,7 @@ func TestDeletedObjectsEndNoHold(t *testing.T) {
 			}
 			what := fmt.Sprintf("a hold %s, without %v", name, keys)
 			a := openURL(t, n.url, Options{})
-			Equal(t, what+": shown", a.Loaded(Day1).Protection().Hold != nil || hasBreak(a), true)
+			Equal(t, what+": shown", InMemory(a, Day1).Protection().Hold != nil || hasBreak(a), true)
 			_ = prune(n.url, Options{}) // It may refuse to run.
 			wantInBucket(t, n.url, Between(1, 101))
 			for key, content := range deleted {
@@ -420,7 +421,7 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	removePieceWithHold(s)
 
 	a := openURL(t, plainURL, Options{})
-	Equal(t, "the reason", a.Loaded(Day1).Protection().Hold.Reason, "case 17")
+	Equal(t, "the reason", InMemory(a, Day1).Protection().Hold.Reason, "case 17")
 	report := Must(verify.Run(Ctx, a, nil, nil))
 	Equal(t, "faults", len(report.Faults), 0)
 	Equal(t, "notes", len(report.Notes), 1)
@@ -483,10 +484,10 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 		wantAfterPrune(3, 3)
 
 		a := openURL(t, n.url, Options{})
-		before := a.Loaded(Day2).Info()
-		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(a.Loaded(Day1), verify.Proof{})
-		Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "me", "case 17"))
-		after := openURL(t, n.url, Options{}).Loaded(Day2).Info()
+		before := InMemory(a, Day2).Info()
+		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(InMemory(a, Day1), verify.Proof{})
+		Check(verify.Settle(Ctx, InMemory(a, Day1), unproved, "me", "case 17"))
+		after := InMemory(openURL(t, n.url, Options{}), Day2).Info()
 		Equal(t, prefix+": the other recording: verdict", after.Verdict, store.Incomplete)
 		Equal(t, prefix+": the other recording: faults", after.Faults, before.Faults)
 		wantAfterPrune(0, 3)
@@ -497,8 +498,8 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 	startBucket(t)
 	holder, other := uploadingNode(t, plainURL), uploadingNode(t, plainURL)
 	AddSegment(holder, Day1, 1, 101)
-	day := Must(store.Select(holder, Stamp(1).Time(), store.Everything, "today"))
-	Check(errors.Join(holder.HoldDates(day, "case 17", "me"), Upload(Ctx, holder, nil)))
+	day := Must(span.Select(holder, span.Request{Names: []string{"today"}, Now: Stamp(1).Time(), WithCopies: true, WithVoid: true}))
+	Check(errors.Join(retention.HoldDates(holder, day, "case 17", "me"), Upload(Ctx, holder, nil)))
 	AddSegment(other, Day2, 1, 101)
 	Check(errors.Join(other.ReleaseDate(Must(holder.DateHolds())[0], "not ours", "me"), Upload(Ctx, other, nil)))
 	prune := func() int {
@@ -507,7 +508,7 @@ func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
 	Equal(t, "removed while held", prune(), 0)
 
 	all := openURL(t, plainURL, Options{})
-	day = Must(store.Select(all, Stamp(1).Time(), store.Everything, "today"))
+	day = Must(span.Select(all, span.Request{Names: []string{"today"}, Now: Stamp(1).Time(), WithCopies: true, WithVoid: true}))
 	Must(retention.ReleaseDates(all, day, "closed", "me"))
 	retention.ReleaseDay(all, day, "closed", "me")
 	Equal(t, "removed after the release", prune(), 2)

@@ -49,7 +49,7 @@ func (c *backend) show() error {
 	for v, earlier := range c.shown {
 		dirs := dirsOf(takes[v.Ref()].parts)
 		if !slices.Equal(dirsOf(earlier.parts), dirs[:min(len(dirs), len(earlier.parts))]) {
-			c.archive.Hide(v)
+			c.views.Hide(v)
 			delete(c.shown, v)
 		}
 	}
@@ -63,7 +63,7 @@ func (c *backend) show() error {
 		if err := c.addFindings(&sealed, ref, findings.of(t.parts).object); err != nil {
 			return err
 		}
-		c.shown[c.archive.Show(ref, sealed)] = t
+		c.shown[c.views.Show(ref, sealed)] = t
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func (p pair) mayBeOfTwoDays() bool {
 func (c *backend) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
 	var pairs []pair
 	for i, p := range parts {
-		x := &candidate{part: p, view: c.archive.Private(p.ref, c.sealedOf([]*part{p})), label: i}
+		x := &candidate{part: p, view: c.views.Private(p.ref, c.sealedOf([]*part{p})), label: i}
 		for _, y := range candidates {
 			agreement, err := c.agree(x, y)
 			if err != nil {

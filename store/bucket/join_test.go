@@ -92,15 +92,15 @@ func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 				}
 			}
 			Check(errors.Join(r.Close(), nodes[node].Seal(Ctx, nil), Upload(Ctx, nodes[node], nil), follower.Backend().(*backend).refreshNow()))
-			for _, v := range follower.Views() {
+			for _, v := range follower.Resident().Views() {
 				senderOf(t, v)
 			}
 		}
 		fresh := Must(Open(url, Options{}))
 		defer fresh.Close()
 		for _, a := range []*store.Archive{follower, fresh} {
-			Equal(t, "takes", len(Must(a.Sessions())), 2)
-			for _, v := range a.Views() {
+			Equal(t, "takes", len(Must(a.Load(store.Query{})).Infos()), 2)
+			for _, v := range a.Resident().Views() {
 				sender, held := senderOf(t, v)
 				Equal(t, "messages", held.Ranges(), want[sender].Ranges())
 			}
@@ -125,7 +125,7 @@ func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 	a := Must(Open(url, Options{}))
 	defer a.Close()
 	var controls []Seq
-	for c := Must(a.View(Day1)).Controls(0); ; {
+	for c := Must(a.LoadOne(Day1, store.FilesOnly)).Controls(0); ; {
 		m, err := c.Next()
 		if err == io.EOF {
 			break
@@ -175,8 +175,8 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 
 	before := Must(Open(url, Options{}))
 	defer before.Close()
-	Equal(t, "holes", HolesOf(Must(before.View(Day1))), []string{"101..200 not_captured", "201..300 damaged"})
-	patch := Must(OpenPatch(before.Loaded(Day1), "/a", Options{Options: NewDisk().Options}))
+	Equal(t, "holes", HolesOf(Must(before.LoadOne(Day1, store.FilesOnly))), []string{"101..200 not_captured", "201..300 damaged"})
+	patch := Must(OpenPatch(InMemory(before, Day1), "/a", Options{Options: NewDisk().Options}))
 	Repair(patch, Day1)
 	Check(errors.Join(Upload(Ctx, patch, nil), patch.Close()))
 
@@ -188,5 +188,5 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 	report := Must(verify.Run(Ctx, after, nil, nil))
 	Equal(t, "verdict", report.Verdict, store.Intact)
 	Equal(t, "recordings", report.Sessions, 1)
-	Equal(t, "messages", ReadAll(t, after.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
+	Equal(t, "messages", ReadAll(t, InMemory(after, Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -19,7 +20,7 @@ func TestABucketCountsTheLinesOfTwoNodesOnce(t *testing.T) {
 		Check(a.Seal(Ctx, nil))
 		Check(Upload(Ctx, a, nil))
 	}
-	lines := report.LinesOf(Must(openURL(t, plainURL, Options{}).View(Day1)), report.Window{})
+	lines := report.LinesOf(Must(openURL(t, plainURL, Options{}).LoadOne(Day1, store.FilesOnly)), report.Window{})
 	Equal(t, "lines", len(lines.Lines), 1)
 	Equal(t, "fault", lines.Fault, "")
 	Equal(t, "line A", lines.Lines[0].Total, report.LineStep{Packets: 100, Lost: 3})

@@ -41,8 +41,8 @@ func TestTwoNamesOfADatedSessionAreOneRecordingWithOneHold(t *testing.T) {
 		t.Error("the second name can be deleted in spite of the hold")
 	}
 	for _, a := range []*store.Archive{openURL(t, plainURL, Options{}), openFor(monday), openFor(tuesday)} {
-		recordings := len(Must(a.Sessions()))
-		coverage := a.Loaded(monday).Coverage()
+		recordings := len(Must(a.Load(store.Query{})).Infos())
+		coverage := InMemory(a, monday).Coverage()
 		if want := []moldcast.Range{{First: 1, Next: 300}}; recordings != 1 || !slices.Equal(coverage, want) {
 			t.Errorf("the bucket shows %d recordings, and %v has %v; want only that one, with %v", recordings, monday, coverage, want)
 		}

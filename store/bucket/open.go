@@ -31,7 +31,7 @@ type Options struct {
 	// Encryption is the server-side encryption of each new object; see CheckEncryption.
 	Encryption string
 
-	// Names are the only recordings that the caller needs, in the forms of store.Select. A bucket
+	// Names are the only recordings that the caller needs, in the forms of span.Request. A bucket
 	// may then hide the others, which saves one request for each of their segments.
 	Names []string
 
@@ -135,6 +135,6 @@ func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
 	if err := a.Audit(store.AuditEntry{Event: history.AuditPatch, Session: v.Ref().String()}); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
-	a.Show(v.Ref(), store.Sealed{Files: v.Segments(), Facts: v.Sealed().Facts})
+	a.BasePatchOn(v)
 	return a, nil
 }

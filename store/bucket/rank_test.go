@@ -27,7 +27,7 @@ func uploadHeldDay(url string) *node {
 // wantOriginal checks that the name of Day1 means the recording of uploadHeldDay.
 func wantOriginal(t *testing.T, url string) {
 	t.Helper()
-	v := Must(openURL(t, url, Options{}).View(Day1))
+	v := Must(openURL(t, url, Options{}).LoadOne(Day1, store.FilesOnly))
 	if hold := v.Protection(); hold.Hold == nil || hold.Borrowed {
 		t.Fatalf("%v lacks its own hold", Day1)
 	}

@@ -115,7 +115,7 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Refresh(); err != nil {
+	if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 		return err
 	}
 	for f := range filesOf(a) {

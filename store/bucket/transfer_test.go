@@ -180,7 +180,7 @@ func TestAPrunedSegmentOfAnotherArchiveCostsNoMessage(t *testing.T) {
 	clone.keepLocal = time.Nanosecond
 	Check(clone.upload(1, 101))
 	wantInBucket(t, plainURL, Between(1, 101))
-	Equal(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), []moldcast.Range{Between(1, 101)})
+	Equal(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{Between(1, 101)})
 }
 
 // Without the audit logs, only the objects show that the disk has gone back in time.
@@ -230,7 +230,7 @@ func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 		err := Upload(Ctx, a, nil)
 		Equal(t, fmt.Sprint(c, ": has an error"), err != nil, true)
 		Equal(t, fmt.Sprint(c, ": has a local copy"), n.hasLocalCopy(), true)
-		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), a.Loaded(Day2).Segments()[0].State, store.Moved)
+		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), InMemory(a, Day2).Segments()[0].State, store.Moved)
 	}
 }
 
@@ -240,11 +240,11 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	n.uploadDays(Day1)
 	s.Corrupt(s3test.Plain, segmentOf(s, s3test.Plain, "p").Key, flipped)
 	early := openURL(t, n.url, Options{CacheDir: t.TempDir(), CacheSize: 1 << 24})
-	Equal(t, "a reader meets the damage", ReadAll(t, early.Loaded(Day1)).Count() < 300, true)
+	Equal(t, "a reader meets the damage", ReadAll(t, InMemory(early, Day1)).Count() < 300, true)
 	verifier := openURL(t, n.url, Options{})
 	Equal(t, "verify", Must(verify.Run(Ctx, verifier, nil, nil)).Verdict, store.Incomplete)
 	late := openURL(t, n.url, Options{})
-	Equal(t, "the stored verdict", late.Loaded(Day1).Info().Verdict, store.Incomplete)
+	Equal(t, "the stored verdict", InMemory(late, Day1).Info().Verdict, store.Incomplete)
 	readers := map[string]*store.Archive{"early": early, "late": late, "verifier": verifier}
 	for _, a := range readers {
 		Check(a.Backend().(*backend).refreshNow())
@@ -256,8 +256,8 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 	for name, a := range readers {
 		for range 2 { // The stored findings must not return.
 			Check(a.Backend().(*backend).refreshNow())
-			Equal(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 301)})
-			Equal(t, name+": verdict", a.Loaded(Day1).Info().Verdict, store.Complete)
+			Equal(t, name+": messages", ReadAll(t, InMemory(a, Day1)).Ranges(), []moldcast.Range{Between(1, 301)})
+			Equal(t, name+": verdict", InMemory(a, Day1).Info().Verdict, store.Complete)
 		}
 	}
 }

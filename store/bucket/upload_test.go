@@ -55,7 +55,7 @@ func openURL(t *testing.T, url string, o Options) *store.Archive {
 
 func wantInBucket(t *testing.T, url string, want moldcast.Range) {
 	t.Helper()
-	Equal(t, "messages in the bucket", ReadAll(t, Must(openURL(t, url, Options{}).View(Day1))).Ranges(), []moldcast.Range{want})
+	Equal(t, "messages in the bucket", ReadAll(t, Must(openURL(t, url, Options{}).LoadOne(Day1, store.FilesOnly))).Ranges(), []moldcast.Range{want})
 }
 
 func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
@@ -160,7 +160,7 @@ func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
 		defer a.Close()
 		Check(Upload(Ctx, a, nil))
 		Equal(t, "objects", len(server.Objects(s3test.Plain, ".sst")), plant.Channels)
-		return len(a.Views())
+		return len(a.Resident().Views())
 	}
 	Equal(t, "loaded for the first upload", pass(0), plant.Channels)
 	Equal(t, "loaded without work", pass(0), 0)

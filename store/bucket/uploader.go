@@ -54,7 +54,6 @@ type uploader struct {
 	// mu guards the fields below, and allows one pass at a time in this process.
 	// The lock of disk.UploadDir does the same among processes.
 	mu         sync.Mutex
-	watch      store.Watch
 	bucket     *s3.Bucket
 	node       string // the ID under which the bucket is known to be writable
 	audit      auditCopy
@@ -165,7 +164,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
-	if err := u.watch.Load(a, store.WithHolds, func(x *store.CachedInfo) bool { return u.hasWork(a, x) }); err != nil {
+	if err := a.Resident().UpdateNeeded(func(x *store.CachedInfo) bool { return u.hasWork(a, x) }); err != nil {
 		return nil, err
 	}
 	if err := u.connect(ctx, a); err != nil {
@@ -177,7 +176,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	if isOutage(auditErr) || u.hasOtherHistory(a, auditErr) {
 		return nil, auditErr
 	}
-	for _, v := range a.Views() {
+	for _, v := range a.Resident().Views() {
 		holdErr := checkHoldIsLogged(v)
 		if auditErr == nil {
 			auditErr = holdErr
@@ -207,7 +206,9 @@ func isOutage(err error) bool {
 }
 
 // filesOf lists the files of the loaded recordings.
-func filesOf(a *store.Archive) iter.Seq[store.File] { return slices.Values(store.FilesOf(a.Views())) }
+func filesOf(a *store.Archive) iter.Seq[store.File] {
+	return slices.Values(store.FilesOf(a.Resident().Views()))
+}
 
 // eachFile calls step for all files. It returns the first error that concerns only one
 // file, and the error with which step or ctx has stopped it.

@@ -66,7 +66,7 @@ func checkHeld(url string, o Options, dirs []string, want bool) error {
 		return err
 	}
 	defer c.archive.Close()
-	for _, v := range c.archive.Views() {
+	for _, v := range c.views.Views() {
 		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
 		switch hold := v.Protection().Hold; {
 		case !isOurs:

@@ -19,7 +19,7 @@ func newView(t *testing.T) (*Disk, *store.View) {
 	a := d.Writer()
 	t.Cleanup(func() { a.Close() })
 	AddSegment(a, Day1, 1, 10)
-	return d, Must(a.View(Day1))
+	return d, Must(a.LoadOne(Day1, store.FilesOnly))
 }
 
 func TestFilesAreListedBySequenceReadAndRemoved(t *testing.T) {
@@ -93,5 +93,5 @@ func TestFileIsUsedOnlyWithTheMessagesThatItWasMadeFrom(t *testing.T) {
 			other.Write(Day1.File(name), d.Read(Day1.File(name)))
 		}
 	}
-	Equal(t, "files of another recording", cache.List(Must(b.View(Day1))), nil)
+	Equal(t, "files of another recording", cache.List(Must(b.LoadOne(Day1, store.FilesOnly))), nil)
 }

@@ -47,7 +47,7 @@ func TestCachesNeverPauseAWriter(t *testing.T) {
 	a := d.Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1, 10)
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	var q Seq
 	for range 200 {
 		small.room.Store(20 * reserve)

@@ -28,7 +28,7 @@ type writer struct {
 
 func newWriter(a *store.Archive) *writer {
 	w := &writer{archive: a}
-	w.Calendars, w.err = a.Calendars(a.Now().UTC(), store.WholeDay)
+	w.Calendars, w.err = a.Calendars(a.Now().UTC(), store.WholeLog)
 	return w
 }
 
@@ -51,11 +51,11 @@ func (w *writer) write(channel string, c hours.Change) {
 // newest returns at least the last recordings of a channel.
 func (w *writer) newest(channel string) []store.Info {
 	now := moldcast.StampOf(w.Now)
-	infos, err := store.Around(w.archive, channel, now, now)
+	near, err := w.archive.Load(store.Query{Channel: channel, From: now, To: now, WithNeighbours: true, Check: store.OwnLines})
 	if w.err == nil {
 		w.err = err
 	}
-	return slices.DeleteFunc(infos, func(i store.Info) bool { return i.BaseChannel() != channel })
+	return slices.DeleteFunc(near.Infos(), func(i store.Info) bool { return i.BaseChannel() != channel })
 }
 
 // given returns the configured calendar of a channel. Unless a file lists that channel, only its recordings show whether it has units.

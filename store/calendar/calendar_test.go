@@ -41,8 +41,8 @@ func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
 	again, _, _ := a.AuditLog()
 	Equal(t, "lines after a restart", len(again), len(lines))
 
-	for _, scope := range []store.Scope{store.Indexed, store.WholeDay} {
-		stored := Must(a.Calendars(clock(), scope))
+	for _, check := range []store.Check{store.OwnLines, store.WholeLog} {
+		stored := Must(a.Calendars(clock(), check))
 		for channel, want := range map[string][]int{
 			"early": {16, 16, 0, 0, 0}, "noon": {16, 16, 16, 0, 0},
 			"a": {16, 16, 17, 17, 18}, "b": {16, 16, 17, 17, 0}, "other": {16, 16, 16, 16, 16},
@@ -94,7 +94,7 @@ func TestCorrectionsOfUnitsAndOfAChannelWithoutHours(t *testing.T) {
 	a = open(hours.Calendar{})
 	defer a.Close()
 	Check(calendar.StoreForCapture(a, map[string]hours.Calendar{"old": usual}, ""))
-	h := Must(a.Calendars(time.Now(), store.WholeDay)).Of("old")
+	h := Must(a.Calendars(time.Now(), store.WholeLog)).Of("old")
 	Equal(t, "hours before its return", h.On("2026-01-13").IsSet(), false)
 	Equal(t, "hours after its return", h.On("2026-02-03").IsSet(), true)
 }

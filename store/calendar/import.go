@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/index"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // An Import remembers what an archive had before an import. Its cost does not grow with the recordings.
@@ -28,10 +29,11 @@ func BeforeImport(a *store.Archive, source string) (*Import, error) {
 	if err != nil {
 		return nil, err
 	}
-	im.unsealed, err = a.During("", store.Forever, store.Forever)
+	newest, err := a.Load(store.Query{From: store.Forever, WithNeighbours: true, Check: store.OwnLines})
 	if err != nil {
 		return nil, err
 	}
+	im.unsealed = newest.Infos()
 	im.sealed, err = index.Open(d)
 	return im, err
 }
@@ -49,10 +51,13 @@ func (im *Import) Store(refs []store.Ref) error {
 	removed := w.removed(w.Given.Channels, im.source)
 	imported := map[string][]hours.Day{}
 	for _, ref := range refs {
-		v := im.archive.Loaded(ref)
+		v, err := im.archive.LoadOne(ref, store.FilesOnly)
+		if err != nil {
+			return err
+		}
 		channel := v.Info().BaseChannel()
 		if given := w.Given.Of(channel); given.IsSet() {
-			days := hours.History{Given: given}.Days(store.TimeSpan(v, v.Extent()))
+			days := hours.History{Given: given}.Days(span.TimeSpan(v, v.Extent()))
 			imported[channel] = append(imported[channel], days...)
 		}
 	}

@@ -180,7 +180,7 @@ func sealed(bounds ...Seq) *Disk {
 func open(t *testing.T, d *Disk) *store.View {
 	a := d.Reader()
 	t.Cleanup(func() { a.Close() })
-	return Must(a.View(Day1))
+	return Must(a.LoadOne(Day1, store.FilesOnly))
 }
 
 func TestDiffExplainsWhatASideLacks(t *testing.T) {
@@ -269,8 +269,10 @@ func siteOf(t *testing.T, words string) compare.Site {
 	for word := range strings.FieldsSeq(words) {
 		name, content, _ := strings.Cut(word, "=")
 		ref, _ := store.ParseRef(name)
-		Must(Must(site.Archive.Record(ref)).Append(Packet(Named("c", content), 1, 10)))
-		site.Selected = append(site.Selected, ref)
+		r := Must(site.Archive.Record(ref))
+		Must(r.Append(Packet(Named("c", content), 1, 10)))
+		site.Selected = append(site.Selected, r.View())
+		site.All = site.Archive.Resident().Views()
 	}
 	return site
 }

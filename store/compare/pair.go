@@ -30,18 +30,29 @@ type Pair struct {
 // A Site is one side of a comparison. Its recordings must be loaded.
 type Site struct {
 	Archive  *store.Archive
-	Selected []store.Ref
+	All      []*store.View // the recordings of the archive, among which the partners are searched
+	Selected []*store.View
 	Spans    []span.Span // may limit the selected recordings to the messages of a day
 
 	// IsNamed says that the user has chosen the partners, so only selected recordings are paired.
 	IsNamed bool
+
+	named map[moldcast.Session][]*store.View // All by session name
 }
 
-func (s Site) selects(v *store.View) bool { return v != nil && slices.Contains(s.Selected, v.Ref()) }
+func bySession(views []*store.View) map[moldcast.Session][]*store.View {
+	named := map[moldcast.Session][]*store.View{}
+	for _, v := range views {
+		named[v.Ref().Session] = append(named[v.Ref().Session], v)
+	}
+	return named
+}
+
+func (s Site) selects(v *store.View) bool { return v != nil && slices.Contains(s.Selected, v) }
 
 // candidates returns the recordings of a session that may be paired.
 func (s Site) candidates(session moldcast.Session) []*store.View {
-	views := slices.Clone(s.Archive.Named(session))
+	views := slices.Clone(s.named[session])
 	return slices.DeleteFunc(views, func(v *store.View) bool { return (s.IsNamed || v.Activity().Redundant) && !s.selects(v) })
 }
 
@@ -49,7 +60,7 @@ func (s Site) candidates(session moldcast.Session) []*store.View {
 // unless the user has named one recording at each site. Errors: ErrItself, or that of ctx.
 func Pairs(ctx context.Context, here, there Site) (pairs []Pair, err error) {
 	if here.IsNamed && there.IsNamed && len(here.Selected) == 1 && len(there.Selected) == 1 {
-		pairs = []Pair{{Here: here.Archive.Loaded(here.Selected[0]), There: there.Archive.Loaded(there.Selected[0])}}
+		pairs = []Pair{{Here: here.Selected[0], There: there.Selected[0]}}
 	} else {
 		pairs = pairBySession(ctx, here, there)
 	}
@@ -75,7 +86,8 @@ func pairBySession(ctx context.Context, here, there Site) (pairs []Pair) {
 	// A sender may use one session name on each day, so most pairs need not be read.
 	isWanted := func(x, y *store.View) bool { return here.selects(x) || there.selects(y) }
 	isDone := map[moldcast.Session]bool{}
-	for _, ref := range slices.Concat(here.Selected, there.Selected) {
+	here.named, there.named = bySession(here.All), bySession(there.All)
+	for _, ref := range store.RefsOf(slices.Concat(here.Selected, there.Selected)) {
 		if !isDone[ref.Session] {
 			pairs = append(pairs, match(rules(ctx, isWanted), here.candidates(ref.Session), there.candidates(ref.Session))...)
 		}

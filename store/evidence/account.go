@@ -63,7 +63,7 @@ func (s *signer) subjects() []*subject {
 	for ref, stated := range s.chain.Recordings {
 		all[ref] = &subject{ref: ref, stated: *stated}
 	}
-	for _, v := range s.archive.Views() {
+	for _, v := range s.recordings.Views {
 		x := all[v.Ref()]
 		if x == nil {
 			x = &subject{ref: v.Ref()}

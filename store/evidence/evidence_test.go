@@ -201,7 +201,7 @@ func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
 		defer a.Close()
 		Check(os.RemoveAll(folder))
 		exported := Must(evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil))
-		held := ReadAll(rt, a.Loaded(Day1)).Count()
+		held := ReadAll(rt, InMemory(a, Day1)).Count()
 		Equal(rt, "export: problems", exported.Problems, nil)
 		Equal(rt, "export: messages", exported.Recordings[0].Messages, held)
 		Equal(rt, "verified", n.Verify().Statements.Messages, held)
@@ -215,7 +215,7 @@ func wantAllOrAProblem(t *rapid.T, n *node, folder string) {
 	Check(os.RemoveAll(folder))
 	exported, err := evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil)
 	if err == nil && len(exported.Problems) == 0 {
-		Equal(t, "exported", exported.Recordings[0].Messages, ReadAll(t, a.Loaded(Day1)).Count())
+		Equal(t, "exported", exported.Recordings[0].Messages, ReadAll(t, InMemory(a, Day1)).Count())
 	}
 }
 

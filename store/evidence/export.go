@@ -98,11 +98,12 @@ func Required(ctx context.Context, a *store.Archive, days []time.Time) ([]store.
 
 // An exporter is one call of Export.
 type exporter struct {
-	archive *store.Archive
-	files   disk.Reader
-	chain   *statement.Chain
-	meter   background.Meter
-	result  Exported
+	archive    *store.Archive
+	recordings store.Recordings
+	files      disk.Reader
+	chain      *statement.Chain
+	meter      background.Meter
+	result     Exported
 
 	names map[string]store.FileNames // the file names that are used in each folder
 }
@@ -137,14 +138,15 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 	if differs != 0 {
 		x.problemf("the audit log was changed, and no statement records that; %s", signFirst)
 	}
-	if err := x.archive.TakeInventory(refs...); err != nil {
+	x.recordings, err = x.archive.Load(store.Query{Refs: refs})
+	if err != nil {
 		return nil, err
 	}
 	for _, ref := range refs {
 		if r := x.chain.Recordings[ref]; r != nil {
 			stated = append(stated, ref)
 			x.meter.Total += r.Listed.Count()
-		} else if s := stateOf(x.archive.Loaded(ref), statement.Recording{}); !s.isIdle {
+		} else if s := stateOf(x.recordings.View(ref), statement.Recording{}); !s.isIdle {
 			x.problemf("%v is left out, because no statement has it; %s", ref, signFirst)
 		}
 	}
@@ -297,7 +299,7 @@ func (x *exporter) write(name string, fill func(io.Writer) error) error {
 
 // writeRecording writes the listed ranges of a recording, and adds it to the result.
 func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
-	v, stated := x.archive.Loaded(ref), x.chain.Recordings[ref]
+	v, stated := x.recordings.View(ref), x.chain.Recordings[ref]
 	if err := os.MkdirAll(x.path(statement.Folder(ref)), 0o755); err != nil {
 		return err
 	}

@@ -42,16 +42,18 @@ func judgedRange(r verify.Recording) moldcast.Range {
 // addHours judges the recent trading days and those whose facts have changed. It adds each verdict that the chain does not have
 // yet to the next statement.
 func (s *signer) addHours(ctx context.Context) error {
-	var refs []store.Ref
+	var accounted []store.Info
 	for _, account := range s.next.Accounts {
-		refs = append(refs, account.Ref)
+		if v := s.recordings.View(account.Ref); v != nil { // A recording that has vanished gets an account too.
+			accounted = append(accounted, v.Info())
+		}
 	}
 	now := s.archive.Now()
-	calendars, err := s.archive.Calendars(now, store.WholeDay)
+	calendars, err := s.archive.Calendars(now, store.WholeLog)
 	if err != nil {
 		return err
 	}
-	names := slices.Concat(verify.TradingDays(s.archive, calendars, refs), s.addCorrections(calendars), s.witnessedDates(calendars))
+	names := slices.Concat(verify.TradingDays(calendars, accounted), s.addCorrections(calendars), s.witnessedDates(calendars))
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, OnlyHours: true})
 	if err != nil {
@@ -89,7 +91,7 @@ func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 		isEvidence := len(f.Witnesses) > 0 || f.Messages == 0 && f.Controls.Last != 0
 		return isEvidence && (f.State == store.InJournal || f.Sealed.After(since))
 	}
-	for _, v := range s.archive.Views() {
+	for _, v := range s.recordings.Views {
 		if !slices.ContainsFunc(slices.Collect(v.Files()), hasNews) {
 			continue
 		}

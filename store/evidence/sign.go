@@ -104,9 +104,10 @@ func Sign(ctx context.Context, a *store.Archive, o SignOptions) (*Signed, error)
 // A signer is one call of Sign.
 type signer struct {
 	SignOptions
-	archive *store.Archive
-	dir     disk.Dir
-	meter   background.Meter
+	archive    *store.Archive
+	recordings store.Recordings
+	dir        disk.Dir
+	meter      background.Meter
 
 	chain  *statement.Chain
 	next   statement.Statement
@@ -138,7 +139,8 @@ func (s *signer) prepare(ctx context.Context) error {
 	s.next.ID = hex.EncodeToString(id.ID)
 	s.next.Node = s.archive.Options().Node
 	s.next.Key = s.result.Key
-	if err := s.archive.TakeInventory(); err != nil {
+	s.recordings, err = s.archive.Load(store.Query{})
+	if err != nil {
 		return err
 	}
 	if err := s.copyLog(log); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/uptime"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A collector finds the Witness and the Relayed entries of a Recording. It never mixes the times of two sites.
@@ -89,11 +90,11 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	held, own := moldcast.SetOf(v.Coverage()), moldcast.SetOf(other.Copied.Missing(v.Coverage()...))
 
 	// A message with a lower time than the first one shows that the clock was set back. After an error, these results are 0.
-	began, _ := store.TimeOf(v, own.Bounds().First)
-	setBack, _ := store.FirstWithin(v, own.Bounds(), 0, began-moldcast.Stamp(moldcast.ClockSkew))
+	began, _ := span.TimeOf(v, own.Bounds().First)
+	setBack, _ := span.FirstWithin(v, own.Bounds(), 0, began-moldcast.Stamp(moldcast.ClockSkew))
 	seqs := []moldcast.Seq{own.Bounds().First, setBack, own.Bounds().Next - 1, held.Bounds().First, held.Bounds().Next - 1}
 	for _, at := range c.instants {
-		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
+		q, _ := span.SeqAt(v, 0, at) // Any other message is true evidence too.
 		seqs = append(seqs, q-1, q)
 	}
 	for _, q := range seqs {
@@ -142,7 +143,7 @@ func (r *Recording) mayHaveRefusedFirst() bool {
 
 	// If a clock is set back, a later packet has the earliest time. After an error, this time is 0.
 	held := moldcast.SetOf(r.Held)
-	first, _ := store.TimeOf(r.View, held.Bounds().First)
+	first, _ := span.TimeOf(r.View, held.Bounds().First)
 	return beginsBeforePackets || refused <= first+skew
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const maxRanges = 256 // of Recording.Held
@@ -150,15 +151,14 @@ func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, erro
 
 // All answers a query, in the order of the first packets.
 func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ error) {
-	infos, err := store.Around(a, q.Channel, q.From, q.To)
+	near, err := a.Load(store.Query{Channel: q.Channel, From: q.From, To: max(q.To, 1), WithNeighbours: true, Check: store.OwnLines})
 	if err != nil {
 		return nil, err
 	}
 	var all []*Recording
 	views := map[string][]*store.View{}
-	for _, info := range infos {
-		if info.In(cmp.Or(q.Channel, info.Channel)) && !info.IsRaw() {
-			v := a.Loaded(info.Ref())
+	for _, v := range near.Views {
+		if info := v.Info(); info.In(cmp.Or(q.Channel, info.Channel)) && !info.IsRaw() {
 			views[info.Channel] = append(views[info.Channel], v)
 			all = append(all, Describe(v))
 		}
@@ -278,7 +278,7 @@ func isFailover(v *store.View, d moldcast.Doubt) bool {
 	if d.Range.Len() != 2 || len(senders.Addrs) < 2 || hasGoneBack {
 		return false
 	}
-	before, _ := store.TimeOf(v, d.Range.First) // After an error, the time is 0, at which nothing was running.
+	before, _ := span.TimeOf(v, d.Range.First) // After an error, the time is 0, at which nothing was running.
 	return len(store.DowntimeOf(v).Between(before, d.Time-moldcast.Stamp(moldcast.ClockSkew))) == 0
 }
 
@@ -301,7 +301,7 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 
 // hasReceivedWithin also finds a message after the clock was set back, when a seek by time may miss it.
 func hasReceivedWithin(v *store.View, since, before moldcast.Stamp) bool {
-	q, _ := store.FirstWithin(v, v.Extent(), since, before) // It is 0 after an error.
+	q, _ := span.FirstWithin(v, v.Extent(), since, before) // It is 0 after an error.
 	p, err := v.Cursor(q).Next()
 	return q != 0 && err == nil && p.Flags&moldcast.Repaired == 0
 }

@@ -60,12 +60,15 @@ func List(archive string) ([]Info, error) {
 		return nil, err
 	}
 	defer a.Close()
-	sessions, err := a.Sessions()
+	all, err := a.Load(store.Query{})
+	if err != nil {
+		return nil, err
+	}
 	var list []Info
-	for _, s := range sessions {
+	for _, s := range all.Infos() {
 		list = append(list, infoOf(s))
 	}
-	return list, err
+	return list, nil
 }
 
 func infoOf(s store.Info) Info {
@@ -96,7 +99,7 @@ func Open(archive, name string) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	spans, err := span.Named(a, a.Now(), name, store.Compared) // Only the audit log shows that the last segments were deleted.
+	spans, err := span.Named(a, span.Request{Names: []string{name}, Now: a.Now(), Check: store.OwnLines}) // Only the audit log shows that the last segments were deleted.
 	if len(spans) > 1 {
 		err = span.Ambiguous(name, spans)
 	}
@@ -155,7 +158,7 @@ func (r *Recording) Verdict() string { return string(r.view.Info().Verdict) }
 // Info.HeadSeq. A single wrong time is ignored, and a time that occurs twice means the first.
 func (r *Recording) SeqAt(t time.Time) (uint64, error) {
 	sinceEpoch := t.Sub(time.Unix(0, 0)) // Unlike UnixNano, it does not overflow in distant years.
-	seq, err := store.FirstSince(r.view, moldcast.Stamp(max(sinceEpoch, 0)))
+	seq, err := span.FirstSince(r.view, moldcast.Stamp(max(sinceEpoch, 0)))
 	return uint64(seq), err
 }
 

@@ -54,9 +54,9 @@ func ForecastNeeds(x *store.CachedInfo, now time.Time) bool {
 }
 
 // ForecastOf extrapolates the recent growth of an archive. Space is nil if it is unknown. It does no I/O.
-func ForecastOf(a *store.Archive, all store.Overview, space *store.Space, l Limits) Forecast {
+func ForecastOf(a *store.Archive, all store.Recordings, space *store.Space, l Limits) Forecast {
 	u := usage{now: a.Now(), space: space, retention: l.Retention, keepLocal: l.KeepLocal}
-	for _, x := range all.Outlines {
+	for _, x := range all.Cached {
 		u.bytes += x.OnDisk.Bytes
 	}
 	for _, f := range store.FilesOf(all.Views) {

@@ -56,7 +56,7 @@ func TestForecastIgnoresOldAndFutureMessages(t *testing.T) {
 	for age, grows := range map[time.Duration]bool{-day: false, day / 2: true, 30 * day: false} {
 		d.Options.Clock = func() time.Time { return Stamp(0).Time().Add(age) }
 		a := d.Reader()
-		f := ForecastOf(a, Must(store.Survey(a, store.NoOutline)), &store.Space{FreeBytes: 1 << 30}, Limits{})
+		f := ForecastOf(a, Must(a.Load(store.Query{NeedsView: store.NeedsNoView})), &store.Space{FreeBytes: 1 << 30}, Limits{})
 		Equal(t, f.Text, f.BytesPerDay > 0 && f.SecondsUntilFull != nil, grows)
 		Check(a.Close())
 	}

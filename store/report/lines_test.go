@@ -70,7 +70,7 @@ func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
 	Check(a.Flush(Ctx))
 
 	want := func(what string, a *store.Archive) {
-		v := Must(a.View(Day1))
+		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		Equal(t, what, digestOf(LinesOf(v, Window{})), linesDigest{
 			Lines: []lineDigest{
 				{Line: "A", Total: LineStep{Packets: 4000, First: 4000, Lag: &Spread{}, Latency: &Spread{Median: -37, Max: -36}}, Packets: []uint64{1000, 1000, 1000, 1000}},

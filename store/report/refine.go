@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Limits of a refined Timeline.
@@ -27,7 +28,7 @@ func (w Window) IsShort() bool {
 // more than maxRead. After an error, the timeline is unchanged.
 func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) error {
 	w := t.window
-	seqs, err := store.SeqsOf(v, moldcast.StampOf(w.From), moldcast.StampOf(w.To))
+	seqs, err := span.SeqsOf(v, moldcast.StampOf(w.From), moldcast.StampOf(w.To))
 	if err != nil {
 		return err
 	}

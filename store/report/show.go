@@ -110,11 +110,8 @@ func DescribeFills(fills []store.Fill) string {
 // Show describes one recording in detail. It reads the seals.
 // Errors wrap store.ErrNotFound for an unknown recording.
 func Show(a *store.Archive, r store.Ref) (Detail, error) {
-	v, err := a.View(r)
+	v, err := a.LoadOne(r, store.OwnLines)
 	if err != nil {
-		return Detail{}, err
-	}
-	if err := a.Prepare(r); err != nil {
 		return Detail{}, err
 	}
 	d := Detail{Groups: v.Groups(), Senders: v.Senders().Addrs, SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}

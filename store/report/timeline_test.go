@@ -54,7 +54,7 @@ func TestTimelineIsTheSameLiveElsewhereAndSealed(t *testing.T) {
 	defer other.Close()
 
 	want := func(what string, a *store.Archive) {
-		v := Must(a.View(Day1))
+		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		got := TimelineOf(v, Window{})
 		Equal(t, what+": from", got.From, Stamp(1000).Time())
 		Equal(t, what+": step seconds", got.StepSeconds, 1)
@@ -129,8 +129,8 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 	})
 	other := d.Reader()
 	defer other.Close()
-	Equal(t, "beginning in another process", TimelineOf(Must(other.View(Day1)), Window{}).FirstTime, new(Stamp(1000).Time()))
-	got := TimelineOf(Must(a.View(Day1)), Window{})
+	Equal(t, "beginning in another process", TimelineOf(Must(other.LoadOne(Day1, store.FilesOnly)), Window{}).FirstTime, new(Stamp(1000).Time()))
+	got := TimelineOf(Must(a.LoadOne(Day1, store.FilesOnly)), Window{})
 	Equal(t, "series: messages", got.Messages, []uint64{0, 500, 1000, 500})
 	Equal(t, "series: repaired", got.Repaired, []uint64{0, 0, 1000, 0})
 	Equal(t, "series: missing", got.Missing, []uint64{0, 500, 500, 0})
@@ -146,7 +146,7 @@ func TestTimelineShowsDamageAndCountsItsRepairOnce(t *testing.T) {
 	a := d.Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1000, 4000)
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	name := v.Segments()[0].Name
 	d.Flip(name, len(d.Read(name))/2*8)
 	Must(verify.Run(Ctx, a, nil, nil))

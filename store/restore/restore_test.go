@@ -60,7 +60,7 @@ func TestACopyNeverDestroysAnotherSegmentWithItsNumber(t *testing.T) {
 		harm(ours, theirs)
 		before, a := ours.Read(name), ours.Reader()
 		faults := Must(verify.Run(Ctx, a, nil, nil)).Faults
-		Must(restore.Segments(Ctx, a.Loaded(Day1), faults, []*store.View{Must(theirs.Reader().View(Day1))}, "test"))
+		Must(restore.Segments(Ctx, InMemory(a, Day1), faults, []*store.View{Must(theirs.Reader().LoadOne(Day1, store.FilesOnly))}, "test"))
 		isKept := func(file string) bool { return bytes.Equal(ours.Read(Day1.File(file)), before) }
 		Equal(t, state, slices.ContainsFunc(Must(ours.List("/a/"+Day1.Dir())), isKept), true)
 	}

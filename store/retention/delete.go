@@ -21,11 +21,14 @@ type Deletion struct {
 
 // Check is a dry run. It fails if something keeps the recording.
 func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
-	r, err := d.prune(ctx, a, true)
+	v, err := a.LoadOne(d.Ref, store.WholeLog)
+	if err != nil {
+		return Report{}, err
+	}
+	r, err := Prune(ctx, a, d.rulesFor(v), true, d.By)
 	if err != nil {
 		return r, err
 	}
-	v := a.Loaded(d.Ref)
 	due, err := a.DueHolds([]*store.View{v})
 	if err != nil {
 		return r, err
@@ -55,17 +58,18 @@ func (d Deletion) Mark(a *store.Archive) error {
 
 // Delete removes all segments and snapshots. It fails if a file is left.
 func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) {
-	r, err := d.prune(ctx, a, false)
-	if !a.Loaded(d.Ref).Activity().Deleted && err == nil {
+	v, err := a.LoadOne(d.Ref, store.WholeLog)
+	if err != nil {
+		return Report{}, err
+	}
+	r, err := Prune(ctx, a, d.rulesFor(v), false, d.By)
+	if !v.Activity().Deleted && err == nil {
 		err = fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref)
 	}
 	return r, err
 }
 
-func (d Deletion) prune(ctx context.Context, a *store.Archive, dryRun bool) (Report, error) {
-	if err := a.TakeInventory(d.Ref); err != nil {
-		return Report{}, err
-	}
-	rules := Rules{Keep: 0, MaxBytes: -1, only: a.Loaded(d.Ref), snapshotsBelow: math.MaxUint64, reason: d.Reason}
-	return Prune(ctx, a, rules, dryRun, d.By)
+// rulesFor returns rules that select everything of one recording, and nothing else.
+func (d Deletion) rulesFor(v *store.View) Rules {
+	return Rules{Keep: 0, MaxBytes: -1, only: v, snapshotsBelow: math.MaxUint64, reason: d.Reason}
 }

@@ -132,12 +132,12 @@ func estimate(a *store.Archive, r Rules) (doomed, total uint64, err error) {
 	if r.Keep > 0 {
 		r.Keep = max(r.Keep-time.Hour, 0)
 	}
-	all, err := store.Survey(a, mayBeTooOld(a, r))
+	all, err := a.Load(store.Query{NeedsView: mayBeTooOld(a, r)})
 	if err != nil {
 		return 0, 0, err
 	}
 	p := newPruner(a, r, true, "")
-	files := p.addOutlines(all.Outlines)
+	files := p.addCached(all.Cached)
 	var held, unsealed uint64
 	for _, v := range all.Views {
 		files = append(files, v.Segments()...)

@@ -70,7 +70,7 @@ func TestAHoldDoesNotEndTheWait(t *testing.T) {
 		AddSegment(a, Day2, 1, 5001)
 		g := retention.Guard{Rules: fewBytes}
 		Must(g.Apply(Ctx, a))
-		Check(retention.HoldDay(a, []store.Ref{Day2}, "case", "test")[0].Err)
+		Check(retention.HoldDay(a, []*store.View{Must(a.LoadOne(Day2, store.WholeLog))}, "case", "test")[0].Err)
 		Equal(t, "removed", Must(g.Apply(Ctx, a)).Removed, 0)
 		Equal(t, "waiting", g.Waiting != nil, true)
 	})
@@ -123,7 +123,7 @@ func TestWaitingLimitsYieldOnlyToAFullDiskAndToPrune(t *testing.T) {
 			step = 2 * day
 			Equal(t, "after a step of the clock", Must(g.Apply(Ctx, a)).Removed, 0)
 			Equal(t, "with room", Must(g.MakeRoom(Ctx, a)).Removed, 0)
-			fs.free -= a.Loaded(Day1).Segments()[0].Occupied() + 1
+			fs.free -= InMemory(a, Day1).Segments()[0].Occupied() + 1
 			Equal(t, "without room", Must(g.MakeRoom(Ctx, a)).Removed, 2)
 			Equal(t, "by prune", Must(retention.Prune(Ctx, a, rules, false, "test")).Removed, 8)
 			Must(g.Apply(Ctx, a))

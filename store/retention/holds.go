@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A HoldChange is what HoldDay or ReleaseDay has done to one recording.
@@ -27,9 +28,10 @@ func ownHold(v *store.View) *store.Hold {
 
 // HoldDay holds the recordings of a day. An existing hold keeps its reason, and
 // a failure does not stop the others.
-func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []HoldChange) {
-	for _, ref := range refs {
-		c := HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
+func HoldDay(a *store.Archive, views []*store.View, reason, by string) (changes []HoldChange) {
+	for _, v := range views {
+		ref := v.Ref()
+		c := HoldChange{Ref: ref, Before: ownHold(v)}
 		// A hold that the audit log has lost is placed again.
 		kept := reason
 		if c.Before != nil {
@@ -45,10 +47,26 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 	return changes
 }
 
+// HoldDates makes the dates of a selection cover the recordings that they gain later.
+// It refuses an unknown channel, because a mistyped one would protect nothing.
+func HoldDates(a *store.Archive, s span.Selection, reason, by string) error {
+	for _, d := range s.Days {
+		if d.IsChannelUnknown {
+			return fmt.Errorf("%w; to cover a new channel, hold the date without a channel", a.NotFound(d.Channel+"/"+d.Date))
+		}
+	}
+	for _, d := range s.Days {
+		if err := a.HoldDate(store.DateHold{Channel: d.Channel, Date: d.Date, Reason: reason}, s.Calendars.Now.Location(), by); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // ReleaseDates ends the holds of the selected dates themselves, so that they cover no further recordings.
 // A date without a channel also ends those of single channels, unless the holds have different reasons.
 // It returns the holds of these dates that stay. It changes nothing if a date has neither a recording nor a hold to end.
-func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept []store.DateHold, err error) {
+func ReleaseDates(a *store.Archive, s span.Selection, reason, by string) (kept []store.DateHold, err error) {
 	all, err := a.DateHolds()
 	if err != nil {
 		return nil, err
@@ -80,15 +98,16 @@ func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept 
 
 // ReleaseDay releases the recordings of a day. A recording has only one hold, even
 // if two cases need it. So it ends no hold that may serve another day or another case.
-func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []HoldChange {
+func ReleaseDay(a *store.Archive, day span.Selection, reason, by string) []HoldChange {
 	const advice = "release it by its name if no case needs it"
-	changes := make([]HoldChange, len(day.Refs))
+	changes := make([]HoldChange, len(day.Views))
 	var ofDay []*HoldChange
 	reasons := map[string]bool{}
-	for i, ref := range day.Refs {
+	for i, v := range day.Views {
+		ref := v.Ref()
 		c := &changes[i]
-		*c = HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
-		date := day.Calendars.OnlyDateOf(a.Loaded(ref).Info())
+		*c = HoldChange{Ref: ref, Before: ownHold(v)}
+		date := day.Calendars.OnlyDateOf(v.Info())
 		isNamed := day.Dates[ref] == nil || slices.Contains(day.Dates[ref], date)
 		switch {
 		case c.Before == nil:
@@ -107,7 +126,7 @@ func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []Hold
 		}
 	}
 	for i, c := range changes {
-		if c.Err == nil && a.Loaded(c.Ref).Protection().Hold != nil {
+		if c.Err == nil && day.Views[i].Protection().Hold != nil {
 			changes[i].Err = errors.New("the hold belongs to another take, which may have the same messages, or to another case")
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // The first message is at 08:00 UTC, so the date in this zone ends two hours later.
@@ -22,13 +23,13 @@ var userNow = Stamp(1).Time().In(time.FixedZone("", 14*3600))
 const nextDate Seq = 3 * 3600 * 1000 // a message of three hours later
 
 func holdDate(a *store.Archive, name, reason string) {
-	s := Must(store.Select(a, userNow, store.Everything, name))
-	Check(a.HoldDates(s, reason, "test"))
-	retention.HoldDay(a, s.Refs, reason, "test")
+	s := Must(span.Select(a, span.Request{Names: []string{name}, Now: userNow, WithCopies: true, WithVoid: true}))
+	Check(retention.HoldDates(a, s, reason, "test"))
+	retention.HoldDay(a, s.Views, reason, "test")
 }
 
 func releaseDate(a *store.Archive, name string) {
-	s := Must(store.Select(a, userNow, store.Everything, name))
+	s := Must(span.Select(a, span.Request{Names: []string{name}, Now: userNow, WithCopies: true, WithVoid: true}))
 	Must(retention.ReleaseDates(a, s, "closed", "test"))
 	retention.ReleaseDay(a, s, "closed", "test")
 }
@@ -41,7 +42,7 @@ func pruneAll(a *store.Archive) int {
 func hasOrdinaryHold(d *Disk, ref store.Ref) bool {
 	a := d.Reader()
 	defer a.Close()
-	return Must(a.View(ref)).Sealed().Hold != nil
+	return Must(a.LoadOne(ref, store.FilesOnly)).Sealed().Hold != nil
 }
 
 func TestExactlyTheRecordingsOfAHeldDateAreKept(t *testing.T) {
@@ -85,7 +86,7 @@ func TestRetentionKeepsARecordingThatHasMissedItsHold(t *testing.T) {
 	a := d.Writer()
 	defer a.Close()
 	AddSegment(a, Day1, 1, 11)
-	Check(a.HoldDates(Must(store.Select(a, userNow, store.Everything, "today")), "case 1", "test"))
+	Check(retention.HoldDates(a, Must(span.Select(a, span.Request{Names: []string{"today"}, Now: userNow, WithCopies: true, WithVoid: true})), "case 1", "test"))
 	if _, err := (retention.Deletion{Ref: Day1, Reason: "wrong"}).Check(Ctx, a); err == nil || hasOrdinaryHold(d, Day1) {
 		t.Errorf("the dry run has written, or its error is %v", err)
 	}
@@ -114,7 +115,7 @@ func TestAHeldDateCoversTheNextRecordingUnlessALineHasDeliveredItsBeginning(t *t
 		Check(a.Close())
 
 		a = d.Writer()
-		Check(a.HoldDates(Must(store.Select(a, userNow, store.WithEmptyDays, "today")), "case 1", "test"))
+		Check(retention.HoldDates(a, Must(span.Select(a, span.Request{Names: []string{"today"}, Now: userNow, WithCopies: true, WithVoid: true, WithEmptyDays: true})), "case 1", "test"))
 		if beginning == "unreadable" {
 			d.Fail(syscall.EIO, ".sst", errorfs.OpOpen, errorfs.OpFileReadAt)
 		}
@@ -130,7 +131,7 @@ func TestAReleaseByNameEndsOnlyOneCase(t *testing.T) {
 	Check(a.Hold(Day1, "case 1", "test"))
 	holdDate(a, "today", "case 2")
 	Check(a.Release(Day1, "closed", "test"))
-	Equal(t, "reason", a.Loaded(Day1).Info().Hold.Reason, "case 2")
+	Equal(t, "reason", InMemory(a, Day1).Info().Hold.Reason, "case 2")
 	Check(a.Release(Day1, "not needed", "test"))
 	Equal(t, "removed", pruneAll(a), 1)
 }
@@ -167,7 +168,7 @@ func TestNoCallerCanRemoveAHeldSegment(t *testing.T) {
 	d := Sample()
 	a := d.Reader()
 	defer a.Close()
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	err := v.Change(func(c *store.Change) error { return c.Remove(Ctx, v.Segments()[0], store.AuditEntry{}) })
 	Equal(t, "refused", errors.Is(err, store.ErrOnHold), true)
 	Equal(t, "messages", ReadAll(t, v).Count(), SampleEnd-1)

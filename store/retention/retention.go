@@ -135,10 +135,11 @@ func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 }
 
 func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) bool) (Report, error) {
-	all, err := store.Survey(p.archive, isWanted)
+	all, err := p.archive.Load(store.Query{NeedsView: isWanted})
 	if err != nil {
 		return p.Report, err
 	}
+	p.views = all.Views
 	var holdErr error // It must not keep a full disk from getting room.
 	if !p.DryRun {
 		holdErr = p.archive.PlaceDueHolds(all.Views)
@@ -160,6 +161,7 @@ type pruner struct {
 	Report
 	archive  *store.Archive
 	rules    Rules
+	views    []*store.View // all recordings that are loaded for this prune
 	by       string
 	lostEnd  *store.Fault                // see findLostEnd
 	horizon  uint64                      // the lowest number of a local segment that is not loaded
@@ -180,11 +182,11 @@ func (r *remainder) useless() int {
 	return sort.Search(len(r.snapshots), func(i int) bool { return r.snapshots[i].Seq >= r.joinable })
 }
 
-// addOutlines counts the recordings that are not loaded. It returns pruned segments that stand for
+// addCached counts the recordings that are not loaded. It returns pruned segments that stand for
 // their seals, which would otherwise look like a step of the clock.
-func (p *pruner) addOutlines(outlines []*store.CachedInfo) (segments []store.File) {
+func (p *pruner) addCached(cached []*store.CachedInfo) (segments []store.File) {
 	var seals []store.Seal
-	for _, x := range outlines {
+	for _, x := range cached {
 		p.BytesBefore += x.OnDisk.Bytes
 		p.BytesAfter += x.OnDisk.Bytes
 		p.horizon = min(p.horizon, x.OnDisk.First)
@@ -197,9 +199,9 @@ func (p *pruner) addOutlines(outlines []*store.CachedInfo) (segments []store.Fil
 	return segments
 }
 
-func (p *pruner) run(ctx context.Context, all store.Overview) (failure error) {
+func (p *pruner) run(ctx context.Context, all store.Recordings) (failure error) {
 	p.findLostEnd()
-	segments := p.addOutlines(all.Outlines)
+	segments := p.addCached(all.Cached)
 	views := all.Views
 	if p.rules.only != nil {
 		views = []*store.View{p.rules.only}
@@ -246,7 +248,7 @@ func (p *pruner) sortByAge(segments []store.File) (age []time.Duration) {
 // findLostEnd looks for a segment that the audit log lacks although its chain is unbroken. The log
 // may then be an older copy, and its lost end may concern any recording.
 func (p *pruner) findLostEnd() {
-	for _, v := range p.archive.Views() {
+	for _, v := range p.views {
 		if f := v.Protection().LostEntries; f != nil && f.Kind == inventory.NotLogged {
 			p.lostEnd = f
 		}
@@ -347,7 +349,7 @@ func (p *pruner) readDueHolds() error {
 	if err != nil || len(decisions) == p.decided {
 		return err
 	}
-	due, err := p.archive.DueHolds(p.archive.Views())
+	due, err := p.archive.DueHolds(p.views)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -90,7 +91,7 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 		admin, reader := d.Reader(), d.Reader()
 		defer admin.Close()
 		defer reader.Close()
-		v := Must(reader.View(Day1))
+		v := Must(reader.LoadOne(Day1, store.FilesOnly))
 		Must(v.Cursor(100).Next())
 
 		Check(admin.Hold(Day1, "case 7", "test"))
@@ -125,7 +126,7 @@ func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
 	AddSegment(a, Day1, 1000, 2000)
 	AddSegment(a, Day1, 1, 1000)
 	PruneOldest(a)
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	Equal(t, "messages", ReadAll(t, v).Ranges(), []moldcast.Range{Between(1, 1000)})
 	Equal(t, "holes", HolesOf(v), nil)
 	Check(d.Remove("/a/" + Day1.File("000002.sst")))
@@ -190,7 +191,6 @@ const day = 24 * time.Hour
 func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 	a := NewDisk().Writer()
 	defer a.Close()
-	day := []store.Ref{Day1, Day2}
 	AddSegment(a, Day1, 1, 2)
 	AddSegment(a, Day2, 1, 2001)
 	failed := func(changes []retention.HoldChange) (list []bool) {
@@ -200,22 +200,23 @@ func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 		return list
 	}
 	Check(a.Hold(Day1, "case 1", "test"))
+	day := Must(a.Load(store.Query{Refs: []store.Ref{Day1, Day2}})).Views
 	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
-	Equal(t, "first reason", a.Loaded(Day1).Protection().Hold.Reason, "case 1")
-	Equal(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
+	Equal(t, "first reason", InMemory(a, Day1).Protection().Hold.Reason, "case 1")
+	Equal(t, "two reasons", failed(retention.ReleaseDay(a, span.Selection{Views: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
 
 	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
 	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
-	Equal(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
-	Equal(t, "Day1 is still held", a.Loaded(Day1).Protection().Hold != nil, false)
-	Equal(t, "Day2 is still held", a.Loaded(Day2).Protection().Hold != nil, true)
+	Equal(t, "two days", failed(retention.ReleaseDay(a, span.Selection{Views: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
+	Equal(t, "Day1 is still held", InMemory(a, Day1).Protection().Hold != nil, false)
+	Equal(t, "Day2 is still held", InMemory(a, Day2).Protection().Hold != nil, true)
 }
 
 func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
 	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	AddSegment(a, Day1, 1, 101)
-	Check(a.Loaded(Day1).Change(func(*store.Change) error { // A prune that takes the lock waits forever.
+	Check(InMemory(a, Day1).Change(func(*store.Change) error { // A prune that takes the lock waits forever.
 		_, err := retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, false, "test")
 		return err
 	}))
@@ -274,8 +275,8 @@ func TestAGapInTheAuditLogKeepsWhatItMayConcern(t *testing.T) {
 		Equal(t, "pruned", pruned(d), wantPruned)
 
 		a := d.Reader()
-		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Classify(a.Loaded(refs[0]), verify.Proof{})
-		Check(errors.Join(verify.Settle(Ctx, a.Loaded(refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
+		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Classify(InMemory(a, refs[0]), verify.Proof{})
+		Check(errors.Join(verify.Settle(Ctx, InMemory(a, refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
 		wantVerdicts[0] = store.Intact
 		Equal(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
 		Equal(t, "it is pruned then", slices.Contains(pruned(d), refs[0].String()), true)
@@ -295,7 +296,7 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
 
 	a = d.Reader()
-	before := HolesOf(Must(a.View(Day1)))
+	before := HolesOf(Must(a.LoadOne(Day1, store.FilesOnly)))
 	Equal(t, "holes before", len(before), 3000)
 	Equal(t, "first hole before", before[0], "2..2 unrecoverable")
 	PruneOldest(a)
@@ -303,7 +304,7 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 
 	a = d.Reader()
 	defer a.Close()
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	Equal(t, "afterwards: holes", HolesOf(v), []string{"6000..6000 unrecoverable"})
 	Equal(t, "afterwards: pruned messages", v.Info().PrunedMessages, 3000)
 	Equal(t, "most notes are not decoded", len(v.Segments()[0].Holes) < holes/2, true)

@@ -39,10 +39,10 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	defer peer.Close()
 	for _, a := range []*store.Archive{a, peer} {
 		AddSegment(a, Day1, 1, 100)
-		v := Must(a.View(Day1))
+		v := Must(a.LoadOne(Day1, store.FilesOnly))
 		Check(errors.Join(put(v, 50, state), put(v, 50, state), put(v, 100, "")))
 	}
-	v := Must(a.View(Day1))
+	v := Must(a.LoadOne(Day1, store.FilesOnly))
 	WantError(t, put(v, 50, "other"), snapshot.ErrExists)
 	WantError(t, put(v, 0, state), snapshot.ErrSeq)
 	_, err := snapshot.Put(v, 60, iotest.ErrReader(io.ErrUnexpectedEOF), "test")
@@ -56,7 +56,7 @@ func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	Equal(t, "damage is reported", damaged, true)
 	Equal(t, "bytes before the damage", len(content), snapshot.MaxPiece)
 	Equal(t, "faults", len(d.Verify().Faults), 1)
-	intact := Must(snapshot.Open(Must(peer.View(Day1)), 50))
+	intact := Must(snapshot.Open(Must(peer.LoadOne(Day1, store.FilesOnly)), 50))
 	defer intact.Close()
 	Equal(t, "restored", Must(snapshot.Restore(v, intact, "test", "peer")) && Must(get(v, 50)) == state, true)
 

@@ -1,7 +1,7 @@
 // Package span turns names and times into ranges of messages. Every command and page that reads uses it.
 //
 // A date selects that day of each channel, across takes and within a session of a week. Any other name
-// selects whole recordings. store.SeqsOfDay has the rule for the border of two dates.
+// selects whole recordings. SeqsOfDay has the rule for the border of two dates.
 package span
 
 import (
@@ -61,11 +61,9 @@ const (
 	Together                // all whole recordings share them, as in a replay
 )
 
-// Of returns the spans of a selection in its order, one for each recording and date. It takes the
-// recordings as they were last loaded. The error may wrap ErrReversed.
-func Of(a *store.Archive, selection store.Selection, limits Limits, sharing Sharing) (spans []Span, err error) {
-	for _, ref := range selection.Refs {
-		v := a.Loaded(ref)
+// Of returns the spans of a selection in its order, one for each recording and date. The error may wrap ErrReversed.
+func Of(selection Selection, limits Limits, sharing Sharing) (spans []Span, err error) {
+	for _, v := range selection.Views {
 		info := v.Info()
 		s := Span{View: v, History: selection.Calendars.Of(info.BaseChannel()), Limits: limits, now: selection.Calendars.Now}
 		for _, day := range selection.DaysOf(info) {
@@ -81,16 +79,13 @@ func Of(a *store.Archive, selection store.Selection, limits Limits, sharing Shar
 	return spans, err
 }
 
-// Named selects a name, loads its recordings to a depth, and returns their spans.
-func Named(a *store.Archive, now time.Time, name string, depth store.Depth) ([]Span, error) {
-	selection, err := store.Select(a, now, store.Indexed, name)
+// Named is Select and Of for a caller without limits.
+func Named(a *store.Archive, q Request) ([]Span, error) {
+	selection, err := Select(a, q)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := a.Load(depth, selection.Refs...); err != nil {
-		return nil, err
-	}
-	return Of(a, selection, Limits{}, Apart)
+	return Of(selection, Limits{}, Apart)
 }
 
 func (s Span) String() string { return s.View.Ref().String() }
@@ -115,7 +110,7 @@ func (s *Span) cut(day hours.Day) (err error) {
 	s.Whole = s.Extent
 	s.Numbers = moldcast.Range{First: cmp.Or(s.Limits.FromSeq, s.Whole.First), Next: cmp.Or(s.Limits.ToSeq, s.Whole.Next-1) + 1}
 	if s.HasDay() {
-		s.Whole, err = store.SeqsOfDay(s.View, day)
+		s.Whole, err = SeqsOfDay(s.View, day)
 		s.Numbers = s.Numbers.Intersect(s.Whole)
 	}
 	s.Seqs = s.Numbers
@@ -141,8 +136,8 @@ type Frame struct {
 
 // Frame returns the frame by arrival times.
 func (s Span) Frame() (f Frame) {
-	f.First, f.Last = store.TimeSpan(s.View, s.Whole)
-	f.Begin, _ = store.TimeSpan(s.View, s.Numbers)
+	f.First, f.Last = TimeSpan(s.View, s.Whole)
+	f.Begin, _ = TimeSpan(s.View, s.Numbers)
 	return f
 }
 
@@ -229,10 +224,10 @@ func narrowByTimes(spans []Span, sharing Sharing) error {
 
 func (s *Span) findSeqs() (err error) {
 	if s.From != 0 {
-		s.Seqs.First, err = store.FirstSince(s.View, s.From)
+		s.Seqs.First, err = FirstSince(s.View, s.From)
 	}
 	if s.To != 0 && err == nil {
-		s.Seqs.Next, err = store.SeqAt(s.View, s.Seqs.First, s.To)
+		s.Seqs.Next, err = SeqAt(s.View, s.Seqs.First, s.To)
 	}
 	s.Seqs = s.Seqs.Intersect(s.Numbers)
 	return err

@@ -133,7 +133,7 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	}
 	for i, part := range result.Parts {
 		if part.IsJudged {
-			r.addPart(s, r.archive.Loaded(s.takes[i]), part)
+			r.addPart(s, r.all.View(s.takes[i]), part)
 		}
 	}
 	if len(d.Recordings) > 0 && !facts.IsImported {
@@ -186,9 +186,9 @@ func countLost(holes []moldcast.Hole, seqs moldcast.Range) (lost uint64) {
 func (s *subject) recordingOf(v *store.View, whole store.Summary, part judge.Part) Recording {
 	if !s.hasHours() {
 		whole.Verdict = verdict.Worst(whole.Verdict, part.Verdict) // The gaps of a date that is over count as holes.
-		return Recording{Summary: withHoles(whole, part.Holes)}
+		return Recording{view: v, Summary: withHoles(whole, part.Holes)}
 	}
-	r := Recording{Summary: narrow(v, whole, part), Blind: s.day.Blind}
+	r := Recording{view: v, Summary: narrow(v, whole, part), Blind: s.day.Blind}
 	r.Period = &Period{
 		From: s.day.From, To: s.day.To, HasStart: part.HasStart, HasEnd: part.HasEnd, IsOutside: part.IsOutside, IsUnconfirmed: part.IsUnconfirmed,
 		IsRunning: s.facts.Kind == judge.DateWithHours && s.facts.Now < s.facts.Hours.To,

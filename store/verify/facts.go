@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/uptime"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Package judge decides whether a day is complete. It is pure, so that its rules can be tested with timelines, and gets all
@@ -29,21 +30,23 @@ import (
 // load loads the recordings of some subjects. Their takes include the recordings before and after the date, whose heartbeats
 // may lie on it. Only a loaded recording shows the times of those, so load then drops the neighbours that have no packet near
 // the date.
-func load(a *store.Archive, subjects ...*subject) error {
+func load(a *store.Archive, all *store.Recordings, subjects ...*subject) error {
 	var refs []store.Ref
 	for _, s := range subjects {
 		refs = append(append(refs, s.takes...), s.allUnits...)
 	}
-	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool { return !a.Loaded(ref).Activity().Blank })
+	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool { return all.View(ref) != nil })
 	if len(refs) > 0 {
-		if err := a.TakeInventory(refs...); err != nil {
+		added, err := a.Load(store.Query{Refs: refs})
+		if err != nil {
 			return err
 		}
+		all.Add(added.Views...)
 	}
 	const margin = judge.LongestPause // A change of take may lie across midnight.
 	for _, s := range subjects {
 		s.takes = slices.DeleteFunc(s.takes, func(ref store.Ref) bool {
-			packets, date := a.Loaded(ref).PacketTimes(), s.facts.Date
+			packets, date := all.View(ref).PacketTimes(), s.facts.Date
 			isNear := packets.From-margin < date.To && date.From-margin <= packets.To
 			return !isNear && !slices.Contains(s.onDate, ref)
 		})
@@ -54,13 +57,14 @@ func load(a *store.Archive, subjects ...*subject) error {
 // A factReader judges subjects whose recordings are loaded.
 type factReader struct {
 	archive  *store.Archive
+	all      store.Recordings
 	channels map[string][]*store.View    // all loaded recordings, by the channel with its unit
 	verified map[store.Ref]store.Summary // the results of this verification; unlike in the summary of a View, their faults have remedies
 }
 
-func newFactReader(a *store.Archive, verified []Recording) *factReader {
-	r := &factReader{archive: a, channels: map[string][]*store.View{}, verified: map[store.Ref]store.Summary{}}
-	for _, v := range a.Views() {
+func newFactReader(a *store.Archive, all store.Recordings, verified []Recording) *factReader {
+	r := &factReader{archive: a, all: all, channels: map[string][]*store.View{}, verified: map[store.Ref]store.Summary{}}
+	for _, v := range all.Views {
 		r.channels[v.Ref().Channel] = append(r.channels[v.Ref().Channel], v)
 	}
 	for _, recording := range verified {
@@ -78,7 +82,7 @@ func (r *factReader) summaryOf(v *store.View) store.Summary {
 
 func (r *factReader) views(refs []store.Ref) (views []*store.View) {
 	for _, ref := range refs {
-		views = append(views, r.archive.Loaded(ref))
+		views = append(views, r.all.View(ref))
 	}
 	return views
 }
@@ -207,7 +211,7 @@ func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 		p, err := v.Cursor(q).Next()
 		return err == nil && p.First == q && p.Flags&moldcast.Repaired != 0
 	}
-	selected, _ := store.SeqsBetween(v, date) // Reading the packets of the take reports an error.
+	selected, _ := span.SeqsBetween(v, date) // Reading the packets of the take reports an error.
 	if isFetched(selected.First - 1) {
 		sides = append(sides, moldcast.Range{First: v.Extent().First, Next: selected.First})
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file gives the console its grid of channels and dates. Verifying a week would take far too long for a page, so the grid
@@ -57,11 +58,11 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	zone := hours.History{Zone: now.Location()}
 	week := zone.Days(zone.Day(hours.AddDays(last, 1-gridDays)).Begin, zone.Day(last).Begin)
 	stored := readResults(a)
-	all, err := store.Survey(a, func(x *store.CachedInfo) bool { return stored.hasJudged(x.Ref(), week) })
+	all, err := a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return stored.hasJudged(x.Ref(), week) }})
 	if err != nil {
 		return nil, err
 	}
-	calendars, err := a.Calendars(now, store.WholeDay)
+	calendars, err := a.Calendars(now, store.WholeLog)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +70,8 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	for _, whole := range week {
 		date := whole.Date
 		cells = append(cells, Cell{Day: whole})
-		for _, s := range p.subjectsOf(store.Day{Date: date, HasRecordings: true}, nil) {
-			cells = append(cells, p.cellOf(a, s, stored.Days[s.key()]))
+		for _, s := range p.subjectsOf(span.Day{Date: date, HasRecordings: true}, nil) {
+			cells = append(cells, p.cellOf(all, s, stored.Days[s.key()]))
 		}
 	}
 	return cells, nil
@@ -84,9 +85,9 @@ func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 }
 
 // cellOf returns the cell of a channel on a date. last is its cached result, which is zero if it was never verified.
-func (p *plant) cellOf(a *store.Archive, s *subject, last result) Cell {
+func (p *plant) cellOf(all store.Recordings, s *subject, last result) Cell {
 	s.day.Blind = last.Day.Blind
-	recordings, basis := s.review(a, last)
+	recordings, basis := s.review(all, last)
 	last.Day.Recordings = recordings
 	c := Cell{
 		Day: p.Of(s.day.Base).Day(s.day.Date), Channel: s.day.Channel, Base: s.day.Base, Hours: s.day.Hours,

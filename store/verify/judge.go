@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file is the entrance for `moldtape verify`. It turns the names that a user has typed into verdicts, in three steps:
@@ -25,7 +26,7 @@ import (
 
 // A Request says what a verdict is about.
 type Request struct {
-	Names []string  // see store.Select; without one, it is about the whole archive
+	Names []string  // see span.Request; without one, it is about the whole archive
 	Now   time.Time // in the zone of the days
 
 	// NeedsProof leaves out line copies. They are raw, so they are never complete.
@@ -41,7 +42,7 @@ type Request struct {
 	Faults []store.Fault // that the caller has found, such as in the file that the recordings come from
 
 	// These may be nil.
-	Selected func(store.Selection) // is called before any recording is read
+	Selected func(span.Selection) // is called before any recording is read
 	Progress func(store.Progress)
 }
 
@@ -52,11 +53,11 @@ type PeriodFunc func(v *store.View, day hours.Day) (Period, error)
 type plan struct {
 	Request
 	archive    *store.Archive
-	selection  store.Selection
+	selection  span.Selection
 	whole      []store.Ref // the recordings that are reported as a whole, without a period
 	subjects   []*subject
-	absences   []store.Absence // for each of selection.Days: what that date lacks
-	unrecorded []*subject      // with a Period: the channels that trade on a named date, but have no recording on it
+	absences   []span.Absence // for each of selection.Days: what that date lacks
+	unrecorded []*subject     // with a Period: the channels that trade on a named date, but have no recording on it
 }
 
 // Judge selects the recordings that a verdict covers, and verifies them as Run does. Then it reads the facts
@@ -110,7 +111,7 @@ func Days(ctx context.Context, a *store.Archive, now time.Time, names []string) 
 
 // newPlan selects and loads the recordings.
 func newPlan(a *store.Archive, q Request) (*plan, error) {
-	p := &plan{Request: q, archive: a, selection: store.Selection{Dates: map[store.Ref][]string{}}}
+	p := &plan{Request: q, archive: a, selection: span.Selection{Dates: map[store.Ref][]string{}}}
 	for _, name := range q.Names {
 		if err := p.addName(name); err != nil {
 			return nil, err
@@ -121,22 +122,18 @@ func newPlan(a *store.Archive, q Request) (*plan, error) {
 	}
 	slices.SortStableFunc(p.subjects, func(a, b *subject) int { return a.day.compare(&b.day) })
 	p.subjects = slices.CompactFunc(p.subjects, func(a, b *subject) bool { return a.day.compare(&b.day) == 0 })
-	return p, load(a, p.subjects...)
+	return p, load(a, &p.selection.Considered, p.subjects...)
 }
 
 // addName adds what one name selects. A date without any recording is no error if a channel has hours on it, because its
 // verdict reports that.
 func (p *plan) addName(name string) error {
-	scope := store.WithCopies
-	if p.NeedsProof || p.Period != nil {
-		scope = store.WholeDay
-	}
-	s, err := store.Select(p.archive, p.Now, scope, name)
+	s, err := span.Select(p.archive, span.Request{Names: []string{name}, Now: p.Now, WithCopies: !p.NeedsProof && p.Period == nil})
 	var subjects []*subject
 	if len(s.Days) > 0 {
 		day := s.Days[0]
 		day.HasRecordings = day.HasRecordings || p.OnlyHours // A statement must not miss a day before the first capture.
-		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs)
+		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs())
 	}
 	if p.Period != nil {
 		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
@@ -153,16 +150,17 @@ func (p *plan) addName(name string) error {
 	}
 	p.addSelection(s)
 	if len(s.Days) == 0 {
-		p.whole = append(p.whole, s.Refs...)
+		p.whole = append(p.whole, s.Refs()...)
 		return nil
 	}
 	p.addDate(s.Days[0].Absence(), subjects)
 	return nil
 }
 
-func (p *plan) addSelection(s store.Selection) {
+func (p *plan) addSelection(s span.Selection) {
 	all := &p.selection
-	all.Refs = append(all.Refs, s.Refs...)
+	all.Views = append(all.Views, s.Views...)
+	all.Considered.Add(s.Considered.Views...)
 	all.Days = append(all.Days, s.Days...)
 	all.Shadowed = append(all.Shadowed, s.Shadowed...)
 	all.Calendars = s.Calendars
@@ -173,7 +171,7 @@ func (p *plan) addSelection(s store.Selection) {
 
 // addDate adds the subjects of a name that means a date. A channel with hours gets a verdict even without a recording. So of
 // the absent channels, only those without hours remain in the list of absences, unless the request has a period.
-func (p *plan) addDate(absent store.Absence, subjects []*subject) {
+func (p *plan) addDate(absent span.Absence, subjects []*subject) {
 	var silent []string
 	for _, s := range subjects {
 		if s.hasHours() {
@@ -197,13 +195,16 @@ func (p *plan) addDate(absent store.Absence, subjects []*subject) {
 func (p *plan) addPeriods() error {
 	a := p.archive
 	p.whole = nil
-	if err := a.TakeInventory(p.selection.Refs...); err != nil {
+	selected, err := a.Load(store.Query{Refs: p.selection.Refs()}) // Without a name, these are all recordings.
+	if err != nil {
 		return err
 	}
-	for _, infos := range bySource(viewsOf(a, p.selection.Refs)) {
+	all := &p.selection.Considered
+	all.Add(selected.Views...)
+	for _, infos := range bySource(selected.Views) {
 		subjects := map[Period]*subject{}
 		for _, info := range slices.Backward(infos) {
-			period, err := p.Period(a.Loaded(info.Ref()), p.selection.DaysOf(info)[0])
+			period, err := p.Period(all.View(info.Ref()), p.selection.DaysOf(info)[0])
 			if err != nil {
 				return err
 			}
@@ -225,7 +226,7 @@ func (p *plan) addPeriods() error {
 		p.subjects = slices.AppendSeq(p.subjects, maps.Values(subjects))
 	}
 	p.unrecorded = slices.DeleteFunc(p.unrecorded, func(s *subject) bool { return !slices.ContainsFunc(p.subjects, s.tradesWithin) })
-	return load(a, p.unrecorded...)
+	return load(a, all, p.unrecorded...)
 }
 
 // tradesWithin reports whether the trading hours of s overlap with the period of another subject.
@@ -266,7 +267,9 @@ func (p *plan) judge(ctx context.Context, r *Report) error {
 	if len(p.subjects) == 0 {
 		return nil
 	}
-	reader := newFactReader(p.archive, r.Recordings)
+	all := &p.selection.Considered
+	all.Add(r.views()...) // In a bucket, the verification may have found further uploads.
+	reader := newFactReader(p.archive, *all, r.Recordings)
 	faults := r.Faults
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool { return !slices.Contains(p.whole, x.Ref()) })
 	for _, s := range p.subjects {
@@ -313,7 +316,7 @@ func (p *plan) daysOfPeriods(reader *factReader, days []*Day) []*Day {
 		if len(s.takes) == 0 { // A recording of another day covers this period.
 			continue
 		}
-		v := p.archive.Loaded(s.takes[0])
+		v := reader.all.View(s.takes[0])
 		if day := p.selection.DaysOf(v.Info())[0]; day.Date != "" {
 			s.day.Date = day.Date
 			s.day.MissingOutside = missingOn(day, reader.channels[s.day.Channel])
@@ -338,14 +341,14 @@ func (p *plan) daysOfPeriods(reader *factReader, days []*Day) []*Day {
 func missingOn(day hours.Day, views []*store.View) (missing uint64) {
 	for _, v := range views {
 		if s := v.Summary(); s.Overlaps(day.Begin, day.End) && !s.IsVoid() {
-			seqs, _ := store.SeqsOfDay(v, day) // The verdict has read the same messages.
+			seqs, _ := span.SeqsOfDay(v, day) // The verdict has read the same messages.
 			missing += countLost(s.HoleList, seqs)
 		}
 	}
 	return missing
 }
 
-func (r *Report) addAbsence(absent store.Absence) {
+func (r *Report) addAbsence(absent span.Absence) {
 	r.Absences = append(r.Absences, absent)
 	r.FromUnknownSenders = append(r.FromUnknownSenders, absent.Strangers...)
 	r.Deleted = append(r.Deleted, absent.Deleted...)

@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A Monitor lets the status of a running node report the recent days that fail although no recording shows a fault. For
@@ -22,20 +23,20 @@ type Monitor struct{ judged map[resultKey]result }
 //
 // A day that cannot be read keeps its last result. So do the days that remain when ctx ends, and the next call
 // continues with them. The end of ctx interrupts no day, because a large one would then never be finished.
-func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Overview, since time.Time) (unproved []*Day) {
-	calendars, _ := a.Calendars(a.Now().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
+func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Recordings, since time.Time) (unproved []*Day) {
+	calendars, _ := a.Calendars(a.Now().UTC(), store.OwnLines) // A damaged audit log is a fault of the recordings.
 	if len(calendars.Stored) == 0 {
 		return nil
 	}
 	weekBefore := since.AddDate(0, 0, -7) // The recordings of that week show which units are expected.
-	all.Outlines = slices.DeleteFunc(slices.Clone(all.Outlines), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
+	all.Cached = slices.DeleteFunc(slices.Clone(all.Cached), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
 	p := newPlant(calendars, all.Infos())
-	reader := newFactReader(a, nil)
+	reader := newFactReader(a, all, nil)
 	judged := map[resultKey]result{}
 	first := since.Format(time.DateOnly)
 	// The newest days come first, because older ones may have to be read from a bucket that does not answer.
 	for date := hours.AddDays(p.Today(), 1); date >= first; date = hours.AddDays(date, -1) {
-		for _, s := range p.subjectsOf(store.Day{Date: date, HasRecordings: true}, nil) {
+		for _, s := range p.subjectsOf(span.Day{Date: date, HasRecordings: true}, nil) {
 			changes := p.Stored[s.day.Base]
 			hadHours := len(changes) > 0 && s.day.To.After(changes[0].Stored)
 			hasClosed := s.day.To.After(since) && s.day.To.Before(p.Now)
@@ -67,11 +68,11 @@ func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) res
 	const settling = moldcast.Stamp(2 * time.Minute) // After the close, a missing heartbeat is not overdue at once.
 	a, last := reader.archive, m.judged[s.key()]
 	isFinal := stampOf(last.Time) > s.facts.Hours.To+settling || last.Verdict == store.Complete
-	if _, basis := s.review(a, last); isFinal && basis == last.Basis {
+	if _, basis := s.review(reader.all, last); isFinal && basis == last.Basis {
 		return last
 	}
-	if ctx.Err() != nil || load(a, s) != nil || reader.judge(context.WithoutCancel(ctx), s) != nil {
+	if ctx.Err() != nil || load(a, &reader.all, s) != nil || reader.judge(context.WithoutCancel(ctx), s) != nil {
 		return last
 	}
-	return s.result(a, nil)
+	return s.result(reader.all, nil)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // The verdict on a date is about channels, and not about recordings: a channel may have several recordings on that date, or
@@ -60,7 +61,7 @@ func latest(i store.Info) time.Time   { return moldcast.TimeOrZero(i.Latest) }
 
 // subjectsOf returns the channels and units that a name means, if they are expected or have a recording.
 // A line copy counts only if it is among the selected recordings, and if no hours apply to it.
-func (p *plant) subjectsOf(day store.Day, selected []store.Ref) []*subject {
+func (p *plant) subjectsOf(day span.Day, selected []store.Ref) []*subject {
 	var all []*subject
 	for _, base := range slices.Sorted(maps.Keys(p.recordings)) {
 		for _, s := range p.subjectsOfChannel(base, day.Date) {
@@ -209,10 +210,9 @@ func timesOf(from, to time.Time) store.Times {
 
 // TradingDays returns the names of the days that a statement about some recordings should judge.
 // Those are today, the last trading day, and the dates with hours in the last week of a recording.
-func TradingDays(a *store.Archive, cs store.Calendars, refs []store.Ref) []string {
+func TradingDays(cs store.Calendars, recordings []store.Info) []string {
 	names := []string{"yesterday", cs.Today()}
-	for _, ref := range refs {
-		info := a.Loaded(ref).Info()
+	for _, info := range recordings {
 		h := cs.Of(info.BaseChannel())
 		for offset := -7; offset <= 1; offset++ {
 			day := h.Day(latest(info).AddDate(0, 0, offset).Format(time.DateOnly))

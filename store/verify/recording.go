@@ -46,7 +46,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	}
 	summary := v.Summary()
 	summary.Faults = verdict.Union(k.sealed.Differences, k.faults, summary.Faults) // These have their remedies.
-	c.report.Recordings = append(c.report.Recordings, Recording{Summary: summary, Outages: v.Explain(summary.HoleList, summary.Doubts)})
+	c.report.Recordings = append(c.report.Recordings, Recording{view: v, Summary: summary, Outages: v.Explain(summary.HoleList, summary.Doubts)})
 	return nil
 }
 

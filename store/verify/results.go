@@ -72,7 +72,7 @@ func (p *plan) storeResults(r Report) {
 	_ = cache.UpdateVerdicts(p.archive, func() any {
 		all := readResults(p.archive)
 		for _, s := range p.subjects {
-			all.put(s.key(), s.result(p.archive, r.shared))
+			all.put(s.key(), s.result(p.selection.Considered, r.shared))
 		}
 		maps.DeleteFunc(all.Days, func(key resultKey, _ result) bool { return !slices.Contains(all.Dates, key.Date) })
 		return all
@@ -81,24 +81,28 @@ func (p *plan) storeResults(r Report) {
 
 // result returns the cache entry for a judged subject. A fault of the whole archive (shared) fails each channel, because it
 // fails the report too.
-func (s *subject) result(a *store.Archive, shared []store.Fault) result {
+func (s *subject) result(all store.Recordings, shared []store.Fault) result {
 	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Day: s.day}
 	r.Day.Recordings = nil
 	if len(shared) > 0 {
 		r.Verdict = verdict.Of(verdict.Evidence{Damaged: true})
 		r.Fault = shared[0].String()
 	}
-	_, r.Basis = s.review(a, r)
+	_, r.Basis = s.review(all, r)
 	return r
 }
 
 // review judges the recordings of an earlier result again with their cached scopes, without reading a message. It also returns
 // the basis: a hash of all that their verdict rests on. The other days of a long session do not change that hash.
-func (s *subject) review(a *store.Archive, last result) (recordings []Recording, basis [sha256.Size]byte) {
+func (s *subject) review(all store.Recordings, last result) (recordings []Recording, basis [sha256.Size]byte) {
 	f := s.facts
 	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnitsKey, s.onDate)
 	for _, t := range last.Scopes {
-		v := a.Loaded(t.Ref)
+		v := all.View(t.Ref)
+		if v == nil { // It was removed or unloaded, so the earlier result no longer counts.
+			facts = fmt.Appendln(facts, t.Ref)
+			continue
+		}
 		whole := v.Summary()
 		part := t.Scope.Judge(contentsOf(v, whole))
 		r := s.recordingOf(v, whole, part)

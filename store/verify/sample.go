@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A sample picks the few packets of a recording that the verdict on a day needs; see judge.Take.Packets. In a bucket, each
@@ -170,7 +171,7 @@ func (s *sample) readMessages(ctx context.Context) error {
 		run := moldcast.Range{First: last.Next, Next: head}
 		interval := s.intervalOf(last.Time)
 		for _, outside := range []store.Times{{From: s.borders[interval+1], To: store.Forever}, {To: s.borders[interval]}} {
-			end, err := store.FirstWithin(s.view, run, outside.From, outside.To)
+			end, err := span.FirstWithin(s.view, run, outside.From, outside.To)
 			if err != nil {
 				return err
 			}

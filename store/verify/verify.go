@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/statement"
 	"github.com/moldtape/moldtape/store/internal/verdict"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Report is the result of Run.
@@ -45,7 +46,7 @@ type Report struct {
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
-	Absences []store.Absence `json:"-"` // the reasons for Uncovered, for each day
+	Absences []span.Absence `json:"-"` // the reasons for Uncovered, for each day
 
 	shared      []store.Fault   // those of Faults that no recording has
 	unassigned  []store.Fault   // faults of the archive as a whole; a report on only some recordings may list them as notes
@@ -66,6 +67,18 @@ type Recording struct {
 
 	// Blind has the parts of the period that may hide messages, each with its cause.
 	Blind store.Outages `json:"blind,omitempty"`
+
+	view *store.View
+}
+
+// View returns the recording that was verified.
+func (r Recording) View() *store.View { return r.view }
+
+func (r Report) views() (views []*store.View) {
+	for _, recording := range r.Recordings {
+		views = append(views, recording.view)
+	}
+	return views
 }
 
 // PeriodOrZero returns the zero Period if the whole recording was judged.
@@ -115,11 +128,11 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	if err := c.readChain(ctx, refs); err != nil {
 		return err
 	}
-	shared, err := c.archive.Load(store.Audited, refs...)
+	all, err := c.archive.Load(store.Query{Refs: refs})
 	if err != nil {
 		return err
 	}
-	views := viewsOf(c.archive, refs)
+	views, shared := all.Views, all.Shared
 	for _, v := range views {
 		c.meter.Total += v.Info().BytesDisk
 		if stated := c.chain.Recordings[v.Ref()]; stated != nil {
@@ -190,17 +203,6 @@ func (r *Report) leaveOutVoid() {
 func (r *Report) countUnassigned() {
 	r.shared = slices.Concat(r.shared, r.unassigned)
 	r.Notes = slices.DeleteFunc(r.Notes, func(f store.Fault) bool { return slices.Contains(r.unassigned, f) })
-}
-
-// viewsOf returns each of the recordings once, or all if refs is empty. They are in the order of their names.
-func viewsOf(a *store.Archive, refs []store.Ref) (views []*store.View) {
-	if len(refs) == 0 {
-		return a.Views()
-	}
-	for _, r := range slices.Compact(slices.SortedFunc(slices.Values(refs), store.Ref.Compare)) {
-		views = append(views, a.Loaded(r))
-	}
-	return views
 }
 
 // sum computes the totals from the recordings.

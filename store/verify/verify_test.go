@@ -26,8 +26,8 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 		a := d.Writer()
 		Repair(a, Day1)
 		if file == disk.AuditFile { // Without a copy, its line can only be accepted.
-			_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(a.Loaded(Day1), verify.Proof{})
-			Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "test", "no backup"))
+			_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Classify(InMemory(a, Day1), verify.Proof{})
+			Check(verify.Settle(Ctx, InMemory(a, Day1), unproved, "test", "no backup"))
 		}
 		Check(a.Close())
 		Equal(t, "verdict", d.Verify().Verdict, store.Intact)
@@ -125,7 +125,7 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
 		Equal(t, "verdict", report.Verdict, want)
 		Equal(t, "it is named as left out", len(report.FromUnknownSenders) == 1, by.UnknownSender)
-		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
+		Equal(t, "provenance", Must(reader.LoadOne(r.Ref(), store.FilesOnly)).Info().Provenance, by)
 	}
 }
 

@@ -3,10 +3,13 @@ package arch
 import (
 	"fmt"
 	"go/ast"
+	"go/parser"
+	"go/token"
 	"go/types"
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -38,6 +41,44 @@ func TestImportsPointDownWithinTheStore(t *testing.T) {
 		if from, isDrawn := rows[path.Base(e.from)]; !isDrawn || rows[path.Base(e.to)] <= from {
 			t.Errorf("%v, which does not point down in the picture of store/doc.go", e)
 		}
+	}
+}
+
+// layersOfStore are the prefixes of the files of package store, from the bottom. A file without one is in the lowest layer.
+var layersOfStore = []string{"view", "directory", "writer", "archive"}
+
+func layerOf(file string) int {
+	return max(0, slices.IndexFunc(layersOfStore, func(prefix string) bool { return strings.HasPrefix(path.Base(file), prefix) }))
+}
+
+// Go checks the direction of imports only between packages. The layers of package store share private fields, so they are one package.
+func TestTheFilesOfTheStoreUseOnlyLowerLayers(t *testing.T) {
+	positions := token.NewFileSet()
+	var files []*ast.File
+	for _, f := range programFiles(t) {
+		if f.pkg() == "store" {
+			syntax, _ := parser.ParseFile(positions, f.path, contentOf(t, f.path), 0) // programFiles has reported an error.
+			files = append(files, syntax)
+		}
+	}
+	// Without an importer, the names of other packages are errors. Those of this package are resolved nevertheless.
+	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
+	pkg, _ := (&types.Config{Error: func(error) {}}).Check("store", positions, files, info)
+	downwards := 0
+	for id, object := range info.Uses {
+		if object.Pkg() != pkg {
+			continue
+		}
+		use, declaration := positions.Position(id.Pos()), positions.Position(object.Pos())
+		switch from, to := layerOf(use.Filename), layerOf(declaration.Filename); {
+		case from < to:
+			t.Errorf("%v uses %s of %s, which lies in a higher layer; see store/doc.go", use, id.Name, declaration.Filename)
+		case from > to:
+			downwards++
+		}
+	}
+	if downwards == 0 {
+		t.Error("no name was resolved, so nothing was checked")
 	}
 }
 
@@ -102,13 +143,14 @@ var destroys = regexp.MustCompile(`\b(os|FS|unix|syscall)\.(Remove|RemoveAll|Ren
 
 func TestOnlyKnownPlacesCanDestroyAStoredFile(t *testing.T) {
 	known := map[string]string{
-		"store/view_change.go":     "disk.Deleted backend.Remove", // retention and prune, without a hold
-		"store/bucket/prune.go":    "bucket.Remove",               // is such a backend
-		"store/writer_seal.go":     "disk.Copied disk.Copied",     // a sealed journal, and an earlier attempt
-		"store/bucket/uploader.go": "disk.Copied",                 // keep_local
-		"store/restore/restore.go": "disk.Copied",                 // a damaged segment
-		"store/snapshot/put.go":    "disk.Copied",                 // a damaged snapshot
-		"store/backup/backup.go":   "disk.Copied",                 // a sealed journal of the copy
+		"store/view_change.go":     "disk.Deleted",            // retention and prune, without a hold
+		"store/archive.go":         "backend.Remove",          // passes that reason on
+		"store/bucket/prune.go":    "bucket.Remove",           // is such a backend
+		"store/writer_seal.go":     "disk.Copied disk.Copied", // a sealed journal, and an earlier attempt
+		"store/bucket/uploader.go": "disk.Copied",             // keep_local
+		"store/restore/restore.go": "disk.Copied",             // a damaged segment
+		"store/snapshot/put.go":    "disk.Copied",             // a damaged snapshot
+		"store/backup/backup.go":   "disk.Copied",             // a sealed journal of the copy
 
 		// These touch no file of an archive.
 		"store/backup/target.go":           "FS.RemoveAll",

@@ -24,9 +24,9 @@ func TestStoredFeedIsReadBackUnchanged(t *testing.T) {
 	a, err := store.Open(dir, store.Options{})
 	check(t, err)
 	defer a.Close()
-	check(t, a.Refresh())
+	check(t, a.Resident().Update())
 	for limit, want := range map[int][]moldcast.Piece{math.MaxInt: f.Pieces, 1: f.Pieces[:1]} {
-		got, err := ReadRecording(a.Views()[0], limit)
+		got, err := ReadRecording(a.Resident().Views()[0], limit)
 		check(t, err)
 		if !reflect.DeepEqual(got.Pieces, want) {
 			t.Errorf("limit %d: the %d packets differ from the %d stored ones", limit, len(got.Pieces), len(want))

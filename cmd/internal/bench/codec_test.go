@@ -132,7 +132,7 @@ func BenchmarkSegment(b *testing.B) {
 			b.ReportMetric(float64(s.Bytes)/s.SealCPU.Seconds()/1e6, "seal-MB/s")
 			a, err := store.Open(dir, store.Options{})
 			check(b, err)
-			v, err := a.View(store.Ref{Channel: "bench", Session: Session, Take: 1})
+			v, err := a.LoadOne(store.Ref{Channel: "bench", Session: Session, Take: 1}, store.FilesOnly)
 			check(b, err)
 			var times []time.Duration
 			for _, i := range envtest.Rand(1, 1).Perm(messages / apart) {

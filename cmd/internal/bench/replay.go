@@ -35,7 +35,7 @@ func (r *run) replay(ctx context.Context) error {
 		messages := int((2 + packetRate*r.Time.Seconds()) * r.Feed.messagesPerPacket())
 		within := moldcast.Range{First: 1, Next: moldcast.Seq(1 + min(messages, stored))}
 		player, err := replay.New(replay.Config{
-			Streams: []replay.Stream{{Session: Session, Sender: out, View: a.Views()[0], Range: within}},
+			Streams: []replay.Stream{{Session: Session, Sender: out, View: a.Resident().Views()[0], Range: within}},
 			Pace:    pacing, Loop: max(1, messages/stored), Log: r.Log,
 		})
 		if err != nil {

@@ -165,7 +165,7 @@ func (r *run) openSealed(ctx context.Context) (a *store.Archive, messages int, e
 	if err != nil {
 		return nil, 0, err
 	}
-	if err := a.Refresh(); err != nil {
+	if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 		a.Close()
 		return nil, 0, err
 	}

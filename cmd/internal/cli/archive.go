@@ -101,36 +101,33 @@ func who() string {
 }
 
 // withRecording opens the archive and finds the one recording that name means.
-func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
+func (e *env) withRecording(name string, use func(*store.View) error) error {
 	return e.withNamed([]string{name}, func(a *store.Archive) error {
 		selection, err := e.loadRecordings(a, []string{name})
 		if err != nil {
 			return err
 		}
-		if len(selection.Refs) > 1 {
-			return store.Ambiguous(name, selection.Refs)
+		if len(selection.Views) > 1 {
+			return store.Ambiguous(name, selection.Refs())
 		}
-		return use(a, selection.Refs[0])
+		return use(selection.Views[0])
 	})
 }
 
 // findRecordings returns the recordings that the names mean.
-func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...string) (store.Selection, error) {
-	selection, err := store.Select(a, e.zone.Now(), scope, names...)
+func (e *env) findRecordings(a *store.Archive, q span.Request) (span.Selection, error) {
+	q.Now = e.zone.Now()
+	selection, err := span.Select(a, q)
 	if err != nil {
 		return selection, err
 	}
-	e.noteSelected(a, names, selection)
+	e.noteSelected(q.Names, selection)
 	return selection, nil
 }
 
 // loadRecordings is findRecordings for a command that reads. Only the audit log shows that the last segments were deleted.
-func (e *env) loadRecordings(a *store.Archive, names []string) (store.Selection, error) {
-	selection, err := e.findRecordings(a, store.Indexed, names...)
-	if err != nil {
-		return selection, err
-	}
-	return selection, a.Prepare(selection.Refs...)
+func (e *env) loadRecordings(a *store.Archive, names []string) (span.Selection, error) {
+	return e.findRecordings(a, span.Request{Names: names, Check: store.OwnLines})
 }
 
 // A failedResult takes the place of a recording in a list of JSON results, if its command has failed without a result.
@@ -174,7 +171,7 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 
 // noteSelected says which recordings a name such as "latest" has selected, because they may be weeks older than the user
 // thinks.
-func (e *env) noteSelected(a *store.Archive, names []string, selection store.Selection) {
+func (e *env) noteSelected(names []string, selection span.Selection) {
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
 		return
@@ -182,15 +179,15 @@ func (e *env) noteSelected(a *store.Archive, names []string, selection store.Sel
 	for _, day := range selection.Days {
 		e.notef("Using the date %s.", day.Date)
 	}
-	for _, ref := range selection.Refs {
-		info := a.Loaded(ref).Info()
-		e.remarkf("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
+	for _, v := range selection.Views {
+		info := v.Info()
+		e.remarkf("Using %v, which began at %s (%v).", v.Ref(), e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
 	}
 }
 
 // noteAbsence names what the verdicts on the recordings of a day do not cover: channels without a recording, and holes at
 // the end of earlier recordings.
-func (e *env) noteAbsence(absent store.Absence) {
+func (e *env) noteAbsence(absent span.Absence) {
 	if len(absent.Channels) > 0 {
 		e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Date, term.Some(absent.Channels))
 	}

@@ -68,11 +68,8 @@ func benchFeed(e *env, framing feed.Framing, args []string) (messages *bench.Fee
 	if info, err := os.Stat(args[0]); err == nil && !info.IsDir() {
 		return bench.ReadFile(args[0], framing, limit)
 	}
-	err = e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-		view, err := a.View(ref)
-		if err == nil {
-			messages, err = bench.ReadRecording(view, limit)
-		}
+	err = e.withRecording(args[0], func(v *store.View) (err error) {
+		messages, err = bench.ReadRecording(v, limit)
 		return err
 	})
 	if err != nil {

@@ -15,7 +15,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
 
@@ -134,7 +133,7 @@ func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Re
 	}
 	rec.NoteLate(at, seqs[0], c.notef)
 	held := v.Extent()
-	due, err := store.SeqAt(v, held.First, at+1)
+	due, err := span.SeqAt(v, held.First, at+1)
 	if err != nil {
 		return 0, err
 	}

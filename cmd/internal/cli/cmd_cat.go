@@ -144,13 +144,13 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 
 // beginFollowing reports whether there is anything to follow, and says so if not.
 func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
-	selection, _ := store.Select(a, c.zone.Now(), store.Indexed, names...) // The caller gets the same error.
+	selection, _ := span.Select(a, span.Request{Names: names, Now: c.zone.Now(), Check: store.FilesOnly}) // The caller gets the same error.
 	if !selection.MayGrow(a) {
 		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
 		return false
 	}
-	c.namesChannels = len(selection.Days) > 0 // A date may gain channels later.
-	for _, v := range a.Views() {             // When the capture ends, "latest" may mean an old recording.
+	c.namesChannels = len(selection.Days) > 0      // A date may gain channels later.
+	for _, v := range selection.Considered.Views { // When the capture ends, "latest" may mean an old recording.
 		c.seen[v.Ref()] = !c.namesChannels && !v.Activity().Writing
 	}
 	return true
@@ -158,7 +158,7 @@ func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
 
 // addNew adds the takes and channels that have begun meanwhile. It reports whether more may follow.
 func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []string) (bool, error) {
-	selection, err := store.Select(a, c.zone.Now(), store.Indexed, names...)
+	selection, err := span.Select(a, span.Request{Names: names, Now: c.zone.Now(), Check: store.FilesOnly})
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return false, err
 	}
@@ -167,8 +167,8 @@ func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []strin
 		c.waitsUntil = time.Now().Add(followGrace)
 	}
 	mayGrow = mayGrow || time.Now().Before(c.waitsUntil)
-	selection.Refs = slices.DeleteFunc(selection.Refs, func(ref store.Ref) bool { return c.seen[ref] })
-	spans, err := span.Of(a, selection, span.Limits(c.RangeFlags), span.Apart)
+	selection.Views = slices.DeleteFunc(selection.Views, func(v *store.View) bool { return c.seen[v.Ref()] })
+	spans, err := span.Of(selection, span.Limits(c.RangeFlags), span.Apart)
 	if err != nil {
 		return false, err
 	}

@@ -41,7 +41,7 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	}
 	return c.withSource(ctx, sourceNames{names: files}, func(a *store.Archive, _ []string) error {
 		if len(files) > 0 { // Of many recordings, the server would judge only the recent ones.
-			if err := a.Refresh(); err != nil {
+			if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 				return err
 			}
 		}

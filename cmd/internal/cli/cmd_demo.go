@@ -254,7 +254,7 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 		return err
 	}
 	defer archive.Close()
-	d.view, err = archive.View(d.ref)
+	d.view, err = archive.LoadOne(d.ref, store.FilesOnly)
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 					return fmt.Errorf("--with: %w", err)
 				}
 				defer there.Close()
-				return runDiff(ctx, e, site{here, names}, site{there, args[1:]})
+				return runDiff(ctx, e, site{Archive: here, names: names}, site{Archive: there, names: args[1:]})
 			})
 		},
 	}
@@ -63,6 +63,7 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 type site struct {
 	*store.Archive
 	names []string
+	all   []*store.View // its recordings
 }
 
 // diffReport is "diff --json". For a date, it has the verdicts of that date at both sites.
@@ -105,10 +106,12 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
 func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error) {
-	for _, archive := range []site{a, b} {
-		if err := archive.TakeInventory(); err != nil {
-			return nil, fmt.Errorf("%s: %w", archive.Dir(), err)
+	for _, s := range []*site{&a, &b} {
+		all, err := s.Load(store.Query{})
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Dir(), err)
 		}
+		s.all = all.Views
 	}
 	hasOther := len(b.names) > 0
 	if !hasOther {
@@ -117,7 +120,7 @@ func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error)
 	here, errHere := selectSite(e, a, hasOther)
 	if errHere == nil && !hasOther && !store.MeansTime(a.names[0]) {
 		// The other site may use this name for another take.
-		return compare.Pairs(ctx, here, compare.Site{Archive: b.Archive})
+		return compare.Pairs(ctx, here, compare.Site{Archive: b.Archive, All: b.all})
 	}
 	there, errThere := selectSite(e, b, hasOther)
 	err := errors.Join(errHere, errThere)
@@ -130,12 +133,12 @@ func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error)
 
 // selectSite selects the recordings that a verdict on the name would cover.
 func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
-	selection, err := e.findRecordings(a.Archive, store.WholeDay, a.names...)
+	selection, err := e.findRecordings(a.Archive, span.Request{Names: a.names})
 	if err != nil {
-		return compare.Site{Archive: a.Archive}, fmt.Errorf("%s: %w", a.Dir(), err)
+		return compare.Site{Archive: a.Archive, All: a.all}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
-	spans, err := span.Of(a.Archive, selection, span.Limits{}, span.Apart)
-	return compare.Site{Archive: a.Archive, Selected: selection.Refs, Spans: spans, IsNamed: isNamed}, err
+	spans, err := span.Of(selection, span.Limits{}, span.Apart)
+	return compare.Site{Archive: a.Archive, All: a.all, Selected: selection.Views, Spans: spans, IsNamed: isNamed}, err
 }
 
 // print writes a paragraph for each pair. The last line begins with the outcome of all.

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -46,7 +47,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	selection, err := e.findRecordings(a, store.Everything, names...)
+	selection, err := e.findRecordings(a, span.Request{Names: names, WithCopies: true, WithVoid: true})
 	if err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	refs := slices.Concat(selection.Refs, required)
+	refs := slices.Concat(selection.Refs(), required)
 	for _, r := range judged.Recordings { // A period may reach beyond its date.
 		refs = append(refs, r.Ref())
 	}

@@ -307,7 +307,8 @@ func archiveState(t testing.TB, dir string) string {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	infos, err := a.Sessions()
+	loaded, err := a.Load(store.Query{})
+	infos := loaded.Infos()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,7 +57,7 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 // checkWithinDate refuses to delete a recording that was named by a date, if it also has messages of other dates. Both the
 // trading hours and the zone of --tz must put all of it on that date.
 func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
-	s, err := store.Select(v.Archive(), c.zone.Now(), store.Indexed, name)
+	s, err := span.Select(v.Archive(), span.Request{Names: []string{name}, Now: c.zone.Now(), Check: store.FilesOnly})
 	if err != nil || len(s.Days) == 0 {
 		return err
 	}
@@ -73,13 +73,13 @@ func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
 func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	d := retention.Deletion{Reason: string(c.Reason), By: who()}
 	var v *store.View
-	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
-		d.Ref = ref
-		v = a.Loaded(ref)
+	err := c.withRecording(name, func(found *store.View) error {
+		v = found
+		d.Ref = v.Ref()
 		if err := c.checkWithinDate(v, name); err != nil {
 			return err
 		}
-		report, err := d.Check(ctx, a)
+		report, err := d.Check(ctx, v.Archive())
 		if c.DryRun {
 			return c.print(report, err)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -85,8 +86,8 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	}
 	var refs []store.Ref
 	err := c.withNamed(names, func(a *store.Archive) error {
-		selection, err := c.findRecordings(a, store.WithCopies, names...)
-		refs = selection.Refs
+		selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true})
+		refs = selection.Refs()
 		return err
 	})
 	if err != nil {
@@ -154,10 +155,10 @@ func (c *repairCommand) checkDates(ctx context.Context, a *store.Archive, dates 
 
 // syncDays fetches what other sites hold of the days among some names. The repair of each recording reports the result.
 func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
-	var selected store.Selection
+	var selected span.Selection
 	err := c.withNamed(names, func(a *store.Archive) error {
 		for _, name := range slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansDate(name) }) {
-			s, _ := store.Select(a, c.zone.Now(), store.WithCopies, name) // A day may have no recording yet.
+			s, _ := span.Select(a, span.Request{Names: []string{name}, Now: c.zone.Now(), WithCopies: true}) // A day may have no recording yet.
 			selected.Days = append(selected.Days, s.Days...)
 			selected.Calendars = s.Calendars
 		}
@@ -194,7 +195,7 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 }
 
 // syncFrom fetches the selected days from one source. It skips a request server, which cannot list its sessions.
-func (c *repairCommand) syncFrom(ctx context.Context, s *repair.Sync, from string, selected store.Selection) error {
+func (c *repairCommand) syncFrom(ctx context.Context, s *repair.Sync, from string, selected span.Selection) error {
 	if isArchive(from) {
 		theirs, err := c.day.read(from)
 		if err != nil {
@@ -265,14 +266,14 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	var ours *store.View
-	err := c.withRecording(ref.Exact(), func(a *store.Archive, ref store.Ref) error {
-		ours = a.Loaded(ref)
+	err := c.withRecording(ref.Exact(), func(v *store.View) error {
+		ours = v
 		// A bucket may list only this session, with two exceptions. A feed that is named by dates may have another name
 		// at the source. And --accept must see all damage of the logs, which a bucket shows only in a full listing.
 		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
 		}
-		return c.prepare(ctx, job, a, ref)
+		return c.prepare(ctx, job, v.Archive(), ref)
 	})
 	if err != nil {
 		return nil, err
@@ -295,7 +296,7 @@ func (c *repairCommand) prepare(ctx context.Context, job *repair.Job, a *store.A
 	if err := job.Select(a, ref); err != nil {
 		return err
 	}
-	ours := a.Loaded(ref)
+	ours := job.View()
 	hasOthers := c.isOneOfMany || len(c.From) > 1
 	for _, from := range c.From {
 		err := c.addSource(ctx, job, from, ours.Feed().Name)

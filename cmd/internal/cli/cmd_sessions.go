@@ -41,10 +41,11 @@ The verdict is that of verify, but it knows only the damage that was found so fa
 
 func (c *sessionsCommand) sessions(a *store.Archive) error {
 	since := c.Since.At(c.zone.Now())
-	all, err := c.candidates(a, since)
+	found, err := c.candidates(a, since)
 	if err != nil {
 		return err
 	}
+	all := found.Infos()
 	infos := make([]store.Info, 0, len(all))
 	warned := map[string]bool{}
 	summaries := make([]store.Summary, 0, len(all))
@@ -59,12 +60,13 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 				c.warnFault(info)
 			}
 			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
-			v := a.Loaded(info.Ref())
-			if !v.Activity().Blank { // A recording with checkpoints or holes is loaded.
-				info.BytesDisk += cache.Size(v, cache.All)
+			summary := store.Summary{Info: info}
+			if v := found.View(info.Ref()); v != nil { // A recording with checkpoints or holes is loaded.
+				summary.BytesDisk += cache.Size(v, cache.All)
+				summary.HoleList = v.Summary().HoleList
 			}
-			infos = append(infos, info)
-			summaries = append(summaries, store.Summary{Info: info, HoleList: v.Summary().HoleList})
+			infos = append(infos, summary.Info)
+			summaries = append(summaries, summary)
 		}
 	}
 	if pruned > 0 {
@@ -103,12 +105,11 @@ func (c *sessionsCommand) listsAll() bool {
 }
 
 // candidates describes at least the recordings that match.
-func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) ([]store.Info, error) {
+func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) (store.Recordings, error) {
 	if c.listsAll() {
-		all, err := store.Survey(a, func(x *store.CachedInfo) bool { return x.Holes > 0 }) // The last line describes the holes.
-		return all.Infos(), err
+		return a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return x.Holes > 0 }}) // The last line describes the holes.
 	}
-	return a.During(string(c.Channel), moldcast.Stamp(since.Sub(time.Unix(0, 0))), store.Forever)
+	return a.Load(store.Query{Channel: string(c.Channel), From: moldcast.Stamp(since.Sub(time.Unix(0, 0))), To: store.Forever, Check: store.OwnLines})
 }
 
 func (c *sessionsCommand) matches(info store.Info, since time.Time) bool {

@@ -64,12 +64,9 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 func (c *snapshotCommand) onRecording(run func(context.Context) error, spec command) command {
 	spec.flags = c
 	spec.run = func(ctx context.Context, args []string) error {
-		return c.withRecording(args[0], func(a *store.Archive, ref store.Ref) (err error) {
+		return c.withRecording(args[0], func(v *store.View) error {
 			c.args = args
-			c.view, err = a.View(ref)
-			if err != nil {
-				return err
-			}
+			c.view = v
 			return run(ctx)
 		})
 	}

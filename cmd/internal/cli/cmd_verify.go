@@ -101,10 +101,10 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 }
 
 func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request verify.Request) error {
-	var selection store.Selection
-	request.Selected = func(s store.Selection) {
+	var selection span.Selection
+	request.Selected = func(s span.Selection) {
 		selection = s
-		c.noteSelected(a, request.Names, s)
+		c.noteSelected(request.Names, s)
 	}
 	var endBar func()
 	request.Progress, endBar = c.progress("verify")
@@ -113,7 +113,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	if err != nil {
 		return err
 	}
-	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(a, judged.Days), isOfArchive: len(c.files.names) == 0}
+	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(judged.Days), isOfArchive: len(c.files.names) == 0}
 	r.Unread = c.files.unread
 	if len(r.Unread) > 0 {
 		r.MarkPartial()
@@ -123,11 +123,11 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	}
 	for _, recording := range r.Recordings {
 		if recording.Messages == 0 {
-			c.noteEmpty(c.ranges(), a.Loaded(recording.Ref()), byArrival)
+			c.noteEmpty(c.ranges(), recording.View(), byArrival)
 		}
 	}
 	if c.Hash {
-		spans, err := c.spansToHash(a, selection, judged)
+		spans, err := c.spansToHash(selection, judged)
 		if err != nil {
 			return err
 		}
@@ -150,16 +150,16 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 
 // spansToHash returns the messages that --hash covers. They are those that export selects for the same names and numbers,
 // so that the hash equals that of the exported file.
-func (c *verifyCommand) spansToHash(a *store.Archive, selection store.Selection, judged verify.Report) ([]span.Span, error) {
-	named := selection.Refs
-	selection.Refs = nil
+func (c *verifyCommand) spansToHash(selection span.Selection, judged verify.Report) ([]span.Span, error) {
+	named := selection.Refs()
+	selection.Views = nil
 	for _, recording := range judged.Recordings {
 		if named == nil || slices.Contains(named, recording.Ref()) { // One of another day may help to enclose the period.
-			selection.Refs = append(selection.Refs, recording.Ref())
+			selection.Views = append(selection.Views, recording.View())
 		}
 	}
-	selection.Refs = slices.Compact(selection.Refs)
-	return span.Of(a, selection, span.Limits{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, span.Apart)
+	selection.Views = slices.Compact(selection.Views)
+	return span.Of(selection, span.Limits{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, span.Apart)
 }
 
 func (r *verifyReport) addHashes(ctx context.Context, e *env, spans []span.Span, progress func(done, total uint64)) error {

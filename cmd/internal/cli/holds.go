@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A holdCommand implements both hold and release. A hold protects a recording, or every recording of a date, from deletion,
@@ -47,7 +48,7 @@ func (c *holdCommand) run(ctx context.Context, names []string) error {
 		if err != nil {
 			return err
 		}
-		return forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error { return c.changeOne(ctx, a, ref) })
+		return forEach(ctx, c.env, selection.Views, func(v *store.View) error { return c.changeOne(ctx, v) })
 	})
 }
 
@@ -66,7 +67,8 @@ func (r *reasonText) UnmarshalText(text []byte) error {
 func (r reasonText) isSet() bool { return strings.TrimSpace(string(r)) != "" }
 
 // changeOne holds or releases a recording that the user has named.
-func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store.Ref) error {
+func (c *holdCommand) changeOne(ctx context.Context, v *store.View) error {
+	a, ref := v.Archive(), v.Ref()
 	change := a.Hold
 	if c.isRelease {
 		change = a.Release
@@ -76,7 +78,7 @@ func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store
 	if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
 		return changeErr
 	}
-	info := a.Loaded(ref).Info()
+	info := v.Info()
 	state := "released"
 	if info.Hold != nil {
 		state = "on hold"
@@ -84,7 +86,7 @@ func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store
 	if info.Hold != nil && c.isRelease {
 		state = fmt.Sprintf("still on hold for %q", info.Hold.Reason)
 	}
-	if err := c.uploadHold(ctx, a.Loaded(ref)); err != nil {
+	if err := c.uploadHold(ctx, v); err != nil {
 		return fmt.Errorf("%v is %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
 	}
 	if changeErr != nil {
@@ -124,7 +126,7 @@ type holdResult struct {
 
 // changeDay holds or releases each recording of a day. A failure does not stop the others.
 func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []string) error {
-	selection, err := c.findRecordings(a, store.WithEmptyDays, names...)
+	selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true, WithVoid: true, WithEmptyDays: true})
 	if err != nil {
 		return err
 	}
@@ -135,15 +137,15 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	// The uploads come last, so that a slow bucket delays no hold.
 	defer c.collectResults(true)()
 	emptyErr := c.finishEmptyDays(ctx, a, selection.Days)
-	err = forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error {
-		return c.finishChange(ctx, a.Loaded(ref), changes[slices.Index(selection.Refs, ref)])
+	err = forEach(ctx, c.env, selection.Views, func(v *store.View) error {
+		return c.finishChange(ctx, v, changes[slices.Index(selection.Views, v)])
 	})
 	return cmp.Or(err, emptyErr)
 }
 
 // finishEmptyDays reports and uploads the change of the dates without a recording. In the bucket, another node may have one.
-func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, days []store.Day) error {
-	empty := slices.DeleteFunc(slices.Clone(days), func(d store.Day) bool { return d.HasRecordings })
+func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, days []span.Day) error {
+	empty := slices.DeleteFunc(slices.Clone(days), func(d span.Day) bool { return d.HasRecordings })
 	if len(empty) == 0 {
 		return nil
 	}
@@ -161,13 +163,13 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 }
 
 // changeSelected changes the dates first, because they cover the recordings that a writer adds meanwhile.
-func (c *holdCommand) changeSelected(a *store.Archive, s store.Selection) ([]retention.HoldChange, error) {
+func (c *holdCommand) changeSelected(a *store.Archive, s span.Selection) ([]retention.HoldChange, error) {
 	reason := string(c.Reason)
 	if !c.isRelease {
-		if err := a.HoldDates(s, reason, who()); err != nil {
+		if err := retention.HoldDates(a, s, reason, who()); err != nil {
 			return nil, err
 		}
-		return retention.HoldDay(a, s.Refs, reason, who()), nil
+		return retention.HoldDay(a, s.Views, reason, who()), nil
 	}
 	kept, err := retention.ReleaseDates(a, s, reason, who())
 	if err != nil {

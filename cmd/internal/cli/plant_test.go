@@ -458,7 +458,9 @@ func TestFollowKeepsTheOrderOfTimeAcrossANewTakeAndAGap(t *testing.T) {
 			for len(found) > 0 {
 				ref := <-found
 				cfg := inspect.CatConfig{Range: moldcast.Range{First: 1, Next: 10}, Channel: ref.Channel, Zone: time.UTC, Notef: t.Logf, Remarkf: t.Logf}
-				noError(t, merged.Add(t.Context(), a.Loaded(ref), cfg))
+				v, err := a.LoadOne(ref, store.FilesOnly)
+				noError(t, err)
+				noError(t, merged.Add(t.Context(), v, cfg))
 			}
 			return time.Now().Before(end), nil
 		}))

@@ -70,7 +70,7 @@ func (e *env) findSpans(a *store.Archive, names []string, f RangeFlags, sharing 
 	if err != nil {
 		return nil, err
 	}
-	spans, err := span.Of(a, selection, span.Limits(f), sharing)
+	spans, err := span.Of(selection, span.Limits(f), sharing)
 	if i := slices.IndexFunc(spans, func(s span.Span) bool { return s.IsCut() && !s.History.On(s.Day.Date).IsSet() }); i >= 0 {
 		e.notef("%v has other days too. Without the key hours, a date ends at midnight in %v.", spans[i], e.zone)
 	}

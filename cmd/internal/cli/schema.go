@@ -13,8 +13,7 @@ import (
 // schemas are still easy to get.
 func (e *env) noteUndecoded(recordings []store.Summary) {
 	for _, r := range recordings {
-		_ = e.withRecording(r.Ref().Exact(), func(a *store.Archive, ref store.Ref) error { // The import has reported any fault of the archive.
-			v := a.Loaded(ref)
+		_ = e.withRecording(r.Ref().Exact(), func(v *store.View) error { // The import has reported any fault of the archive.
 			schemas, _ := e.schemasFor(v)
 			protocol, _, err := inspect.Detect(v, schemas...)
 			if protocol != nil && protocol.Problem != "" {

@@ -392,7 +392,8 @@ func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
 		mustExit(t, 1, archive, "verify", "--strict")
 		a, err := store.Open(archive, store.Options{})
 		noError(t, err)
-		infos, err := a.Sessions()
+		loaded, err := a.Load(store.Query{})
+		infos := loaded.Infos()
 		noError(t, err)
 		noError(t, a.Close())
 		for _, info := range infos {

@@ -111,7 +111,7 @@ func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 
 func (c *console) recordings(query url.Values) (any, error) {
 	hidesChannels := len(c.Channels) > 0 // That needs the Views.
-	all, err := store.Survey(c.Archive, func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) })
+	all, err := c.Archive.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) }})
 	if err != nil {
 		return nil, refusal{err, http.StatusServiceUnavailable}
 	}
@@ -124,7 +124,7 @@ func (c *console) recordings(query url.Values) (any, error) {
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
-	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return hidesChannels && !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
+	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return hidesChannels && !isIn(c.Channels, all.View(i.Ref())) })
 	var omitted Omitted
 	if !query.Has("all") {
 		shown = newestOf(shown, &omitted)
@@ -176,7 +176,7 @@ func (c *console) audit(url.Values) (any, error) {
 	}
 	if len(c.Channels) > 0 {
 		shown := map[string]bool{}
-		for _, v := range c.Archive.Views() {
+		for _, v := range c.Archive.Resident().Views() {
 			shown[v.Ref().String()] = isIn(c.Channels, v)
 		}
 		// An entry without a recording may name hidden ones in its reason.
@@ -196,7 +196,7 @@ func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	if !store.MeansTime(name) {
 		name = ref.Exact()
 	}
-	spans, err := span.Named(c.Archive, time.Now().In(c.Zone), name, store.OwnFiles)
+	spans, err := span.Named(c.Archive, span.Request{Names: []string{name}, Now: time.Now().In(c.Zone), Check: store.FilesOnly})
 	spans = slices.DeleteFunc(spans, func(s span.Span) bool { return s.Channel() != ref.Channel || !isIn(c.Channels, s.View) })
 	switch {
 	case err != nil && !errors.Is(err, store.ErrNotFound):

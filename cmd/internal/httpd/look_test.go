@@ -172,7 +172,7 @@ func TestSlowDownloadsDelayNoOtherLook(t *testing.T) {
 
 func TestLargePcapIsRefusedBeforeItsFirstByte(t *testing.T) {
 	a := archiveOf(t, 1, "c/S")
-	r, err := a.Record(a.Views()[0].Ref())
+	r, err := a.Record(a.Resident().Views()[0].Ref())
 	if err != nil {
 		t.Fatal(err)
 	}

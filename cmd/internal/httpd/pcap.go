@@ -68,7 +68,7 @@ func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span)
 
 // writePcap writes what `export --allow-holes` writes for the period.
 func writePcap(ctx context.Context, v *store.View, period report.Window, out io.Writer) error {
-	seqs, err := store.SeqsOf(v, moldcast.StampOf(period.From), moldcast.StampOf(period.To))
+	seqs, err := span.SeqsOf(v, moldcast.StampOf(period.From), moldcast.StampOf(period.To))
 	if err != nil {
 		return err
 	}

@@ -154,14 +154,14 @@ func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 			}
 			defer a.Close()
 			catalog := retransmit.NewCatalog(a, nil, slog.New(slog.DiscardHandler))
-			if err := a.Follow(); err != nil {
+			if err := a.Resident().Update(); err != nil {
 				t.Fatal(err)
 			}
 			catalog.Load(ref.Session)
 			if state := catalog.Report()[0].State; state != retransmit.ServedOK {
 				t.Fatalf("the channel is %s before the read", state)
 			}
-			if _, n, _ := a.Loaded(ref).Append(nil, 1, 1, 1000, true); n != 0 {
+			if _, n, _ := a.Resident().Named(ref.Session)[0].Append(nil, 1, 1, 1000, true); n != 0 {
 				t.Fatal("a damaged message was read")
 			}
 			// A node that captures has only these figures.
@@ -170,7 +170,7 @@ func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 			if got := s.published().tallies["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
 				t.Errorf("the survey has found %+v", got)
 			}
-			if err := a.Follow(); err != nil {
+			if err := a.Resident().Update(); err != nil {
 				t.Fatal(err)
 			}
 			url := serve(t, Config{Describe: func(context.Context) (Document, error) {

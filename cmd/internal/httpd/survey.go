@@ -76,7 +76,7 @@ func (s *survey) published() findings {
 // run publishes twice, because a week of 200 channels takes many seconds to judge after a start. The other findings do not wait for that.
 func (s *survey) run(archive *store.Archive, channels []string) {
 	// After an error, the recordings keep their last known state.
-	all, _ := store.Survey(archive, func(x *store.CachedInfo) bool { return isRecent(x.Info) })
+	all, _ := archive.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return isRecent(x.Info) }})
 	found := tally(all, channels)
 	found.statements = new(s.evidence.Status(archive))
 	found.brokenChain = found.statements.Problem
@@ -93,7 +93,7 @@ func isRecent(i store.Info) bool {
 	return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor
 }
 
-func tally(all store.Overview, channels []string) findings {
+func tally(all store.Recordings, channels []string) findings {
 	tallies := map[string]*channelTally{}
 	recordings := map[string][]health.Recording{}
 	for _, v := range all.Views {
@@ -115,7 +115,7 @@ func tally(all store.Overview, channels []string) findings {
 }
 
 // unprovedDays keeps an outage or a silence in the status after the close, like a hole.
-func (s *survey) unprovedDays(archive *store.Archive, all store.Overview) map[string][]health.Problem {
+func (s *survey) unprovedDays(archive *store.Archive, all store.Recordings) map[string][]health.Problem {
 	ctx, cancel := context.WithTimeout(context.Background(), judgingTime)
 	defer cancel()
 	problems := map[string][]health.Problem{}

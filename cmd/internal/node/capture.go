@@ -230,7 +230,7 @@ func (n *Capture) schemaParts(c *config.Config) (parts []part) {
 // unloadIdle frees the recordings of past days, until ctx is done.
 func (n *Capture) unloadIdle(ctx context.Context) {
 	for mcast.Sleep(ctx, time.Hour) == nil {
-		store.UnloadIdle(n.Archive)
+		n.Archive.Resident().UnloadIdle()
 	}
 }
 

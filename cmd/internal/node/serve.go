@@ -77,7 +77,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 	if c.Relay != "" {
 		return n.planRelay(c)
 	}
-	if err := n.Archive.Follow(); err != nil {
+	if err := n.Archive.Resident().Update(); err != nil {
 		return nil, err
 	}
 	s := n.selection
@@ -85,7 +85,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 	keys.Feed = cmp.Or(s.Feed, keys.Feed)
 	shared := n.offerOf(keys, catalog, s.Session)
 	for _, name := range s.Channels {
-		if !slices.ContainsFunc(n.Archive.Views(), func(v *store.View) bool { return v.InChannel(name) }) {
+		if !slices.ContainsFunc(n.Archive.Resident().Views(), func(v *store.View) bool { return v.InChannel(name) }) {
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", n.Archive.Dir())
 			shared.venue.MayBeEmpty = true
 		}
@@ -122,7 +122,7 @@ func (n *Server) checkSelection(keys config.Services, catalog *retransmit.Catalo
 		return usagef("--feed and snapshots need exactly one --channel NAME, with --listen ADDR, --snapshot-listen ADDR or --snapshot-group G:P")
 	}
 	if s.Session != "" { // These servers cannot load a recording when it is requested.
-		if _, err := n.Archive.During(s.Channels[0], 0, store.Forever); err != nil {
+		if _, err := n.Archive.Load(store.Query{Channel: s.Channels[0], Check: store.OwnLines}); err != nil {
 			return err
 		}
 	}

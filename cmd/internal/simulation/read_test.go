@@ -104,10 +104,11 @@ func (s *site) readLocal(dir string) *content {
 }
 
 func (c *content) readMessages(w *plant, a *store.Archive) error {
-	infos, failure := a.Sessions()
+	loaded, failure := a.Load(store.Query{})
+	infos := loaded.Infos()
 	for _, info := range infos {
 		c.sessions = append(c.sessions, info.Session)
-		for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(context.Background(), math.MaxUint64) {
+		for block, err := range loaded.View(info.Ref()).Scan(0).HeldBelow(context.Background(), math.MaxUint64) {
 			failure = errors.Join(failure, err)
 			for _, piece := range block {
 				day := int(piece.Time.Time().Sub(firstDate) / (24 * time.Hour))
@@ -116,7 +117,7 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 				}
 			}
 		}
-		c.readUnsequenced(w, a.Loaded(info.Ref()), info)
+		c.readUnsequenced(w, loaded.View(info.Ref()), info)
 	}
 	return failure
 }
@@ -172,7 +173,7 @@ func (w *plant) traceReport(name string, report verify.Report, d depth) {
 // replay plays a date as MoldUDP64. A replay that fails has given nothing, which is wrong only for a complete date.
 func (c *content) replay(w *plant, a *store.Archive, day int) {
 	c.replayed[day] = map[*message]int{}
-	spans, _ := span.Named(a, a.Now(), dateOf(day), store.Compared)
+	spans, _ := span.Named(a, span.Request{Names: []string{dateOf(day)}, Now: a.Now(), Check: store.OwnLines})
 	for _, part := range spans {
 		stream := replay.StreamOf(part)
 		stream.Convert = true

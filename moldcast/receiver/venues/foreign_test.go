@@ -23,7 +23,7 @@ func (w *world) sendTake(take byte, first, last moldcast.Seq) {
 // wantForeignDoubted wants each stored message to be the sent one, or in doubt.
 func (w *world) wantForeignDoubted() {
 	w.Helper()
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		cursor := v.Cursor(1)
 		for p, err := cursor.NextHeld(); err != io.EOF; p, err = cursor.NextHeld() {
 			for q := must(p, err).First; p.Msgs.Len() > 0; q++ {
@@ -55,7 +55,7 @@ func TestAnAddressAloneIsNoEvidence(t *testing.T) {
 			w.run(time.Second)
 			w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q <= 300 }})
 			w.delay.Store(int64(delay))
-			w.channel.Want(w.archive.Views()[0].Ref().Session, moldcast.Range{First: 291, Next: 301})
+			w.channel.Want(w.archive.Resident().Views()[0].Ref().Session, moldcast.Range{First: 291, Next: 301})
 			time.Sleep(delay * 3 / 2)
 			w.sendTake(1, 291, 300)
 			w.run(20 * time.Second)
@@ -126,7 +126,7 @@ func TestRepairKeepsThePartThatAServerHolds(t *testing.T) {
 		stop()
 		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 500 || q > 1020 }})
 		_ = w.repair()
-		for _, v := range w.archive.Views() {
+		for _, v := range w.archive.Resident().Views() {
 			if holes := v.Holes(); len(holes) != 2 || holes[0].Range.Len()+holes[1].Range.Len() != 2001 {
 				w.Errorf("%v has the holes %v", v.Ref(), holes)
 			}

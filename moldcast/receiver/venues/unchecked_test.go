@@ -64,7 +64,7 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 		w.config.Addr = mcast.At(ownServerAddr)
 		sockets.UDP = must(w.network.Listen(mcast.ListenConfig{Addr: ownServerAddr}))
 	}
-	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views), Log: slog.New(slog.DiscardHandler)})
+	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Resident().Views), Log: slog.New(slog.DiscardHandler)})
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- server.Run(ctx) }()
@@ -81,7 +81,7 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 	if holes := w.holes(); len(holes) > 0 {
 		w.Errorf("missing: %v", holes)
 	}
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		if v.DiscontinuitiesIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
 		}
@@ -92,7 +92,7 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 func (w *world) wantNoProof(q moldcast.Seq) {
 	w.Helper()
 	w.holes() // This compares each message.
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		_, n, _ := v.Append(nil, q-1, 2, moldcast.MaxDatagram, true)
 		if n == 2 && v.DiscontinuitiesIn(moldcast.Only(q)).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)

@@ -239,7 +239,7 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 		w.resend(w.group, missing, missing+1, missing+2, missing+1000)
 		w.run(time.Second)
 		w.wantDoubt(missing)
-		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 1 {
+		if doubts := w.archive.Resident().Views()[0].Info().Doubts; len(doubts) != 1 {
 			w.Errorf("want one discontinuity for the answer: %v", doubts)
 		}
 	})
@@ -271,7 +271,7 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 				w.run(10 * time.Second)
 				w.loseEvery.Store(0)
 				w.run(40 * time.Second)
-				if seed%2 == 0 || w.archive.Views()[0].DiscontinuitiesIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
+				if seed%2 == 0 || w.archive.Resident().Views()[0].DiscontinuitiesIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
 					w.holes() // This compares each message.
 				}
 			})
@@ -291,7 +291,7 @@ func TestAnAnswerFromAfterARestartFillsNothingUnnoticed(t *testing.T) {
 		w.lose(30)
 		w.resend(w.group, 21)
 		w.run(8 * time.Second)
-		for _, v := range w.archive.Views() {
+		for _, v := range w.archive.Resident().Views() {
 			if v.Ref().Take == 1 && len(v.Holes()) != 1 && v.DiscontinuitiesIn(moldcast.Only(21)).Empty() {
 				w.Errorf("%v has the holes %v, and no doubt", v.Ref(), v.Holes())
 			}
@@ -338,7 +338,7 @@ func TestTheTakeBeforeARestartIsNotRepaired(t *testing.T) {
 		}
 		w.unreachable.Store(false)
 		w.gap(2, 30*time.Second)
-		for _, v := range w.archive.Views() {
+		for _, v := range w.archive.Resident().Views() {
 			if holes := v.Holes(); len(holes) != 2-v.Ref().Take {
 				w.Errorf("%v has the holes %v", v.Ref(), holes)
 			}
@@ -366,7 +366,7 @@ func TestTheRequestOfAClientIsPassedOn(t *testing.T) {
 		w.lose(300)
 		w.start()
 		w.run(time.Second)
-		for _, v := range w.archive.Views() {
+		for _, v := range w.archive.Resident().Views() {
 			w.channel.Want(v.Ref().Session, moldcast.Range{First: 1, Next: 10})
 		}
 		w.run(5 * time.Second)
@@ -386,7 +386,7 @@ func (w *world) recordHoles() {
 
 // repair repairs all recordings, and returns the last error.
 func (w *world) repair() (err error) {
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		job := &repair.Job{
 			Log: slog.New(slog.DiscardHandler), Hurry: context.Background(),
 			Progress: func(string) (func(store.Progress), func()) { return func(store.Progress) {}, func() {} },
@@ -511,7 +511,7 @@ func TestAClientCannotSpendTheQuota(t *testing.T) {
 		w.start()
 		for range 600 {
 			w.run(100 * time.Millisecond)
-			w.channel.Want(w.archive.Views()[0].Ref().Session, moldcast.Range{First: 1, Next: 10})
+			w.channel.Want(w.archive.Resident().Views()[0].Ref().Session, moldcast.Range{First: 1, Next: 10})
 		}
 		w.wantRequests(20)
 	})

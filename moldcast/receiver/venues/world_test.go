@@ -151,7 +151,7 @@ func newWorld(t *testing.T, name string) *world {
 
 func (w *world) openArchive() {
 	w.archive = must(store.OpenWriter("/archive", store.Options{FS: w.disk, Sync: time.Minute}))
-	must(0, w.archive.Refresh())
+	must(0, w.archive.Resident().Update())
 }
 
 func (w *world) use(v *venuetest.Venue, add func([]byte), serve func(net.Conn)) {
@@ -318,7 +318,7 @@ func (w *world) wantState(state receiver.VenueState, reason string) {
 func (w *world) holes() map[moldcast.HoleReason]int {
 	w.Helper()
 	missing := map[moldcast.HoleReason]int{}
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		for _, h := range v.Holes() {
 			missing[h.Reason] += int(h.Range.Len())
 		}
@@ -347,7 +347,7 @@ func (w *world) wantHoles(reason moldcast.HoleReason, messages int) {
 func (w *world) wantAll() {
 	w.Helper()
 	stored := 0
-	for _, v := range w.archive.Views() {
+	for _, v := range w.archive.Resident().Views() {
 		info := v.Info()
 		stored += int(info.Messages)
 		for _, d := range info.Doubts {

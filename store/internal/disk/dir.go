@@ -14,8 +14,9 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // A Dir is the only access to the files of an archive. All names are relative to Root. FS is the file system of the host, or a

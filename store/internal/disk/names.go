@@ -21,7 +21,7 @@ const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
 	IndexFile     = "index"    // a cache; see package index
-	OutlinesFile  = "outlines" // a cache; see store.Outline
+	OldInfosFile  = "outlines" // a cache of version 1.2, which is now a part of the index
 	VerdictsFile  = "verdicts" // a cache; see verify.Grid
 	IncomingDir   = "incoming" // the files of a backup that are committed, and not yet moved into place
 	JournalDir    = "journal"

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"hash/crc32"
 	"slices"
 	"unsafe"
@@ -12,40 +13,100 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// The file has a line of JSON, the entries as they lie in memory, their lines, and a CRC-32C of
-// all that. Any version may change it, and then changes the number of the layout.
+// The file "index" has two parts. Each has its own checksum, so a command reads only the first part.
+//
+//	size       8 bytes: the length of the locations
+//	locations  a line of JSON, the entries as they lie in memory, the offsets of their lines, and a CRC-32C
+//	infos      a line with the version of the program, and a value of disk.EncodeValue; this part may be missing
+//
+// The locations only say where to look, so all versions with the same layout share them. The infos have
+// verdicts, which another version may compute by other rules. So only the version that wrote them reads them.
 const (
-	layout    = 4
-	entrySize = int(unsafe.Sizeof(entry{}))
-	maxSize   = 1 << 30 // enough for ten million recordings
+	layout     = 5 // must change with the form of the locations
+	sizeLength = 8
+	entrySize  = int(unsafe.Sizeof(entry{}))
 
 	// A shorter audit log is read as fast as an index, so it gets no file.
 	smallLog = 32 << 10
 )
 
-// fileHeader is the first line of the file.
+// fileHeader is the first line of the locations.
 type fileHeader struct {
 	header
 	Layout int
 	Count  int // of the entries
 }
 
-// Open returns an index that is up to date. It replaces the file if that was not, and if this
-// user may.
+// Open returns an index that is up to date. If the file was not, and if this user may write it, Open
+// replaces its locations and keeps its infos.
 func Open(d disk.Dir) (*Index, error) {
 	stored := read(d)
 	x, err := stored.Update(d)
 	if err == nil && x != stored && x.Position.Offset >= smallLog {
-		_ = d.WriteCache(disk.IndexFile, x.encode()) // Without the file, the next command is only slower.
+		_ = x.write(d, readInfos(d)) // Without the file, the next command is only slower.
 	}
 	return x, err
 }
 
-// Distrust deletes the file unless it knows that the audit log has a gap.
+// Distrust deletes the file, unless the index knows already that the audit log has a gap. Otherwise a command
+// that reads only the lines of its own recordings would not notice that gap.
 func Distrust(d disk.Dir) {
 	if !read(d).HasGaps {
 		_ = d.Remove(disk.IndexFile) // A user who may not do that may not store findings either.
 	}
+}
+
+// ErrNoInfos means that the file has no infos, or those of another version of the program.
+var ErrNoInfos = errors.New("the index has no infos of this version")
+
+// ReadInfos decodes what WriteInfos has stored into a pointer. After an error, it has decoded nothing.
+func ReadInfos(d disk.Dir, infos any) error {
+	encoded, isOurs := bytes.CutPrefix(readInfos(d), []byte(program+"\n"))
+	if !isOurs {
+		return ErrNoInfos
+	}
+	return disk.DecodeValue(encoded, infos)
+}
+
+// WriteInfos replaces the file by locations that are up to date, and by the descriptions of all recordings.
+// Package store defines those, and checks each one against its recording before it uses it.
+func WriteInfos(d disk.Dir, infos any) error {
+	x, err := read(d).Update(d)
+	if err != nil {
+		return err
+	}
+	encoded, err := disk.EncodeValue(infos)
+	if err != nil {
+		return err
+	}
+	_ = d.Remove(disk.OldInfosFile) // It is only a cache, and usually it does not exist.
+	return x.write(d, append([]byte(program+"\n"), encoded...))
+}
+
+func (x *Index) write(d disk.Dir, infos []byte) error {
+	locations := x.encode()
+	size := binary.NativeEndian.AppendUint64(nil, uint64(len(locations)))
+	return d.WriteCache(disk.IndexFile, slices.Concat(size, locations, infos))
+}
+
+// endOfLocations returns the offset at which the file says that its infos begin. It is 0 if the file is too short.
+func endOfLocations(start []byte) int64 {
+	if len(start) < sizeLength {
+		return 0
+	}
+	return sizeLength + int64(min(binary.NativeEndian.Uint64(start), disk.MaxCache))
+}
+
+// readLocations and readInfos return a part of the file. They ignore errors, because its checksum shows them.
+func readLocations(d disk.Dir) []byte {
+	start, _ := d.ReadFile(disk.IndexFile, sizeLength)
+	data, _ := d.ReadFile(disk.IndexFile, endOfLocations(start))
+	return data[min(sizeLength, len(data)):]
+}
+
+func readInfos(d disk.Dir) []byte {
+	data, _ := d.ReadFile(disk.IndexFile, disk.MaxCache)
+	return data[min(endOfLocations(data), int64(len(data))):]
 }
 
 func (x *Index) encode() []byte {
@@ -59,9 +120,9 @@ func (x *Index) encode() []byte {
 // The entries begin at a multiple of this offset, so that they are used where they were read.
 const alignment = int(unsafe.Alignof(entry{}))
 
-// read returns the zero Index unless the file is intact, and was written with this byte order.
+// read returns the zero Index unless the locations are intact, and were written with this byte order.
 func read(d disk.Dir) *Index {
-	data, _ := d.ReadFile(disk.IndexFile, maxSize) // The checksum shows an error.
+	data := readLocations(d)
 	size := len(data) - crc32.Size
 	if size < 0 || record.Checksum(data[:size]) != binary.NativeEndian.Uint32(data[size:]) {
 		return &Index{}

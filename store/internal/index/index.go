@@ -5,6 +5,8 @@
 // knows up to which line it has read the log, and continues from there. If the file is missing
 // or damaged, or the log has another line there, the index is built again. It only says where
 // to look. The caller then reads the recordings and the lines themselves.
+//
+// The same file keeps a description of each recording, for jobs that concern all of them; see [WriteInfos].
 package index
 
 import (

@@ -193,7 +193,7 @@ func Repair(a *store.Archive, ref store.Ref) {
 
 // Acknowledge ends the faults that a proof covers.
 func Acknowledge(a *store.Archive, ref store.Ref, proof verify.Proof) {
-	v := a.Loaded(ref)
+	v := Must(a.LoadOne(ref, store.FilesOnly))
 	proved, _ := Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)).Classify(v, proof)
 	Check(verify.Settle(Ctx, v, proved, "test", ""))
 	Must(verify.Run(Ctx, a, []store.Ref{ref}, nil))
@@ -223,7 +223,7 @@ func InEachForm(t *testing.T, write func(*store.Recording), test func(*testing.T
 	t.Run("memory", func(t *testing.T) { test(t, a, r.View()) })
 	for _, form := range []string{"journal", "segment"} {
 		other := d.Reader()
-		t.Run(form, func(t *testing.T) { test(t, other, Must(other.View(Day1))) })
+		t.Run(form, func(t *testing.T) { test(t, other, Must(other.LoadOne(Day1, store.FilesOnly))) })
 		Check(errors.Join(other.Close(), a.Seal(Ctx, nil)))
 	}
 }
@@ -283,7 +283,7 @@ func killedSample() *Disk {
 	AddSegment(a, Day1, 1, 1001)
 	Check(a.Hold(Day1, "case 7", "test"))
 	AddSegment(a, Day1, 1001, 2001)
-	Must(snapshot.Put(Must(a.View(Day1)), 5, strings.NewReader("state"), "test"))
+	Must(snapshot.Put(Must(a.LoadOne(Day1, store.FilesOnly)), 5, strings.NewReader("state"), "test"))
 	r := Must(a.Record(Day1))
 	for q := Seq(2001); q < SampleEnd; q += 200 {
 		Fill(r, q, q+200)
@@ -291,4 +291,9 @@ func killedSample() *Disk {
 		Check(a.Flush(Ctx))
 	}
 	return d.Crash(100)
+}
+
+// InMemory returns a recording as an archive has last read it, or nil. Unlike Archive.LoadOne, it does not read it again.
+func InMemory(a *store.Archive, ref store.Ref) *store.View {
+	return store.Recordings{Views: a.Resident().Views()}.View(ref)
 }

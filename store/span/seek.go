@@ -1,4 +1,4 @@
-package store
+package span
 
 import (
 	"io"
@@ -9,13 +9,18 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/steady"
 )
 
+// This file finds messages by their time. That is harder than a binary search, because recorded times need not
+// increase: the host's clock may step, a single packet may have a wrong time (an outlier; see package steady), and a
+// repaired message has only an estimate. A missing message has no time at all, so a hole may lie on either side of an instant.
+
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time
 // of an outlier is corrected, but steps before the packet are not added.
-func packetAt(v *View, seq moldcast.Seq) (*moldcast.Piece, error) {
+func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
 	open := func(from moldcast.Seq) (steady.Cursor, error) { return v.Cursor(from), nil }
 	r, _ := new(steady.Clock).NewReader(open, seq) // Only open could fail.
 	for {
@@ -28,7 +33,7 @@ func packetAt(v *View, seq moldcast.Seq) (*moldcast.Piece, error) {
 // TimeOf returns the recorded time of the first stored message at or after seq.
 // For an outlier, it returns the time of a neighbour. The error is io.EOF if there
 // is no such message.
-func TimeOf(v *View, seq moldcast.Seq) (moldcast.Stamp, error) {
+func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 	p, err := packetAt(v, seq)
 	return p.Time, err
 }
@@ -36,7 +41,7 @@ func TimeOf(v *View, seq moldcast.Seq) (moldcast.Stamp, error) {
 // SeqAt is RecordedSeqAt, except that it never stops at an outlier. A time
 // that occurs twice because of a step means its first occurrence at or after from.
 // A search from the start also finds a time that occurs only after a step.
-func SeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	held := v.Extent()
 	if stepped := afterEarlyStep(v, t); from <= held.First && stepped != 0 {
 		if seq, err := steadySeqAt(v, stepped, t); seq < held.Next {
@@ -48,7 +53,7 @@ func SeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 
 // afterEarlyStep returns the first message at or before a time that precedes the first packet,
 // or 0. Only a step that is longer than the recording so far leads there.
-func afterEarlyStep(v *View, t moldcast.Stamp) moldcast.Seq {
+func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
 	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance {
 		return 0
 	}
@@ -59,7 +64,7 @@ func afterEarlyStep(v *View, t moldcast.Stamp) moldcast.Seq {
 	return seq
 }
 
-func steadySeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func steadySeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		seq, err := RecordedSeqAt(v, from, t)
 		if err != nil {
@@ -78,7 +83,7 @@ func steadySeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 
 // FirstSince is SeqAt for the beginning of a range. If t lies within a hole, it returns the
 // beginning of that hole, because each missing message may belong to the range.
-func FirstSince(v *View, t moldcast.Stamp) (moldcast.Seq, error) {
+func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
 	seq, err := SeqAt(v, 0, t)
 	if err != nil {
 		return seq, err
@@ -87,7 +92,7 @@ func FirstSince(v *View, t moldcast.Stamp) (moldcast.Seq, error) {
 }
 
 // withHoleBefore moves seq to the beginning of the hole before it, if that may have a message from t on.
-func withHoleBefore(v *View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+func withHoleBefore(v *store.View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	if found, err := TimeOf(v, seq); err == nil && found <= t {
 		return seq
 	}
@@ -102,12 +107,12 @@ func withHoleBefore(v *View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 // SeqsOfDay returns the messages of a day, by the times that a replay uses. Each stored message lies in
 // exactly one day. A hole at a border lies in both, unless heartbeats show its side.
 // A message with an estimated time lies on the side that the packets of another site show.
-func SeqsOfDay(v *View, day hours.Day) (moldcast.Range, error) {
-	return SeqsBetween(v, Times{From: moldcast.StampOf(day.Begin), To: moldcast.StampOf(day.End)})
+func SeqsOfDay(v *store.View, day hours.Day) (moldcast.Range, error) {
+	return SeqsBetween(v, store.Times{From: moldcast.StampOf(day.Begin), To: moldcast.StampOf(day.End)})
 }
 
 // SeqsBetween is SeqsOfDay for the beginning and the end of a day.
-func SeqsBetween(v *View, day Times) (moldcast.Range, error) {
+func SeqsBetween(v *store.View, day store.Times) (moldcast.Range, error) {
 	begin, err := borderAt(v, day.From)
 	if err != nil {
 		return begin, err
@@ -118,7 +123,7 @@ func SeqsBetween(v *View, day Times) (moldcast.Range, error) {
 
 // borderAt returns where a recording passes an instant for the first time. The result has the missing messages that
 // may lie on either side, so it is usually empty. A later instant never has an earlier border.
-func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
+func borderAt(v *store.View, t moldcast.Stamp) (border moldcast.Range, err error) {
 	p, err := packetAt(v, 0)
 	if err == nil && p.Time < t {
 		var seq moldcast.Seq
@@ -142,7 +147,7 @@ func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
 
 // byLonePacket moves a border across a first or last packet that only looks like an outlier, because a night separates it
 // from the other messages. The heartbeat after it shows that its time is right. A verdict counts it on its own date too.
-func byLonePacket(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+func byLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	first, head := v.Bounds()
 	activity := v.Activity()
 	mayBeMoved := border <= first && activity.FirstTime < t || border >= head && activity.LastTime >= t
@@ -164,7 +169,7 @@ func byLonePacket(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 // byWitnesses moves a border across messages with estimated times, if another site has seen them on the other side of t.
 // A node that joins on Tuesday gets Monday from a request server, with times of Tuesday. The packets of its peer
 // then prove Monday, so Monday must also select those messages.
-func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+func byWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	lowest, highest := border, border
 	for _, p := range v.Witnessed().Packets {
 		switch {
@@ -196,7 +201,7 @@ func byWitnesses(v *View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 }
 
 // piecesIn yields the stored packets that have a message of r. It ends at an error, which the reading of those messages reports.
-func piecesIn(v *View, r moldcast.Range) iter.Seq[moldcast.Piece] {
+func piecesIn(v *store.View, r moldcast.Range) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		for c := v.Cursor(r.First); !r.Empty(); {
 			p, err := c.NextHeld()
@@ -208,7 +213,7 @@ func piecesIn(v *View, r moldcast.Range) iter.Seq[moldcast.Piece] {
 }
 
 // byHeartbeats removes from a hole what heartbeats show to lie before or after t. After an error, the rest stays.
-func byHeartbeats(v *View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range {
+func byHeartbeats(v *store.View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range {
 	for c := v.Controls(hole.First); !hole.Empty(); {
 		switch m, err := c.Next(); {
 		case err != nil:
@@ -225,7 +230,7 @@ func byHeartbeats(v *View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range
 }
 
 // SeqsOf returns the messages of the period [from, to), as --from-time and --to-time select them.
-func SeqsOf(v *View, from, to moldcast.Stamp) (seqs moldcast.Range, err error) {
+func SeqsOf(v *store.View, from, to moldcast.Stamp) (seqs moldcast.Range, err error) {
 	seqs.First, err = FirstSince(v, from)
 	if err != nil {
 		return seqs, err
@@ -237,7 +242,7 @@ func SeqsOf(v *View, from, to moldcast.Stamp) (seqs moldcast.Range, err error) {
 // TimeSpan returns the recorded times of the first and the last stored message in r;
 // see TimeOf. Unlike the bounds in Info, they are not widened by an outlier.
 // It returns those bounds if the messages cannot be read. They are zero if v has no packet.
-func TimeSpan(v *View, r moldcast.Range) (first, last time.Time) {
+func TimeSpan(v *store.View, r moldcast.Range) (first, last time.Time) {
 	info := v.Info()
 	first, last = moldcast.TimeOrZero(info.FirstTime), moldcast.TimeOrZero(info.LastTime)
 	lastSeq := r.First
@@ -258,7 +263,7 @@ func TimeSpan(v *View, r moldcast.Range) (first, last time.Time) {
 // RecordedSeqAt returns the lowest stored message at or after from whose recorded time is at or after t. If t is
 // not after the earliest message, it returns the first sequence of the recording. If t is
 // after the latest message, it returns the head. It never returns less than from.
-func RecordedSeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	first, head := v.Bounds()
 	if t <= v.Activity().FirstTime {
 		return max(first, from), nil
@@ -272,9 +277,9 @@ func RecordedSeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, 
 
 // FirstWithin returns the first stored message of r whose recorded time is in [since, before), or 0.
 // The times may be in any order. So it shows what a selection by SeqAt has left out.
-func FirstWithin(v *View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
+func FirstWithin(v *store.View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
 	for {
-		r.First = v.skipToTimes(r.First, since, before)
+		r.First = v.SkipToTimes(r.First, since, before)
 		if r.First >= r.Next {
 			return 0, nil
 		}

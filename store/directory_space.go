@@ -27,20 +27,38 @@ func (e *evictor) observe(space *Space) {
 	e.isExhausted.CompareAndSwap(true, space.Headroom(0) < cacheAbove)
 }
 
-// CheckCacheRoom returns an error that wraps ErrDiskFull unless the disk can spare so many bytes for a cache.
-func (a *Archive) CheckCacheRoom(bytes int) error {
-	if a.headroom(bytes) < cacheAbove {
-		return fmt.Errorf("%w: the free space of %s is kept for messages", ErrDiskFull, a.Dir())
-	}
-	return nil
-}
-
-func (a *Archive) headroom(taken int) float64 {
-	space := a.Space()
+// headroom is Space.Headroom for a measurement that may have failed.
+func headroom(space *Space, taken int) float64 {
 	if space == nil {
 		return math.Inf(1) // If the free space is unknown, the write decides.
 	}
 	return space.Headroom(taken)
+}
+
+// space measures the disk. It returns nil if that fails.
+func (d *directory) space() *Space { return d.disk.Space(uint64(d.tuned.Load().MinFree)) }
+
+// checkFree returns an error that wraps ErrDiskFull if the free space is below
+// Options.MinFree. With margin it requires a quarter more. It deletes cache files before it fails.
+func (d *directory) checkFree(margin bool) error {
+	if err := d.measureFree(margin); err == nil {
+		return nil
+	}
+	d.makeRoom()
+	return d.measureFree(margin)
+}
+
+func (d *directory) measureFree(margin bool) error {
+	space := d.space()
+	if space == nil {
+		return nil // If the free space is unknown, the write decides.
+	}
+	d.free.Store(int64(space.FreeBytes))
+	d.evictor.observe(space)
+	if lack := space.Lack(margin); lack != "" {
+		return fmt.Errorf("%w: %s %s", ErrDiskFull, d.Name(), lack)
+	}
+	return nil
 }
 
 // makeRoom deletes cache files if space is short. It searches a disk that stays full only once.
@@ -48,8 +66,8 @@ func (d *directory) makeRoom() {
 	e := &d.evictor
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	hasRoom := func() bool { return d.archive.headroom(0) >= cacheAbove }
-	if !e.isExhausted.Load() && d.archive.headroom(0) < evictBelow {
+	hasRoom := func() bool { return headroom(d.space(), 0) >= cacheAbove }
+	if !e.isExhausted.Load() && headroom(d.space(), 0) < evictBelow {
 		e.isExhausted.Store(d.disk.RemoveCaches(hasRoom))
 	}
 }
@@ -62,15 +80,4 @@ func (d *directory) beforeCaches(write func() error) error {
 	}
 	d.disk.RemoveCaches(func() bool { return false })
 	return write()
-}
-
-// RoomNeeded deletes cache files if space is short, and returns how many bytes must still be freed
-// so that a capture can go on storing and sealing.
-func (a *Archive) RoomNeeded() uint64 {
-	a.local.makeRoom()
-	space := a.Space()
-	if space == nil {
-		return 0
-	}
-	return space.Shortfall()
 }

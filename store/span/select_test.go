@@ -1,4 +1,4 @@
-package store_test
+package span_test
 
 import (
 	"errors"
@@ -14,21 +14,35 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/span"
 )
 
-// wantSelected checks the recordings that a name selects, in their order.
-func wantSelected(t *testing.T, name string, s store.Selection, want ...string) {
-	t.Helper()
-	Equal(t, name, Strings(s.Refs), want)
+// These are the kinds of requests that the commands make.
+var (
+	byIndex    = span.Request{Check: store.OwnLines}
+	byWholeLog = span.Request{}
+	withCopies = span.Request{WithCopies: true}
+	everything = span.Request{WithCopies: true, WithVoid: true}
+)
+
+func selectAs(a *store.Archive, now time.Time, kind span.Request, names ...string) (span.Selection, error) {
+	kind.Now, kind.Names = now, names
+	return span.Select(a, kind)
 }
 
-func sorted(s store.Selection) store.Selection {
-	slices.SortFunc(s.Refs, store.Ref.Compare)
+// wantSelected checks the recordings that a name selects, in their order.
+func wantSelected(t *testing.T, name string, s span.Selection, want ...string) {
+	t.Helper()
+	Equal(t, name, Strings(s.Refs()), want)
+}
+
+func sorted(s span.Selection) span.Selection {
+	slices.SortFunc(s.Views, func(a, b *store.View) int { return a.Ref().Compare(b.Ref()) })
 	return s
 }
 
-func absenceOf(a *store.Archive, now time.Time, name string) store.Absence {
-	return Must(store.Select(a, now, store.WholeDay, name)).Days[0].Absence()
+func absenceOf(a *store.Archive, now time.Time, name string) span.Absence {
+	return Must(selectAs(a, now, byWholeLog, name)).Days[0].Absence()
 }
 
 func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
@@ -70,21 +84,21 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 		"udp/latest":      {"udp.A/RAW", "udp.B/RAW"},
 		"udp.B/yesterday": {"udp.B/RAW"},
 	} {
-		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.Indexed, name)), want...)
+		wantSelected(t, name, Must(selectAs(a, noon.Time(), byIndex, name)), want...)
 	}
-	wantSelected(t, "with copies", Must(store.Select(a, noon.Time(), store.WithCopies, "yesterday")), "cboe.2/OLD", "cboe.10/OLD", "cboe.A/OLD")
+	wantSelected(t, "with copies", Must(selectAs(a, noon.Time(), withCopies, "yesterday")), "cboe.2/OLD", "cboe.10/OLD", "cboe.A/OLD")
 	for name, want := range map[string][]string{
 		"yesterday":       {"cboe.10/OLD", "cboe.2/OLD", "cboe.A/OLD"},
 		"cboe/2026-03-10": {"cboe.10/NEW", "cboe.2/IDLE", "cboe.2/NEW", "cboe.A/NEW"},
 		"latest":          {"cboe.2/NEW", "cboe.10/NEW", "cboe.A/NEW"},
 	} {
-		wantSelected(t, "days of "+name, Must(store.Select(a, noon.Time(), store.Everything, name)), want...)
+		wantSelected(t, "days of "+name, Must(selectAs(a, noon.Time(), everything, name)), want...)
 	}
 	for name, want := range map[string]string{
 		"RAW":     "name one of udp.A/RAW, udp.B/RAW",
 		"udp/RAW": "the archive has udp.A/RAW, udp.B/RAW, ",
 	} {
-		if _, err := store.Select(a, noon.Time(), store.Indexed, name); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := selectAs(a, noon.Time(), byIndex, name); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
@@ -145,9 +159,9 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	Check(late.Close())
 
 	check := func(a *store.Archive) {
-		for _, scope := range []store.Scope{store.Indexed, store.WholeDay, store.WithCopies, store.Everything} {
+		for _, kind := range []span.Request{byIndex, byWholeLog, withCopies, everything} {
 			for _, name := range []string{"2026-03-10", "c/yesterday"} {
-				selection := sorted(Must(store.Select(a, now, scope, name)))
+				selection := sorted(Must(selectAs(a, now, kind, name)))
 				wantSelected(t, name, selection, "c/ACCEPTED", "c/ALLLOST", "c/DROP", "c/HEADLOST", "c/LOSS", "c/MESSAGE", "c/UNSEQ")
 			}
 		}
@@ -165,7 +179,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	heartbeat(stray, 3, moldcast.StampOf(now.AddDate(0, 0, 1)))
 	Check(stray.Close())
 	Check(a.Flush(t.Context()))
-	selection := sorted(Must(store.Select(a, now.AddDate(0, 0, 2), store.WholeDay, "yesterday")))
+	selection := sorted(Must(selectAs(a, now.AddDate(0, 0, 2), byWholeLog, "yesterday")))
 	wantSelected(t, "two days later", selection, "c/HEADLOST", "c/STRAY")
 }
 
@@ -186,9 +200,9 @@ func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *test
 	Check(os.RemoveAll(filepath.Join(dir, "journal")))
 	a = Must(store.Open(dir, store.Options{}))
 	defer a.Close()
-	wantSelected(t, "yesterday", Must(store.Select(a, now, store.WholeDay, "yesterday")), "c/OLD")
-	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "2026-03-11")), "c/NEW")
-	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "c/today")), "c/NEW")
+	wantSelected(t, "yesterday", Must(selectAs(a, now, byWholeLog, "yesterday")), "c/OLD")
+	wantSelected(t, "today", Must(selectAs(a, now, byWholeLog, "2026-03-11")), "c/NEW")
+	wantSelected(t, "today", Must(selectAs(a, now, byWholeLog, "c/today")), "c/NEW")
 }
 
 func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
@@ -226,12 +240,12 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	record("latest", stranger, 1)
 	Check(a.Seal(t.Context(), nil))
 	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
-		wantSelected(t, name, Must(store.Select(a, now, store.Indexed, name)), "c/DAY@2")
-		wantSelected(t, name, Must(store.Select(a, now, store.WholeDay, name)), "c/DAY@2")
+		wantSelected(t, name, Must(selectAs(a, now, byIndex, name)), "c/DAY@2")
+		wantSelected(t, name, Must(selectAs(a, now, byWholeLog, name)), "c/DAY@2")
 	}
-	wantSelected(t, "a hold", Must(store.Select(a, now, store.Everything, "yesterday")), "c/DAY", "c/DAY@2")
-	wantSelected(t, "its printed name", Must(store.Select(a, now, store.Indexed, "c/latest@1")), "c/latest@1")
-	if _, err := store.Select(a, now, store.Indexed, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
+	wantSelected(t, "a hold", Must(selectAs(a, now, everything, "yesterday")), "c/DAY", "c/DAY@2")
+	wantSelected(t, "its printed name", Must(selectAs(a, now, byIndex, "c/latest@1")), "c/latest@1")
+	if _, err := selectAs(a, now, byIndex, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
 	Equal(t, "takes of unknown senders", absenceOf(a, now, "yesterday").Strangers, []string{"c/DAY"})
@@ -243,7 +257,6 @@ func TestASelectionKeepsTheOrderOfItsNames(t *testing.T) {
 	defer a.Close()
 	AddSegment(a, Day1, 1, 2)
 	AddSegment(a, Day2, 1, 2)
-	selection := Must(store.Select(a, time.Time{}, store.Indexed, "DAY2", "DAY1", "DAY2"))
-	Check(a.TakeInventory(selection.Refs...))
-	Equal(t, "order", selection.Refs, []store.Ref{Day2, Day1})
+	selection := Must(selectAs(a, time.Time{}, byIndex, "DAY2", "DAY1", "DAY2"))
+	Equal(t, "order", selection.Refs(), []store.Ref{Day2, Day1})
 }

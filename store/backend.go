@@ -20,8 +20,8 @@ type Backend interface {
 	List(disk.Selection) ([]Ref, error)
 
 	// Load reads some recordings, or all if there is no View, and replaces their Sealed values.
-	// It may read more than the depth asks for. Only the depth Audited needs the result.
-	Load([]*View, Depth) (Shared, error)
+	// It may check more than is requested. Only the check WholeLog needs the result.
+	Load([]*View, Check) (Shared, error)
 
 	// AuditLog returns the intact entries and the breaks of the chain. It may apply shorten,
 	// unless that is nil, to each line before it is decoded.
@@ -46,15 +46,23 @@ type Backend interface {
 // NotUploaded is the reason of Backend.Keeps for a segment whose upload is not proved.
 const NotUploaded = "not uploaded"
 
-// Depth says how much Backend.Load reads.
-type Depth int
+// A Check says how far Archive.Load compares a recording with the audit log. Only the audit log shows that the last
+// segments of a recording were deleted together with their lines in the manifest. The zero value checks most.
+type Check int
 
-// The depths.
+// The checks, from the most thorough to the fastest.
 const (
-	OwnFiles  Depth = iota // the descriptions of the segments, and the journals
-	WithHolds              // OwnFiles, and the holds in the audit log
-	Compared               // OwnFiles, and a comparison with the lines of the audit log that name the recordings
-	Audited                // WithHolds, and a comparison with the whole audit log, whose chain is checked
+	// WholeLog reads the whole audit log, and checks its hash chain. A verdict, a hold or a deletion needs this.
+	// The first Load of an Archive reads all lines of the log, and later ones only the new lines.
+	WholeLog Check = iota
+
+	// OwnLines reads only the lines of the audit log that name the recordings, so its cost does not grow with the
+	// archive. It notices deleted segments, but not new damage in other lines. It suits a job that reads messages.
+	OwnLines
+
+	// FilesOnly reads the manifests and the journals, and not the audit log. It suits a caller that loads often,
+	// or that only needs names, times and feeds. It does not notice that the last segments were deleted.
+	FilesOnly
 )
 
 // Shared is what a comparison finds outside of the recordings.

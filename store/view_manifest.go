@@ -44,16 +44,16 @@ type logged struct {
 
 // readManifest reads the lines that were appended to the manifest. In a bucket it does nothing.
 func (v *View) readManifest() error {
-	d := v.archive.local
+	d := v.env.disk
 	if d == nil {
 		return nil
 	}
 	old := v.Sealed().sources
-	next := old.refreshed(d.disk, v.ref)
+	next := old.refreshed(*d, v.ref)
 	if next != old {
-		v.Replace(func(s Sealed) Sealed {
+		v.replace(func(s Sealed) Sealed {
 			if s.sources != old { // Another goroutine has read the file too, perhaps later.
-				next = s.sources.refreshed(d.disk, v.ref)
+				next = s.sources.refreshed(*d, v.ref)
 			}
 			return next.compare(v.ref)
 		})
@@ -62,7 +62,7 @@ func (v *View) readManifest() error {
 }
 
 // appendLine adds a line to the manifest, durably, and applies it. It sets the time.
-func (v *View) appendLine(e history.Entry) error { return v.archive.backend.Write(nil, v, &e) }
+func (v *View) appendLine(e history.Entry) error { return v.env.owner.write(nil, v, &e) }
 
 // refreshed reads the new lines of the manifest. It lists the files at first, and if lines may be lost.
 func (s sources) refreshed(d disk.Dir, ref Ref) sources {
@@ -184,10 +184,10 @@ func (s sources) compare(ref Ref) Sealed {
 
 // ManifestBreaks reads the whole manifest again, and returns the breaks of its chain. A bucket has none.
 func (v *View) ManifestBreaks() ([]Break, error) {
-	if v.archive.local == nil {
+	if v.env.disk == nil {
 		return nil, nil
 	}
-	breaks, err := history.ManifestBreaks(v.archive.local.disk, v.ref.File(disk.ManifestFile))
+	breaks, err := history.ManifestBreaks(*v.env.disk, v.ref.File(disk.ManifestFile))
 	readErr := v.readManifest()
 	return breaks, cmp.Or(readErr, err)
 }

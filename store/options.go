@@ -3,10 +3,14 @@ package store
 import (
 	"cmp"
 	"log/slog"
+	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
@@ -92,17 +96,50 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Tune gives an archive that is open for writing the Hours, Sync, SegmentSize, SegmentTime,
-// MinFree and QueueBytes of o. Only one goroutine may call it.
-func (a *Archive) Tune(o Options) {
-	o = o.withDefaults()
-	tuned := a.opts
-	tuned.Hours = o.Hours
-	tuned.Sync = o.Sync
-	tuned.SegmentSize = o.SegmentSize
-	tuned.SegmentTime = o.SegmentTime
-	tuned.MinFree = o.MinFree
-	tuned.QueueBytes = o.QueueBytes
-	a.tuned.Store(&tuned)
-	a.writer.gate.SetLimit(o.QueueBytes)
+// Hours are the calendars that a user has configured.
+type Hours struct {
+	Channels map[string]hours.Calendar // of a configuration file, by their names without a unit
+	Default  hours.Calendar            // of the other channels
+}
+
+// Of returns the configured calendar of a channel.
+func (h Hours) Of(channel string) hours.Calendar {
+	if c, isListed := h.Channels[channel]; isListed {
+		return c
+	}
+	return h.Default
+}
+
+// settings are the part of an open archive that all its layers read: the views, the directory and the writer.
+type settings struct {
+	opts   Options                 // as they were at the start
+	tuned  atomic.Pointer[Options] // with the changes of Archive.Tune
+	closed atomic.Bool
+
+	// isCapture is set for a writer that records live feeds, which must not wait for other work of the process.
+	isCapture bool
+}
+
+func newSettings(o Options) *settings {
+	s := &settings{opts: o.withDefaults()}
+	s.tuned.Store(new(s.opts))
+	return s
+}
+
+func (s *settings) now() moldcast.Stamp { return moldcast.StampOf(s.opts.Clock()) }
+
+// workers implements Archive.Workers.
+func (s *settings) workers() int {
+	if s.isCapture {
+		return 1
+	}
+	return runtime.GOMAXPROCS(0)
+}
+
+// stamped returns an entry with the time and the node that the audit log stores.
+func (s *settings) stamped(e AuditEntry) AuditEntry {
+	e.Prev = ""
+	e.Time = s.opts.Clock().UTC()
+	e.Node = s.opts.Node
+	return e
 }

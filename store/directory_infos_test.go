@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"cmp"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/index"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/retention"
@@ -29,7 +31,7 @@ const oneDay = 24 * time.Hour
 
 var (
 	afterPlant = store.Options{Clock: func() time.Time { return PlantEnd }}
-	smallPlant = Plant{Channels: 3, Days: 70, Segments: 2} // It is just large enough for outlines.
+	smallPlant = Plant{Channels: 3, Days: 70, Segments: 2} // It is just large enough for cached infos.
 )
 
 func writePlant(t testing.TB, p Plant) string {
@@ -43,11 +45,11 @@ func writePlant(t testing.TB, p Plant) string {
 func minuteOfNode(a *store.Archive) {
 	Check(a.Audit(store.AuditEntry{Event: store.AuditImport}))
 	Must(retention.Apply(Ctx, a, retention.Rules{Keep: 1000 * oneDay, MaxBytes: 1 << 50}, "test"))
-	Check(new(store.Watch).Load(a, store.WithHolds, store.NoOutline))
-	Must(store.Survey(a, func(x *store.CachedInfo) bool { return PlantEnd.Sub(moldcast.TimeOrZero(x.LastTime)) < 7*oneDay }))
+	Check(a.Resident().UpdateNeeded(store.NeedsNoView))
+	Must(a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return PlantEnd.Sub(moldcast.TimeOrZero(x.LastTime)) < 7*oneDay }}))
 	lastDay := store.Times{From: moldcast.StampOf(PlantEnd.Add(-oneDay)), To: moldcast.StampOf(PlantEnd)}
 	Must(listing.Offered(Ctx, a, listing.Query{Times: lastDay, IsBrief: true}))
-	Check(a.Follow())
+	Check(a.Resident().Update())
 }
 
 func verifyLastDay(a *store.Archive) {
@@ -56,7 +58,7 @@ func verifyLastDay(a *store.Archive) {
 	}
 }
 
-func listSessions(a *store.Archive) { Must(store.Survey(a, store.NoOutline)).Infos() }
+func listSessions(a *store.Archive) { Must(a.Load(store.Query{NeedsView: store.NeedsNoView})).Infos() }
 
 // countingFS counts the operations that read, and their bytes.
 type countingFS struct {
@@ -113,7 +115,7 @@ func TestTheWorkOfANodeDoesNotGrowWithTheArchive(t *testing.T) {
 			work["operations"] = append(work["operations"], counts.operations.Load())
 			work["bytes"] = append(work["bytes"], counts.bytes.Load())
 			verifyLastDay(a)
-			work["loaded recordings"] = append(work["loaded recordings"], int64(len(a.Views())))
+			work["loaded recordings"] = append(work["loaded recordings"], int64(len(a.Resident().Views())))
 		})
 	}
 	t.Log(work)
@@ -152,19 +154,19 @@ func changesOf(dir string, ref store.Ref) []func() {
 		func() { write(func(*store.Archive) {}) },
 		func() { Check(os.Remove(Must(filepath.Glob(pathOf(disk.JournalDir + "/0*")))[0])) },
 		flip(ref.File(disk.ManifestFile)),
-		flip(disk.OutlinesFile),
+		flip(disk.IndexFile),
 		flip(disk.AuditFile),
 	}
 }
 
-func TestOutlinesChangeNoDescription(t *testing.T) {
+func TestCachedInfosChangeNoDescription(t *testing.T) {
 	dir := writePlant(t, smallPlant)
 	ask(dir, afterPlant, listSessions)
 	for i := range changesOf(dir, Day1) {
 		changesOf(dir, smallPlant.Ref(i%3, 10+i))[i]()
 		var got, want []store.Info
-		ask(dir, afterPlant, func(a *store.Archive) { got = Must(store.Survey(a, store.NoOutline)).Infos() })
-		ask(dir, afterPlant, func(a *store.Archive) { want = Must(a.Sessions()) })
+		ask(dir, afterPlant, func(a *store.Archive) { got = Must(a.Load(store.Query{NeedsView: store.NeedsNoView})).Infos() })
+		ask(dir, afterPlant, func(a *store.Archive) { want = Must(a.Load(store.Query{})).Infos() })
 		Equal(t, "recordings", len(got), len(want))
 		for n := range want {
 			Equal(t, fmt.Sprint("after change ", i), got[n], want[n])
@@ -174,6 +176,34 @@ func TestOutlinesChangeNoDescription(t *testing.T) {
 	}
 }
 
+// Another version may judge by other rules. Here its verdicts are "intact", and ours are "complete".
+func TestTheVerdictsThatAnotherVersionHasCachedAreNotUsed(t *testing.T) {
+	dir := writePlant(t, smallPlant)
+	root := disk.Dir{FS: vfs.Default, Root: dir}
+	verdict := func() (v store.Verdict) {
+		ask(dir, afterPlant, func(a *store.Archive) { v = Must(a.Load(store.Query{NeedsView: store.NeedsNoView})).Infos()[0].Verdict })
+		return v
+	}
+	Equal(t, "at first", verdict(), store.Complete)
+	var cached map[store.Ref]*store.CachedInfo
+	Check(index.ReadInfos(root, &cached))
+	for _, x := range cached {
+		x.Verdict = store.Intact
+	}
+	Check(index.WriteInfos(root, cached))
+	ask(dir, afterPlant, func(a *store.Archive) {
+		Check(a.Audit(store.AuditEntry{Event: store.AuditImport}))
+		Must(a.Load(store.Query{To: 1, Check: store.OwnLines})) // This replaces the other part of the file.
+	})
+	Equal(t, "from the cache of this version", verdict(), store.Intact)
+
+	file := Must(os.ReadFile(root.Path(disk.IndexFile)))
+	version := 8 + binary.NativeEndian.Uint64(file) // The infos follow the locations, and begin with the version.
+	file[version]++
+	Check(os.WriteFile(root.Path(disk.IndexFile), file, 0o644))
+	Equal(t, "with the cache of another version", verdict(), store.Complete)
+}
+
 func TestANodeFindsAnOldSegmentThatWasDeletedByHand(t *testing.T) {
 	dir, ref := writePlant(t, smallPlant), smallPlant.Ref(2, 9)
 	ask(dir, afterPlant, func(a *store.Archive) {
@@ -181,7 +211,7 @@ func TestANodeFindsAnOldSegmentThatWasDeletedByHand(t *testing.T) {
 		Check(os.Remove(filepath.Join(dir, ref.File(disk.SegmentName(19)))))
 		listSessions(a)
 		listSessions(a)
-		Equal(t, "verdict after one round", a.Loaded(ref).Info().Verdict, store.Incomplete)
+		Equal(t, "verdict after one round", InMemory(a, ref).Info().Verdict, store.Incomplete)
 	})
 }
 
@@ -197,7 +227,7 @@ func TestANodeNoticesDeletedFoldersAtOnce(t *testing.T) {
 	if r := Must(retention.Apply(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(total * 9 / 10)}, "test")); r.Removed > 0 {
 		t.Errorf("%d segments were removed, although the archive fits", r.Removed)
 	}
-	faulty := slices.DeleteFunc(Must(store.Survey(a, store.NoOutline)).Infos(), func(i store.Info) bool { return i.Verdict == store.Complete })
+	faulty := slices.DeleteFunc(Must(a.Load(store.Query{NeedsView: store.NeedsNoView})).Infos(), func(i store.Info) bool { return i.Verdict == store.Complete })
 	if len(faulty) != len(deleted) {
 		t.Errorf("%d recordings are not complete, want %d", len(faulty), len(deleted))
 	}
@@ -230,15 +260,15 @@ func TestANodeRemovesWhatAPruneWould(t *testing.T) {
 
 func TestANodeUnloadsIdleRecordingsAndStillServesThem(t *testing.T) {
 	ask(writePlant(t, smallPlant), afterPlant, func(a *store.Archive) {
-		Must(a.Sessions())
-		Check(a.Follow())
-		store.UnloadIdle(a)
+		Must(a.Load(store.Query{}))
+		Check(a.Resident().Update())
+		a.Resident().UnloadIdle()
 		minuteOfNode(a)
-		store.UnloadIdle(a)
-		Equal(t, "loaded recordings", len(a.Views()), 7*smallPlant.Channels)
+		a.Resident().UnloadIdle()
+		Equal(t, "loaded recordings", len(a.Resident().Views()), 7*smallPlant.Channels)
 		old := smallPlant.Ref(0, 5).Session
-		a.FollowNamed(old)
-		Equal(t, "served recordings", len(a.Named(old)), smallPlant.Channels)
+		a.Resident().LoadNamed(old)
+		Equal(t, "served recordings", len(a.Resident().Named(old)), smallPlant.Channels)
 	})
 }
 

@@ -52,20 +52,20 @@ func (v *View) Sealed() *Sealed {
 	return v.state.Sealed
 }
 
-// Replace gives the View the value that build makes of a copy of the present one. Segments that
-// the result lacks are kept, and pruned ones stay pruned. Only a Backend may call it.
+// replace gives the View the value that build makes of a copy of the present one. Segments that
+// the result lacks are kept, and pruned ones stay pruned.
 //
 // The function build may read files. It runs again if another goroutine was faster. It must not
 // change the elements of a slice or a map.
-func (v *View) Replace(build func(Sealed) Sealed) {
+func (v *View) replace(build func(Sealed) Sealed) {
 	old := v.Sealed()
 	next := build(*old)
 	changes := next.succeed(old, v) // This takes time, so it runs without the mutex that Append needs.
 	if !v.swap(old, &next, changes) {
-		v.Replace(build)
+		v.replace(build)
 		return
 	}
-	v.archive.evict(changes)
+	v.env.evict(changes)
 }
 
 // swap reports whether the View still had the old value, and has the next one now.
@@ -163,47 +163,22 @@ func (s *Sealed) file(id fileID) File {
 }
 
 // evict closes files that are no longer read. They would keep their disk space.
-func (a *Archive) evict(c segmentChanges) {
+func (env *viewEnv) evict(c segmentChanges) {
 	for _, s := range slices.Concat(c.pruned, c.replaced, c.moved) {
-		a.tables.Remove(s)
+		env.tables.Remove(s)
 	}
 	if len(c.replaced) > 0 {
-		a.blocks.Purge()
+		env.blocks.Purge()
 	}
 }
 
 // NotePruned shows that a segment was deleted on purpose, before a refresh does.
 func (f File) NotePruned() {
 	f.State = Pruned
-	f.View.Replace(func(s Sealed) Sealed {
+	f.View.replace(func(s Sealed) Sealed {
 		s.Files = []File{f}
 		return s
 	})
-}
-
-// Show gives a recording of another place the value that its Backend has read, and adds it to Views.
-func (a *Archive) Show(ref Ref, s Sealed) *View {
-	v := a.view(ref)
-	v.Replace(func(Sealed) Sealed { return s })
-	v.recheck()
-	a.addLoaded(v)
-	return v
-}
-
-// Hide removes a View from Views. Its readers continue with what it has.
-func (a *Archive) Hide(v *View) {
-	v.Replace(func(s Sealed) Sealed {
-		s.IsReplaced = true
-		return s
-	})
-	a.dropView(v)
-}
-
-// Private returns a View of some segments that only the caller knows.
-func (a *Archive) Private(ref Ref, s Sealed) *View {
-	v := newView(a, ref)
-	v.Replace(func(Sealed) Sealed { return s })
-	return v
 }
 
 // A Part is what one node has uploaded of a recording.
@@ -232,7 +207,7 @@ func (v *View) Parts() (parts []Part) {
 	}
 	for rank := 1; byRank[rank] != nil; rank++ {
 		f := byRank[rank][0]
-		private := v.archive.Private(v.ref, Sealed{Files: byRank[rank], Facts: sealed.Facts})
+		private := newPrivateView(v.env, v.ref, Sealed{Files: byRank[rank], Facts: sealed.Facts})
 		parts = append(parts, Part{View: private, Node: f.Uploader(), Dir: path.Dir(f.Name), URL: f.Upload.URL + "/" + f.Uploader()})
 	}
 	return parts

@@ -1,4 +1,4 @@
-package store_test
+package span_test
 
 import (
 	"math/rand/v2"
@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 var marketOpen = time.Date(2026, 3, 2, 14, 30, 0, 0, time.UTC)
@@ -43,7 +44,7 @@ func recordSeconds(t *testing.T, sealed bool, seconds ...int) *store.View {
 	if sealed {
 		check(a.Seal(t.Context(), nil))
 	}
-	v, err := a.View(w.Ref())
+	v, err := a.LoadOne(w.Ref(), store.FilesOnly)
 	check(err)
 	return v
 }
@@ -66,11 +67,11 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 	} {
 		for _, sealed := range []bool{false, true} {
 			v := recordSeconds(t, sealed, c.seconds...)
-			if first, last := store.TimeSpan(v, v.Extent()); !first.Equal(afterOpen(c.first).Time()) || !last.Equal(afterOpen(c.last).Time()) {
+			if first, last := span.TimeSpan(v, v.Extent()); !first.Equal(afterOpen(c.first).Time()) || !last.Equal(afterOpen(c.last).Time()) {
 				t.Errorf("%s: the span is %v to %v", name, first, last)
 			}
 			for second, packet := range c.packetAt {
-				if seq, err := store.SeqAt(v, 0, afterOpen(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
+				if seq, err := span.SeqAt(v, 0, afterOpen(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
 					t.Errorf("%s: second %d is at %d, %v; want %d", name, second, seq, err, 2*packet+1)
 				}
 			}
@@ -99,7 +100,7 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 				want = seqOf(first + i)
 			}
 			r := moldcast.Range{First: seqOf(first), Next: seqOf(next)}
-			if got, err := store.FirstWithin(v, r, afterOpen(since), afterOpen(before)); err != nil || got != want {
+			if got, err := span.FirstWithin(v, r, afterOpen(since), afterOpen(before)); err != nil || got != want {
 				t.Fatalf("%v from %d s to %d s: got %d, %v; want %d", r, since, before, got, err, want)
 			}
 
@@ -107,7 +108,7 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 			if i := slices.IndexFunc(seconds[first:], func(s int) bool { return since <= s }); i >= 0 {
 				want = seqOf(first + i)
 			}
-			if got, err := store.RecordedSeqAt(v, r.First, afterOpen(since)); err != nil || got != want {
+			if got, err := span.RecordedSeqAt(v, r.First, afterOpen(since)); err != nil || got != want {
 				t.Fatalf("%d s after %d: got %d, %v; want %d", since, r.First, got, err, want)
 			}
 		}
@@ -121,13 +122,13 @@ func TestARangeOfTimeIncludesTheDamageAtItsEnds(t *testing.T) {
 	storetest.Check(a.Close())
 	file := storetest.Day1.File(disk.SegmentName(1))
 	d.Flip(file, 8*len(d.Read(file))/3)
-	open := func() *store.View { return storetest.Must(d.Reader().View(storetest.Day1)) }
+	open := func() *store.View { return storetest.Must(d.Reader().LoadOne(storetest.Day1, store.FilesOnly)) }
 	v := open()
 	storetest.ReadAll(t, v)
 	damaged := v.Holes()[0].Range
 	within := storetest.Stamp(damaged.First + moldcast.Seq(damaged.Len()/2))
 
 	// Each search gets a View that does not know the damage yet.
-	first, next := storetest.Must(store.FirstSince(open(), within)), storetest.Must(store.SeqAt(open(), 0, within))
+	first, next := storetest.Must(span.FirstSince(open(), within)), storetest.Must(span.SeqAt(open(), 0, within))
 	storetest.Equal(t, "beginning and end", moldcast.Range{First: first, Next: next}, damaged)
 }

@@ -12,24 +12,29 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/index"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// outlineLayout must change with Outline, and with each rule that changes an Info.
-const outlineLayout = 1
-
-// An CachedInfo stands for a recording that is not loaded. It is never changed.
+// A CachedInfo describes a recording that is not loaded; see Query.NeedsView. It must not be changed.
+//
+// It includes a verdict, so it must never be out of date. It is used only while the recording's manifest, its list of
+// files and its lines in the audit log are unchanged, and only by the version of the program that has computed it.
 type CachedInfo struct {
 	Info
-	Sealed  int            // its segments, with the pruned ones
-	Seals   []Seal         // the first one of each day
+	Sealed  int            // the number of its segments, including the pruned ones
+	Seals   []Seal         // the first seal of each day
 	Oldest  moldcast.Stamp // the earliest seal of a segment that is not pruned, or Forever
 	OnDisk  LocalFiles
-	Sources string // the outline is valid while this is unchanged; see outliner.sourcesOf
+	Sources string // the state of the files from which it was computed; see infoReader.sourcesOf
 
 	// IsPlain is false if the recording must be loaded in any case. It has a writer, a fault,
 	// a hold, or other files than its manifest and its segments.
 	IsPlain bool
+}
+
+func (x *CachedInfo) isEnoughFor(needsView func(*CachedInfo) bool) bool {
+	return x.IsPlain && !needsView(x)
 }
 
 // A Seal is the number and the time of a segment.
@@ -55,8 +60,8 @@ func (l *LocalFiles) add(f File) {
 	l.Targets = slices.Compact(append(l.Targets, f.upload().URL))
 }
 
-// outlineOf needs a View that was compared with the audit log.
-func outlineOf(v *View, sources string) *CachedInfo {
+// cachedInfoOf needs a View that was compared with the audit log.
+func cachedInfoOf(v *View, sources string) *CachedInfo {
 	s := v.Sealed()
 	x := &CachedInfo{Info: v.Info(), Sealed: len(s.Files), Oldest: Forever, Sources: sources}
 	x.OnDisk = LocalFiles{First: math.MaxUint64, Oldest: Forever}
@@ -70,43 +75,58 @@ func outlineOf(v *View, sources string) *CachedInfo {
 		}
 	}
 	x.Seals = slices.Clone(slices.CompactFunc(x.Seals, func(a, b Seal) bool { return a.Time.YearDay() == b.Time.YearDay() }))
-	names, _ := v.archive.local.disk.List(v.ref.Dir()) // After an error, the count differs.
+	names, _ := v.env.disk.List(v.ref.Dir()) // After an error, the count differs.
 	isHeld := x.Hold != nil || slices.ContainsFunc(s.Files, func(f File) bool { return f.upload().Held })
 	x.IsPlain = x.Fault == "" && !s.isUnsure && !isHeld && len(names) == x.OnDisk.Count+1
 	return x
 }
 
-// outlines has an Outline of each recording of a large directory.
-type outlines struct {
-	mu      sync.Mutex // held during I/O; guards the rest
-	byRef   map[Ref]*CachedInfo
-	basis   outlineBasis
-	round   []Ref // are checked next, because the audit log does not show a change by hand
-	unsaved int
+// infoCache has a CachedInfo for each recording of a large directory.
+type infoCache struct {
+	mu    sync.Mutex // held during I/O; guards the rest
+	byRef map[Ref]*CachedInfo
+	basis infoBasis
+
+	// round has the recordings that are checked next, a few at each update. The audit log does not show that
+	// somebody has changed a file by hand, so each recording gets its turn.
+	round []Ref
+
+	unsaved int    // counts the infos that are newer than the file
 	folders string // the state of the channels' folders at the last update
 }
 
-// outlineBasis is what all outlines depend on.
-type outlineBasis struct {
+// infoBasis is what the infos of all recordings depend on. When it changes, all of them are checked again.
+type infoBasis struct {
 	log    *inventory.Log // is another one if the file was replaced; auditLog.mu guards it
-	faults string
+	faults string         // those that concern the whole archive
 }
 
-// An outliner checks outlines. It is safe for concurrent use.
-type outliner struct {
-	outlineBasis
+// infosExcept returns the infos of the recordings that have no View. It leaves out those that would have one if they still existed.
+func (c *infoCache) infosExcept(views []*View, needsView func(*CachedInfo) bool) []*CachedInfo {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	others := maps.Clone(c.byRef)
+	for _, v := range views {
+		delete(others, v.ref)
+	}
+	return slices.DeleteFunc(slices.Collect(maps.Values(others)), func(x *CachedInfo) bool { return !x.isEnoughFor(needsView) })
+}
+
+// An infoReader computes infos for one state of the audit log. It is safe for concurrent use.
+type infoReader struct {
+	infoBasis
 	dir    *directory
 	common logged
 }
 
-// newOutliner also returns the recordings that the audit log has named since the last call.
-func newOutliner(d *directory) (o outliner, named []Ref, err error) {
+// newInfoReader also returns the recordings that the audit log has named since the last cc.
+func newInfoReader(d *directory) (o infoReader, named []Ref, err error) {
 	o.dir = d
 	shared, err := d.compareOnce(nil)
 	if err != nil {
 		return o, nil, err
 	}
-	o.faults = fmt.Sprint(outlineLayout, shared.Faults, shared.Unassigned)
+	o.faults = fmt.Sprint(shared.Faults, shared.Unassigned)
 	journals, err := d.disk.Numbers(disk.JournalDir, "")
 	if err != nil {
 		return o, nil, err
@@ -120,75 +140,75 @@ func newOutliner(d *directory) (o outliner, named []Ref, err error) {
 }
 
 // sourcesOf changes with the manifest of a recording, the names of its files, and its lines in the audit log.
-func (o outliner) sourcesOf(r Ref) string {
+func (o infoReader) sourcesOf(r Ref) string {
 	folder, manifest := o.dir.disk.Status(r.Dir()), o.dir.disk.Status(r.File(disk.ManifestFile))
 	o.dir.audit.mu.Lock()
 	defer o.dir.audit.mu.Unlock()
 	return fmt.Sprintf("%s %d %d %s", o.faults, folder, manifest, o.log.StateOf(r.String(), o.common.journals))
 }
 
-// outline reads a recording, and leaves nothing loaded.
-func (o outliner) outline(r Ref, sources string) *CachedInfo {
+// read reads a recording, and leaves nothing loaded.
+func (o infoReader) read(r Ref, sources string) *CachedInfo {
 	d := o.dir
 	if d.disk.Claimed(r.Dir()) {
 		return new(CachedInfo)
 	}
-	v := newView(d.archive, r)
+	v := newView(d.views.env, r)
 	d.audit.mu.Lock()
 	part := o.common.of(v, o.log)
 	d.audit.mu.Unlock()
 	d.compareWith(v, part)
-	return outlineOf(v, sources)
+	return cachedInfoOf(v, sources)
 }
 
-// update checks all outlines at first. Later it checks those of the recordings that are loaded
+// update checks all infos at first. Later it checks those of the recordings that are loaded
 // or have new lines in the audit log, and a few others in turn. The caller holds mu.
-func (all *outlines) update(d *directory) error {
-	o, due, err := newOutliner(d)
+func (c *infoCache) update(d *directory) error {
+	o, due, err := newInfoReader(d)
 	if err != nil {
 		return err
 	}
 	share := fewRecordings
-	if all.basis != o.outlineBasis {
-		all.byRef = map[Ref]*CachedInfo{}
-		_ = d.disk.ReadValue(disk.OutlinesFile, &all.byRef) // Outline.Sources shows another layout.
-		all.round = nil
-		due = slices.AppendSeq(due, maps.Keys(all.byRef))
+	if c.basis != o.infoBasis {
+		c.byRef = map[Ref]*CachedInfo{}
+		_ = index.ReadInfos(d.disk, &c.byRef) // After an error, all infos are computed again.
+		c.round = nil
+		due = slices.AppendSeq(due, maps.Keys(c.byRef))
 		share = math.MaxInt
 	}
-	if len(all.round) == 0 {
-		all.round, err = d.listAll()
+	if len(c.round) == 0 {
+		c.round, err = d.listAll()
 	}
-	share = min(share, len(all.round))
-	due = append(due, all.movedByHand(d)...)
-	all.check(o, sorted(slices.Concat(due, RefsOf(d.archive.Views()), all.round[:share])))
-	all.round = all.round[share:]
+	share = min(share, len(c.round))
+	due = append(due, c.movedByHand(d)...)
+	c.check(o, sortedRefs(slices.Concat(due, RefsOf(d.views.Views()), c.round[:share])))
+	c.round = c.round[share:]
 	if err != nil {
 		return err
 	}
-	all.basis = o.outlineBasis
-	if all.unsaved > len(all.byRef)/100 { // So the bytes written for each change do not grow with the file.
-		all.unsaved = 0
-		_ = d.disk.WriteValue(disk.OutlinesFile, all.byRef) // Without the file, the next process is only slower.
+	c.basis = o.infoBasis
+	if c.unsaved > len(c.byRef)/100 { // So the bytes written for each change do not grow with the file.
+		c.unsaved = 0
+		_ = index.WriteInfos(d.disk, c.byRef) // Without the file, the next process is only slower.
 	}
 	return nil
 }
 
 // movedByHand returns the recordings whose folders have vanished or appeared. Retention must not count
 // their bytes wrongly. It lists them only if the folder of a channel has changed.
-func (all *outlines) movedByHand(d *directory) (moved []Ref) {
-	channels, _ := d.disk.List(disk.RecordingsDir) // After an error, all outlines are checked.
+func (c *infoCache) movedByHand(d *directory) (moved []Ref) {
+	channels, _ := d.disk.List(disk.RecordingsDir) // After an error, all infos are checked.
 	var folders []byte
 	for _, channel := range slices.Sorted(slices.Values(channels)) {
 		folders = fmt.Appendln(folders, channel, d.disk.Status(disk.RecordingsDir+"/"+channel))
 	}
-	if hasChanged := set(&all.folders, string(folders)); !hasChanged {
+	if hasChanged := set(&c.folders, string(folders)); !hasChanged {
 		return nil
 	}
 	listed, _ := d.listAll()
-	vanished := maps.Clone(all.byRef)
+	vanished := maps.Clone(c.byRef)
 	for _, r := range listed {
-		if all.byRef[r] == nil {
+		if c.byRef[r] == nil {
 			moved = append(moved, r)
 		}
 		delete(vanished, r)
@@ -196,17 +216,17 @@ func (all *outlines) movedByHand(d *directory) (moved []Ref) {
 	return slices.AppendSeq(moved, maps.Keys(vanished))
 }
 
-// check replaces the outlines of some recordings, if they are no longer valid.
-func (all *outlines) check(o outliner, refs []Ref) {
+// check replaces the infos of some recordings, if they are no longer valid.
+func (c *infoCache) check(o infoReader, refs []Ref) {
 	var mu sync.Mutex // guards renewed
 	renewed := map[Ref]*CachedInfo{}
 	var workers errgroup.Group
-	workers.SetLimit(o.dir.archive.Workers())
+	workers.SetLimit(o.dir.workers())
 	for _, r := range refs {
 		workers.Go(func() error {
-			old, sources := all.byRef[r], o.sourcesOf(r)
+			old, sources := c.byRef[r], o.sourcesOf(r)
 			if old == nil || old.Sources != sources {
-				x := o.outline(r, sources)
+				x := o.read(r, sources)
 				mu.Lock()
 				defer mu.Unlock()
 				renewed[r] = x
@@ -215,7 +235,7 @@ func (all *outlines) check(o outliner, refs []Ref) {
 		})
 	}
 	_ = workers.Wait()
-	maps.Copy(all.byRef, renewed)
+	maps.Copy(c.byRef, renewed)
 	maps.DeleteFunc(renewed, func(_ Ref, x *CachedInfo) bool { return !x.IsPlain }) // These save no time.
-	all.unsaved += len(renewed)
+	c.unsaved += len(renewed)
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/index"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 var firstDay = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -77,12 +78,11 @@ type selected struct {
 }
 
 // describeSelected returns the recordings that a name selects, with their verdicts.
-func describeSelected(a *store.Archive, now time.Time, scope store.Scope, name string) (described []selected) {
-	selection, _ := store.Select(a, now, scope, name)
-	for _, ref := range selection.Refs {
-		Check(a.Prepare(ref))
-		info := a.Loaded(ref).Info()
-		described = append(described, selected{Ref: ref, Verdict: info.Verdict, Missing: info.Missing, Faults: info.Faults})
+func describeSelected(a *store.Archive, now time.Time, check store.Check, name string) (described []selected) {
+	selection, _ := span.Select(a, span.Request{Names: []string{name}, Now: now, Check: check})
+	for _, v := range selection.Views {
+		info := v.Info()
+		described = append(described, selected{Ref: v.Ref(), Verdict: info.Verdict, Missing: info.Missing, Faults: info.Faults})
 	}
 	return described
 }
@@ -92,7 +92,7 @@ func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
 	indexOf := func(d *Disk) []byte {
 		a := d.Reader()
 		defer a.Close()
-		Must(a.During("", 0, 0))
+		Must(a.Load(store.Query{To: 1, Check: store.OwnLines}))
 		return d.Read(disk.IndexFile)
 	}
 	var foreign []byte
@@ -117,12 +117,12 @@ func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
 
 		all := d.Reader()
 		defer all.Close()
-		Must(all.Sessions())
+		Must(all.Load(store.Query{}))
 		now := firstDay.AddDate(0, 0, rapid.IntRange(0, 7).Draw(t, "today"))
 		for _, channel := range []string{"", "itch/", "cboe/", "itch.A/"} {
 			for _, word := range []string{"latest", "yesterday", now.Format(time.DateOnly)} {
 				a := d.Reader()
-				Equal(t, channel+word, describeSelected(a, now, store.Indexed, channel+word), describeSelected(all, now, store.WholeDay, channel+word))
+				Equal(t, channel+word, describeSelected(a, now, store.OwnLines, channel+word), describeSelected(all, now, store.WholeLog, channel+word))
 				Check(a.Close())
 			}
 		}
@@ -146,7 +146,7 @@ func TestARecordingThatWasCopiedByHandIsFoundByItsTime(t *testing.T) {
 	latest := func() []store.Ref {
 		a := Must(store.Open(dir, store.Options{}))
 		defer a.Close()
-		return Must(store.Select(a, time.Now(), store.Indexed, "latest")).Refs
+		return Must(span.Select(a, span.Request{Names: []string{"latest"}, Now: time.Now(), Check: store.OwnLines})).Refs()
 	}
 	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay))
 	awaitSettled(t)
@@ -222,7 +222,7 @@ func writeYears(t testing.TB, dir string, channels, days int) {
 func usualQuestions(days int) map[string]func(*store.Archive) {
 	show := func(name string) func(*store.Archive) {
 		return func(a *store.Archive) {
-			ref := Must(store.Select(a, firstDay.AddDate(0, 0, days), store.Indexed, name)).Refs[0]
+			ref := Must(span.Select(a, span.Request{Names: []string{name}, Now: firstDay.AddDate(0, 0, days), Check: store.OwnLines})).Refs()[0]
 			if detail := Must(report.Show(a, ref)); detail.Messages != 8 || detail.Fault != "" {
 				panic(fmt.Sprint(name, ": ", detail.Info))
 			}
@@ -234,8 +234,8 @@ func usualQuestions(days int) map[string]func(*store.Archive) {
 		"date":      show(firstDay.AddDate(0, 0, days-1).Format(time.DateOnly)),
 		"name":      show(fmt.Sprint("feed1/D", days-1)),
 		"server": func(a *store.Archive) {
-			Check(a.Follow())
-			a.FollowNamed(dayOf(0, 0).Session)
+			Check(a.Resident().Update())
+			a.Resident().LoadNamed(dayOf(0, 0).Session)
 		},
 	}
 }
@@ -307,11 +307,11 @@ func TestHeartbeatsOfTheEveningBeforeDoNotHideYesterday(t *testing.T) {
 		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: at(23), Datagram: []byte("beat")})
 	})
 	stores := d.Reader()
-	Must(stores.During("", 0, 0)) // This stores an index that knows only the heartbeat.
+	Must(stores.Load(store.Query{To: 1, Check: store.OwnLines})) // This stores an index that knows only the heartbeat.
 	record("SECOND", message(24+12))
 	Check(errors.Join(a.Close(), stores.Close()))
 
 	a = d.Reader()
 	defer a.Close()
-	Equal(t, "yesterday", Strings(Must(store.Select(a, at(24+13).Time(), store.Indexed, "yesterday")).Refs), []string{"nyse/FIRST"})
+	Equal(t, "yesterday", Strings(Must(span.Select(a, span.Request{Names: []string{"yesterday"}, Now: at(24 + 13).Time(), Check: store.OwnLines})).Refs()), []string{"nyse/FIRST"})
 }

@@ -1,4 +1,4 @@
-package store
+package span
 
 import (
 	"cmp"
@@ -11,50 +11,68 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
-	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store"
 )
 
-// A Scope says what a command needs besides the recordings that a name means. Each scope includes those before it.
-//
-// A day always means every recording with a part of it or of its trading hours, also a pruned or lost part, and
-// those whose times a fault or a loss hides.
-type Scope int
+// A Request says which recordings [Select] returns. Apart from Names and Now, the zero value of each field is the usual one.
+type Request struct {
+	// Names are those that store.Archive.Find accepts, or the following ones. Each of
+	// these may also follow "CHANNEL/", which includes the units of that channel.
+	//
+	//	latest      the recording with the newest message, the latest of each other unit
+	//	            of its channel, and the live recordings if it is live too
+	//	2026-12-23  each recording with a part of that day or of its trading hours, also a pruned or
+	//	            lost part, and those whose times a fault or a loss hides
+	//	today       those of the date of Now, unless a session has that name
+	//	yesterday   those of the last day before today on which a channel has traded
+	//
+	// A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
+	// only recording, unless a session has that name.
+	Names []string
 
-const (
-	// Indexed finds the recordings with the index, so its cost does not grow with the archive.
-	Indexed Scope = iota
+	// Now decides what "today" means. Each channel has its own days; see hours.History. Without hours, they are those of Now's zone.
+	Now time.Time
 
-	// WholeDay compares all recordings with the audit log, because a verdict or a hold must not depend on the index; see Survey.
-	WholeDay
+	// Check is that of store.Query. With store.WholeLog, the selection does not depend on the index either,
+	// as a verdict or a hold requires. With the other checks, its cost does not grow with the archive.
+	Check store.Check
 
-	// WithCopies adds the line copies of the same time, also for "latest".
-	WithCopies
+	// WithCopies adds the line copies of the same time. Otherwise a line copy is selected only if its own channel is named.
+	WithCopies bool
 
-	// Everything adds the recordings with only heartbeats, the deleted ones, and those of strangers.
-	Everything
+	// WithVoid adds the recordings of a date that have only heartbeats, that were deleted or replaced,
+	// or that an unknown sender has begun. It includes the line copies of that date.
+	WithVoid bool
 
-	// WithEmptyDays also accepts a date that has no recording yet.
-	WithEmptyDays
-)
+	// WithEmptyDays accepts a date that has no recording yet.
+	WithEmptyDays bool
+}
 
 // A Selection is what some names mean in an archive.
 type Selection struct {
-	Refs []Ref // each one once
-	Days []Day // one for each name that is a date or "yesterday"
+	Views []*store.View // each recording once, ready to be read
+	Days  []Day         // one for each name that is a date or "yesterday"
 
-	// Dates has the dates that have selected a recording, in order. One without an entry is selected whole.
-	// Package span finds the messages of these dates.
-	Dates map[Ref][]string
+	// Dates has the dates that have selected a recording, in order. A recording without an entry is selected whole.
+	Dates map[store.Ref][]string
 
-	Calendars Calendars
-	All       []Info // all recordings, if a name means a time and the scope is not Indexed
+	Calendars store.Calendars
+
+	// Considered has the selected recordings, and the others that were loaded to find them, such as those of the neighbouring days.
+	Considered store.Recordings
+
+	// All describes all recordings of the archive, if a name means a time and the check is store.WholeLog.
+	All []store.Info
 
 	// Shadowed has the names that mean a time, although a session has that name too.
 	Shadowed []string
 }
 
+// Refs names the selected recordings, in the order of Views.
+func (s Selection) Refs() []store.Ref { return store.RefsOf(s.Views) }
+
 // DaysOf returns the selected days of a recording. One that is selected whole has a single zero Day.
-func (s Selection) DaysOf(i Info) []hours.Day {
+func (s Selection) DaysOf(i store.Info) []hours.Day {
 	dates := s.Dates[i.Ref()]
 	days := make([]hours.Day, max(1, len(dates)))
 	for n, date := range dates {
@@ -64,33 +82,16 @@ func (s Selection) DaysOf(i Info) []hours.Day {
 }
 
 // MayGrow reports whether a process still records something that the names mean. A day may also gain sessions and channels.
-func (s Selection) MayGrow(a *Archive) bool {
-	isGrowing := func(ref Ref) bool {
-		v := a.Loaded(ref)
-		_ = v.Refresh() // The reading reports the error.
+func (s Selection) MayGrow(a *store.Archive) bool {
+	isGrowing := func(v *store.View) bool {
 		i := v.Info()
-		return i.State == Live || i.Awaited > 0
+		return i.State == store.Live || i.Awaited > 0
 	}
 	isRunning := slices.ContainsFunc(s.Days, func(d Day) bool { return !d.IsOver })
 	if len(s.Days) > 0 && !isRunning {
 		return false
 	}
-	return slices.ContainsFunc(s.Refs, isGrowing) || isRunning && a.HasCapture()
-}
-
-// HasCapture reports whether a process has called Archive.LockChannel.
-func (a *Archive) HasCapture() bool {
-	d, err := a.Disk()
-	if err != nil {
-		return false
-	}
-	channels, _ := d.List(disk.RecordingsDir) // The selection has reported the error.
-	return slices.ContainsFunc(channels, func(channel string) bool { return a.IsCaptured(channel) })
-}
-
-// IsCaptured reports whether a process has called Archive.LockChannel for a channel. The archive must be a directory.
-func (a *Archive) IsCaptured(channel string) bool {
-	return a.local.disk.Claimed(disk.RecordingsDir + "/" + channel)
+	return slices.ContainsFunc(s.Views, isGrowing) || isRunning && a.HasCapture()
 }
 
 // A Day is the day that a name has selected.
@@ -98,106 +99,98 @@ type Day struct {
 	Date    string // YYYY-MM-DD
 	Channel string // empty for all channels
 
-	HasRecordings bool
-	IsOver        bool // in all channels
+	IsChannelUnknown bool // the named channel has neither hours nor a recording on any date
+	HasRecordings    bool
+	IsOver           bool // in all channels
 
-	period  Times // in any channel
+	period  store.Times // in any channel
 	infos   []dated
-	archive *Archive
+	archive *store.Archive
 }
 
 // MayLack reports whether the awaited segments may belong to the day.
-func (day Day) MayLack(a Awaited) bool {
+func (day Day) MayLack(a store.Awaited) bool {
 	return a.Ref.MayBeIn(day.Channel) && max(a.Times.From, day.period.From) <= min(a.Times.To, day.period.To)
 }
 
-// Select resolves the names that Archive.Find accepts, and the following ones. Each of
-// them may also follow "CHANNEL/", which includes the units of that channel.
+// Select resolves the names that a user types, such as "itch/yesterday", and loads their recordings.
 //
-//	latest      the recording with the newest message, the latest of each other unit
-//	            of its channel, and the live recordings if it is live too
-//	2026-12-23  the recordings of that day; see Scope
-//	today       those of the date of now, unless a session has that name
-//	yesterday   those of the last day before today on which a channel has traded
-//
-// A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
-// only recording, unless a session has that name. Below the scope WithCopies, a line copy
-// is selected only if its own channel is named.
-//
-// Each channel has its own days; see hours.History. Without hours, they are those of the zone of now.
-// The recordings of a day are in the order of their channels and times. Errors wrap ErrNotFound or ErrAmbiguous.
-// After ErrNotFound, Selection.Days still has a day without recordings.
-func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection, error) {
-	calendars, err := a.Calendars(now, scope)
-	if err != nil && slices.ContainsFunc(names, MeansTime) {
+// The recordings of a day are in the order of their channels and times. Errors wrap store.ErrNotFound or
+// store.ErrAmbiguous. After ErrNotFound, Selection.Days still has the day without recordings.
+func Select(a *store.Archive, q Request) (Selection, error) {
+	calendars, err := a.Calendars(q.Now, q.Check)
+	if err != nil && slices.ContainsFunc(q.Names, store.MeansTime) {
 		return Selection{}, err
 	}
-	s := &selector{archive: a, scope: scope, calendars: calendars, result: Selection{Dates: map[Ref][]string{}, Calendars: calendars}}
-	s.selected = map[Ref]bool{}
-	for _, name := range names {
+	s := &selector{Request: q, archive: a, calendars: calendars, selected: map[store.Ref]bool{}}
+	s.result = Selection{Dates: map[store.Ref][]string{}, Calendars: calendars}
+	for _, name := range q.Names {
 		resolve := s.byName
-		if MeansTime(name) {
+		if store.MeansTime(name) {
 			resolve = s.byTime
 		}
 		if err := resolve(name); err != nil {
 			return s.result, err
 		}
 	}
-	return s.result, nil
+	err = s.loadSelected()
+	return s.result, err
 }
 
-// MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
-func MeansTime(name string) bool {
-	_, word := SplitName(name)
-	return word == "latest" || MeansDate(name)
-}
-
-// MeansDate reports whether a name selects a date, as "itch/yesterday" does.
-func MeansDate(name string) bool {
-	_, word := SplitName(name)
-	return word == "yesterday" || word == "today" || DateIn(name) != ""
-}
-
-// DateIn returns the date in a name such as "itch/2026-12-23", or "".
-func DateIn(name string) string {
-	_, word := SplitName(name)
-	if _, err := time.Parse(time.DateOnly, word); err != nil {
-		return ""
+// loadSelected sets the Views of the result.
+func (s *selector) loadSelected() error {
+	// The selection by time has applied the check WholeLog already, and verify would pay for a second one.
+	isChecked := func(ref store.Ref) bool { return s.result.All != nil && s.result.Considered.View(ref) != nil }
+	if unchecked := slices.DeleteFunc(slices.Clone(s.refs), isChecked); len(unchecked) > 0 {
+		if _, err := s.load(store.Query{Refs: unchecked, Check: s.Check}); err != nil {
+			return err
+		}
 	}
-	return word
+	for _, ref := range s.refs {
+		s.result.Views = append(s.result.Views, s.result.Considered.View(ref))
+	}
+	return nil
 }
 
-// SplitName returns the channel of a name, or "", and the rest.
-func SplitName(name string) (channel, word string) {
-	if i := strings.IndexByte(name, '/'); i > 0 {
-		return name[:i], name[i+1:]
-	}
-	return "", name
+// load runs a query, and adds its result to Selection.Considered.
+func (s *selector) load(q store.Query) (store.Recordings, error) {
+	found, err := s.archive.Load(q)
+	s.result.Considered.Add(found.Views...)
+	return found, err
+}
+
+// around describes at least the recordings of a channel that may have a part in a period, or may have lost one.
+func (s *selector) around(channel string, from, to moldcast.Stamp) ([]store.Info, error) {
+	found, err := s.load(store.Query{Channel: channel, From: from, To: to, WithNeighbours: true, Check: store.OwnLines})
+	return found.Infos(), err
 }
 
 // A selector is one call of Select.
 type selector struct {
-	archive  *Archive
-	scope    Scope
-	result   Selection
-	selected map[Ref]bool // the elements of result.Refs
+	Request
+	archive   *store.Archive
+	calendars store.Calendars
 
-	calendars Calendars
-	times     map[Ref]Times // of the recordings that the last name could mean
-	period    Times         // of the last day
+	result   Selection
+	refs     []store.Ref        // the selected recordings in order; they are loaded at the end
+	selected map[store.Ref]bool // the elements of refs
+
+	// These describe the last name that meant a time.
+	times  map[store.Ref]store.Times // of the recordings that the name could mean
+	period store.Times               // of its day
 }
 
 // add selects a whole recording.
-func (s *selector) add(ref Ref) {
+func (s *selector) add(ref store.Ref) {
 	delete(s.result.Dates, ref)
 	if !s.selected[ref] {
 		s.selected[ref] = true
-		s.result.Refs = append(s.result.Refs, ref)
+		s.refs = append(s.refs, ref)
 	}
 }
 
 // addDate selects a date of a recording, unless all of it is selected.
-func (s *selector) addDate(ref Ref, date string) {
+func (s *selector) addDate(ref store.Ref, date string) {
 	dates := s.result.Dates[ref]
 	if dates == nil && s.selected[ref] {
 		return
@@ -208,7 +201,7 @@ func (s *selector) addDate(ref Ref, date string) {
 
 func (s *selector) byName(name string) error {
 	ref, err := s.archive.Find(name)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, store.ErrNotFound) {
 		return s.byChannel(strings.TrimSuffix(name, "/"), err)
 	}
 	if err != nil {
@@ -223,8 +216,8 @@ func (s *selector) byName(name string) error {
 
 // checkFirstTake refuses a name without a take if the first of several takes is deleted, or if
 // an unknown sender has begun it. The user probably means another one.
-func (s *selector) checkFirstTake(name string, ref Ref) error {
-	v, err := s.archive.View(ref)
+func (s *selector) checkFirstTake(name string, ref store.Ref) error {
+	v, err := s.archive.LoadOne(ref, store.FilesOnly)
 	if err != nil {
 		return nil // The caller reports a recording that cannot be read.
 	}
@@ -239,17 +232,17 @@ func (s *selector) checkFirstTake(name string, ref Ref) error {
 		return err
 	}
 	return fmt.Errorf("%w: the first take of %s %s; write %[2]s@1 for it, or name another take, such as %[4]v",
-		ErrAmbiguous, name, problem, takes[len(takes)-1])
+		store.ErrAmbiguous, name, problem, takes[len(takes)-1])
 }
 
 // byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
 func (s *selector) byChannel(channel string, notFound error) error {
-	infos, err := s.archive.During(channel, 0, Forever)
+	found, err := s.load(store.Query{Channel: channel, Check: store.OwnLines})
 	if err != nil {
 		return err
 	}
-	var refs []Ref
-	for _, info := range infos {
+	var refs []store.Ref
+	for _, info := range found.Infos() {
 		if info.In(channel) && !isAside(info, channel) {
 			refs = append(refs, info.Ref())
 		}
@@ -261,17 +254,20 @@ func (s *selector) byChannel(channel string, notFound error) error {
 		s.add(refs[0])
 		return nil
 	}
-	return Ambiguous(channel, refs)
+	return store.Ambiguous(channel, refs)
 }
 
 // isAside reports whether a recording is void, or a line copy whose channel is not named.
-func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i.Channel != channel }
+func isAside(i store.Info, channel string) bool {
+	return i.IsVoid() || i.LineCopy && i.Channel != channel
+}
 
 func (s *selector) byTime(name string) error {
-	shadowed, _ := s.archive.matching(name) // The next step reports an error.
-	channel, word := SplitName(name)
+	_, findErr := s.archive.Find(name) // The next step reports any other error.
+	isShadowed := findErr == nil || errors.Is(findErr, store.ErrAmbiguous)
+	channel, word := store.SplitName(name)
 	if word == "today" {
-		if len(shadowed) > 0 { // The format gives such a session a name without a take.
+		if isShadowed { // The format gives such a session a name without a take.
 			return s.byName(name)
 		}
 		word = s.calendars.Today()
@@ -282,7 +278,7 @@ func (s *selector) byTime(name string) error {
 	}
 	var selected []dated
 	if word == "latest" {
-		selected = s.addCopies(latestOf(mainOf(infos, channel)), s.inScope(infos))
+		selected = s.addCopies(latestOf(mainOf(infos, channel)), s.withoutVoid(infos))
 		for _, info := range selected {
 			s.add(info.Ref())
 		}
@@ -292,41 +288,41 @@ func (s *selector) byTime(name string) error {
 	if err := s.loadNeeded(); err != nil {
 		return err
 	}
-	if len(shadowed) > 0 {
+	if isShadowed {
 		s.result.Shadowed = append(s.result.Shadowed, name)
 	}
 	switch {
 	case len(selected) > 0:
 		return nil
-	case len(shadowed) > 0:
-		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
-	case s.scope == WithEmptyDays && word != "latest" && s.lastDate() != "":
+	case isShadowed:
+		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", store.ErrNotFound, name)
+	case s.WithEmptyDays && word != "latest" && s.lastDate() != "":
 		return nil
 	case word == "yesterday" && len(s.calendars.Stored) == 0:
-		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
+		return fmt.Errorf("%w, and none began before today", s.archive.NotFound(name))
 	case word == "yesterday":
 		name += ", which is " + s.lastDate()
 	}
-	return s.archive.notFound(name)
+	return s.archive.NotFound(name)
 }
 
 // lastDate returns the date that addDay has just selected. It is empty if no day is known for "yesterday".
 func (s *selector) lastDate() string { return s.result.Days[len(s.result.Days)-1].Date }
 
-// loadNeeded loads the recordings that were selected by their outlines, and those near their day.
+// loadNeeded loads the recordings that were selected by their cached infos, and those near their day.
 func (s *selector) loadNeeded() error {
-	if s.scope == Indexed {
+	if s.Check != store.WholeLog {
 		return nil
 	}
-	near := Near(s.times, s.period)
+	near := store.Near(s.times, s.period)
 	maps.Copy(near, s.selected)
-	_, err := Survey(s.archive, func(x *CachedInfo) bool { return near[x.Ref()] })
+	_, err := s.load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return near[x.Ref()] }})
 	return err
 }
 
 // A dated is a recording with its first and its last day. Both are empty if it has no times.
 type dated struct {
-	Info
+	store.Info
 	first, last string
 	history     hours.History // of its channel
 }
@@ -345,36 +341,36 @@ func only(infos []dated, keep func(dated) bool) []dated {
 
 // ofChannel returns at least the recordings of a channel that decide what a word means.
 func (s *selector) ofChannel(channel, word string) ([]dated, error) {
-	var all []Info
+	var all []store.Info
 	var err error
 	switch {
-	case s.scope > Indexed:
-		var o Overview
-		o, err = Survey(s.archive, NoOutline)
-		all = o.Infos()
+	case s.Check == store.WholeLog:
+		var found store.Recordings
+		found, err = s.load(store.Query{NeedsView: store.NeedsNoView})
+		all = found.Infos()
 		s.result.All = all
 	case word == "latest":
-		all, err = s.archive.newest(channel, Forever)
+		all, err = s.around(channel, store.Forever, store.Forever)
 	case word == "yesterday":
 		all, err = s.aroundYesterday(channel)
 	default:
 		begin, end := s.boundsOf(word)
-		all, err = Around(s.archive, channel, begin, end)
+		all, err = s.around(channel, begin, end)
 	}
 	return s.dated(all, channel, word), err
 }
 
 // aroundYesterday describes the recordings from the last trading day on.
-func (s *selector) aroundYesterday(channel string) ([]Info, error) {
+func (s *selector) aroundYesterday(channel string) ([]store.Info, error) {
 	yesterday := s.yesterday()
 	begin, end := s.boundsOf(yesterday)
-	newest, err := Around(s.archive, channel, begin, end)
+	newest, err := s.around(channel, begin, end)
 	if err != nil {
 		return nil, err
 	}
 	date := s.lastTradingDay(channel, mainOf(s.dated(newest, channel, "yesterday"), channel))
 	begin, _ = s.boundsOf(cmp.Or(date, yesterday))
-	return Around(s.archive, channel, begin, end)
+	return s.around(channel, begin, end)
 }
 
 func (s *selector) yesterday() string { return hours.AddDays(s.calendars.Today(), -1) }
@@ -383,7 +379,7 @@ func (s *selector) yesterday() string { return hours.AddDays(s.calendars.Today()
 func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 	const unlisted = ""
 	epoch := time.Unix(0, 0)
-	begin = Forever
+	begin = store.Forever
 	for _, channel := range append(s.calendars.Channels(""), unlisted) {
 		day := s.calendars.Of(channel).Day(date)
 		begin = min(begin, moldcast.Stamp(day.Begin.Sub(epoch)))
@@ -394,9 +390,9 @@ func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 
 // dated returns the recordings of a channel, or all for "". Their FirstTime and LastTime
 // are those that count for the word.
-func (s *selector) dated(all []Info, channel, word string) []dated {
+func (s *selector) dated(all []store.Info, channel, word string) []dated {
 	infos := make([]dated, len(all))
-	s.times = map[Ref]Times{}
+	s.times = map[store.Ref]store.Times{}
 	for i, info := range all {
 		d := dated{Info: info, history: s.calendars.Of(info.BaseChannel())}
 		if word != "latest" {
@@ -407,7 +403,7 @@ func (s *selector) dated(all []Info, channel, word string) []dated {
 			d.last = max(d.first, d.history.DayAt(*d.LastTime).Date)
 		}
 		if d.FirstTime != nil && !d.IsVoid() { // A void recording must not displace a neighbour.
-			s.times[d.Ref()] = Times{From: moldcast.StampOf(*d.FirstTime), To: moldcast.StampOf(*d.LastTime)}
+			s.times[d.Ref()] = store.Times{From: moldcast.StampOf(*d.FirstTime), To: moldcast.StampOf(*d.LastTime)}
 		}
 		infos[i] = d
 	}
@@ -439,7 +435,7 @@ func latestOf(infos []dated) []dated {
 	}
 	newest := newestOf(infos)
 	return only(infos, func(d dated) bool {
-		if d.State == Live && newest.State == Live && d.Channel != newest.Channel {
+		if d.State == store.Live && newest.State == store.Live && d.Channel != newest.Channel {
 			return true
 		}
 		isOfUnit := func(o dated) bool { return o.Channel == d.Channel }
@@ -447,9 +443,9 @@ func latestOf(infos []dated) []dated {
 	})
 }
 
-// addCopies adds the line copies that were recorded beside the selected recordings, if the scope has them.
+// addCopies adds the line copies that were recorded beside the selected recordings, if the request has WithCopies.
 func (s *selector) addCopies(selected, infos []dated) []dated {
-	if s.scope < WithCopies {
+	if !s.WithCopies {
 		return selected
 	}
 	copies := only(infos, func(d dated) bool { return d.LineCopy && d.hasTimes() })
@@ -469,9 +465,9 @@ func (s *selector) addDay(day Day) []dated {
 		lossUntil = s.yesterday() // The true one may have lost all its messages.
 		day.Date = s.lastTradingDay(day.Channel, main)
 	}
-	infos := s.inScope(day.infos)
+	infos := s.withoutVoid(day.infos)
 	var selected []dated
-	if s.scope >= Everything {
+	if s.WithVoid {
 		selected = reaching(infos, day.Date)
 	} else {
 		selected = s.addCopies(reaching(main, day.Date), infos)
@@ -480,6 +476,7 @@ func (s *selector) addDay(day Day) []dated {
 	s.period.From, s.period.To = s.boundsOf(day.Date)
 	day.period = s.period
 	day.IsOver = s.calendars.Now.After(s.period.To.Time())
+	day.IsChannelUnknown = day.Channel != "" && len(day.infos) == 0 && len(s.calendars.Channels(day.Channel)) == 0
 	day.HasRecordings = len(selected) > 0
 	s.result.Days = append(s.result.Days, day)
 	for _, d := range selected {
@@ -488,9 +485,9 @@ func (s *selector) addDay(day Day) []dated {
 	return selected
 }
 
-// inScope leaves out the void recordings, unless the scope has them.
-func (s *selector) inScope(infos []dated) []dated {
-	return only(infos, func(d dated) bool { return s.scope >= Everything || !d.IsVoid() })
+// withoutVoid leaves out the void recordings, unless the request has WithVoid.
+func (s *selector) withoutVoid(infos []dated) []dated {
+	return only(infos, func(d dated) bool { return s.WithVoid || !d.IsVoid() })
 }
 
 // reaching returns the recordings that have a part of a day, or of its trading hours. New hours may begin before their first day.
@@ -531,62 +528,4 @@ func addLosses(selected, infos []dated, first, last string) []dated {
 		return nil // A recording without times does not make a day.
 	}
 	return append(selected, only(infos, func(d dated) bool { return !d.hasTimes() && !d.Verdict.Sound() })...)
-}
-
-// An Absence is what a day may lack, although none of its recordings shows a loss.
-// An archive cannot tell a holiday from a capture that was down, and not each hole has a time.
-type Absence struct {
-	Date      string
-	Channels  []string // have an earlier recording, but none on the day
-	Losses    []Ref    // are the last of their channel before the day, and end with a hole
-	Strangers []string // the recordings of strangers on the day
-	Deleted   []string // the recordings of the day that a user has deleted
-	Redundant []string // see moldcast.Provenance
-}
-
-// Absence describes a day of the scope WholeDay or a wider one.
-func (day Day) Absence() Absence {
-	absent := Absence{Date: day.Date}
-	hasDay := map[string]bool{}
-	before := map[string]dated{}
-	for _, d := range only(day.infos, dated.hasTimes) {
-		other, hasOther := before[d.Channel]
-		switch {
-		case d.Deleted && d.reaches(day.Date, day.Date):
-			absent.Deleted = append(absent.Deleted, d.Ref().String())
-		case d.Redundant && d.reaches(day.Date, day.Date):
-			absent.Redundant = append(absent.Redundant, d.Ref().String())
-		case d.UnknownSender && d.reaches(day.Date, day.Date):
-			absent.Strangers = append(absent.Strangers, d.Ref().String())
-		case isAside(d.Info, "") || d.first > day.Date:
-		case d.last >= day.Date && !day.isSkippedBy(d):
-			hasDay[d.Channel] = true
-		case !hasOther || d.LastTime.After(*other.LastTime):
-			before[d.Channel] = d
-		}
-	}
-	for _, channel := range slices.Sorted(maps.Keys(before)) {
-		if !hasDay[channel] {
-			absent.Channels = append(absent.Channels, channel)
-		}
-		last := before[channel]
-		v := day.archive.Loaded(last.Ref())
-		_ = v.Refresh() // The selection has already reported an unreadable recording.
-		holes := v.Holes()
-		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
-			absent.Losses = append(absent.Losses, last.Ref())
-		}
-	}
-	return absent
-}
-
-// isSkippedBy reports whether a recording is known to have messages only before and after the day.
-// One wrong arrival time would otherwise let it stand for all days up to that time.
-func (day Day) isSkippedBy(d dated) bool {
-	if d.first == day.Date || d.last == day.Date || d.PrunedMessages > 0 {
-		return false
-	}
-	v := day.archive.Loaded(d.Ref())
-	seqs, err := SeqsOfDay(v, d.history.Day(day.Date))
-	return err == nil && moldcast.CountIn(v.Coverage(), seqs) == 0
 }

@@ -1,0 +1,51 @@
+package store
+
+import (
+	"encoding/hex"
+	"fmt"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+)
+
+// Identity identifies an archive in acknowledgements to a publisher.
+type Identity struct {
+	ID     [identity.IDSize]byte // random
+	Starts uint64                // calls of Identify so far, including this one
+}
+
+// Identify counts one more start, durably, and returns the identity.
+func (a *Archive) Identify() (Identity, error) {
+	if a.local == nil {
+		return Identity{}, ErrInBucket
+	}
+	id, err := a.local.identity.Update(func(id *identity.Identity) { id.Starts++ })
+	result := Identity{Starts: id.Starts}
+	copy(result.ID[:], id.ID)
+	return result, err
+}
+
+// ID returns the ID of a directory in hexadecimal digits. That is also the name of its folder in a bucket.
+func (a *Archive) ID() (string, error) {
+	if a.local == nil {
+		return "", ErrInBucket
+	}
+	id, err := identity.Read(a.local.disk)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", a.local.disk.Path(disk.IdentityFile), err)
+	}
+	return hex.EncodeToString(id.ID), nil
+}
+
+// RenewID gives a directory another ID, and logs the reason.
+func (a *Archive) RenewID(reason string) error {
+	if a.local == nil {
+		return ErrInBucket
+	}
+	if err := a.Audit(AuditEntry{Event: history.AuditNewID, Reason: reason}); err != nil {
+		return err
+	}
+	_, err := a.local.identity.Update(func(id *identity.Identity) { id.ID = identity.New().ID })
+	return err
+}

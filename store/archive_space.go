@@ -1,0 +1,41 @@
+package store
+
+import (
+	"fmt"
+)
+
+// Space measures the disk. It returns nil if that fails, or if the archive has none.
+func (a *Archive) Space() *Space {
+	if a.local == nil {
+		return nil
+	}
+	return a.local.space()
+}
+
+// CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files
+// that can wait. It leaves the last free space to the capture.
+func (a *Archive) CheckRoom() error {
+	if a.local == nil {
+		return nil
+	}
+	return a.local.checkFree(true)
+}
+
+// CheckCacheRoom returns an error that wraps ErrDiskFull unless the disk can spare so many bytes for a cache.
+func (a *Archive) CheckCacheRoom(bytes int) error {
+	if headroom(a.Space(), bytes) < cacheAbove {
+		return fmt.Errorf("%w: the free space of %s is kept for messages", ErrDiskFull, a.Dir())
+	}
+	return nil
+}
+
+// RoomNeeded deletes cache files if space is short, and returns how many bytes must still be freed
+// so that a capture can go on storing and sealing.
+func (a *Archive) RoomNeeded() uint64 {
+	a.local.makeRoom()
+	space := a.Space()
+	if space == nil {
+		return 0
+	}
+	return space.Shortfall()
+}

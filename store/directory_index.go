@@ -1,0 +1,95 @@
+package store
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/store/internal/compat"
+	"github.com/moldtape/moldtape/store/internal/index"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+)
+
+// This file lets a directory load only the recordings that a query needs. An archive of ten years may have
+// a million recordings, so no command can open them all. A bucket has no index, and loads all.
+
+// A directory with at most so many recordings is always loaded whole, so that the status of a server lists them all.
+const fewRecordings = 200
+
+// indexCache is the content of the file "index" in memory; see package index. Each of its two parts is read
+// when it is first needed: a command for one day needs only the locations, and a job for all recordings only the infos.
+type indexCache struct {
+	locations atomic.Pointer[index.Index] // finds recordings by name and time; nil until it is needed
+	infoCache
+}
+
+// index returns the locations of the recordings, after adding what has happened since the last call.
+func (d *directory) index() (x *index.Index, err error) {
+	if known := d.cache.locations.Load(); known != nil {
+		x, err = known.Update(d.disk)
+	} else {
+		x, err = index.Open(d.disk)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.cache.locations.Store(x)
+	return x, nil
+}
+
+// loadWithJournals loads some recordings with the check OwnLines. It adds those that the index may lack,
+// because they are not sealed yet or were deleted.
+func (d *directory) loadWithJournals(refs []Ref) error {
+	unindexed, err := d.withoutDirectory()
+	var views []*View
+	for _, r := range sortedRefs(append(unindexed, refs...)) {
+		// A recording that cannot be read has the reason in Info.Fault, and must not hide the others.
+		if v := d.views.view(r); v.Refresh() == nil || errors.Is(v.Sealed().Err, compat.ErrNewer) {
+			views = append(views, v)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = d.compare(views, OwnLines)
+	return err
+}
+
+// isLarge reads the audit log, and reports whether it names more than fewRecordings.
+func (d *directory) isLarge() (isLarge bool) {
+	// The load that follows reports an error.
+	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { isLarge = len(log.Recordings) > fewRecordings })
+	return isLarge
+}
+
+// loadNeeded implements Query.NeedsView. It also updates the recordings that are loaded already.
+func (d *directory) loadNeeded(last *lastRefresh, needsView func(*CachedInfo) bool, check Check) (Shared, error) {
+	var needed []*View
+	err := d.refresh(last, func() (_ []Ref, err error) {
+		needed, err = d.neededViews(needsView)
+		if err != nil {
+			return nil, err
+		}
+		others, err := d.withoutDirectory()
+		return append(others, d.existing(RefsOf(append(d.views.Views(), needed...)))...), err
+	})
+	if err != nil || check == FilesOnly {
+		return Shared{}, err
+	}
+	return d.compare(sortedViews(append(d.views.Views(), needed...)), check)
+}
+
+// neededViews brings the cached infos up to date, and returns the recordings for which they are not enough.
+func (d *directory) neededViews(needsView func(*CachedInfo) bool) (views []*View, err error) {
+	c := &d.cache.infoCache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err = c.update(d)
+	for r, x := range c.byRef {
+		if !x.isEnoughFor(needsView) {
+			v := d.views.view(r)
+			v.isUsed.Store(true)
+			views = append(views, v)
+		}
+	}
+	return views, err
+}

@@ -1,0 +1,55 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/moldtape/moldtape/store/internal/inventory"
+)
+
+// Protection says why nothing of a recording may be removed.
+type Protection struct {
+	Hold *Hold
+
+	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
+	Unlogged bool
+
+	// Borrowed says that the hold belongs to another recording, which may have the same
+	// messages. It stops protecting this one when the two are proved to differ.
+	Borrowed bool
+
+	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
+	Damaged error
+
+	// LostEntries is set if the audit log may have lost entries about the recording, such as a
+	// hold. Only Archive.Load with the check WholeLog finds that out.
+	LostEntries *Fault
+}
+
+// Err is nil unless the recording is on hold, or its damaged manifest may hide a hold.
+func (p Protection) Err() error {
+	if p.Hold == nil {
+		return p.Damaged
+	}
+	return cmp.Or(p.Damaged, ErrOnHold)
+}
+
+// Protection returns what the last refresh has found. Only within Change is it certain.
+func (v *View) Protection() Protection {
+	s := v.Sealed()
+	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}
+	if s.IsReplaced {
+		p.Damaged = errors.New("the recording has changed meanwhile; repeat the command")
+	}
+	if i := slices.IndexFunc(s.Differences, inventory.ShowsLostEntries); i >= 0 {
+		p.LostEntries = &s.Differences[i]
+	}
+	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
+	if v.env.disk != nil {
+		logged := v.env.owner.loggedHold(v.name)
+		p.Unlogged = p.Hold != nil && logged == nil
+		p.Hold = cmp.Or(p.Hold, logged)
+	}
+	return p
+}
