@@ -8,16 +8,18 @@ import (
 	"github.com/moldtape/moldtape/store/cache"
 )
 
-// checkpointLabel holds all that is needed besides the sequence to choose a checkpoint.
+// checkpointLabel is the format of Time and Missing in the name of a cache file. So a checkpoint can be chosen without
+// opening any file.
 const checkpointLabel = "%d-%d"
 
-// Checkpoint describes the order books after all messages below Seq. It lies in the
-// cache of its recording, so retention deletes it together with its messages.
+// Checkpoint describes a saved state of all order books, after all messages below Seq. A Reader begins at a checkpoint, and
+// so need not apply the whole day. The state lies in the cache of its recording, so retention deletes it together with the
+// messages.
 type Checkpoint struct {
 	Seq     moldcast.Seq
 	Time    moldcast.Stamp // the latest time of these messages, by the venue's clock
-	Missing uint64         // how many of them were not applied
-	Bytes   int64          // of the state; set by Checkpoints
+	Missing uint64         // how many of these messages the recording lacked when the state was saved
+	Bytes   int64          // the size of the state; set by Checkpoints
 }
 
 // File returns the place of the checkpoint in the cache.
@@ -31,8 +33,8 @@ func parseCheckpoint(f cache.File) (c Checkpoint, ok bool) {
 	return c, err == nil && c.File() == f
 }
 
-// Checkpoints lists the valid checkpoints of a recording by sequence. It deletes those
-// that lack messages which have been repaired since.
+// Checkpoints lists the valid checkpoints of a recording by sequence. A checkpoint is out of date if it lacks more messages
+// than the recording does now, because a repair has added some. Such a checkpoint is deleted.
 func Checkpoints(v *store.View) (valid []Checkpoint) {
 	held, end := v.Coverage(), v.Extent().Next
 	for _, f := range cache.List(v) {
@@ -47,9 +49,9 @@ func Checkpoints(v *store.View) (valid []Checkpoint) {
 	return valid
 }
 
-// around returns the last checkpoint that start allows, and the sequence of the next one.
-// The beginning and the end of the recording stand for missing ones.
-func around(v *store.View, start Start) (last Checkpoint, next moldcast.Seq) {
+// checkpointsAround returns the last checkpoint that start allows, and the sequence of the one after it. The beginning and
+// the end of the recording stand in if there is no such checkpoint.
+func checkpointsAround(v *store.View, start Start) (last Checkpoint, next moldcast.Seq) {
 	last = Checkpoint{Seq: 1}
 	for _, c := range Checkpoints(v) {
 		if !start.allows(c) {
@@ -61,7 +63,7 @@ func around(v *store.View, start Start) (last Checkpoint, next moldcast.Seq) {
 }
 
 func lastCheckpoint(v *store.View, start Start) Checkpoint {
-	last, _ := around(v, start)
+	last, _ := checkpointsAround(v, start)
 	return last
 }
 

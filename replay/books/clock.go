@@ -13,15 +13,18 @@ import (
 	"github.com/moldtape/moldtape/store/steady"
 )
 
-// A Clock says which time of a message counts.
+// A Clock says which time of a message counts in a question such as "what was the book at 09:30?". Venue gives the book as
+// the venue had it. Arrival gives the book as a feed handler on the recording host could have known it. The rest of this
+// file implements Arrival.
 type Clock string
 
 // The clocks.
 const (
 	// Venue is the time in the message.
 	Venue Clock = "venue"
-	// Arrival is the time at which a message and all stored ones before it have arrived, as in a
-	// feed handler. A message that is more than MaxWait late counts when it was due; see span.TimeOf.
+	// Arrival is the time at which a message and all stored ones before it have arrived. A feed handler applies messages in
+	// order: if message 7 arrives at 1.0 s and the lost message 6 at 1.2 s, both count at 1.2 s. A message that is more
+	// than MaxWait late counts when it was due, which is when it would have arrived without the loss; see span.TimeOf.
 	Arrival Clock = "arrival"
 )
 
@@ -30,7 +33,7 @@ var clockPhrases = map[Clock]string{Venue: "the venue's clock", Arrival: "arriva
 // Phrase returns the name of the clock for a sentence, after the word "by".
 func (c Clock) Phrase() string { return clockPhrases[c] }
 
-// Of returns the own time of a message, which may be wrong.
+// Of returns the time that a message itself has by this clock. That time is unchecked, and may be wrong.
 func (c Clock) Of(m *book.Message) moldcast.Stamp {
 	if c == Arrival {
 		return m.Recorded
@@ -42,7 +45,7 @@ func (c Clock) Of(m *book.Message) moldcast.Stamp {
 // from a backfill, from `moldtape repair` or from a wrong clock, and must not stop the books for hours.
 const MaxWait = moldcast.Stamp(10 * time.Second)
 
-// maxJump is how far a time may be ahead of its neighbours without a check.
+// maxJump is how far a recorded time may be ahead of its neighbours before it is suspected to be wrong.
 const maxJump = moldcast.Stamp(steady.Tolerance)
 
 // arrivalTime returns the time at which the next message counts by Arrival.
@@ -50,8 +53,9 @@ func (r *Reader) arrivalTime() moldcast.Stamp {
 	m := r.message()
 	due := m.Recorded
 	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
-	if mayBeOutlier { // The archive judges it, so that all commands agree. That is too slow for each packet.
-		judged, _ := span.TimeOf(r.rec.view, r.Seq()) // After an error, the own time counts.
+	if mayBeOutlier {
+		// The store judges the time, so that all commands agree. Doing that for every packet would be too slow.
+		judged, _ := span.TimeOf(r.rec.view, r.Seq()) // After an error, the recorded time counts.
 		if judged != 0 {
 			due = judged
 		}
@@ -62,8 +66,9 @@ func (r *Reader) arrivalTime() moldcast.Stamp {
 	return max(r.Clock, due, m.Arrival)
 }
 
-// arrivalBefore returns the time of the message before q, at which a Reader begins. An outlier does not make it later.
-// It is 0 after an error, which the Reader reports if it concerns the result.
+// arrivalBefore returns the time at which a Reader that begins at q starts its clock. That is the time of the previous
+// message, unless that time is wrongly far ahead. The result is 0 after an error, which the Reader reports if it concerns
+// the result.
 func (rec *Recording) arrivalBefore(q moldcast.Seq) moldcast.Stamp {
 	p, _ := rec.view.Scan(q - 1).NextHeld()
 	judged, _ := span.TimeOf(rec.view, q-1)
@@ -82,7 +87,8 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 	return Start{Seq: next}
 }
 
-// settledAt returns a sequence below which no message counts after a time of arrival.
+// settledAt returns a sequence such that all messages below it count by the arrival time at. It goes back by MaxWait,
+// because no message waits for longer.
 func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
 	// A search for a time before the first message could pass a step of the clock, which a Reader cannot.
 	first, _ := span.TimeOf(rec.view, 0) // SeqAt has the same error.
@@ -93,8 +99,8 @@ func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
 	return next
 }
 
-// SeqsAt returns for each of some ascending times the first message that books lack at that time.
-// A hole counts as soon as the message before it does. Clock must be Arrival.
+// SeqsAt returns, for each of some ascending times, the first message that the books do not have yet at that time. A range
+// that the recording lacks is passed as soon as the message before it counts. rec.Clock must be Arrival.
 func (rec *Recording) SeqsAt(ctx context.Context, times ...moldcast.Stamp) (seqs []moldcast.Seq, _ error) {
 	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: rec.settledAt(times[0])})
 	for _, at := range times {
@@ -111,7 +117,8 @@ func (rec *Recording) SeqsAt(ctx context.Context, times ...moldcast.Stamp) (seqs
 	return seqs, nil
 }
 
-// NoteLate says how late messages affect the books at a time of arrival. They lack the messages from next on; see SeqsAt.
+// NoteLate tells the user, through notef, how late messages affect the books at an arrival time. next is the first message
+// that the books do not have then; see SeqsAt.
 func (rec *Recording) NoteLate(at moldcast.Stamp, next moldcast.Seq, notef func(format string, args ...any)) {
 	if due, err := span.TimeOf(rec.view, next); err == nil && due <= at {
 		notef("%v: message %d was due, but had not arrived yet; so the book lacks it and all later ones", rec.Ref(), next)

@@ -16,34 +16,39 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// CME's incremental feed has the definitions only at the start of its week. After a late join or a reset,
-// they come from the definition loops in the archive, or from the previous recording.
-// A security id is unique across all channels.
+// This file finds the definitions of CME's instruments. A definition gives the symbol of a security id, the depth of its
+// book and the scale of its prices.
+//
+// CME's incremental feed sends the definitions only at the start of its week, so a recording that began later lacks them.
+// They are then taken from a recorded definition loop, which is a separate feed that repeats all definitions in rounds, or
+// else from the channel's previous recording. A security id is unique across all channels, so every loop may be searched.
 
 const (
-	maxDefinitions = 1 << 20 // bounds the memory; the books of further ones note that they have none
-	maxLoopAge     = 7 * day // The venue uses the ids of expired instruments again.
-	keptCatalogues = 8
+	maxDefinitions = 1 << 20 // bounds the memory; a further instrument gets a book without a definition
+	maxLoopAge     = 7 * day // An older loop may be wrong, because the venue reuses the ids of expired instruments.
+	keptLoopDays   = 8       // the size of Opener.loops
 )
 
+// definitions are keyed by the security id.
 type definitions map[int32]mdp.Definition
 
-// A catalogueKey names the end of a day in UTC, so that the channels of a plant share a catalogue.
-type catalogueKey struct {
+// A loopDay names the end of a day in UTC. All channels of an archive share the definitions of that day.
+type loopDay struct {
 	archive *store.Archive
 	at      moldcast.Stamp
 }
 
-// A catalogue has one round of each definition loop. It is safe for concurrent use.
-type catalogue struct {
-	catalogueKey
+// loopDefinitions caches one round of each recorded definition loop near a day. It is safe for concurrent use.
+type loopDefinitions struct {
+	loopDay
 	mu        sync.Mutex
-	found     definitions // is replaced, and never changed
+	found     definitions // It is replaced as a whole and never changed, so callers may keep it.
 	refreshAt time.Time
 }
 
-// current reads the loops again from time to time, because a capture may have just begun to record them.
-func (c *catalogue) current(p *fields.Protocol) definitions {
+// current returns the definitions. It reads the loops again from time to time, because a capture may have just begun to
+// record them. The pause grows with the duration of a read, so that reading takes at most 2 % of the time.
+func (c *loopDefinitions) current(p *fields.Protocol) definitions {
 	const leastPause, pausePerWork = 5 * time.Second, 50
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,8 +59,9 @@ func (c *catalogue) current(p *fields.Protocol) definitions {
 	return c.found
 }
 
-// read uses the nearest recording of each loop. It skips what it cannot read; `moldtape verify` reports that.
-func (c *catalogue) read(parser *mdp.Parser) definitions {
+// read collects the definitions from the recordings of each loop, the nearest in time first, until it has a whole round of
+// that loop. It skips what it cannot read; `moldtape verify` reports that.
+func (c *loopDefinitions) read(parser *mdp.Parser) definitions {
 	distance := func(i store.Info) moldcast.Stamp {
 		return max(0, firstTime(i)-c.at, c.at-lastTime(i))
 	}
@@ -72,7 +78,7 @@ func (c *catalogue) read(parser *mdp.Parser) definitions {
 			}
 			round, total := roundAt(loop, c.at, parser)
 			isRead[i.BaseChannel()] = len(round) >= total
-			maps.DeleteFunc(round, func(id int32, _ mdp.Definition) bool { return found[id].Message != nil }) // The nearer one holds.
+			maps.DeleteFunc(round, func(id int32, _ mdp.Definition) bool { return found[id].Message != nil }) // The nearer loop wins.
 			maps.Copy(found, round)
 		}
 	}
@@ -101,37 +107,40 @@ func roundAt(loop *store.View, at moldcast.Stamp, parser *mdp.Parser) (round def
 			}
 		}
 	}
-	read(fields.SampleSize)       // That shows the total.
+	read(fields.SampleSize)       // Any definition says how many there are in total.
 	read(2 * moldcast.Seq(total)) // A packet that one round has lost is in the next.
 	return round, total
 }
 
-// A directory has the definitions that the books of one recording use.
-type directory struct {
-	sources   []func() definitions // each is read once, and only if the earlier ones lack an instrument
-	inherited func() definitions   // the last of them
-	newest    func() definitions   // of the loops, as they are now
-	lacking   map[int32]bool
+// A definitionFinder looks up the definitions that the messages of one recording lack.
+type definitionFinder struct {
+	sources   []func() definitions // in the order of preference; each is read once, and only if the earlier ones lack an instrument
+	inherited func() definitions   // from the channel's earlier recordings; it is the last of the sources
+	newest    func() definitions   // from the loops near the newest message; unlike sources, it sees what is recorded later
+	lacking   map[int32]bool       // the ids that no source had
 }
 
-func (o *Opener) directoryOf(v *store.View, p *fields.Protocol) directory {
+// newDefinitionFinder prefers the loops near the beginning of a recording, then those near its newest message, and then the
+// channel's earlier recordings.
+func (o *Opener) newDefinitionFinder(v *store.View, p *fields.Protocol) definitionFinder {
 	first := firstTime(v.Info())
-	oldest := func() definitions { return o.catalogueAt(v.Archive(), first).current(p) }
-	d := directory{lacking: map[int32]bool{}}
-	d.newest = func() definitions { return o.catalogueAt(v.Archive(), v.Activity().LastTime).current(p) }
+	oldest := func() definitions { return o.loopsAt(v.Archive(), first).current(p) }
+	d := definitionFinder{lacking: map[int32]bool{}}
+	d.newest = func() definitions { return o.loopsAt(v.Archive(), v.Activity().LastTime).current(p) }
 	d.inherited = sync.OnceValue(func() definitions { return o.inherit(v) })
 	d.sources = []func() definitions{sync.OnceValue(oldest), sync.OnceValue(d.newest), d.inherited}
 	return d
 }
 
-func (o *Opener) catalogueAt(a *store.Archive, t moldcast.Stamp) *catalogue {
-	fresh := &catalogue{catalogueKey: catalogueKey{a, (t/day + 1) * day}}
-	known, _, _ := o.catalogues.PeekOrAdd(fresh.catalogueKey, fresh)
+func (o *Opener) loopsAt(a *store.Archive, t moldcast.Stamp) *loopDefinitions {
+	fresh := &loopDefinitions{loopDay: loopDay{a, (t/day + 1) * day}}
+	known, _, _ := o.loops.PeekOrAdd(fresh.loopDay, fresh)
 	return cmp.Or(known, fresh)
 }
 
-// inherit returns the definitions of the channel's earlier recordings in the same week. After an error,
-// it returns fewer, and the books note that.
+// inherit returns the definitions of the channel's earlier recordings in the same week. It builds the books of the previous
+// recording, which inherits from its predecessor in turn. After an error it returns fewer definitions, and the books then
+// report that they lack one.
 func (o *Opener) inherit(v *store.View) definitions {
 	const week, saturdayNoon = 7 * day, 2*day + day/2 // The year 1970 began on a Thursday.
 	found := definitions{}
@@ -156,14 +165,14 @@ func (o *Opener) inherit(v *store.View) definitions {
 	if err != nil {
 		return found
 	}
-	found = rec.directory.inherited()
+	found = rec.definitions.inherited()
 	for _, s := range books.Image(0, 0).Instruments {
 		found[s.ID] = s.Definition
 	}
 	return found
 }
 
-func (d directory) lookup(id int32) (mdp.Definition, bool) {
+func (d definitionFinder) lookup(id int32) (mdp.Definition, bool) {
 	for _, source := range d.sources {
 		if found := source()[id]; found.Message != nil {
 			return found, true
@@ -174,7 +183,7 @@ func (d directory) lookup(id int32) (mdp.Definition, bool) {
 }
 
 // isOutdated reports whether a definition that the books lack has been recorded since.
-func (d directory) isOutdated() bool {
+func (d definitionFinder) isOutdated() bool {
 	for id := range d.lacking {
 		if _, exists := d.newest()[id]; exists {
 			return true

@@ -8,11 +8,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// maxDisputes bounds those of a stretch. Further ones widen the last.
+// maxDisputes bounds the disputes of one stretch, the part of a recording that is scanned at once. Further ones widen the
+// last.
 const maxDisputes = 256
 
-// A Dispute is a period in which it is unknown whether a message with a wrong time has happened
-// yet. It covers the time that the message claims, and the times of its neighbours.
+// A Dispute is a period in which the books cannot be trusted, because a message has a wrong venue time. Suppose that three
+// consecutive messages have these times:
+//
+//	10:00:05   09:58:00   10:00:06
+//
+// Between 09:58:00 and 10:00:06, nobody can say whether the second one has happened yet. So the dispute covers the time
+// that the message claims and the times of its neighbours, and books in that period are marked as degraded.
 type Dispute struct {
 	Seq      moldcast.Seq
 	From, To moldcast.Stamp // To is excluded.
@@ -31,7 +37,7 @@ func (list Disputes) Fault(at moldcast.Stamp) string {
 	return ""
 }
 
-// add joins d with the last dispute if they touch.
+// add appends d, or merges it into the last dispute if they touch or the list is full.
 func (list Disputes) add(d Dispute) Disputes {
 	n := len(list)
 	isApart := n == 0 || d.From > list[n-1].To
@@ -44,26 +50,27 @@ func (list Disputes) add(d Dispute) Disputes {
 	return list
 }
 
-// Disputes returns those that concern a reader at a sequence. The first call reads the rest of the recording.
+// Disputes returns the disputes of the messages from a sequence on. The first call reads the rest of the recording, and
+// later ones use the cache.
 func (rec *Recording) Disputes(ctx context.Context, from moldcast.Seq) (found Disputes, err error) {
 	if rec.Clock == Arrival {
 		return nil, nil // The order of the messages decides, so the venue's times do not matter.
 	}
-	surveys, err := rec.surveys(ctx, moldcast.Range{First: from, Next: math.MaxUint64})
-	for _, s := range surveys {
+	stretches, err := rec.timesOfStretches(ctx, moldcast.Range{First: from, Next: math.MaxUint64})
+	for _, s := range stretches {
 		found = append(found, s.Disputes...)
 	}
 	return found, err
 }
 
-// A disputeFinder takes the messages of a stretch in order.
+// A disputeFinder finds the disputes among messages that are passed to add in sequence order.
 type disputeFinder struct {
 	found    Disputes
 	isOpen   bool                      // the last dispute lasts until the next message
-	ofStream map[uint64]moldcast.Stamp // at IEX: the last time of each symbol
+	ofStream map[uint64]moldcast.Stamp // the last time of each symbol, for feeds in which only a symbol's messages are in order
 }
 
-// add takes the message that r has just returned from Peek.
+// add examines the message m, which r has just returned from Peek.
 func (f *disputeFinder) add(r *Reader, m Message) {
 	if f.isOpen {
 		last := &f.found[len(f.found)-1]

@@ -78,7 +78,7 @@ func TestASearchForDisputesContinuesWhereTheLastHasStopped(t *testing.T) {
 	rec.Progress = func(_, _ uint64) { cancel() }
 	_, err := rec.Disputes(ctx, 1)
 	wantError(t, err, context.Canceled)
-	if !rec.SurveyStored {
+	if !rec.TimesStored {
 		t.Error("nothing was stored")
 	}
 

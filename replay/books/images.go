@@ -22,11 +22,13 @@ import (
 // progressEvery is the time between two log lines of a long preparation.
 const progressEvery = 5 * time.Second
 
-// Images is the source of the snapshots of all venues. It is safe for concurrent use.
+// Images supplies the snapshot services of all venues, such as Nasdaq's GLIMPSE, with their content. An image is a copy of
+// all order books of a channel at one sequence number. Images is safe for concurrent use.
 //
-// It keeps the books of each channel in memory. To move them forwards, it applies the messages
-// between the two positions. It uses one core for that, because more would delay the packets of
-// a replay. To move them backwards, it begins again at a checkpoint.
+// Building books from the start of the day for each request would take too long, so it keeps the books of each channel in
+// memory. To move them forwards, it applies the messages between the two positions. It uses one core for that, because more
+// would delay the packets of a replay. To move them backwards, it begins again at a checkpoint, which is a state saved on
+// disk.
 type Images struct {
 	opener   *Opener
 	log      *slog.Logger
@@ -37,27 +39,27 @@ type Images struct {
 type channelBooks struct {
 	opener *Opener
 
-	shared atomic.Pointer[sharedBooks] // replaces reader, or is nil
+	shared atomic.Pointer[sharedBooks] // the live books that are used instead of reader, or nil; see Follow
 
-	reading  sync.Mutex
-	reader   *Reader        // may be nil
-	origin   string         // of the messages that reader has applied
-	later    []mdp.Snapshot // see lookAhead
-	nextLook moldcast.Seq
-	warning  rate.Sometimes // A loop takes ten images a second.
-	noting   sync.Once
+	reading        sync.Mutex     // guards the fields of this group
+	reader         *Reader        // has the books; may be nil
+	origin         string         // identifies the files of the messages that reader has applied; see hasBooksOf
+	later          []mdp.Snapshot // see findLaterInstruments
+	nextSearch     moldcast.Seq   // the position at which later must be renewed
+	restartWarning rate.Sometimes // CME's snapshot loop takes ten images a second, and must not flood the log.
+	depthWarning   sync.Once
 
-	indexing sync.Mutex
+	indexing sync.Mutex // guards the fields of this group
 	indexer  indexer
-	workers  int // of the indexer; only its first run may use all cores
+	workers  int // the cores of the indexer; only its first run may use all of them
 }
 
-// NewImages returns a source that logs an image that is in doubt, and the progress of a long preparation.
+// NewImages returns Images that log a warning for an image that may be wrong, and the progress of a long preparation.
 func NewImages(o *Opener, log *slog.Logger) *Images { return &Images{opener: o, log: log} }
 
-// At returns the books of a recording after all messages below next, or at CME after the last whole event.
-// The books of Follow may have later messages too; see Image.Next.
-// Errors wrap ErrNoBooks unless the messages are ITCH, PITCH, Pillar or MDP 3.0.
+// At returns the books of a recording after all messages below next, or at CME after the last whole event. If live books
+// are shared through Follow, the image may have later messages too; see Image.Next. Errors wrap ErrNoBooks unless the
+// messages are ITCH, PITCH, Pillar or MDP 3.0.
 func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error) {
 	if v.Extent().Empty() {
 		return &book.Image{Next: 1}, nil // The day has not begun.
@@ -73,7 +75,7 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
 	}
 	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
-		c.warning.Do(func() {
+		c.restartWarning.Do(func() {
 			s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
 				"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
 		})
@@ -81,6 +83,7 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	return image, nil
 }
 
+// imageOf copies the live books if there are any, and otherwise moves the channel's own books to next.
 func (s *Images) imageOf(ctx context.Context, c *channelBooks, v *store.View, next moldcast.Seq) (*book.Image, error) {
 	if image, err := c.sharedImage(ctx, v, next); image != nil || err != nil {
 		return image, err
@@ -88,20 +91,20 @@ func (s *Images) imageOf(ctx context.Context, c *channelBooks, v *store.View, ne
 	if err := c.move(ctx, v, next); err != nil {
 		return nil, err
 	}
-	if err := c.lookAhead(ctx); err != nil {
+	if err := c.findLaterInstruments(ctx); err != nil {
 		return nil, err
 	}
 	r := c.reader
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
 	image.Instruments = mdp.WithLater(image.Instruments, c.later)
-	if r.rec.cfg.Depth == 0 && len(r.rec.directory.lacking) > 0 {
-		c.noting.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
+	if r.rec.cfg.Depth == 0 && len(r.rec.definitions.lacking) > 0 {
+		c.depthWarning.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
 	}
 	return image, nil
 }
 
-// Prepare does the work that makes At fast for next and for later messages. It has the same errors.
-// It also stores the checkpoints up to there, so that an earlier position is not slow.
+// Prepare builds the books up to next in advance, so that At is fast for next and for later messages. It also stores the
+// checkpoints up to there, so that an earlier position is not slow either. Its errors are those of At.
 func (s *Images) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
 	if v.Extent().Empty() {
 		return nil
@@ -124,14 +127,14 @@ func (s *Images) Advance(ctx context.Context, v *store.View, next moldcast.Seq) 
 		c.drop()
 		return nil
 	}
-	if c.isOf(v) && c.reader.Seq() > next {
+	if c.hasBooksOf(v) && c.reader.Seq() > next {
 		return nil // A snapshot has moved the books further.
 	}
 	return c.move(ctx, v, next)
 }
 
 func (s *Images) channelOf(v *store.View) *channelBooks {
-	c, _ := s.channels.LoadOrStore(v.Ref().Channel, &channelBooks{opener: s.opener, warning: rate.Sometimes{Interval: time.Minute}})
+	c, _ := s.channels.LoadOrStore(v.Ref().Channel, &channelBooks{opener: s.opener, restartWarning: rate.Sometimes{Interval: time.Minute}})
 	return c.(*channelBooks)
 }
 
@@ -163,8 +166,9 @@ func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.S
 	return ctx.Err()
 }
 
-// isOf has the rule of the checkpoints, because a recording may be replaced under its name.
-func (c *channelBooks) isOf(v *store.View) bool {
+// hasBooksOf reports whether c has books that were built from the messages that v holds now. A recording may be replaced
+// under its name, so the origin of its files is compared, as it is for checkpoints.
+func (c *channelBooks) hasBooksOf(v *store.View) bool {
 	return c.reader != nil && c.reader.rec.view == v && c.origin == cache.OriginOf(v, c.reader.Seq())
 }
 
@@ -177,9 +181,9 @@ func (rec *Recording) checkImages() error {
 
 // move applies all messages below next to the books of c. At CME, it stops before an incomplete event.
 func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Seq) error {
-	if c.isOf(v) {
+	if c.hasBooksOf(v) {
 		goal := c.reader.rec.betweenEvents(next)
-		if c.reader.leadsTo(goal) {
+		if c.reader.isBestStartFor(goal) {
 			c.reader.rec.cfg.Workers = 1
 			c.reader.Books.SetWorkers(1)
 			c.reader.readAgain() // A hole that it has read ahead may be repaired by now.
@@ -196,11 +200,11 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 	}
 	goal := rec.betweenEvents(next)
 	c.reader = rec.Reader(Start{Seq: goal})
-	c.nextLook = 0
+	c.nextSearch = 0
 	return c.advance(ctx, goal)
 }
 
-// drop frees the books of c, because two sets would need twice the memory.
+// drop frees the books of c at once. Otherwise the old and the next books would both be in memory.
 func (c *channelBooks) drop() {
 	if c.reader != nil {
 		orders := c.reader.Books.Orders()
@@ -209,6 +213,7 @@ func (c *channelBooks) drop() {
 	}
 }
 
+// betweenEvents moves next back to the end of the last whole event. Only at CME can an event span several packets.
 func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
 	if !rec.cfg.IsCME() {
 		return next
@@ -216,12 +221,12 @@ func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
 	return rec.decoderAt(next).BetweenEvents(next)
 }
 
-// lookAhead finds the instruments that the books of CME will soon have. A recording shows them
-// one by one, but a handler builds only the books that its first snapshot has named.
-func (c *channelBooks) lookAhead(ctx context.Context) error {
+// findLaterInstruments finds the instruments that the books of CME will soon have, by running a copy of the books ahead. A
+// recording reveals its instruments one by one, but a handler builds only the books that its first snapshot has named.
+func (c *channelBooks) findLaterInstruments(ctx context.Context) error {
 	const packets = 200_000
 	r := c.reader
-	if !r.rec.cfg.IsCME() || r.Seq() < c.nextLook {
+	if !r.rec.cfg.IsCME() || r.Seq() < c.nextSearch {
 		return nil
 	}
 	books, err := book.Load(r.rec.cfg, r.Books.Save())
@@ -230,7 +235,7 @@ func (c *channelBooks) lookAhead(ctx context.Context) error {
 	}
 	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+packets)
 	c.later = books.Image(0, 0).Instruments
-	c.nextLook = r.Seq() + packets*3/4
+	c.nextSearch = r.Seq() + packets*3/4
 	return err
 }
 
@@ -240,8 +245,9 @@ func (c *channelBooks) advance(ctx context.Context, next moldcast.Seq) error {
 	return err
 }
 
-// leadsTo reports whether r is the best way to the books before next.
-func (r *Reader) leadsTo(next moldcast.Seq) bool {
+// isBestStartFor reports whether continuing with r is the best way to get the books before next. It is not if r is already
+// past next, if its books are outdated, or if a checkpoint would save more than one interval of messages.
+func (r *Reader) isBestStartFor(next moldcast.Seq) bool {
 	isShortcut := func(c Checkpoint) bool { return r.Seq()+moldcast.Seq(r.rec.Interval) < c.Seq && c.Seq <= next }
 	return r.Seq() <= next && !r.Outdated() && !slices.ContainsFunc(Checkpoints(r.rec.view), isShortcut)
 }

@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// keptDays have checkpoints, besides the day of a channel's newest message. So Friday has them
-	// on Monday. The days are those of UTC.
+	// keptDays is how many days keep their checkpoints, besides the day of a channel's newest message. So Friday still has
+	// them on Monday. The days are those of UTC.
 	keptDays = 3
 	day      = moldcast.Stamp(24 * time.Hour)
 
 	keepEvery = 15 * time.Second
 )
 
-// A Keeper stores the checkpoints and surveys of the last days before a look needs them, and deletes
-// older ones. It has the books of one recording in memory, and only while it works on that.
-// It logs its failures, because they make books only slower. It belongs to one goroutine.
+// A Keeper makes the first query of a recent day's books as fast as later ones. Such a query, called a look, needs
+// checkpoints (saved books) and a scan of the venue's times, and building those means reading the whole recording. The
+// Keeper stores both in advance for the last days, and deletes them for older ones.
+//
+// It has the books of one recording in memory, and only while it works on that. It only logs its failures, because they
+// make looks slower but never wrong. It belongs to one goroutine.
 type Keeper struct {
 	// Interval and Progress are those of each Recording.
 	Interval uint64
@@ -34,8 +37,8 @@ type Keeper struct {
 	opener   *Opener
 	archive  *store.Archive
 	wants    func(store.Info) bool
-	workers  int
-	horizons horizons // of the last deletion
+	workers  int      // how many cores it may use
+	horizons horizons // at the time of the last deletion
 	jobs     map[*store.View]*job
 }
 
@@ -45,11 +48,11 @@ type job struct {
 	done jobState // at the last success
 }
 
-// jobState changes when there may be new work.
+// A jobState sums up a recording and its cache. While it stays the same, there is no new work.
 type jobState struct {
-	steps  uint64 // of settled messages
-	source string
-	cached uint64 // bytes
+	steps       uint64 // how far the recording is settled, in tenths of an interval
+	fingerprint string
+	cached      uint64 // the bytes in the cache, which change if files are deleted
 }
 
 // horizons has for each channel the time at which its kept days begin.
@@ -114,6 +117,7 @@ func firstTime(i store.Info) moldcast.Stamp {
 }
 func lastTime(i store.Info) moldcast.Stamp { return moldcast.StampOf(moldcast.TimeOrZero(i.LastTime)) }
 
+// horizonsOf counts keptDays back from the newest message of each channel.
 func (k *Keeper) horizonsOf(infos []store.Info) horizons {
 	now := moldcast.StampOf(k.archive.Now()) // A time in the future must not make today old.
 	found := horizons{}
@@ -123,7 +127,8 @@ func (k *Keeper) horizonsOf(infos []store.Info) horizons {
 	return found
 }
 
-// expire works only when a channel begins a day. Until then, a look at an old day keeps what it has stored.
+// expire deletes the cache of the days before the current horizons. It does so only when a channel's horizon has moved,
+// which is once a day. Until then, what a look at an old day has stored stays available.
 func (k *Keeper) expire(views []*store.View, current horizons) {
 	for _, v := range views {
 		channel := v.Ref().Channel
@@ -134,7 +139,7 @@ func (k *Keeper) expire(views []*store.View, current horizons) {
 	k.horizons = current
 }
 
-// lastExpired returns the sequence up to which no look from a time on needs the cache.
+// lastExpired returns the sequence up to which the cache can be deleted without slowing a look at since or later.
 func lastExpired(v *store.View, since moldcast.Stamp) moldcast.Seq {
 	if v.Activity().LastTime < since {
 		return cache.All
@@ -142,12 +147,14 @@ func lastExpired(v *store.View, since moldcast.Stamp) moldcast.Seq {
 	return lastCheckpoint(v, Start{Seq: firstKept(v, since)}).Seq - 1
 }
 
+// firstKept returns the first message of the kept days, which begin at since.
 func firstKept(v *store.View, since moldcast.Stamp) moldcast.Seq {
 	q, _ := span.SeqAt(v, 0, since) // After an error, more is kept.
 	return max(q, 1)
 }
 
-// update stops before a gap that is still requested, because its repair would void the work.
+// update brings the cache of one recording up to date. It stops before a gap that the capture still requests, because the
+// repair of that gap would invalidate all later checkpoints.
 func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error {
 	const stepsPerInterval = 10
 	v := j.view
@@ -155,7 +162,7 @@ func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error
 		return err
 	}
 	end := v.Settled()
-	state := jobState{uint64(end) / (k.Interval / stepsPerInterval), sourceOf(v, end), cache.Size(v, cache.All)}
+	state := jobState{uint64(end) / (k.Interval / stepsPerInterval), fingerprintOf(v, end), cache.Size(v, cache.All)}
 	if state == j.done {
 		return nil
 	}
@@ -169,7 +176,7 @@ func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error
 	})
 }
 
-// prepare stores all that the looks at some messages need.
+// prepare stores the checkpoints and the scanned times that looks at the messages seqs need.
 func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Range) error {
 	rec.Interval = k.Interval
 	rec.cfg.Workers = k.workers
@@ -184,7 +191,7 @@ func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Rang
 		return err
 	}
 	seqs.Next -= min(seqs.Next, moldcast.Seq(rec.stretchSize()-1)) // Only whole stretches are stored.
-	if _, err := rec.surveys(ctx, seqs); err != nil {
+	if _, err := rec.timesOfStretches(ctx, seqs); err != nil {
 		return err
 	}
 	return rec.NotStored

@@ -14,8 +14,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// MaxDisorder is how much later than a message an earlier one can be, by the
-// venue's times. An hour of real IEX DEEP has up to 0.17 s, and a test day of TOPS 1.08 s.
+// This file answers the question "what was the book at this time?", for `moldtape book` and the console. The answer is
+// called a look. It loads the last checkpoint before the time, and applies the messages from there. A book that may be
+// wrong, because messages are missing or their times are, is called degraded and says why in Fault.
+
+// MaxDisorder is how far the venue's time of a message may lie behind that of an earlier message, in a feed that orders
+// only the messages of each symbol. An hour of real IEX DEEP has up to 0.17 s, and a test day of TOPS 1.08 s.
 const MaxDisorder = moldcast.Stamp(2 * time.Second)
 
 // Errors of At.
@@ -28,7 +32,7 @@ var (
 type Look struct {
 	Recording string       `json:"recording"`
 	Symbol    string       `json:"symbol"`
-	Clock     Clock        `json:"clock"` // of At
+	Clock     Clock        `json:"clock"` // the clock by which At counts
 	At        time.Time    `json:"at"`
 	Seq       moldcast.Seq `json:"seq"`  // the last message that changed the book or reported a trade, or 0
 	Time      *time.Time   `json:"time"` // of that message, always by the venue's clock
@@ -43,7 +47,7 @@ type Look struct {
 	ImpliedAsks  []book.Level `json:"implied_asks,omitempty"`
 	AssumedDepth int          `json:"assumed_depth,omitempty"` // set if the depth of a CME book is unknown
 
-	Levels int `json:"-"` // on both sides, whatever the depth is
+	Levels int `json:"-"` // how many the book has on both sides, even beyond the requested depth
 }
 
 // At returns the book after all messages up to and including a time, with at most
@@ -75,7 +79,8 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 	return looks, nil
 }
 
-// booksAt also returns the time for which 0 stands.
+// booksAt returns the books of some symbols, or of all, at a time. It also returns that time, with 0 replaced by the time
+// of the last message.
 func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
 	first, last := rec.Span()
 	_, ended := rec.view.Ended()
@@ -83,8 +88,10 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	if at != 0 && at < first {
 		return nil, 0, outside
 	}
-	afterLast := at > last && !ended // There the book is known only if the session has ended.
-	if afterLast {                   // The times may have been there, and gone back.
+	// After the last message, the book is known only if the session has ended. But the venue's clock may have
+	// stepped back, so an earlier message may still have reached the time.
+	afterLast := at > last && !ended
+	if afterLast {
 		if q, err := rec.FirstWithin(ctx, rec.view.Extent(), at, math.MaxInt64); q == 0 {
 			return nil, 0, cmp.Or(err, outside)
 		}
@@ -118,8 +125,8 @@ func (rec *Recording) look(books *book.Books, b *book.Book, at moldcast.Stamp, d
 	return look
 }
 
-// Similar returns the symbols up to a time that share the longest beginning with symbol.
-// It is for the text of an error, and has none of its own.
+// Similar returns the symbols, known at a time, that share the longest prefix with symbol. It serves to suggest names in an
+// error message, so it ignores its own errors.
 func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.Stamp) (similar []string) {
 	r := rec.Reader(Start{Time: at})
 	_ = r.applyUntil(ctx, cmp.Or(at, math.MaxInt64))
@@ -134,7 +141,8 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 	return similar
 }
 
-// applyUntil applies the messages up to a time, and degrades the books that are then in doubt.
+// applyUntil applies the messages up to a time. It degrades all books if the venue's times are unreliable at that time; see
+// Dispute.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	isLater := false
 	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
@@ -159,17 +167,18 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	return err
 }
 
-// applyLate reads a little beyond a time, because at IEX and NYSE only the messages of each symbol are
-// in the order of their times.
+// applyLate reads up to MaxDisorder beyond the first message after a time, and applies those that still belong before the
+// time. At IEX and NYSE, only the messages of each symbol (a stream) are in the order of their times. Once a stream has
+// passed the time, all its further messages are skipped.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 	const maxStreams = 2 * book.MaxBooks
-	skipped := map[uint64]bool{} // by stream
+	skipped := map[uint64]bool{} // the streams that have passed the time
 	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
 		switch {
 		case m.Time-MaxDisorder > at:
 			return false
 		case m.Hole != nil:
-			h := m.Hole // The skipped streams cannot lack a late message.
+			h := m.Hole // It may hide a message before the time, except for the streams that have passed that.
 			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
 			return false
 		case m.Time > at || skipped[r.stream()]:

@@ -21,19 +21,20 @@ var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for eq
 // Settings are what the books of a CME recording need besides its messages.
 type Settings struct {
 	Schemas []*fields.Schema // as in inspect.CatConfig
-	Depth   int              // of the books without a definition, up to mdp.MaxDepth; 0 assumes one
+	Depth   int              // the levels of a book whose definition is unknown, up to mdp.MaxDepth; with 0, a depth is assumed
 }
 
-// An Opener opens the books of recordings. It is safe for concurrent use. The nil Opener has no schemas.
+// An Opener prepares a recording for building order books: it detects the protocol of the messages, and for CME it finds
+// the schemas and the definitions of the instruments. It is safe for concurrent use. The nil Opener has no schemas.
 type Opener struct {
-	settings   func(*store.View) (Settings, error)
-	catalogues *lru.Cache[catalogueKey, *catalogue]
+	settings func(*store.View) (Settings, error)
+	loops    *lru.Cache[loopDay, *loopDefinitions] // CME's definitions, which the recordings of a day share
 }
 
 // NewOpener returns an Opener that calls settings for each recording of CME.
 func NewOpener(settings func(*store.View) (Settings, error)) *Opener {
-	catalogues, _ := lru.New[catalogueKey, *catalogue](keptCatalogues) // The size is positive.
-	return &Opener{settings, catalogues}
+	loops, _ := lru.New[loopDay, *loopDefinitions](keptLoopDays) // The size is positive.
+	return &Opener{settings, loops}
 }
 
 // Open is Opener.Open for the feeds that need no schema.
@@ -67,8 +68,8 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	case isCME && protocol.IsMisfit:
 		return nil, noSchema{fmt.Errorf("%v: no books, because %s", v.Ref(), protocol.Problem)}
 	case isCME:
-		rec.directory = o.directoryOf(v, protocol)
-		rec.cfg.Definition = rec.directory.lookup
+		rec.definitions = o.newDefinitionFinder(v, protocol)
+		rec.cfg.Definition = rec.definitions.lookup
 		rec.cfg.Depth = settings.Depth
 	case !book.Builds(protocol):
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Info().Properties().FullName())
@@ -78,7 +79,8 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	return rec, nil
 }
 
-// NextTake returns the books that follow a restart of the sender before a time of arrival, or nil.
+// NextTake returns the recording that continues rec after a restart of the sender, if that began before an arrival time.
+// Otherwise it returns nil. It skips takes without messages that build books.
 func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	for ref := rec.Ref(); ; {
 		ref.Take++
@@ -96,7 +98,7 @@ func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	}
 }
 
-// noSchema has its own text, which names the schema.
+// noSchema is an error that matches both ErrNoBooks and book.ErrNoSchema, but has its own text, which names the schema.
 type noSchema struct{ error }
 
 func (noSchema) Unwrap() []error { return []error{ErrNoBooks, book.ErrNoSchema} }

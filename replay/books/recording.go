@@ -1,9 +1,12 @@
 // Package books reads the order books of a recording, at any moment.
 //
-// Times are the venue's own or those of arrival; see [Recording.Clock]. The first look at a day
-// builds all books from the start, and stores checkpoints with the recording.
-// Later looks begin at the nearest checkpoint, and build only the books they need.
-// A [Keeper] does the work of the first look in advance.
+// A book at 15:00 depends on every message since the morning. So the first query of a day, which is called a look,
+// builds all books from the start, and saves their state from time to time as a [Checkpoint] in the recording's cache.
+// Later looks begin at the nearest checkpoint, and build only the books they need. A [Keeper] does the work of the
+// first look in advance.
+//
+// [Opener.Open] returns a [Recording]. Its method At returns one look, and Reader steps through the messages.
+// [Images] copies all books for snapshot services. Times are the venue's own or those of arrival; see [Clock].
 package books
 
 import (
@@ -31,17 +34,18 @@ type Recording struct {
 	Progress func(done, total uint64)
 	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
 	NotStored error
-	// SurveyStored says that a survey of the times has stored a result. So an interrupted look was not in vain.
-	SurveyStored bool
-	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
+	// TimesStored says that a scan of the venue's times has stored a result, so an interrupted look has made progress.
+	TimesStored bool
+	// IgnoredHalt says that the books of the last look or table have ignored a halt of another market; see
+	// [book.Books.IgnoredHalt].
 	IgnoredHalt bool
-	// AssumedDepth is not 0 if one of those books has it; see [book.Books.AssumedDepth].
+	// AssumedDepth is the depth that was assumed for a CME book without a definition, or 0; see [book.Books.AssumedDepth].
 	AssumedDepth int
 
-	opener    *Opener
-	view      *store.View
-	cfg       book.Config
-	directory directory // of CME
+	opener      *Opener
+	view        *store.View
+	cfg         book.Config
+	definitions definitionFinder // only at CME
 }
 
 // DepthNote is the format of the note about an AssumedDepth.
@@ -62,7 +66,7 @@ func (rec *Recording) Ref() store.Ref { return rec.view.Ref() }
 // Workers returns the number of cores that a job on the recording may use.
 func (rec *Recording) Workers() int { return rec.cfg.Workers }
 
-// disorder returns how much later than a message an earlier one can rightly be.
+// disorder returns how far the venue's time of a message may lie behind that of an earlier one without being wrong.
 func (rec *Recording) disorder() moldcast.Stamp {
 	if rec.cfg.IsUnordered() {
 		return MaxDisorder
@@ -89,6 +93,7 @@ func (rec *Recording) TimeOf(q moldcast.Seq) moldcast.Stamp {
 // Span returns the times of the first and the last stored message.
 func (rec *Recording) Span() (first, last moldcast.Stamp) { return rec.timesOf(rec.view.Extent()) }
 
+// timesOf returns the times of the first and the last stored message in a range.
 func (rec *Recording) timesOf(seqs moldcast.Range) (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
 	head := moldcast.Seq(1)
@@ -110,7 +115,7 @@ func (rec *Recording) FrameOf(s span.Span) span.Frame {
 	return span.Frame{First: first.Time(), Last: last.Time(), Begin: rec.TimeOf(s.Numbers.First).Time()}
 }
 
-// EndOf returns the time for a look at the end of a span. That is 0 at the end of the recording.
+// EndOf returns the time to pass to At for the books at the end of a span. That is 0 if the span ends with the recording.
 func (rec *Recording) EndOf(s span.Span) (last moldcast.Stamp) {
 	if s.Whole.Next < s.Extent.Next {
 		_, last = rec.timesOf(s.Whole)
@@ -118,7 +123,7 @@ func (rec *Recording) EndOf(s span.Span) (last moldcast.Stamp) {
 	return last
 }
 
-// Start says where a Reader must begin. A zero field sets no limit.
+// Start says how far a Reader may already be when it begins. A zero field sets no limit.
 type Start struct {
 	Seq  moldcast.Seq   // No message from here on is applied yet.
 	Time moldcast.Stamp // No message after this time is applied yet.
@@ -165,17 +170,18 @@ func (rec *Recording) spacing(c Checkpoint) uint64 {
 // stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
 func (rec *Recording) Index(ctx context.Context, start Start) error {
 	start = rec.forCheckpoints(start)
-	_, end := around(rec.view, start)
+	_, end := checkpointsAround(rec.view, start)
 	return rec.index(ctx, start, moldcast.Range{First: 1, Next: end})
 }
 
-// isDue reports whether another checkpoint belongs between last and end.
+// isDue reports whether enough messages are stored between last and end to warrant another checkpoint.
 func (rec *Recording) isDue(last Checkpoint, end moldcast.Seq) bool {
 	between := moldcast.Range{First: last.Seq, Next: max(last.Seq, end)}
 	return moldcast.CountIn(rec.view.Coverage(), between) > rec.spacing(last)
 }
 
-// index is Index for the looks at some messages.
+// index builds all books from the last checkpoint that start allows, and stores further checkpoints on its way. It stores
+// only those that looks at the messages seqs need.
 func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Range) error {
 	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
 	needsNext := func(last Checkpoint) bool {

@@ -9,12 +9,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// At Cboe and NYSE, the second of a message is in an earlier one. At CME, some messages have no time.
-// A reader may begin anywhere, so it first looks for that message. The distances are numbers of messages.
+// This file lets a Reader begin in the middle of a feed whose messages do not carry their full time.
+//
+// At Cboe and NYSE, a message has only an offset within a second, and an earlier message has announced that second. At CME,
+// some messages have no time, and belong to an event that an earlier packet has begun. So a decoder must first be shown
+// some of the messages before its start.
+
+// These are the numbers of messages that are searched.
 const (
-	nearEvent  = 1 << 4
-	nearSecond = 1 << 10
-	farSecond  = 1 << 22 // more than a channel sends in a second
+	nearEvent  = 1 << 4  // the first attempt at CME
+	nearSecond = 1 << 10 // the first attempt elsewhere
+	farSecond  = 1 << 22 // the limit, which is more than a channel sends in a second
 )
 
 // calibrate compares the venue's clock with the times of the packets, at the first message whose
@@ -35,13 +40,14 @@ func (rec *Recording) readToSecond(q moldcast.Seq) *book.Decoder {
 		if err != nil {
 			break // A reader reports the error.
 		}
-		pass(d, &p, p.Range().Next)
+		decodeBelow(d, &p, p.Range().Next)
 		left -= p.Msgs.Len()
 	}
 	return d
 }
 
-// decoderAt returns a decoder for the messages from q on.
+// decoderAt returns a decoder for the messages from q on. It goes back eight times as far in each attempt, until the
+// decoder has seen what it needs.
 func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
 	d := book.NewDecoder(rec.cfg)
 	back := moldcast.Seq(nearSecond)
@@ -55,14 +61,14 @@ func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
 			if err != nil {
 				break // Without the second, the decoder estimates it.
 			}
-			pass(d, &p, q)
+			decodeBelow(d, &p, q)
 		}
 	}
 	return d
 }
 
-// pass shows a decoder the messages of a packet that are below end.
-func pass(d *book.Decoder, p *moldcast.Piece, end moldcast.Seq) {
+// decodeBelow decodes the messages of a packet that are below end, only for their effect on the decoder.
+func decodeBelow(d *book.Decoder, p *moldcast.Piece, end moldcast.Seq) {
 	var m book.Message
 	msgs := p.Msgs
 	for seq := p.First; seq < min(end, p.Range().Next); seq++ {

@@ -10,7 +10,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// A Stepper follows the book of one symbol by sequence, which is the order in which a handler sees it.
+// A Stepper follows the order book of one symbol message by message, in sequence order, as a feed handler sees it.
+// `moldtape show --at` uses it to say what each message has done to the book.
 type Stepper struct {
 	reader  *Reader
 	symbol  string
@@ -40,8 +41,8 @@ func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
 	})
 }
 
-// Step applies the next message, and returns the venue's time in it, or 0. It calls changed
-// after each event of the book, with the trade or nil.
+// Step applies the next message, and returns the venue's time in it, or 0. It calls changed after each event that concerns
+// the book, with the trade or nil. At CME, a step is a whole packet.
 func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error) {
 	for seq := s.reader.Seq(); s.reader.Seq() == seq; {
 		if _, err := s.reader.Peek(); err != nil {
@@ -62,7 +63,8 @@ func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error
 // Best returns the best price of a side, or book.NoPrice.
 func (s *Stepper) Best(side book.Side) book.Price { return s.reader.Books.PriceOf(s.Book().Best(side)) }
 
-// Key returns what names the book in the messages below a sequence. At CME, that is the security id.
+// Key returns the name by which messages refer to the book: the security id at CME, and elsewhere the symbol. If no message
+// has named the symbol yet, it searches the messages below next with a second Stepper.
 func (s *Stepper) Key(ctx context.Context, next moldcast.Seq) (_ string, err error) {
 	if s.Book() == s.unnamed {
 		s, err = s.reader.rec.Stepper(ctx, s.symbol, next)
@@ -77,8 +79,8 @@ func (s *Stepper) Key(ctx context.Context, next moldcast.Seq) (_ string, err err
 // Book returns the book as it is now. It is empty if no message has named the symbol yet.
 func (s *Stepper) Book() *book.Book { return cmp.Or(s.reader.Books.Book(s.symbol), s.unnamed) }
 
-// Look returns the book as it is now, with at most depth levels a side, and gives it an arrival time.
-// Its status is book.Unknown if no message has named the symbol yet.
+// Look returns the book as it is now, with at most depth levels a side, labelled with the arrival time at. Its status is
+// book.Unknown if no message has named the symbol yet.
 func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
 	b := s.Book()
 	look := s.reader.rec.look(s.reader.Books, b, at, depth)

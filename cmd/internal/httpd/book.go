@@ -113,7 +113,7 @@ func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look 
 	stored := len(books.Checkpoints(v))
 	checked := time.Now()
 	percent := 0.0
-	advanced := func() bool { return rec.SurveyStored || len(books.Checkpoints(v)) > stored }
+	advanced := func() bool { return rec.TimesStored || len(books.Checkpoints(v)) > stored }
 	rec.Progress = func(done, total uint64) {
 		percent = 100 * float64(done) / float64(total)
 		if time.Since(checked) > lookSlice {

@@ -12,51 +12,59 @@ import (
 )
 
 const (
-	// Socket buffers would hide a slow reader for minutes. A client answers a ping only
-	// after it has read what precedes it, so pongs show how far it really is.
-	pingEvery = 5  // frames
-	window    = 10 // frames without a pong
+	// Socket buffers would hide a slow reader for minutes. A client answers a ping only after it has read what precedes it,
+	// so its pongs show how far it really is.
+	pingEvery     = 5  // frames
+	maxUnanswered = 10 // frames that may be sent beyond the last pong
 
 	heartbeatEvery = time.Second
 	behindAfter    = time.Second      // without room for a frame; then books are conflated
 	stoppedAfter   = 30 * time.Second // without room for a frame; then the client is closed
 
-	maxTrades    = 1 << 20 // queued bytes
-	maxAllTrades = 16 << 20
+	maxTradeBytes    = 1 << 20  // queued for a slow client, before it is closed
+	maxAllTradeBytes = 16 << 20 // the same for a client of all symbols
 )
 
-// A client is one WebSocket connection.
+// A client is one WebSocket connection. The hub, which is the goroutine that owns the books, calls tick and never waits for
+// the client. The client's own goroutine writes the frames in run.
+//
+// A slow client must neither delay the others nor use unbounded memory. So when it has no room for a frame:
+//
+//   - Its updates are queued at first.
+//   - After behindAfter, the updates of a book are conflated, which means replaced by one snapshot.
+//   - Trades cannot be conflated. If too many are waiting, or after stoppedAfter, the client is closed.
 type client struct {
 	server  *Server
 	conn    *websocket.Conn
 	symbols []string // nil means all
 
-	// The hub sends frames, sets farewell, and closes the channel. The channel has
-	// room for the window and one last frame.
+	// The hub sends frames, and at the end sets closeMessage and closes the channel. The channel has room for maxUnanswered
+	// frames and a last one, so the hub never blocks.
 	frames       chan frame
-	farewell     []byte
-	answered     atomic.Uint64 // the frame of the last pong
+	closeMessage []byte
+	answered     atomic.Uint64 // the number of the frame whose ping was answered last
 	disconnected atomic.Bool
 
 	// The hub owns the rest.
 	subscriptions       []subscription
-	trades              [][]byte
+	trades              [][]byte // encoded, and waiting for the next frame
 	tradeBytes          int
-	sent                uint64 // frames
-	state               string // in the last frame
-	started             bool   // The first snapshots are sent.
-	lastSent, lastReady time.Time
+	sent                uint64    // frames
+	state               string    // in the last frame
+	started             bool      // The first snapshots are sent.
+	lastSent, lastReady time.Time // when the last frame was sent, and when there last was room for one
 }
 
 // A subscription is the queue of one client for the book of one symbol.
 type subscription struct {
 	topic   *topic
-	stale   bool // A snapshot replaces all updates.
+	stale   bool // The next frame has a snapshot of the book instead of updates.
 	updates [][]byte
-	bytes   int
+	bytes   int // of updates
 }
 
-// A frame refers to shared bytes. Only its number is encoded for the client.
+// A frame is one WebSocket message. It refers to encoded bytes that all clients share, and only its number is encoded for
+// each client.
 type frame struct {
 	number        uint64
 	header        []byte
@@ -65,7 +73,8 @@ type frame struct {
 
 func (c *client) wantsAll() bool { return c.symbols == nil }
 
-// subscribe needs no snapshot after the start, because a symbol that is new then has had no levels.
+// subscribe adds a symbol. Before the client's first frame with books, it also schedules a snapshot. A symbol that is added
+// later needs none, because it is new at the venue and has had no levels.
 func (c *client) subscribe(t *topic) {
 	c.subscriptions = append(c.subscriptions, subscription{topic: t, stale: !c.started})
 }
@@ -74,15 +83,15 @@ func (c *client) subscribe(t *topic) {
 // if it has closed the client.
 func (c *client) tick(now time.Time, state string, header []byte) bool {
 	// A client could answer pings that it has not read, so the queue is checked too.
-	ready := c.sent < c.answered.Load()+window && len(c.frames) < window
+	ready := c.sent < c.answered.Load()+maxUnanswered && len(c.frames) < maxUnanswered
 	if ready {
 		c.lastReady = now
 	}
 	waited := now.Sub(c.lastReady)
 	news := c.started && c.queue(waited > behindAfter)
-	limit := maxTrades
+	limit := maxTradeBytes
 	if c.wantsAll() {
-		limit = maxAllTrades
+		limit = maxAllTradeBytes
 	}
 	frameIsDue := news || state != c.state || now.Sub(c.lastSent) >= heartbeatEvery
 	switch {
@@ -112,7 +121,7 @@ func (c *client) queue(behind bool) (waiting bool) {
 			sub.updates = append(sub.updates, t.encodedUpdate)
 			sub.bytes += len(t.encodedUpdate)
 		}
-		// The updates of a deep book stay while they are the shorter way to its newest state.
+		// A snapshot replaces the updates only when it is smaller. For a deep book, that takes many updates.
 		conflate := behind && sub.bytes > t.snapshotSize()
 		if conflate {
 			c.server.conflated.Add(1)
@@ -154,11 +163,12 @@ func (c *client) closeSlow(reason string) {
 	c.close(websocket.ClosePolicyViolation, reason, "")
 }
 
-// close shortens the reason if necessary, but never the advice.
+// close ends the connection after the queued frames. The text of a close message is limited, so it shortens the reason if
+// necessary, but never the advice that follows it.
 func (c *client) close(code int, reason, advice string) {
 	const maxReason = 123 // RFC 6455, section 5.5
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason-len(advice))], "")
-	c.farewell = websocket.FormatCloseMessage(code, reason+advice)
+	c.closeMessage = websocket.FormatCloseMessage(code, reason+advice)
 	close(c.frames)
 }
 
@@ -178,12 +188,13 @@ func (c *client) run() {
 			if !open {
 				deadline := time.Now().Add(stoppedAfter)
 				// The client gets time to read the reason. Closing at once would reset the connection.
-				_ = c.conn.WriteControl(websocket.CloseMessage, c.farewell, deadline) // Then read fails too.
+				_ = c.conn.WriteControl(websocket.CloseMessage, c.closeMessage, deadline) // Then read fails too.
 				_ = c.conn.NetConn().SetReadDeadline(deadline)
 				<-left
 				return
 			}
-			// A full socket must outlast the hub's verdict, which is counted and logged.
+			// The deadline is longer than stoppedAfter, so that the hub closes a stuck client first, and counts and logs
+			// that.
 			if c.write(f, time.Now().Add(2*stoppedAfter)) != nil {
 				return
 			}
@@ -191,7 +202,7 @@ func (c *client) run() {
 	}
 }
 
-// read handles pongs until the connection ends. A client has nothing else to say.
+// read handles pongs until the connection ends. It discards any other message.
 func (c *client) read() {
 	c.conn.SetReadLimit(1 << 10)
 	c.conn.SetPongHandler(func(text string) error {
@@ -227,6 +238,7 @@ func (c *client) write(f frame, deadline time.Time) error {
 	return c.conn.WriteControl(websocket.PingMessage, strconv.AppendUint(nil, f.number, 10), deadline)
 }
 
+// writeList writes opening, and then the items with commas between them. It returns the number of bytes.
 func writeList(w io.Writer, opening string, items [][]byte) int {
 	size, _ := io.WriteString(w, opening)
 	for i, item := range items {

@@ -30,7 +30,7 @@ const (
 
 // Frame is one WebSocket message, as JSON.
 type Frame struct {
-	Number uint64 `json:"frame"` // 1, 2, 3 … in each client
+	Number uint64 `json:"frame"` // 1, 2, 3 … for each client
 	Header
 	Books  []Update     `json:"books"`  // in order for each symbol
 	Trades []book.Trade `json:"trades"` // in order for each symbol
@@ -79,8 +79,8 @@ func encode(v any) []byte {
 	return b
 }
 
-// inner returns the content of an encoded list or object, without its brackets.
-func inner(encoded []byte, brackets string) []byte {
+// withoutBrackets returns the content of an encoded list or object, without its brackets.
+func withoutBrackets(encoded []byte, brackets string) []byte {
 	encoded = bytes.TrimPrefix(encoded, []byte(brackets[:1]))
 	return bytes.TrimSuffix(encoded, []byte(brackets[1:]))
 }

@@ -15,37 +15,42 @@ import (
 
 const (
 	tickEvery   = 50 * time.Millisecond
-	reopenAfter = time.Second // from the failure of a feeder to the next attempt
-	retryIn     = "; retry in "
+	reopenAfter = time.Second   // from the failure of a feeder to the next attempt
+	retryIn     = "; retry in " // in a close message, separates the reason from the time to wait
 )
 
-// A feeder reports what is new to a hub, without waiting for more. An error means
-// that the stream cannot continue without a loss.
+// A feeder reports what is new to a hub, without waiting for more. It reads the archive (follower) or another node (relay).
+// An error means that the stream cannot continue without a loss.
 type feeder func(*hub) error
 
 // An opener prepares a feeder, which may take minutes. The feeder ends with ctx.
 type opener func(ctx context.Context) (feeder, error)
 
-// A hub serves the clients of one channel. Only joins is for other goroutines.
+// A hub serves the live order books of one channel to its WebSocket clients. It is one goroutine, which works in ticks:
+//
+//	feeder ──▶ one topic for each symbol ──encoded once──▶ the queue of each client
+//
+// It never waits for a client. If the feeder fails, the hub closes all clients, because they would miss changes; they
+// reconnect, and get new snapshots. Other goroutines may only send on joins.
 type hub struct {
 	server *Server
 	joins  chan *client
 
 	header  Header
-	topics  map[string]*topic
-	listed  []*topic // those that the feeder has reported, in that order
-	touched []*topic // in this tick
+	topics  map[string]*topic // by symbol
+	listed  []*topic          // all topics that the feeder has ever reported, in that order
+	touched []*topic          // the topics that the feeder has reported in this tick
 	clients []*client
 }
 
-// run serves one feeder after another. It opens one only for a client, and then
-// keeps it, so that clients that reconnect find the books ready.
+// run serves one feeder after another. Building books is costly, so it opens a feeder only when a client joins. It then
+// keeps the feeder even without clients, so that those that reconnect find the books ready.
 func (h *hub) run(ctx context.Context, open opener) {
 	for {
 		h.reset()
 		select {
-		case s := <-h.joins:
-			h.join(s)
+		case c := <-h.joins:
+			h.join(c)
 		case <-ctx.Done():
 			return
 		}
@@ -62,7 +67,8 @@ func (h *hub) reset() {
 	h.touched = nil
 }
 
-// serve ticks until the feeder fails or ctx is done.
+// serve ticks until the feeder fails or ctx is done. The feeder is opened in the background, and meanwhile the clients get
+// frames with the state Loading.
 func (h *hub) serve(ctx context.Context, open opener) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -115,29 +121,29 @@ func (h *hub) touch(symbol string) *topic {
 	return t
 }
 
-func (h *hub) join(s *client) {
-	for _, symbol := range s.symbols {
+func (h *hub) join(c *client) {
+	for _, symbol := range c.symbols {
 		t := h.topic(symbol)
 		t.users++
-		s.subscribe(t)
+		c.subscribe(t)
 	}
-	s.lastReady = time.Now()
-	h.clients = append(h.clients, s)
+	c.lastReady = time.Now()
+	h.clients = append(h.clients, c)
 }
 
 // leave forgets the symbols that only this client has named.
-func (h *hub) leave(s *client) {
-	for _, symbol := range s.symbols {
+func (h *hub) leave(c *client) {
+	for _, symbol := range c.symbols {
 		t := h.topics[symbol]
 		t.users--
 		if t.users == 0 && !t.listed {
 			delete(h.topics, symbol)
 		}
 	}
-	s.subscriptions, s.trades = nil, nil
+	c.subscriptions, c.trades = nil, nil
 }
 
-// publish ends a tick.
+// publish ends a tick. It encodes what the feeder has reported, passes it to the clients, and removes those that have left.
 func (h *hub) publish(now time.Time) {
 	for range len(h.joins) {
 		h.join(<-h.joins)
@@ -148,16 +154,16 @@ func (h *hub) publish(now time.Time) {
 			t.encode()
 		}
 	}
-	header := inner(encode(h.header), "{}")
-	h.clients = slices.DeleteFunc(h.clients, func(s *client) bool {
-		if s.wantsAll() {
-			for _, t := range h.listed[len(s.subscriptions):] {
-				s.subscribe(t)
+	header := withoutBrackets(encode(h.header), "{}")
+	h.clients = slices.DeleteFunc(h.clients, func(c *client) bool {
+		if c.wantsAll() {
+			for _, t := range h.listed[len(c.subscriptions):] {
+				c.subscribe(t)
 			}
 		}
-		ended := s.disconnected.Load() || !s.tick(now, h.header.State, header)
+		ended := c.disconnected.Load() || !c.tick(now, h.header.State, header)
 		if ended {
-			h.leave(s)
+			h.leave(c)
 		}
 		return ended
 	})
@@ -167,7 +173,8 @@ func (h *hub) publish(now time.Time) {
 	h.touched = h.touched[:0]
 }
 
-// closeAll gives each client its own time to come back, at the rate of logins.
+// closeAll disconnects all clients. It tells each one a different time to reconnect, so that together they keep to the
+// permitted rate of logins.
 func (h *hub) closeAll(ctx context.Context, cause error) {
 	code := websocket.CloseServiceRestart
 	switch {
@@ -181,16 +188,16 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 		h.server.noteFailure(cause)
 		h.server.Log.Warn("all book clients of a channel are disconnected", "clients", len(h.clients), "reason", cause)
 	}
-	header := inner(encode(h.header), "{}")
-	for i, s := range h.clients {
+	header := withoutBrackets(encode(h.header), "{}")
+	for i, c := range h.clients {
 		advice := ""
 		if code == websocket.CloseServiceRestart {
 			wait := reopenAfter + time.Duration(i)*h.server.loginInterval()
 			advice = fmt.Sprintf("%s%d ms", retryIn, wait.Milliseconds())
 		}
-		s.send(h.header.State, header) // A slow client gets its last trades too.
-		s.close(code, cause.Error(), advice)
-		h.leave(s)
+		c.send(h.header.State, header) // A slow client gets its last trades too.
+		c.close(code, cause.Error(), advice)
+		h.leave(c)
 	}
 	h.clients = nil
 }

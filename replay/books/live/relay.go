@@ -17,17 +17,20 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
+// This file lets a node serve live books without an archive. As a relay, it is one WebSocket client of another node, the
+// upstream, and passes the books on to its own clients. So many clients cost the upstream only one connection.
+
 const (
 	upstreamTimeout  = 10 * time.Second // A node sends a frame every second.
-	maxUpstreamFrame = 256 << 20        // The first one holds all books.
+	maxUpstreamFrame = 256 << 20        // bytes; the first frame holds all books
 
-	maxBooksSize = 64 << 20 // bytes of all books
-	topicSize    = 256      // what a book without levels counts for
+	maxBooksSize = 64 << 20 // bytes of all books; it bounds the memory that an upstream can claim
+	topicSize    = 256      // the bytes that a book without levels counts for
 )
 
 var dialTCP = new(net.Dialer).DialContext // Tests replace it.
 
-// Upstream is the /live of another node.
+// Upstream is the address of the /live endpoint of another node, and what is needed to log in there.
 type Upstream struct {
 	URL    *url.URL    // from ParseUpstream, without a login
 	Header http.Header // has the login, if any
@@ -66,7 +69,7 @@ func (u *Upstream) dial(ctx context.Context) (*websocket.Conn, *http.Response, e
 	return dialer.DialContext(ctx, address.String(), u.Header)
 }
 
-// A relay is a client at another node, for all symbols.
+// A relay is the connection to the upstream, for all symbols. Its goroutine reads frames, and the hub applies them in poll.
 type relay struct {
 	frames chan *Frame
 	err    error // why frames is closed
@@ -84,6 +87,7 @@ func (s *Server) TryUpstream(ctx context.Context) {
 	}
 }
 
+// openUpstream returns the opener of a relay.
 func openUpstream(upstream *Upstream) opener {
 	return func(ctx context.Context) (feeder, error) {
 		conn, answer, err := upstream.dial(ctx)
@@ -95,7 +99,7 @@ func openUpstream(upstream *Upstream) opener {
 			return nil, fmt.Errorf("upstream: %.300v", err)
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		r := &relay{frames: make(chan *Frame, window)}
+		r := &relay{frames: make(chan *Frame, maxUnanswered)}
 		go func() {
 			r.err = fmt.Errorf("upstream: %.300v", r.read(ctx, conn)) // An error of JSON can repeat a huge value.
 			close(r.frames)
@@ -104,7 +108,8 @@ func openUpstream(upstream *Upstream) opener {
 	}
 }
 
-// read waits while the hub is busy. The other node then conflates, as for any client.
+// read passes the upstream's frames to the hub. It blocks while the hub is busy. The upstream then treats it like any slow
+// client, and replaces queued updates by snapshots.
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
 	for {
@@ -125,8 +130,9 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	}
 }
 
+// poll is the feeder. It applies the frames that have arrived, but only a bounded number in one tick.
 func (r *relay) poll(h *hub) error {
-	for range window {
+	for range maxUnanswered {
 		select {
 		case f, open := <-r.frames:
 			if !open {
@@ -161,7 +167,7 @@ func (r *relay) apply(h *hub, f *Frame) error {
 	return nil
 }
 
-// apply takes an update of another node.
+// apply changes the book of a topic by an update from the upstream.
 func (t *topic) apply(u Update) {
 	if u.Snapshot {
 		t.levels = new(book.Levels)
@@ -174,5 +180,5 @@ func (t *topic) apply(u Update) {
 			}
 		}
 	}
-	t.describe(u)
+	t.setStatus(u)
 }

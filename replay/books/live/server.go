@@ -31,7 +31,7 @@ const (
 const (
 	maxSymbols     = 500 // of one client
 	maxSymbolBytes = 20  // at CME
-	maxAllClients  = 16  // Each costs as much as hundreds of others.
+	maxAllClients  = 16  // clients of all symbols; each costs as much as hundreds of others
 	maxRetryAfter  = 30 * time.Second
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
 )
@@ -40,12 +40,12 @@ var errStopping = errors.New("the node stops")
 
 // Config configures a Server. It needs Log, and Current or Upstream.
 type Config struct {
-	Current  func(channel string) *store.View // see retransmit.Catalog.Current
+	Current  func(channel string) *store.View // returns the current recording; see retransmit.Catalog.Current
 	Opener   *books.Opener
-	Images   *books.Images // of the snapshots, which then share the books; may be nil
-	Upstream *Upstream     // of a relay
-	Clients  int           // at a time; 0 means DefaultClients
-	Logins   int           // a second; 0 means DefaultLogins
+	Images   *books.Images // the source of the snapshot services, which then share the live books; may be nil
+	Upstream *Upstream     // the node that a relay gets its books from, instead of an archive
+	Clients  int           // the most clients at a time; 0 means DefaultClients
+	Logins   int           // the most logins a second; 0 means DefaultLogins
 	Log      *slog.Logger
 }
 
@@ -60,16 +60,20 @@ type Stats struct {
 	ClosedSlow uint64 `json:"closed_slow"` // book clients disconnected because they could not keep up
 	Restarts   uint64 `json:"restarts"`    // times that the input of a channel failed or changed
 
-	LastRestart string `json:"last_restart,omitempty"` // its time and reason, or those of a failed TryUpstream
+	LastRestart string `json:"last_restart,omitempty"` // the time and reason of the last restart, or of a failed TryUpstream
 }
 
-// Server serves /live. It is safe for concurrent use.
+// Server serves the WebSocket endpoint /live. It checks each login against the limits, and hands the client to the hub of
+// its channel, which is the goroutine that has the books. It is safe for concurrent use.
 type Server struct {
 	Config
-	upgrader   websocket.Upgrader // It refuses the pages of other sites.
-	started    time.Time
-	builders   books.Builders
-	running    sync.WaitGroup // hubs, feeders and clients
+	upgrader websocket.Upgrader // It refuses the pages of other sites.
+	started  time.Time
+	builders books.Builders
+	running  sync.WaitGroup // hubs, feeders and clients
+
+	// The server stops in two steps. When serving ends, the hubs tell their clients why.
+	// When connected ends, the connections that remain are closed.
 	serving    context.Context
 	stop       func()
 	connected  context.Context
@@ -81,9 +85,9 @@ type Server struct {
 
 	mu                  sync.Mutex
 	hubs                map[string]*hub // by channel
-	clients, allClients int
+	clients, allClients int             // all connected clients, and those of them that want all symbols
 	admission           *rate.Limiter
-	promised            time.Duration // The latest refused client may come back at this time after started.
+	lastRetryAt         time.Duration // when the latest refused client was told to come back, counted from started
 }
 
 // New returns a Server that costs nothing until the first login.
@@ -143,7 +147,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
 		return
 	}
-	c := &client{server: s, symbols: symbols, frames: make(chan frame, window+1)}
+	c := &client{server: s, symbols: symbols, frames: make(chan frame, maxUnanswered+1)}
 	h, wait, err := s.admit(c, channel)
 	if err != nil {
 		s.refused.Add(1)
@@ -167,7 +171,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// parseSymbols returns nil for all symbols.
+// parseSymbols reads a list with commas, and sorts it. It returns nil for *, which means all symbols.
 func parseSymbols(list string) ([]string, error) {
 	if list == "*" {
 		return nil, nil
@@ -198,7 +202,8 @@ func (s *Server) channel(name string) (string, error) {
 
 func (s *Server) loginInterval() time.Duration { return time.Second / time.Duration(s.Logins) }
 
-// admit takes a place for a client, or says how long the client must wait.
+// admit counts a client against the limits and returns its hub, which it starts if necessary. If it refuses the client, it
+// returns how long that must wait.
 func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,8 +219,8 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 		err = fmt.Errorf("the node admits %d logins a second", s.Logins)
 	}
 	if err != nil { // Refused clients come back in their order, at the rate of logins.
-		s.promised = min(max(s.promised, now)+s.loginInterval(), now+maxRetryAfter)
-		return nil, s.promised - now - 1, err
+		s.lastRetryAt = min(max(s.lastRetryAt, now)+s.loginInterval(), now+maxRetryAfter)
+		return nil, s.lastRetryAt - now - 1, err
 	}
 	s.running.Add(1)
 	s.clients++

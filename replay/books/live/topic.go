@@ -2,30 +2,34 @@ package live
 
 import "github.com/moldtape/moldtape/moldcast/venue/book"
 
-// A topic is the stream of one symbol. The hub owns it. Encoded bytes are shared
-// between clients, and never change.
+// A topic collects what happens to the order book of one symbol during a tick of the hub. It encodes that as JSON once, and
+// all clients of the symbol share the bytes, which therefore never change.
+//
+// In each tick, the feeder calls addChange and setStatus, and then the hub calls encode, serves the clients, and calls
+// endTick. Only the hub's goroutine uses a topic.
 type topic struct {
 	levels *book.Levels // The feeder changes them, in the goroutine of the hub.
 	users  int          // clients that have named the symbol
-	listed bool         // The feeder has reported it.
+	listed bool         // The feeder has reported the symbol, so it is in hub.listed.
 
-	// These collect what happens in one tick. The other fields of update outlast it.
+	// These collect what happens in one tick. Of update, only Bids and Asks are reset at its end.
 	update   Update
 	trades   []book.Trade
 	touched  bool // It is in hub.touched.
-	changed  bool // Clients need update.
+	changed  bool // Clients need the update.
 	replaced bool // Clients need a snapshot.
 
 	encodedUpdate, encodedTrades []byte // of this tick, or nil
-	cached                       []byte // the snapshot, or nil if the book has changed since
+	encodedSnapshot              []byte // nil if the book has changed since it was encoded
 }
 
 func newTopic(symbol string) *topic {
 	return &topic{levels: new(book.Levels), update: Update{Symbol: symbol, Status: book.Unknown}}
 }
 
-// describe takes the sequence, time and status from u, and announces a change.
-func (t *topic) describe(u Update) {
+// setStatus copies the sequence, time and status from u, and marks the topic as changed. Call it after the levels have
+// changed.
+func (t *topic) setStatus(u Update) {
 	t.update.Seq = u.Seq
 	t.update.Time = u.Time
 	t.update.Status = u.Status
@@ -35,7 +39,7 @@ func (t *topic) describe(u Update) {
 	t.update.Ask = t.levels.Best(book.Ask)
 	t.changed = true
 	t.replaced = t.replaced || u.Snapshot
-	t.cached = nil
+	t.encodedSnapshot = nil
 }
 
 func (t *topic) addChange(side book.Side, c Change) {
@@ -48,7 +52,7 @@ func (t *topic) encode() {
 		t.encodedUpdate = encode(&t.update)
 	}
 	if len(t.trades) > 0 {
-		t.encodedTrades = inner(encode(t.trades), "[]")
+		t.encodedTrades = withoutBrackets(encode(t.trades), "[]")
 	}
 }
 
@@ -61,9 +65,9 @@ func (t *topic) endTick() {
 	t.encodedUpdate, t.encodedTrades = nil, nil
 }
 
-// snapshot is encoded at most once a tick, however many clients log in.
+// snapshot returns the whole book as JSON. It is encoded at most once a tick, however many clients log in.
 func (t *topic) snapshot() []byte {
-	if t.cached == nil {
+	if t.encodedSnapshot == nil {
 		u := t.update
 		u.Snapshot = true
 		u.Bids, u.Asks = nil, nil
@@ -72,9 +76,9 @@ func (t *topic) snapshot() []byte {
 				*u.side(side) = append(*u.side(side), Change{Level: level})
 			}
 		}
-		t.cached = encode(&u)
+		t.encodedSnapshot = encode(&u)
 	}
-	return t.cached
+	return t.encodedSnapshot
 }
 
 // snapshotSize estimates the bytes of a snapshot without encoding it.

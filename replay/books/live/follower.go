@@ -16,26 +16,32 @@ import (
 )
 
 const (
-	maxPerTick = 100_000 // messages; the rest waits in the archive
-	checkEvery = time.Second
-	quietAfter = 5 * time.Second // The archive does not show whether heartbeats still arrive.
+	maxPerTick = 100_000         // messages; the rest waits in the archive
+	checkEvery = time.Second     // the interval of follower.check
+	quietAfter = 5 * time.Second // without a message; the archive does not show whether heartbeats still arrive
 
-	// No message announces the end of NYSE's refresh. So its newest order waits this long for another.
+	// In a refresh, NYSE sends all orders of a book again, and no message announces the end. So the newest order of a
+	// refresh waits this long for another one.
 	refreshWait = 2 * time.Second
 )
 
-// A follower builds books from the current recording of a channel.
+// A follower feeds a hub from the archive. It builds the order books of a channel from the recording that a capture is
+// writing, and at each tick of the hub it applies the newly stored messages and reports what they have changed.
+//
+// It never applies a message beyond a gap that the capture may still fill. If the books turn out to be wrong or of an old
+// recording, poll returns an error, and the hub starts again with a new follower.
 type follower struct {
 	view    *store.View
 	reader  *books.Reader
-	inUse   sync.Mutex // guards reader, because snapshots copy its books
-	current func() *store.View
-	backlog bool // The last read has stopped at maxPerTick.
+	inUse   sync.Mutex         // guards reader, because snapshots copy its books
+	current func() *store.View // returns the channel's current recording, or nil
+	backlog bool               // The last read has stopped at maxPerTick.
 
-	checked time.Time
-	missing uint64 // messages, at that time
+	checked time.Time // when check last ran
+	missing uint64    // how many messages the recording lacked then
 }
 
+// openArchive returns the opener of a channel's follower.
 func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
@@ -98,7 +104,7 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 			return Live, nil
 		case err != nil:
 			return Stopped, err
-		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && capture.Writing && m.Seq >= f.view.Extent().First:
+		case capture.Writing && f.isOpenGap(m):
 			return Delayed, nil // The capture either repairs the gap or records it as lost.
 		case time.Duration(now-m.Arrival).Abs() < refreshWait && f.reader.DeferRefresh():
 			return Delayed, nil
@@ -109,6 +115,12 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 	return Delayed, nil
 }
 
+// isOpenGap reports whether m is a missing range that a capture has not given up, and that is not before the recording began.
+func (f *follower) isOpenGap(m books.Message) bool {
+	return m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && m.Seq >= f.view.Extent().First
+}
+
+// poll is the feeder. The hub calls it at each tick.
 func (f *follower) poll(h *hub) error {
 	if !f.inUse.TryLock() { // The hub must go on with its clients while a snapshot is copied.
 		if h.header.State == Live {
@@ -143,36 +155,39 @@ func (f *follower) check() error {
 	if v := f.current(); v != f.view {
 		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
 	}
-	// A long repair must not close the clients again and again.
+	// It waits until the count has stopped changing, because a long repair must not disconnect the clients again and again.
 	if f.missing == before && f.reader.Outdated() {
 		return errors.New("a hole was repaired or a definition found, so the books are built again")
 	}
 	return nil
 }
 
+// reportAll makes the hub send a new snapshot of every book.
 func (f *follower) reportAll(h *hub) {
 	for _, b := range f.reader.Books.All() {
-		f.describe(h.touch(b.Symbol), b, true)
+		f.reportStatus(h.touch(b.Symbol), b, true)
 	}
 }
 
+// report passes the changed levels and the trade of one event to the topic of its symbol.
 func (f *follower) report(t *topic, e *book.Event, seq moldcast.Seq) {
 	for _, c := range e.Changes {
 		t.addChange(c.Side, Change{seq, c.Level})
 	}
 	if len(e.Changes) > 0 || e.Quote || t.update.Status == book.Unknown {
-		f.describe(t, e.Book, false)
+		f.reportStatus(t, e.Book, false)
 	}
 	if e.Trade != nil {
 		t.trades = append(t.trades, *e.Trade)
 	}
 }
 
-func (f *follower) describe(t *topic, b *book.Book, replaced bool) {
+// reportStatus copies the status of a book to its topic. If replaced is set, clients get a snapshot instead of changes.
+func (f *follower) reportStatus(t *topic, b *book.Book, replaced bool) {
 	u := Update{Snapshot: replaced, Seq: b.Seq, Status: b.Status(), Fault: b.Fault, AssumedDepth: f.reader.Books.AssumedDepth(b)}
 	if b.Seq != 0 {
 		u.Time = b.Time.Time().UTC()
 	}
 	t.levels = &b.Levels
-	t.describe(u)
+	t.setStatus(u)
 }

@@ -11,12 +11,17 @@ import (
 )
 
 const (
-	windowSize = book.MaxAhead
-	witnesses  = 2 // the messages after a message that can show its time to be wrong
+	lookaheadSize = book.MaxAhead
+	witnesses     = 2 // how many messages after a message are used to judge its time
 )
 
-// A window holds the next messages and holes of a recording.
-type window struct {
+// A lookahead holds the next decoded messages of a recording for a Reader, together with the holes (missing ranges) among
+// them.
+//
+// The Reader needs it to judge the venue's times. In the times 10, 11, 99, 12, only the message after 99 shows that 99 is
+// wrong, and that the clock has not jumped. Such following messages are called witnesses. Decoding many messages at once
+// also lets the books preload the memory that those will touch.
+type lookahead struct {
 	books    *book.Books
 	decoder  *book.Decoder
 	disorder moldcast.Stamp // see Recording.disorder
@@ -24,29 +29,30 @@ type window struct {
 	cursor *store.Cursor
 	block  []moldcast.Piece  // the packets after piece
 	piece  *moldcast.Piece   // the current packet
-	rest   moldcast.Messages // of piece
-	err    error             // that has ended the last fill
+	rest   moldcast.Messages // the part of piece that is not decoded yet
+	err    error             // what has ended the last fill, such as io.EOF
 
-	ring       [windowSize]book.Message
-	first, end uint // count the messages
-	holes      []moldcast.Hole
-	lastTime   moldcast.Stamp
-	lastStep   uint // the last message whose time is before that of its predecessor
+	ring         [lookaheadSize]book.Message
+	first, end   uint // ring holds the messages from first to end-1; both only grow, and at wraps them
+	holes        []moldcast.Hole
+	lastTime     moldcast.Stamp // of the newest decoded message
+	lastStepBack uint           // the newest message whose time is before that of its predecessor
 }
 
-func (w *window) at(i uint) *book.Message { return &w.ring[i%windowSize] }
+func (w *lookahead) at(i uint) *book.Message { return &w.ring[i%lookaheadSize] }
 
-func (w *window) isEmpty() bool { return w.first == w.end && len(w.holes) == 0 }
+func (w *lookahead) isEmpty() bool { return w.first == w.end && len(w.holes) == 0 }
 
-// fill reads the witnesses of the first message. It returns an error only if the window is empty.
-func (w *window) fill() error {
+// fill makes sure that the first message has its witnesses, as far as they are stored. If it has to read, it fills the
+// whole ring. It returns an error only if nothing is left in the lookahead.
+func (w *lookahead) fill() error {
 	if w.end-w.first > witnesses || w.err != nil && !w.isEmpty() {
 		return nil
 	}
 	w.err = nil
-	for w.end-w.first < windowSize && w.err == nil {
+	for w.end-w.first < lookaheadSize && w.err == nil {
 		switch {
-		case !w.at(w.end - 1).IsLast():
+		case !w.at(w.end - 1).IsLast(): // A packet of CME has further parts.
 			w.decoder.DecodeMore(w.at(w.end))
 			w.end++
 		case w.rest.Len() > 0:
@@ -66,7 +72,7 @@ func (w *window) fill() error {
 	return nil
 }
 
-func (w *window) decode() {
+func (w *lookahead) decode() {
 	e := w.at(w.end)
 	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
 	w.decoder.Decode(e, w.rest.Next(), seq, w.piece)
@@ -74,14 +80,14 @@ func (w *window) decode() {
 		w.decoder.JoinRefresh(e, w.at(w.end-1), w.at(w.end-2))
 	}
 	if e.Time < w.lastTime {
-		w.lastStep = w.end
+		w.lastStepBack = w.end
 	}
 	w.lastTime = e.Time
 	w.end++
 }
 
 // read fetches a block or a hole.
-func (w *window) read() (err error) {
+func (w *lookahead) read() (err error) {
 	from := w.cursor.Seq()
 	w.block, err = w.cursor.NextBlock()
 	if missing, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
@@ -100,17 +106,19 @@ func (w *window) read() (err error) {
 	return err
 }
 
-// undisputed returns how many of the next messages have all their witnesses, without a hole or an earlier time.
-func (w *window) undisputed() uint {
-	if w.lastStep > w.first || len(w.holes) > 0 {
+// countInOrder returns how many of the next messages need no check of their time: they have all their witnesses, and
+// neither a hole nor a step back of the time is ahead.
+func (w *lookahead) countInOrder() uint {
+	if w.lastStepBack > w.first || len(w.holes) > 0 {
 		return 0
 	}
 	return max(w.end-w.first, witnesses) - witnesses
 }
 
-// checkedTime returns the time at which the first message counts. If its own time is wrong or
-// lies back, that is clock, the latest time before it. So the message keeps its place among the others.
-func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
+// checkedTime returns the time at which the first message counts. clock is the latest time before that message. If the
+// message's own time is missing, lies back or is wrongly far ahead, the result is clock, so that the message keeps its
+// place among the others.
+func (w *lookahead) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 	own := w.at(w.first).Time
 	switch {
 	case own == 0 || own < clock-w.disorder:
@@ -129,7 +137,7 @@ func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 }
 
 // nextRecorded returns the first recorded time that differs from that of the first message, or 0.
-func (w *window) nextRecorded() moldcast.Stamp {
+func (w *lookahead) nextRecorded() moldcast.Stamp {
 	own := w.at(w.first).Recorded
 	for i := w.first + 1; i < w.end; i++ {
 		if next := w.at(i).Recorded; next != own {
@@ -140,4 +148,4 @@ func (w *window) nextRecorded() moldcast.Stamp {
 }
 
 // witness returns the time of the n-th message after the first one, or else of the last one.
-func (w *window) witness(n uint) moldcast.Stamp { return w.at(min(w.first+n, w.end-1)).Time }
+func (w *lookahead) witness(n uint) moldcast.Stamp { return w.at(min(w.first+n, w.end-1)).Time }

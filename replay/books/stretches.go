@@ -13,37 +13,40 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A reader stops when the times pass its goal. That is right only if they never come back.
-// So the venue's times in the rest of the recording are surveyed once,
-// and the results are stored beside the checkpoints.
+// This file finds out whether the venue's times in a recording ever go back.
+//
+// A Reader that builds the books of 10:00 stops at the first later message. That is right only if no message further on has
+// a time before 10:00 again. Checking this means reading the rest of the recording, which is too slow for each query. So
+// the recording is divided into stretches, each stretch is scanned once, and the results are cached beside the checkpoints.
 
 const (
-	surveyLabel = "times"
-	overlap     = 4000 // messages that two stretches share
+	timesLabel = "times" // names the file in the cache
+	overlap    = 4000    // how many messages two neighbouring stretches share
 )
 
-// A stretch is a part of a recording that is surveyed at once. It reaches into the next
-// one, because each time is compared with those around it.
+// A stretch is a part of a recording that is scanned at once. It overlaps the next one, because each time is compared with
+// those around it.
 type stretch struct {
 	First, Last moldcast.Seq
-	Messages    uint64 // So a repair makes it another stretch.
+	Messages    uint64 // how many are stored; a repair changes that, so the cached result no longer matches
 }
 
-// A survey describes the own times of the messages of a stretch. The cache has a list of them as JSON.
-type survey struct {
+// stretchTimes is the result of scanning a stretch: the bounds of the times in its messages, and the periods in which those
+// are out of order. The cache has a list of them as JSON.
+type stretchTimes struct {
 	Stretch          stretch
 	Earliest, Latest moldcast.Stamp
 	Disputes         Disputes `json:",omitempty"`
 }
 
-// FirstWithin returns the first stored message of r whose own time is in [from, to), or 0.
-// By the venue's clock, the first call reads all of r.
+// FirstWithin returns the first stored message of r whose unchecked time is in [from, to), or 0. By the venue's clock, the
+// first call reads all of r.
 func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, to moldcast.Stamp) (found moldcast.Seq, err error) {
 	if rec.Clock == Arrival {
 		return span.FirstWithin(rec.view, r, from, to)
 	}
-	surveys, err := rec.surveys(ctx, r)
-	for _, s := range surveys {
+	stretches, err := rec.timesOfStretches(ctx, r)
+	for _, s := range stretches {
 		if s.Latest < from || s.Earliest >= to {
 			continue
 		}
@@ -61,15 +64,16 @@ func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, t
 	return found, err
 }
 
-// surveys returns those that overlap r. What it has read is stored also if ctx ends.
-func (rec *Recording) surveys(ctx context.Context, r moldcast.Range) (found []survey, err error) {
-	known := rec.loadSurveys()
+// timesOfStretches returns the results for the stretches that overlap r, from the cache or by scanning them. It stores new
+// results even if ctx ends.
+func (rec *Recording) timesOfStretches(ctx context.Context, r moldcast.Range) (found []stretchTimes, err error) {
+	known := rec.loadTimes()
 	all := rec.stretches()
 	stored := len(known)
 	store := func() {
 		if len(known) > stored && rec.NotStored == nil {
-			rec.NotStored = rec.storeSurveys(all, known)
-			rec.SurveyStored = rec.NotStored == nil
+			rec.NotStored = rec.storeTimes(all, known)
+			rec.TimesStored = rec.NotStored == nil
 			stored = len(known)
 		}
 	}
@@ -80,26 +84,26 @@ func (rec *Recording) surveys(ctx context.Context, r moldcast.Range) (found []su
 		}
 		result, isKnown := known[s]
 		if !isKnown {
-			result, err = rec.survey(ctx, s)
+			result, err = rec.scanStretch(ctx, s)
 			if err != nil {
 				return nil, err
 			}
 		}
-		// The last stretch may still grow, and a damaged one may be repaired.
+		// Only a full stretch is cached. The last one may still grow, and a damaged one may be repaired.
 		if result.Stretch.Messages == rec.stretchSize() {
 			known[s] = result
 		}
-		if !rec.SurveyStored {
-			store() // The caller learns early whether it may interrupt.
+		if !rec.TimesStored {
+			store() // The first result is stored at once, so that TimesStored soon shows progress.
 		}
 		found = append(found, result)
 	}
 	return found, nil
 }
 
-// survey reads a stretch. The result counts only the messages that were readable.
-func (rec *Recording) survey(ctx context.Context, s stretch) (survey, error) {
-	result := survey{Stretch: s, Earliest: math.MaxInt64}
+// scanStretch reads a stretch. The result counts only the messages that were readable.
+func (rec *Recording) scanStretch(ctx context.Context, s stretch) (stretchTimes, error) {
+	result := stretchTimes{Stretch: s, Earliest: math.MaxInt64}
 	result.Stretch.Messages = 0
 	finder := disputeFinder{ofStream: map[uint64]moldcast.Stamp{}}
 	err := rec.eachMessage(ctx, s.seqs(), func(r *Reader, m Message) {
@@ -141,7 +145,8 @@ func (rec *Recording) stretchStep() uint64 { return min(max(rec.Interval, 4*over
 
 func (rec *Recording) stretchSize() uint64 { return rec.stretchStep() + overlap }
 
-// stretches divides the stored messages. It counts them, because sequences may jump.
+// stretches divides the stored messages into stretches. It counts stored messages instead of dividing the range, because
+// the sequence numbers may jump far.
 func (rec *Recording) stretches() (all []stretch) {
 	for held := rec.view.Coverage(); len(held) > 0; held = withoutFirst(held, rec.stretchStep()) {
 		s := stretch{First: held[0].First}
@@ -158,7 +163,7 @@ func (rec *Recording) stretches() (all []stretch) {
 	return all
 }
 
-// withoutFirst removes n sequences. It changes held.
+// withoutFirst removes the first n sequence numbers from held, which it changes.
 func withoutFirst(held []moldcast.Range, n uint64) []moldcast.Range {
 	for len(held) > 0 && held[0].Len() <= n {
 		n -= held[0].Len()
@@ -170,14 +175,14 @@ func withoutFirst(held []moldcast.Range, n uint64) []moldcast.Range {
 	return held
 }
 
-func (rec *Recording) surveyFiles() []cache.File {
-	return slices.DeleteFunc(cache.List(rec.view), func(f cache.File) bool { return f.Label != surveyLabel })
+func (rec *Recording) timesFiles() []cache.File {
+	return slices.DeleteFunc(cache.List(rec.view), func(f cache.File) bool { return f.Label != timesLabel })
 }
 
-func (rec *Recording) loadSurveys() map[stretch]survey {
-	known := map[stretch]survey{}
-	for _, f := range rec.surveyFiles() {
-		var results []survey
+func (rec *Recording) loadTimes() map[stretch]stretchTimes {
+	known := map[stretch]stretchTimes{}
+	for _, f := range rec.timesFiles() {
+		var results []stretchTimes
 		content, err := cache.Read(rec.view, f)
 		if err != nil || json.Unmarshal(content, &results) != nil {
 			continue // Its stretches are read again.
@@ -189,10 +194,10 @@ func (rec *Recording) loadSurveys() map[stretch]survey {
 	return known
 }
 
-// storeSurveys replaces the stored results with those for the current stretches.
-func (rec *Recording) storeSurveys(current []stretch, known map[stretch]survey) error {
-	var results []survey
-	file := cache.File{Label: surveyLabel}
+// storeTimes replaces the stored results with those for the current stretches.
+func (rec *Recording) storeTimes(current []stretch, known map[stretch]stretchTimes) error {
+	var results []stretchTimes
+	file := cache.File{Label: timesLabel}
 	for _, s := range current {
 		if result, isKnown := known[s]; isKnown {
 			results = append(results, result)
@@ -200,11 +205,11 @@ func (rec *Recording) storeSurveys(current []stretch, known map[stretch]survey) 
 		}
 	}
 	content, _ := json.Marshal(results) // It has only numbers.
-	replaced := slices.DeleteFunc(rec.surveyFiles(), func(old cache.File) bool { return old.Seq == file.Seq })
+	replaced := slices.DeleteFunc(rec.timesFiles(), func(old cache.File) bool { return old.Seq == file.Seq })
 	if err := cache.Put(rec.view, file, content); err != nil {
 		return err
 	}
-	for _, old := range replaced { // They go last, so that a look always finds a file.
+	for _, old := range replaced { // They are deleted last, so that a concurrent query always finds a file.
 		cache.Remove(rec.view, old)
 	}
 	return nil

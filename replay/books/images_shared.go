@@ -13,30 +13,35 @@ import (
 	"github.com/moldtape/moldtape/store/cache"
 )
 
+// A server may offer both live books (package live) and snapshots for a channel. Two sets of books would need twice the
+// memory. So the live side follows the recording with one Reader, and Images copies its snapshots from that.
+
 const (
 	sharedPoll = 20 * time.Millisecond
 	stuckAfter = 5 * time.Second // If live books stand still for this long, a snapshot builds its own.
 )
 
-// sharedBooks are live books from which snapshots are copied too. Only their follower moves them.
+// sharedBooks are live books from which snapshots are copied too. Only the caller of Follow changes them.
 type sharedBooks struct {
-	inUse  *sync.Mutex
+	inUse  *sync.Mutex // guards reader
 	reader *Reader
-	since  moldcast.Seq
-	origin string // of the messages below since
+	since  moldcast.Seq // the position of reader when the sharing began
+	origin string       // identifies the files of the messages below since, in case the recording is replaced
 }
 
-// Follow passes the newest books of a recording to catchUp. The caller then keeps them at the newest message until
-// ctx is done, and locks inUse while it changes them. Meanwhile the snapshots need no books of their own.
+// Follow shares the caller's live books with the snapshots. It passes a Reader with the newest books that are at hand to
+// catchUp, which must bring them up to date. The caller then keeps them at the newest message until ctx is done, and locks
+// inUse while it changes them.
 func (s *Images) Follow(ctx context.Context, rec *Recording, inUse *sync.Mutex, catchUp func(*Reader) error) error {
 	c := s.channelOf(rec.view)
-	// A spin of Cboe is of an earlier moment, and a snapshot of CME must lie between two events.
+	// Some snapshots cannot use the newest books: a spin of Cboe is of an earlier moment, and a snapshot of CME must lie
+	// between two events.
 	if rec.cfg.Protocol == fields.PITCH || rec.cfg.IsCME() || !rec.cfg.HasImages() {
-		c = new(channelBooks)
+		c = new(channelBooks) // Images does not know these books, so nothing is shared.
 	}
 	c.reading.Lock()
 	defer c.reading.Unlock()
-	r, err := c.takeReader(ctx, rec)
+	r, err := c.detachReader(ctx, rec)
 	if err != nil {
 		return err
 	}
@@ -49,9 +54,10 @@ func (s *Images) Follow(ctx context.Context, rec *Recording, inUse *sync.Mutex, 
 	return nil
 }
 
-// takeReader takes the books away from c, or else opens the last checkpoint.
-func (c *channelBooks) takeReader(ctx context.Context, rec *Recording) (*Reader, error) {
-	if c.isOf(rec.view) && c.reader.leadsTo(rec.view.Extent().Next) {
+// detachReader hands over the books that c has built for snapshots, if they are the best start. Otherwise it frees them,
+// and returns a Reader at the last checkpoint.
+func (c *channelBooks) detachReader(ctx context.Context, rec *Recording) (*Reader, error) {
+	if c.hasBooksOf(rec.view) && c.reader.isBestStartFor(rec.view.Extent().Next) {
 		r := c.reader
 		c.reader = nil
 		r.readAgain()
@@ -96,7 +102,7 @@ func (c *channelBooks) sharedImage(ctx context.Context, v *store.View, next mold
 	return nil, nil
 }
 
-// imageFrom returns no image if the books lack a stored message below next.
+// imageFrom copies the books. It returns no image if they have not reached next, or are outdated.
 func (b *sharedBooks) imageFrom(next moldcast.Seq) (_ *book.Image, reached moldcast.Seq) {
 	b.inUse.Lock()
 	defer b.inUse.Unlock()
