@@ -97,7 +97,7 @@ func (p *Player) firstTime() moldcast.Stamp {
 // backwards finds the first.
 func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
 
-// SeekSeq moves one stream to the message seq, and the others to the time t of that message, as store.TimeOf returns it.
+// SeekSeq moves one stream to the message seq, and the others to the time t of that message, as span.TimeOf returns it.
 func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 	p.command(func(c *conductor) { c.seek(t, stream, seq) })
 }

@@ -15,8 +15,15 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// Bars are made of exactly the rows that Trades would have. That takes two passes. The first one
-// reads to the end of the last take, and finds what later messages mean for earlier trades.
+// This file writes the table Bars: open, high, low, close and volume for each symbol and interval.
+//
+// A bar must count only the trades that stand in the end. But a venue may break (cancel) or correct a trade hours later,
+// even after a restart of its sender, which begins a new take of the recording. So there are two passes. The first reads to
+// the end of the day's last take, and collects these amendments. The second builds the bars.
+//
+// The times of trades may also go back, so a bar is not finished just because a later trade has been seen. The first pass
+// therefore notes the earliest time that is still to come. With that, the second pass can write bars early, and need not
+// keep the whole day in memory.
 
 const (
 	// Finished bars are written after each batch of trades.
@@ -26,9 +33,9 @@ const (
 	maxHeld = 1 << 22
 )
 
-// An outlook is the result of the first pass.
-type outlook struct {
-	amendments map[amendmentKey]amendment // the last one of each kind
+// A firstPass holds what the first pass has found.
+type firstPass struct {
+	amendments map[amendmentKey]amendment // the last break and the last correction of each trade
 	earliest   []int64                    // the earliest time in each batch of trades
 	trades     int
 }
@@ -45,7 +52,7 @@ type amendment struct {
 	size uint64
 }
 
-func (o *outlook) add(t *trade) {
+func (o *firstPass) add(t *trade) {
 	if t.IsAmendment() {
 		o.amendments[amendmentKey{t.Symbol, t.ID, t.Kind}] = amendment{t.Seq, t.Size}
 	} else {
@@ -58,8 +65,9 @@ func (o *outlook) add(t *trade) {
 	}
 }
 
-// amendmentOf finds what breaks or corrects a trade. A break at Cboe has no symbol if its trade is in another take.
-func (o *outlook) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
+// amendmentOf finds the later message that breaks or corrects a trade. It also tries the key without a symbol, because
+// Cboe's break names none, and the books cannot add it if the trade is in an earlier take.
+func (o *firstPass) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 	for _, symbol := range [...]string{t.Symbol, book.NoSymbol} {
 		if key := (amendmentKey{symbol, t.ID, book.Broken}); o.amendments[key].seq > t.Seq {
 			return key, !t.IsAmendment()
@@ -70,7 +78,7 @@ func (o *outlook) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 }
 
 // finalSize returns the shares of a trade that stand in the end.
-func (o *outlook) finalSize(t *trade) uint64 {
+func (o *firstPass) finalSize(t *trade) uint64 {
 	switch key, exists := o.amendmentOf(t); {
 	case t.IsAmendment() || key.kind == book.Broken:
 		return 0
@@ -80,9 +88,9 @@ func (o *outlook) finalSize(t *trade) uint64 {
 	return t.Size
 }
 
-// earliestAfter returns a time that none of the trades after so many precedes.
-// It also holds for a pass that skips some trades.
-func (o *outlook) earliestAfter(trades int) int64 {
+// earliestAfter returns a time such that no trade after the first so many is earlier. That holds even if the caller has
+// skipped some trades, because a lower count only makes the result earlier.
+func (o *firstPass) earliestAfter(trades int) int64 {
 	batch := min(trades/tradesPerBatch, len(o.earliest)-1)
 	return slices.Min(o.earliest[batch:])
 }
@@ -100,9 +108,10 @@ type bar struct {
 	open, high, low, close book.Price
 	count                  int64
 	volume                 uint64 // It stops at the largest number of the column.
-	fault                  string
+	fault                  string // why the book of one of its trades was degraded, or ""
 
-	// Doubles cannot overflow. At a stock exchange these hold whole numbers, so they are exact up to 2⁵³.
+	// These are for the vwap. They are doubles, so that they cannot overflow. At a stock exchange they hold whole numbers,
+	// and so are exact up to 2⁵³.
 	shares, turnover float64
 }
 
@@ -119,29 +128,29 @@ func (b *bar) add(t *trade, size uint64) {
 	b.turnover += float64(t.Price) / millionth * float64(size)
 }
 
-// vwap is never rounded beyond the prices of the bar.
+// vwap returns the volume-weighted average price. It is clamped, so that rounding never puts it outside the bar's prices.
 func (b *bar) vwap() float64 {
 	return min(max(b.turnover/(b.shares*1e6), b.low.Dollars()), b.high.Dollars())
 }
 
-// A barWriter is the second pass.
+// A barWriter is the second pass. It adds each trade to its bar, and writes the bars that no later trade can change.
 type barWriter struct {
 	x          *tableExporter
-	every      int64
+	every      int64     // the length of a bar, in ns
 	day        hours.Day // of the last trade
-	outlook    *outlook
+	firstPass  *firstPass
 	unfinished map[barKey]*bar
 	trades     int
 }
 
 func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) error {
-	o, err := x.lookAhead(ctx, rec)
+	o, err := x.runFirstPass(ctx, rec)
 	if err != nil {
 		return err
 	}
-	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), outlook: o, unfinished: x.table.bars}
+	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), firstPass: o, unfinished: x.table.bars}
 	x.onTrade = w.add
-	if err := x.visit(ctx, rec); err != nil {
+	if err := x.readRange(ctx, rec); err != nil {
 		return err
 	}
 	if !x.table.isContinued {
@@ -150,13 +159,14 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 	return nil
 }
 
-// lookAhead is the first pass. A trade may be broken long after the range.
-func (x *tableExporter) lookAhead(ctx context.Context, rec *books.Recording) (*outlook, error) {
+// runFirstPass reads the trades from the start of the range to the end of the day, because a trade may be broken long after
+// the range.
+func (x *tableExporter) runFirstPass(ctx context.Context, rec *books.Recording) (*firstPass, error) {
 	later, err := x.amendmentsAfter(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
-	o := &outlook{amendments: later, earliest: []int64{math.MaxInt64}}
+	o := &firstPass{amendments: later, earliest: []int64{math.MaxInt64}}
 	return o, x.eachTrade(ctx, rec, func(t *trade) {
 		o.add(t)
 		if len(o.amendments) == maxHeld {
@@ -165,7 +175,8 @@ func (x *tableExporter) lookAhead(ctx context.Context, rec *books.Recording) (*o
 	})
 }
 
-// amendmentsAfter returns those of the day's later takes that concern no trade of these takes.
+// amendmentsAfter returns the amendments in the day's later takes that may concern the trades of rec. A sender may use its
+// trade IDs again after a restart, so an amendment that matches a trade of a later take is left out.
 func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recording) (map[amendmentKey]amendment, error) {
 	_, last := rec.Span()
 	next, err := rec.NextTake(moldcast.StampOf(x.History.DayAt(last.Time()).End))
@@ -178,34 +189,34 @@ func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recordin
 	if len(x.Symbols) > 0 {
 		whole.Symbols = append([]string{book.NoSymbol}, x.Symbols...)
 	}
-	o, err := whole.lookAhead(ctx, next)
+	o, err := whole.runFirstPass(ctx, next)
 	if err != nil {
 		return nil, err
 	}
-	err = whole.eachTrade(ctx, next, func(t *trade) { // A sender may use its IDs again after a restart.
+	err = whole.eachTrade(ctx, next, func(t *trade) {
 		if key, exists := o.amendmentOf(t); exists {
 			delete(o.amendments, key)
 		}
 	})
 	for key, a := range o.amendments {
-		o.amendments[key] = amendment{math.MaxUint64, a.size}
+		o.amendments[key] = amendment{math.MaxUint64, a.size} // Each take has its own numbers, but this follows every trade of rec.
 	}
 	return o.amendments, err
 }
 
-// eachTrade reads from the beginning of the range to the end of the recording.
+// eachTrade calls use for the trades from the beginning of the range to the end of the recording.
 func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use func(*trade)) error {
 	cfg := x.TableConfig
 	cfg.Range.Next = math.MaxUint64
 	cfg.To = endOfTime
-	cfg.AllowHoles = true // The second pass judges those in the range.
+	cfg.AllowHoles = true // The second pass fails at a hole within the range, unless that is allowed.
 	pass := newTableExporter(rec, cfg, x.table)
 	pass.onTrade = use
-	return pass.visit(ctx, rec)
+	return pass.readRange(ctx, rec)
 }
 
 func (w *barWriter) add(t *trade) {
-	switch size := w.outlook.finalSize(t); {
+	switch size := w.firstPass.finalSize(t); {
 	case size == 0:
 	case t.Price == book.NoPrice:
 		w.x.report.Unpriced++
@@ -214,11 +225,12 @@ func (w *barWriter) add(t *trade) {
 	}
 	w.trades++
 	if w.trades%tradesPerBatch == 0 {
-		w.writeBefore(w.startOf(min(t.at, moldcast.Stamp(w.outlook.earliestAfter(w.trades)))))
+		w.writeBefore(w.startOf(min(t.at, moldcast.Stamp(w.firstPass.earliestAfter(w.trades)))))
 	}
 }
 
-// startOf returns the start of the bar that has a time.
+// startOf returns the start of the bar that contains a time. Bars count from From, or else from the beginning of the
+// trading day.
 func (w *barWriter) startOf(at moldcast.Stamp) int64 {
 	origin := int64(w.x.From)
 	if origin == 0 {
@@ -239,7 +251,7 @@ func (w *barWriter) barOf(t *trade) *bar {
 	if b == nil {
 		b = &bar{open: t.Price, high: t.Price, low: t.Price}
 		w.unfinished[key] = b
-		w.x.report.Rows++ // The next take may write it.
+		w.x.report.Rows++ // It is counted now, because it may be written only with the next take.
 	}
 	if b.fault == "" {
 		b.fault = t.fault

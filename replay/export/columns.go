@@ -2,25 +2,29 @@ package export
 
 import "math"
 
+// This file defines how the rows of a table are held in memory until they are encoded as CSV or Parquet. A day has hundreds
+// of millions of cells, so they are not boxed in interfaces. A row is just a slice of numbers and a slice of texts, and a
+// column says at which index its cell lies, and how to read it.
+
 type cellType int
 
 const (
 	unsigned cellType = iota
-	signed            // Differences of sizes must not wrap around in pandas.
-	instant
-	double // The number holds its bits.
-	text   // from the feed, or from a schema
-	word   // a text of our own, which needs no escaping
+	signed            // Sizes are signed, so that their differences do not wrap around in pandas.
+	instant           // ns since 1970
+	double            // The number holds the bits of a float64.
+	text              // It comes from the feed or from a schema, so CSV must escape it.
+	word              // a text of our own, which needs no escaping
 )
 
-// A column says where the rows have its cells.
+// A column describes one column of a table, and where each row has its cell.
 type column struct {
 	name  string
 	cell  cellType
 	index int // in row.texts or row.numbers
 
-	// An optional text is null if it is empty. An optional number is null if the number at
-	// the index presence equals null. That may be the number itself.
+	// An optional text is null if it is empty. An optional number is null if row.numbers[presence] equals null. Usually
+	// presence is the number's own index; a separate one is needed if every value is valid.
 	optional bool
 	presence int
 	null     int64
@@ -30,7 +34,7 @@ func required(name string, cell cellType, index int) column {
 	return column{name: name, cell: cell, index: index}
 }
 
-// The channel stands before the texts of each row.
+// channelColumn has the index -1, because rows.add stores the channel before the texts of each row.
 var channelColumn = required("channel", word, -1)
 
 // optional returns a column in which 0 or the empty text is null.
@@ -68,7 +72,7 @@ func (rs *rows) add(channel string, r row) {
 
 func (rs *rows) clear() { *rs = rows{numbers: rs.numbers[:0], texts: rs.texts[:0]} }
 
-// newLike returns no rows, but room for as many as rs has.
+// newLike returns an empty rows with room for as many cells as rs has.
 func (rs *rows) newLike() rows {
 	return rows{numbers: make([]int64, 0, len(rs.numbers)), texts: make([]string, 0, len(rs.texts))}
 }
@@ -80,7 +84,7 @@ func (rs *rows) double(i int, c *column) float64 {
 	return math.Float64frombits(uint64(rs.number(i, c)))
 }
 
-// isNull is only for optional columns.
+// isNull reports whether a cell of an optional column is null.
 func (rs *rows) isNull(i int, c *column) bool {
 	if c.isText() {
 		return rs.text(i, c) == ""

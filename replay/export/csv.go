@@ -7,10 +7,12 @@ import (
 	"time"
 )
 
+// A csvFile is the format that writes a table as CSV. Several encoders turn chunks of rows into text at the same time, and
+// their commit appends it to the file in order.
 type csvFile struct {
 	out     io.Writer
 	columns []column
-	header  string // until it is written
+	header  string // the line with the column names; it is empty once it is written
 }
 
 func newCSV(w io.Writer, columns []column) *csvFile {
@@ -21,7 +23,7 @@ func newCSV(w io.Writer, columns []column) *csvFile {
 	return &csvFile{out: w, columns: columns, header: strings.Join(names, ",") + "\n"}
 }
 
-func (f *csvFile) partRows() int       { return 1 << 14 }
+func (f *csvFile) chunkRows() int      { return 1 << 14 }
 func (f *csvFile) newEncoder() encoder { return &csvEncoder{file: f} }
 func (f *csvFile) close() error        { return nil }
 
@@ -32,7 +34,7 @@ type csvEncoder struct {
 
 func (e *csvEncoder) encode(rs *rows) error {
 	out := e.text[:0]
-	seconds := make([]second, len(e.file.columns))
+	seconds := make([]secondText, len(e.file.columns))
 	for i := range rs.count {
 		for j := range e.file.columns {
 			switch c := &e.file.columns[j]; {
@@ -79,13 +81,14 @@ func appendQuoted(text []byte, s string) []byte {
 	return append(text, s...)
 }
 
-// second remembers the text of a second, which most rows share with the row before.
-type second struct {
+// A secondText caches the formatted date and second of a time column. Formatting is slow, and most rows have the same
+// second as the row before.
+type secondText struct {
 	unix int64
 	text []byte
 }
 
-func (s *second) appendTime(text []byte, t time.Time) []byte {
+func (s *secondText) appendTime(text []byte, t time.Time) []byte {
 	if s.text == nil || t.Unix() != s.unix {
 		s.unix = t.Unix()
 		s.text = t.UTC().AppendFormat(s.text[:0], "2006-01-02T15:04:05")

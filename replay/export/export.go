@@ -25,10 +25,12 @@ type Config struct {
 
 	AsMoldUDP64 bool // convert the packets of another feed in pcap and pcapng
 
-	Range      moldcast.Range // It must overlap the recording, unless that has only control packets. Its parts outside are holes.
-	AllowHoles bool           // skip missing and damaged messages instead of failing
+	// Range must overlap the recording, unless that has no messages at all. The parts of it outside the recording count as
+	// holes, which are missing messages.
+	Range      moldcast.Range
+	AllowHoles bool // skip missing and damaged messages instead of failing
 
-	Since, Until moldcast.Stamp // bound the control packets before and after the range; see span.Span.Bounds
+	Since, Until moldcast.Stamp // bound the heartbeats and the like before and after the range; see span.Span.Bounds
 
 	// Group is the destination of all packets in pcap and pcapng. The default is
 	// the group of the first line, or of a raw recording's own line, or else capfile.DefaultGroup.
@@ -37,7 +39,7 @@ type Config struct {
 	Progress func(done, total uint64) // in sequence numbers; required
 }
 
-// For returns c with the range of a span.
+// For returns c with the range and the time bounds of a selected part of a recording.
 func (c Config) For(s span.Span) Config {
 	c.Range = s.Seqs
 	c.Since, c.Until = s.Bounds()
@@ -56,14 +58,16 @@ type Report struct {
 	Packets  uint64          `json:"packets"`
 	Messages uint64          `json:"messages"`
 	Bytes    uint64          `json:"bytes"`          // of the messages, without framing
-	Group    netip.AddrPort  `json:"group,omitzero"` // in a file with several recordings
-	Holes    int             `json:"holes"`          // that were skipped
+	Group    netip.AddrPort  `json:"group,omitzero"` // the destination of its packets, in a file with several recordings
+	Holes    int             `json:"holes"`          // how many were skipped
 	HoleList []moldcast.Hole `json:"hole_list,omitempty"`
 
-	Unsequenced        uint64 `json:"unsequenced"`         // packets that were written
-	UnsequencedOmitted uint64 `json:"unsequenced_omitted"` // packets that the format cannot hold
+	Unsequenced        uint64 `json:"unsequenced"`         // packets without a sequence number that were written
+	UnsequencedOmitted uint64 `json:"unsequenced_omitted"` // such packets that the format cannot hold
 }
 
+// An exporter copies the packets of one recording to a capture file or a message file. It fails at the first hole unless
+// AllowHoles is set, so that nobody takes an incomplete file for a complete one.
 type exporter struct {
 	Config
 	view   *store.View
@@ -71,7 +75,7 @@ type exporter struct {
 	report Report
 
 	controls *feed.Controls // nil for a MoldUDP64 recording
-	encoder  *feed.Encoder  // nil unless the export is native
+	encoder  *feed.Encoder  // nil unless the venue's own packets are written; see Config.Native
 	datagram []byte
 }
 
@@ -113,7 +117,7 @@ func (x *exporter) run(ctx context.Context, w *capfile.MessageWriter) error {
 	if err := x.write(ctx); err != nil {
 		return fmt.Errorf("%v: %w", ref, err)
 	}
-	// Reading the control packets has revealed the damaged ones.
+	// This is checked last, because damaged control packets are only found when they are read.
 	if lost := x.view.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !x.AllowHoles {
 		return fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
 	}
@@ -134,6 +138,7 @@ func (x *exporter) group() netip.AddrPort {
 	return capfile.DefaultGroup
 }
 
+// write writes the range, and treats what lies before and after the recording as holes.
 func (x *exporter) write(ctx context.Context) error {
 	held := x.view.Extent()
 	if err := x.openVenue(); err != nil {

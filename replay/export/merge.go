@@ -15,8 +15,10 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// Merge writes several spans into one pcap or pcapng file, in the order of time. Each span
-// keeps its own order. Each channel gets its own group; see assignGroups. Config.Range is not used.
+// Merge writes several spans, which are selected parts of recordings, into one pcap or pcapng file in the order of time.
+// Each span keeps its own order, and each channel gets its own multicast group. Config.Range is not used.
+//
+// It runs an ordinary export for each span as a coroutine, which yields its datagrams instead of writing them.
 func Merge(ctx context.Context, spans []span.Span, cfg Config) ([]*Report, error) {
 	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
 	if err != nil {
@@ -53,8 +55,8 @@ func Merge(ctx context.Context, spans []span.Span, cfg Config) ([]*Report, error
 	return reports, out.Commit()
 }
 
-// assignGroups lets the first channel with a group keep it. Each further one gets the next free
-// address, because an import would take two channels in one group for a single one.
+// assignGroups makes sure that no two channels share a destination, because an import of the file would take them for one
+// channel. The first channel with a group keeps it, and each further one gets the next free address.
 func assignGroups(sources []*source) {
 	owners := map[netip.AddrPort]string{}
 	for _, s := range sources {
@@ -72,7 +74,7 @@ func assignGroups(sources []*source) {
 	}
 }
 
-// interleave always writes the earliest datagram that a source has ready.
+// interleave writes the datagrams of all sources, always the earliest one next. It keeps sources sorted by time.
 func interleave(w *capfile.Writer, sources []*source) error {
 	byTime := func(a, b *source) int { return cmp.Or(cmp.Compare(a.ready.stamp, b.ready.stamp), a.index-b.index) }
 	slices.SortFunc(sources, byTime)
@@ -93,12 +95,12 @@ func interleave(w *capfile.Writer, sources []*source) error {
 // A source is an export that pauses after each datagram.
 type source struct {
 	*exporter
-	index int
+	index int // breaks ties between equal times
 	next  func() (datagram, bool)
 	stop  func()
-	ready datagram // after the last one, it has no payload and the latest possible time
+	ready datagram // the next one to write; after the last, it has no payload and the latest possible time
 	err   error    // of the export, once it has ended
-	done  uint64   // of its progress
+	done  uint64   // the progress that it has reported so far
 }
 
 // A datagram is valid until its source advances.
@@ -107,7 +109,8 @@ type datagram struct {
 	payload [][]byte
 }
 
-// channel is the same for the units of a channel, because their packets name the unit.
+// channel returns the name that decides which sources may share a group. The units of a channel may, because their packets
+// name the unit. The raw recordings of its lines may not.
 func (s *source) channel() string {
 	info := s.view.Info()
 	if info.IsRaw() {
@@ -129,7 +132,7 @@ func (s *source) advance() error {
 	return s.err
 }
 
-// A yielder is the capfile.FrameWriter of a source.
+// A yielder is the capfile.FrameWriter of a source. It hands each datagram to interleave.
 type yielder func(datagram) bool
 
 var errStopped = errors.New("the export was stopped")

@@ -15,8 +15,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// FromMessages prepares the table Messages, which needs no books. It ignores cfg.From and cfg.To.
-// The error for a wrong type or symbol is an inspect.UsageError.
+// FromMessages prepares the table Messages, which has one column for each field of one message type. Package inspect
+// decodes the messages, so no order books are needed. The columns are not fixed: they come from the recording's protocol,
+// and a file with several recordings has those of all of them.
+//
+// It ignores cfg.From and cfg.To. The error for a wrong type or symbol is an inspect.UsageError.
 func FromMessages(v *store.View, cfg TableConfig) (*TablePart, error) {
 	held := cfg.Range.Intersect(v.Extent())
 	selection := inspect.CatConfig{Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef, Remarkf: cfg.Notef}
@@ -36,12 +39,13 @@ func FromMessages(v *store.View, cfg TableConfig) (*TablePart, error) {
 // A messageWriter writes the rows of one recording.
 type messageWriter struct {
 	part     *TablePart
-	held     moldcast.Range
+	held     moldcast.Range // the part of the requested range that lies within the recording
 	messages *inspect.Rows
-	cells    *messageRow
-	columns  []column // one for each of messages.Columns
+	cells    *messageRow // the buffer for a row, which all recordings of the file share
+	columns  []column    // one for each of messages.Columns
 }
 
+// addColumns adds the fields of this recording's messages to the file's schema.
 func (w *messageWriter) addColumns(s *schema) {
 	w.cells = &s.messages
 	for _, field := range w.messages.Columns {
@@ -80,11 +84,12 @@ var cellTypes = [...]cellType{
 	fields.Unsigned: unsigned, fields.Signed: signed, fields.Decimal: double, fields.Text: text, fields.Instant: instant,
 }
 
-// A messageRow turns the values of a message into cells. Any field may be null, and 0 is a value.
-// So each number is followed by one that says whether it is present.
+// A messageRow turns the values of a message into cells. Any field may be null, and 0 is a valid value. So each number is
+// followed by a second one, which is 1 if the field is present.
 type messageRow struct{ row row }
 
-// columnFor finds or adds the column of a field. Feeds share a column if it has the same name and type.
+// columnFor finds or adds the column of a field. Feeds share a column if the name and the type are the same. If only the
+// name is, the new column gets an underscore.
 func (s *schema) columnFor(name string, cell cellType) column {
 	i := slices.IndexFunc(s.columns, func(c column) bool { return strings.EqualFold(c.name, name) })
 	if i >= 0 && s.columns[i].cell == cell {

@@ -7,22 +7,29 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// An orderEvent is a row of Orders.
+// This file writes the table Orders, which has a row for each event of a single order, such as an add, an execution or a
+// cancel. The order books supply what a message leaves out, such as the symbol, the side and the remaining size.
+
+// An orderEvent is a row of Orders. It copies what it needs of its book, because the book may change before the row is
+// written.
 type orderEvent struct {
 	book.OrderEvent
 	message       books.Message
 	tradeID       uint64
 	status        book.Status // after the event
-	symbol, fault string
+	symbol, fault string      // fault says why the book is degraded, or is ""
 }
 
 func orderEventOf(b *book.Book, m books.Message, e book.OrderEvent) orderEvent {
 	return orderEvent{OrderEvent: e, message: m, status: b.Status(), symbol: b.Symbol, fault: b.Fault}
 }
 
+// writeOrderEvent writes the cells at the indexes that columnsOf[Orders] names.
 func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 	m := e.message
-	sideLength := int64(len(e.Side)) // Only a known order has a side, and so a known remainder.
+	// The last number says whether the column remaining has a value. That is so if the order is known, and only then it has
+	// a side.
+	sideLength := int64(len(e.Side))
 	x.write(row{
 		[]int64{
 			int64(m.Seq), int64(m.Venue), int64(m.Arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
@@ -32,13 +39,15 @@ func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 	}, e.fault)
 }
 
+// watchOrders makes the following messages write their rows. The books report events from several cores, so a resequencer
+// restores their order.
 func (x *tableExporter) watchOrders() {
 	bs := x.reader.Books
-	statuses := slices.Repeat([]book.Status{book.OK}, book.MaxBooks) // by Book.Index
+	statuses := slices.Repeat([]book.Status{book.OK}, book.MaxBooks) // the last written status, by Book.Index
 	for _, b := range bs.All() {
 		statuses[b.Index] = b.Status()
 	}
-	events := newMerger(bs, x.writeOrderEvent)
+	events := newResequencer(bs, x.writeOrderEvent)
 	bs.Watch = func(e *book.Event, position int) {
 		if e.Order.Action == "" {
 			return
@@ -51,6 +60,8 @@ func (x *tableExporter) watchOrders() {
 		statuses[e.Book.Index] = event.status
 		events.add(position, event)
 	}
+	// A message or a hole that concerns all books gives a row for each book that it has cleared, or whose status it has
+	// changed.
 	x.onAll = func(m books.Message) {
 		action := book.SetStatus
 		if bs.Cleared() {

@@ -8,8 +8,9 @@ import (
 	"github.com/parquet-go/parquet-go/compress/zstd"
 )
 
-// A parquetFile uses only what all readers know: pages of version 1, plain numbers, and
-// dictionaries for text. fastparquet reads delta encoding wrongly, and reports no error.
+// A parquetFile is the format that writes a table as Parquet, with one row group for each chunk of rows. It uses only what
+// all readers know: pages of version 1, plain numbers, and dictionaries for text. fastparquet, for example, reads delta
+// encoding wrongly, and reports no error.
 type parquetFile struct {
 	writer  *parquet.GenericWriter[any]
 	columns []column
@@ -35,13 +36,14 @@ type orderedGroup struct {
 
 func (g orderedGroup) Fields() []parquet.Field { return g.fields }
 
+// node returns the Parquet type of a column.
 func (c column) node() (n parquet.Node) {
 	switch c.cell {
 	case unsigned:
 		n = parquet.Uint(64)
 	case signed:
 		n = parquet.Int(64)
-	case instant: // Times are UTC, but name no zone. DuckDB would cut others to microseconds.
+	case instant: // Times are UTC, but name no zone, because DuckDB cuts times with a zone to microseconds.
 		n = parquet.TimestampAdjusted(parquet.Nanosecond, false)
 	case double:
 		n = parquet.Leaf(parquet.DoubleType)
@@ -54,22 +56,23 @@ func (c column) node() (n parquet.Node) {
 	return n
 }
 
-func (f *parquetFile) partRows() int { return 1 << 17 }
-func (f *parquetFile) close() error  { return f.writer.Close() }
+func (f *parquetFile) chunkRows() int { return 1 << 17 }
+func (f *parquetFile) close() error   { return f.writer.Close() }
 
 func (f *parquetFile) newEncoder() encoder {
 	return &rowGroup{writer: f.writer.BeginRowGroup(), columns: f.columns}
 }
 
+// A rowGroup is the encoder of a parquetFile. Several of them compress their rows at the same time.
 type rowGroup struct {
 	writer  *parquet.ConcurrentRowGroupWriter
 	columns []column
 	values  []parquet.Value
-	text    []byte // of values
+	text    []byte // holds the bytes of the texts in values
 }
 
 func (g *rowGroup) encode(rs *rows) error {
-	const cachedRows = 1 << 10
+	const cachedRows = 1 << 10 // So many rows stay in the CPU cache while each of their columns is read.
 	for first := 0; first < rs.count; first += cachedRows {
 		n := min(cachedRows, rs.count-first)
 		g.values = slices.Grow(g.values[:0], n)[:n]

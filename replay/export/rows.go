@@ -9,6 +9,12 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
+// This file has the columns of the tables that come from order books, and turns the events of the books into the rows of
+// Trades, Quotes and Book.
+//
+// The number in each column is the index of its cell in row.numbers, or in row.texts for a text. So the literals in the
+// write functions must keep that order.
+
 var (
 	seqColumn    = required("seq", unsigned, 0)
 	timeColumn   = required("time", instant, 1)
@@ -19,7 +25,8 @@ var (
 	}
 )
 
-// IDs are 0 instead of null. pandas reads a column with nulls as doubles, which would round them.
+// columnsOf has the columns of each table. A missing ID is 0 instead of null, because pandas reads a column with nulls as
+// doubles, which would round the IDs.
 var columnsOf = map[What][]column{
 	Trades: {
 		seqColumn, timeColumn, required("arrival", instant, 2), symbolColumn,
@@ -52,7 +59,7 @@ func priceColumn(name string, index int) column {
 func priceCell(p book.Price) int64 { return doubleCell(p.Dollars()) }
 func sizeCell(size uint64) int64   { return int64(min(size, math.MaxInt64)) }
 
-// write adds a row to the table. The fault is that of its book at that moment.
+// write adds a row to the table. fault says why the row's book is degraded at that moment, or is "".
 func (x *tableExporter) write(r row, fault string) {
 	x.table.add(r)
 	x.report.Rows++
@@ -68,7 +75,7 @@ func (x *tableExporter) countFault(fault string) {
 	}
 }
 
-// watchBooks arranges that the following messages write their rows.
+// watchBooks installs the callbacks through which the following messages write the rows of the chosen table.
 func (x *tableExporter) watchBooks() {
 	switch {
 	case x.What == Trades:
@@ -88,14 +95,16 @@ func (x *tableExporter) watchBooks() {
 	}
 }
 
-// A merger takes at most one value for each message, from all cores at once. It passes them on in the order of their messages.
-type merger[T any] struct {
+// A resequencer restores the order of rows. The books apply a batch of messages on all cores at once, and so report their
+// events in any order. Each message of the batch has its own slot, which needs no lock. After the batch, the filled slots
+// are passed on in order.
+type resequencer[T any] struct {
 	has    [book.MaxQueued]bool
 	values [book.MaxQueued]T
 }
 
-func newMerger[T any](bs *book.Books, use func(*T)) *merger[T] {
-	m := new(merger[T])
+func newResequencer[T any](bs *book.Books, use func(*T)) *resequencer[T] {
+	m := new(resequencer[T])
 	bs.Flushed = func(messages int) {
 		for i, has := range m.has[:messages] {
 			if has {
@@ -107,7 +116,7 @@ func newMerger[T any](bs *book.Books, use func(*T)) *merger[T] {
 	return m
 }
 
-func (m *merger[T]) add(position int, value T) {
+func (m *resequencer[T]) add(position int, value T) {
 	m.has[position] = true
 	m.values[position] = value
 }
@@ -123,7 +132,7 @@ type trade struct {
 func (x *tableExporter) watchTrades(use func(*trade)) {
 	clock := x.report.Clock
 	// Few messages are trades. Pointers keep the merger small, and so it stays in the cache.
-	trades := newMerger(x.reader.Books, func(t **trade) { use(*t) })
+	trades := newResequencer(x.reader.Books, func(t **trade) { use(*t) })
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
 			trades.add(position, &trade{*e.Trade, e.Message.Arrival, clock.Of(e.Message), e.Book.Fault})
@@ -140,19 +149,20 @@ func (x *tableExporter) writeTrade(t *trade) {
 
 // A quote is a row of Quotes or Book.
 type quote struct {
-	first         [3]int64 // the numbers before the sides
+	leading       [3]int64 // seq, time, and then the arrival for Quotes or the level for Book
 	sides         sides
 	symbol, fault string
 }
 
+// sides has the bid and the ask of one level, and the status of their book.
 type sides struct {
 	bid, ask book.Level
 	status   book.Status
 }
 
 func quoteOf(b *book.Book, m books.Message) quote {
-	first := [3]int64{int64(m.Seq), int64(m.Venue), int64(m.Arrival)}
-	return quote{first, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault}
+	leading := [3]int64{int64(m.Seq), int64(m.Venue), int64(m.Arrival)}
+	return quote{leading, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault}
 }
 
 func (x *tableExporter) writeQuote(q *quote) {
@@ -160,14 +170,15 @@ func (x *tableExporter) writeQuote(q *quote) {
 	bid.Price = x.reader.Books.PriceOf(bid)
 	ask.Price = x.reader.Books.PriceOf(ask)
 	x.write(row{
-		[]int64{q.first[0], q.first[1], q.first[2], priceCell(bid.Price), int64(bid.Size), priceCell(ask.Price), int64(ask.Size)},
+		[]int64{q.leading[0], q.leading[1], q.leading[2], priceCell(bid.Price), int64(bid.Size), priceCell(ask.Price), int64(ask.Size)},
 		[]string{q.symbol, string(q.sides.status)},
 	}, q.fault)
 }
 
+// watchQuotes writes a row whenever the best prices or the status of a book change.
 func (x *tableExporter) watchQuotes() {
-	written := slices.Repeat([]sides{{status: book.OK}}, book.MaxBooks) // by Book.Index
-	quotes := newMerger(x.reader.Books, x.writeQuote)
+	written := slices.Repeat([]sides{{status: book.OK}}, book.MaxBooks) // the last row of each book, by Book.Index
+	quotes := newResequencer(x.reader.Books, x.writeQuote)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if m := e.Message; e.Quote {
 			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival})
@@ -185,12 +196,13 @@ func (x *tableExporter) watchQuotes() {
 	}
 }
 
+// writeLevels writes one sample of the table Book, with a row for each level.
 func (x *tableExporter) writeLevels(b *book.Book, at moldcast.Stamp) {
 	bids, asks := b.Ranked(book.Bid, x.Depth), b.Ranked(book.Ask, x.Depth)
 	// An empty book has a row too, so that its previous sample does not look current.
 	for i := range max(1, len(bids), len(asks)) {
-		first := [3]int64{int64(b.Seq), int64(at), int64(i + 1)}
-		x.writeQuote(&quote{first, sides{levelAt(bids, i), levelAt(asks, i), b.Status()}, b.Symbol, b.Fault})
+		leading := [3]int64{int64(b.Seq), int64(at), int64(i + 1)}
+		x.writeQuote(&quote{leading, sides{levelAt(bids, i), levelAt(asks, i), b.Status()}, b.Symbol, b.Fault})
 	}
 }
 

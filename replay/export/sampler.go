@@ -11,33 +11,36 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// maxSampled is more than any session lasts. Without it, one wrong time could ask for centuries of samples.
+// maxSampled is more than any session lasts. Without this limit, one wrong time could cause centuries of samples.
 const maxSampled = moldcast.Stamp(8 * 24 * time.Hour)
 
-// A sampler writes each book at the multiples of an interval, as books.Recording.At shows it.
+// A sampler writes the state of each order book at the multiples of an interval, such as every second. The samples equal
+// what books.Recording.At shows for those times.
 //
-// A later message can have an earlier time if it has another symbol. So the samples
-// of a book are written just before it changes, or when no such message can follow.
+// It cannot just write all books when the first message after 10:00:01 appears. In some feeds, only the messages of each
+// symbol are in the order of time, so another symbol's message from 10:00:00.9 may still follow. A book's samples are
+// therefore written just before its own next change, or once the feed is books.MaxDisorder past them.
 type sampler struct {
 	every   moldcast.Stamp
 	write   func(b *book.Book, at moldcast.Stamp)
-	fileErr *error
+	fileErr *error // the first error of the table's file, which ends the sampling
 	books   *book.Books
 
-	from, to moldcast.Stamp // the first sample, and the end of all
-	next     moldcast.Stamp // All earlier samples are written.
-	now      moldcast.Stamp // of the current message, but at most to
+	from, to moldcast.Stamp // the time of the first sample, and the time before which the samples end
+	next     moldcast.Stamp // All earlier samples of all books are written.
+	now      moldcast.Stamp // the time of the current message, but at most to
 	all      []*sampled
 	byBook   map[*book.Book]*sampled
-	late     uint64
-	atHole   bool
+	late     uint64 // changes that came after a sample that should include them
+	atHole   bool   // The current message stands for a range that the recording lacks.
 
-	disputes books.Disputes // from the first sample on
+	disputes books.Disputes // the periods in which the venue's times are unreliable
 }
 
+// sampled is the progress of one book.
 type sampled struct {
 	book       *book.Book
-	last, next moldcast.Stamp // last is 0 before the first sample
+	last, next moldcast.Stamp // the times of its last and its next sample; last is 0 before the first
 }
 
 func (x *tableExporter) newSampler(write func(*book.Book, moldcast.Stamp)) *sampler {
@@ -48,6 +51,7 @@ func (s *sampler) roundUp(t moldcast.Stamp) moldcast.Stamp {
 	return (t + s.every - 1) / s.every * s.every
 }
 
+// begin starts to sample bs, from the first multiple of the interval at or after from.
 func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 	s.from = s.roundUp(min(from, to))
 	s.to = to
@@ -59,7 +63,7 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 	}
 }
 
-// advance must precede each message.
+// advance must be called before each message is applied. It writes the samples that no later message can change.
 func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message) error {
 	s.atHole = m.Hole != nil
 	if s.atHole {
@@ -78,6 +82,8 @@ func (s *sampler) finish(ctx context.Context, latest moldcast.Stamp) error {
 	return s.writeAllBefore(ctx, min(latest, s.to-1)+1)
 }
 
+// beforeChange is called by the books before the current message changes b. It writes the samples of b that precede the
+// message.
 func (s *sampler) beforeChange(b *book.Book) {
 	one := s.byBook[b]
 	if one == nil {
@@ -90,6 +96,7 @@ func (s *sampler) beforeChange(b *book.Book) {
 	s.writeBefore(one, s.now)
 }
 
+// writeAllBefore writes the samples of all books that lie before end, in the order of time.
 func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error {
 	for ; s.next < end; s.next += s.every {
 		if *s.fileErr != nil {
@@ -107,12 +114,12 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
-		s.books.Flush()
+		s.books.Flush() // The books may still have queued messages.
 		fault := one.book.Fault
 		disputed := s.disputes.Fault(one.next)
 		one.book.Fault = cmp.Or(fault, disputed)
 		s.write(one.book, one.next)
-		one.book.Fault = fault // A dispute concerns only its samples.
+		one.book.Fault = fault // A dispute degrades only the samples within it, and not the book.
 		one.last = one.next
 	}
 }

@@ -21,11 +21,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file writes the tables that come from the books of a recording, as CSV or Parquet.
+// This file turns the order books of a recording into the rows of a table, such as trades or quotes.
 //
-// books.Recording.Clock decides what the range, the samples and the bars mean. The row of a message
-// has the same times by both clocks. Only the rows of each symbol are in the order of the venue's
-// times, because that is all that IEX DEEP promises.
+// books.Recording.Clock decides whether the range, the samples and the bars go by the venue's times or by arrival. The row
+// of a message has the same time columns either way. Only the rows of each symbol are in the order of the venue's times,
+// because that is all that IEX DEEP promises.
 
 // The formats.
 const (
@@ -53,14 +53,15 @@ const (
 	Messages What = "messages" // the fields of one type; see [FromMessages]
 )
 
-// TableConfig configures the rows of one recording. The parts of a table differ only in their schemas, ranges and days.
+// TableConfig configures the rows of one recording. If a file has several recordings, their configurations differ only in
+// the schemas, ranges and days.
 type TableConfig struct {
 	File   string    // It is compressed if the name ends in .gz or .zst.
 	Stdout io.Writer // the file "-"
 	Format capfile.Format
 
 	HasChannel      bool // the first column names the channel
-	ReservesChannel bool // that column or the folder does, so a field cannot have that name
+	ReservesChannel bool // that column or the folder's name gives the channel, so no field may be called channel
 
 	What    What
 	Symbols []string      // none means all
@@ -86,15 +87,15 @@ type TableReport struct {
 	What       What            `json:"what"`
 	Clock      books.Clock     `json:"clock"` // of the range, the samples and the bars
 	Rows       uint64          `json:"rows"`
-	Degraded   uint64          `json:"degraded_rows"`                // that come from a degraded book
+	Degraded   uint64          `json:"degraded_rows"`                // rows from a book that may be wrong
 	Fault      string          `json:"fault,omitempty"`              // of the first such book
-	Unpriced   uint64          `json:"unpriced_trades,omitempty"`    // that are in no bar
-	Undecoded  uint64          `json:"undecoded_messages,omitempty"` // of the type, which have no row
+	Unpriced   uint64          `json:"unpriced_trades,omitempty"`    // trades without a price, which are in no bar
+	Undecoded  uint64          `json:"undecoded_messages,omitempty"` // messages of the selected type that have no row
 	Late       uint64          `json:"late"`                         // changes that came after a sample that should include them
 	WrongTimes uint64          `json:"wrong_times"`                  // messages that count at the time of the message before them
 	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"`          // a message that is left out, although its own time is in the range
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
-	Nameless   uint64          `json:"trades_without_symbol,omitempty"` // Symbols does not select them.
+	Nameless   uint64          `json:"trades_without_symbol,omitempty"` // trades that Symbols cannot select
 	Checks     book.Checks     `json:"checks"`                          // of the messages that were read for the range
 	Holes      int             `json:"holes"`                           // in the range
 	HoleList   []moldcast.Hole `json:"hole_list,omitempty"`
@@ -103,14 +104,16 @@ type TableReport struct {
 // endOfTime stands for no limit. It leaves room for sums of times.
 const endOfTime = moldcast.Stamp(math.MaxInt64 / 2)
 
+// A tableExporter writes the rows of one recording in two phases. seek builds the books up to the start of the range, and
+// writes nothing. Then callbacks are installed on the books, and writeRows applies the messages of the range.
 type tableExporter struct {
 	TableConfig
 	reader *books.Reader
-	began  moldcast.Seq // the first message after seek
+	began  moldcast.Seq // the first message that seek has not applied
 	report TableReport
 	table  *table
 
-	onTrade func(*trade)        // takes the trades of Bars
+	onTrade func(*trade)        // receives the trades for Bars
 	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
 	sampler *sampler            // nil unless the rows are samples
 }
@@ -145,7 +148,7 @@ func FromBooks(rec *books.Recording, cfg TableConfig) (*TablePart, error) {
 }
 
 func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
-	write := x.visit
+	write := x.readRange
 	if x.What == Bars {
 		write = x.writeBars
 	}
@@ -163,19 +166,20 @@ func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
 	return nil
 }
 
-// visit applies the messages of the range to the books, and watches them.
-func (x *tableExporter) visit(ctx context.Context, rec *books.Recording) error {
+// readRange runs both phases.
+func (x *tableExporter) readRange(ctx context.Context, rec *books.Recording) error {
 	if err := x.seek(ctx, rec); err != nil {
 		return err
 	}
-	if err := x.read(ctx); err != nil {
+	if err := x.writeRows(ctx); err != nil {
 		return err
 	}
 	x.reader.Books.Flush()
 	return x.table.err
 }
 
-// seek builds the books up to the range.
+// seek builds the books up to the range, from the nearest checkpoint. It then resets the counters, so that the report
+// covers only the range, and begins to watch the books.
 func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 	start := books.Start{Seq: x.Range.First}
 	if x.From > 1 {
@@ -187,30 +191,31 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		}
 	}
 	r := rec.Reader(start, x.Symbols...)
-	for x.reader = r; ; r.Queue(false) {
-		m, err := r.PeekContext(ctx)
-		if err != nil && err != io.EOF {
-			return err
+	x.reader = r
+	m, err := r.PeekContext(ctx)
+	for err == nil && x.precedesRange(m) {
+		if !r.HasWrongTime() {
+			r.WrongTimes = 0 // Only the wrong times just before the range may belong to it.
 		}
-		if err == nil && x.precedesRange(m) {
-			if !r.HasWrongTime() {
-				r.WrongTimes = 0 // Only those just before the range may belong to it.
-			}
-			continue
-		}
-		r.Books.Flush()
-		r.Books.Checks = book.Checks{}
-		r.Books.Nameless = 0
-		x.began = r.Seq()
-		x.watchBooks()
-		if x.sampler != nil {
-			first, _ := rec.Span()
-			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Clock, m.Time))), x.To)
-			x.sampler.disputes, err = rec.Disputes(ctx, r.Seq())
-			return err
-		}
+		r.Queue(false)
+		m, err = r.PeekContext(ctx)
+	}
+	if err != nil && err != io.EOF {
+		return err
+	}
+	r.Books.Flush()
+	r.Books.Checks = book.Checks{}
+	r.Books.Nameless = 0
+	x.began = r.Seq()
+	x.watchBooks()
+	if x.sampler == nil {
 		return nil
 	}
+	first, _ := rec.Span()
+	from := cmp.Or(x.From, max(r.Clock, m.Time))
+	x.sampler.begin(r.Books, max(first, from), x.To)
+	x.sampler.disputes, err = rec.Disputes(ctx, r.Seq())
+	return err
 }
 
 // precedesRange reports whether m lies before the selection. A hole has no time of its own.
@@ -221,8 +226,9 @@ func (x *tableExporter) precedesRange(m books.Message) bool {
 	return m.Seq < x.Range.First || m.Time < x.From
 }
 
-// read writes the rows of the range.
-func (x *tableExporter) read(ctx context.Context) error {
+// writeRows applies the messages of the range, which writes their rows. It reads books.MaxDisorder beyond To, because a
+// message with an earlier time may still follow.
+func (x *tableExporter) writeRows(ctx context.Context) error {
 	r := x.reader
 	for r.Seq() < x.Range.Next && r.Clock-books.MaxDisorder < x.To && x.table.err == nil {
 		m, err := r.PeekContext(ctx)
@@ -254,7 +260,8 @@ func (x *tableExporter) read(ctx context.Context) error {
 	return nil
 }
 
-// findMisplaced looks for times of the range in the messages before and after it.
+// findMisplaced searches the messages before and after those that were read for one whose time is within the range. The
+// table lacks such a message, and the user must be told.
 func (x *tableExporter) findMisplaced(ctx context.Context, rec *books.Recording) (err error) {
 	for _, rest := range []moldcast.Range{{First: x.reader.Seq(), Next: x.Range.Next}, {First: x.Range.First, Next: x.began}} {
 		if err == nil && x.report.Misplaced == 0 && rest.First < rest.Next {
@@ -266,7 +273,8 @@ func (x *tableExporter) findMisplaced(ctx context.Context, rec *books.Recording)
 
 func (x *tableExporter) includes(t moldcast.Stamp) bool { return t >= x.From && t < x.To }
 
-// noteMisplaced reports the next message if only its wrong place keeps it out of the table.
+// noteMisplaced reports m if its own time is within the range, but does not fit its neighbours, so that it counts at a time
+// outside.
 func (x *tableExporter) noteMisplaced(m books.Message) {
 	isLeftOut := x.reader.HasWrongTime() && x.Range.Contains(m.Seq) && !x.includes(m.Time)
 	if isLeftOut && x.includes(x.reader.OwnTime()) && x.report.Misplaced == 0 {
@@ -274,6 +282,7 @@ func (x *tableExporter) noteMisplaced(m books.Message) {
 	}
 }
 
+// apply passes one message or hole to the books. Only one within the range is watched, and so gives rows.
 func (x *tableExporter) apply(ctx context.Context, m books.Message) error {
 	if x.sampler != nil {
 		if err := x.sampler.advance(ctx, x.reader, m); err != nil {
@@ -300,7 +309,8 @@ func (x *tableExporter) noteHole(h moldcast.Hole) error {
 	return x.report.noteHole(h, x.AllowHoles, "continues with degraded books")
 }
 
-// noteHole adds a hole to the report, or fails and names the effect of allowing it.
+// noteHole adds a hole, which is a range of missing messages, to the report. If holes are not allowed, it returns an error
+// that says what effect --allow-holes would have.
 func (r *TableReport) noteHole(h moldcast.Hole, isAllowed bool, effect string) error {
 	if h.Range.Empty() {
 		return nil

@@ -13,34 +13,40 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A format writes a file in parts. Its close does not close the file.
+// This file writes the rows of a table to one CSV or Parquet file. Encoding is slow, so the rows are collected in chunks,
+// which are encoded on several cores and then committed to the file in their order.
+
+// A format is CSV or Parquet. chunkRows is its preferred size of a chunk. close finishes the content, but does not close
+// the file.
 type format interface {
-	partRows() int
+	chunkRows() int
 	newEncoder() encoder
 	close() error
 }
 
-// An encoder encodes a part on any core, and later commits it to the file. Then it is used again.
+// An encoder encodes one chunk on any core, and later commits it to the file. It is then used for another chunk.
 type encoder interface {
 	encode(*rows) error
 	commit() error
 }
 
-// A table encodes its rows on all cores. The parts have a fixed size, so the file is always the same.
+// A table is the file that is being written. Its chunks have a fixed number of rows, so the bytes of the file do not depend
+// on the number of cores.
 type table struct {
-	format   format
-	partRows int
-	current  *part
-	pending  ordered.Queue[*part]
-	err      error // the first one
-	progress func(done, total uint64)
+	format    format
+	chunkRows int
+	current   *chunk
+	pending   ordered.Queue[*chunk] // the chunks that are being encoded
+	err       error                 // the first one
+	progress  func(done, total uint64)
 
 	channel     string          // of the next rows
-	isContinued bool            // the next part is of that channel too
-	bars        map[barKey]*bar // the unfinished ones; a bar may have trades of two takes
+	isContinued bool            // the next TablePart is of that channel too
+	bars        map[barKey]*bar // the unfinished bars, which are kept here because one may have trades of two TableParts
 }
 
-type part struct {
+// A chunk is a run of rows together with their encoder.
+type chunk struct {
 	rows    rows
 	encoder encoder
 	err     error
@@ -49,12 +55,13 @@ type part struct {
 // A schema is what a file says about its rows.
 type schema struct {
 	columns []column
-	clock   books.Clock // CSV has no place for it.
+	clock   books.Clock // Only Parquet stores it, because CSV has no place for it.
 
-	messages messageRow // of the table Messages
+	messages messageRow // only for the table Messages
 }
 
-// A TablePart has the rows of one span; see FromBooks and FromMessages.
+// A TablePart is what one recording contributes to a table. FromBooks and FromMessages prepare it, and WriteTable reads its
+// rows.
 type TablePart struct {
 	Config TableConfig
 	Books  *books.Recording // nil for Messages
@@ -109,43 +116,44 @@ func schemaOf(parts []*TablePart) *schema {
 
 func newTable(w io.Writer, f capfile.Format, s *schema, workers int) *table {
 	const (
-		maxWorkers = 8        // The books cannot keep more busy, and each costs memory.
-		maxCells   = 10 << 17 // A wide table has fewer rows in a part.
+		maxWorkers = 8        // The books cannot keep more workers busy, and each costs memory.
+		maxCells   = 10 << 17 // A wide table has fewer rows in a chunk.
 	)
-	t := &table{bars: map[barKey]*bar{}, pending: ordered.Queue[*part]{Workers: min(workers, maxWorkers)}}
+	t := &table{bars: map[barKey]*bar{}, pending: ordered.Queue[*chunk]{Workers: min(workers, maxWorkers)}}
 	if f == CSV {
 		t.format = newCSV(w, s.columns)
 	} else {
 		t.format = newParquet(w, s)
 	}
-	t.partRows = min(t.format.partRows(), maxCells/len(s.columns))
-	t.current = &part{encoder: t.format.newEncoder()}
+	t.chunkRows = min(t.format.chunkRows(), maxCells/len(s.columns))
+	t.current = &chunk{encoder: t.format.newEncoder()}
 	return t
 }
 
-// add copies the cells of r.
+// add copies the cells of r into the current chunk. When that is full, it is passed on to be encoded, and a finished chunk
+// is committed and reused if there is one.
 func (t *table) add(r row) {
 	p := t.current
 	p.rows.add(t.channel, r)
-	if p.rows.count < t.partRows {
+	if p.rows.count < t.chunkRows {
 		return
 	}
-	written := p.rows // From here on, p belongs to another core.
+	written := p.rows // It is copied first, because p then belongs to another core.
 	t.pending.Go(p.encode)
 	if t.pending.Full() || t.pending.Ready() {
 		t.current = t.commitOldest()
 	} else {
-		t.current = &part{rows: written.newLike(), encoder: t.format.newEncoder()}
+		t.current = &chunk{rows: written.newLike(), encoder: t.format.newEncoder()}
 	}
 }
 
-func (p *part) encode() *part {
+func (p *chunk) encode() *chunk {
 	p.err = p.encoder.encode(&p.rows)
 	p.rows.clear()
 	return p
 }
 
-func (t *table) commitOldest() *part {
+func (t *table) commitOldest() *chunk {
 	p := t.pending.Next()
 	if t.err == nil {
 		t.err = p.err

@@ -12,6 +12,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file finds the busiest moments of a recording, which are what a network and a feed handler must be sized for.
+
 // What a datagram takes on Ethernet, in bytes.
 const (
 	wireOverhead = 8 + 14 + 20 + 8 + 4 + 12 // preamble, Ethernet, IPv4, UDP, checksum, gap
@@ -28,7 +30,7 @@ type Bursts struct {
 // A Burst is a run of packets that have arrived within one window.
 type Burst struct {
 	Window    float64      `json:"window_seconds"`
-	Most      []string     `json:"most"` // no window has more of these: packets, messages, bits
+	Most      []string     `json:"most"` // the measures in which no other window is higher: packets, messages or bits
 	Time      time.Time    `json:"time"`
 	FirstSeq  moldcast.Seq `json:"first_seq"`
 	LastSeq   moldcast.Seq `json:"last_seq"`
@@ -36,29 +38,30 @@ type Burst struct {
 	Messages  uint64       `json:"messages"`
 	WireBytes uint64       `json:"wire_bytes"`
 	Mbits     float64      `json:"mbit_per_second"`
-	Repaired  uint64       `json:"repaired"` // a part of Messages
-	Missing   uint64       `json:"missing"`  // in addition to Messages
+	Repaired  uint64       `json:"repaired"` // those of Messages that were first lost, and filled in later
+	Missing   uint64       `json:"missing"`  // messages within the burst that the recording lacks; they are not in Messages
 	Replay    string       `json:"replay"`   // the command line; the caller sets it
 }
 
 // Seqs returns the messages of the burst.
 func (b Burst) Seqs() moldcast.Range { return moldcast.Range{First: b.FirstSeq, Next: b.LastSeq + 1} }
 
+// A burstFinder reads the packets once, keeps running totals, and passes them to one sliding window for each width.
 type burstFinder struct {
-	windows  []window
-	encoder  *feed.Encoder // nil for MoldUDP64
+	windows  []burstWindow
+	encoder  *feed.Encoder // rebuilds the venue's datagrams to get their sizes; nil for MoldUDP64
 	datagram []byte
 
-	at        position
+	at        position // the totals after the last packet
 	lastTime  moldcast.Stamp
-	stepsBack uint64
+	stepsBack uint64 // packets with an earlier time than their predecessor
 	missing   uint64
 }
 
 // FindBursts reads a range, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
 // sequence numbers.
 func FindBursts(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (Bursts, error) {
-	f := burstFinder{windows: []window{{width: 100 * time.Microsecond}, {width: time.Millisecond}, {width: time.Second}}}
+	f := burstFinder{windows: []burstWindow{{width: 100 * time.Microsecond}, {width: time.Millisecond}, {width: time.Second}}}
 	if err := f.scan(ctx, v, in, progress); err != nil {
 		return Bursts{}, err
 	}
@@ -71,7 +74,7 @@ var ErrUntimed = errors.New("imported without times")
 // Busiest reads a range, and returns the window of a given width that has the most messages.
 // The error wraps ErrUntimed if no message has a measured time.
 func Busiest(ctx context.Context, v *store.View, in moldcast.Range, width time.Duration) (Burst, error) {
-	f := burstFinder{windows: []window{{width: width}}}
+	f := burstFinder{windows: []burstWindow{{width: width}}}
 	if err := f.scan(ctx, v, in, func(_, _ uint64) {}); err != nil {
 		return Burst{}, err
 	}
@@ -144,7 +147,7 @@ func (f *burstFinder) countDatagram(size int) {
 	f.at.traffic[inBytes] += uint64(max(size+wireOverhead, wireMinimum))
 }
 
-// bursts lists an interval once, even if it leads in several measures.
+// bursts lists the busiest intervals of each window. One that is the busiest in several measures is listed once.
 func (f *burstFinder) bursts() []Burst {
 	list := []Burst{}
 	for _, w := range f.windows {
@@ -190,7 +193,7 @@ func (f *burstFinder) notes(v *store.View) []string {
 	return notes
 }
 
-// NoteUntimed says so if the arrival times are not measured ones.
+// NoteUntimed warns the user, through notef, if an import has made up some of the arrival times.
 func NoteUntimed(v *store.View, notef func(format string, args ...any)) {
 	if isUntimed(v) {
 		notef("%v: an imported file had no arrival times, so the import has assigned them", v.Ref())

@@ -103,7 +103,7 @@ func TestBurstsAreTheBusiestRuns(t *testing.T) {
 func TestWindowIsBoundedAtAnyRate(t *testing.T) {
 	envtest.LongOnly(t)
 	const packets = 3 * exactStarts
-	w := window{width: time.Second}
+	w := burstWindow{width: time.Second}
 	var at position
 	for i := range moldcast.Stamp(packets) {
 		before := at

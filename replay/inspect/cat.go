@@ -1,129 +1,187 @@
 package inspect
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 )
 
-// CatConfig says what a Cat prints of one recording.
-type CatConfig struct {
-	Range   moldcast.Range   // It may reach beyond the recording.
-	Symbols []string         // empty selects all
-	Types   []string         // names, letters or numbers; empty selects all
-	Schemas []*fields.Schema // for SBE; of equal ones, the earlier one wins
+// flushEvery is the longest time that a line of output waits for its batch to fill.
+const flushEvery = 100 * time.Millisecond
 
-	// Channel is set if other channels are read too. Each line then names it, and the types
-	// and symbols may include those of other feeds.
-	Channel string
+// ErrIncomplete means that the range has holes, which are messages that the recording lacks.
+var ErrIncomplete = errors.New("the output is incomplete")
 
-	// For Cat.Follow, these stand for the ends of the range that are not recorded yet. 0 sets no limit.
-	Since, Until moldcast.Stamp
+// A Cat is the command `moldtape cat`: it prints a line for each selected message of some recordings. It merges the
+// recordings by time, but each keeps its sequence order, even if its times go back. Call Add for each recording, and then
+// Run or Follow.
+type Cat struct {
+	Printed uint64 // messages so far
 
-	JSON    bool
-	Zone    *time.Location                   // of the times, except in JSON
-	Notef   func(format string, args ...any) // receives each hole and doubt
-	Remarkf func(format string, args ...any) // receives what many channels may have in common
-}
-
-// A cat selects the messages of one recording.
-type cat struct {
-	CatConfig
-	view     *store.View
-	protocol *fields.Protocol
-	clock    venueClock
-	selector *fields.Selector
-	message  fields.Message // the current one
-	visit    func(*fields.Message)
-	atHole   func(moldcast.Hole)
-	printer  fields.Printer
 	out      *output
-	missing  moldcast.Set // the holes that were reported; the View has them in memory too
+	readings []*reading
 }
 
-func newCat(v *store.View, cfg CatConfig, out *output) (*cat, error) {
-	protocol, calendar, err := Detect(v, cfg.Schemas...)
+// NewCat returns a Cat for recordings of an archive.
+func NewCat(a *store.Archive, w io.Writer) *Cat {
+	m := &Cat{out: &output{to: w}}
+	m.out.pending.Workers = a.Workers()
+	return m
+}
+
+// Add adds a recording. The error for wrong types or symbols is a UsageError.
+func (m *Cat) Add(ctx context.Context, v *store.View, cfg CatConfig) error {
+	c, err := newInput(v, cfg, m.out)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c := &cat{CatConfig: cfg, view: v, out: out, protocol: protocol, clock: venueClock{v.Feed().Venue().Name, protocol, calendar}}
-	c.printer = fields.Printer{Protocol: c.protocol, JSON: c.JSON, Zone: c.Zone, Channel: c.Channel}
-	if c.JSON {
-		c.printer.Zone = time.UTC
+	c.visit = func(message *fields.Message) {
+		m.out.add(&c.printer, message)
+		m.Printed++
 	}
-	if protocol != nil && protocol.Problem != "" {
-		c.remarkf("%s", protocol.Problem)
-	}
-	if c.Channel != "" {
-		c.Types = c.fitting(c.Types, func(one []string) (*fields.Selector, error) { return fields.NewSelector(protocol, one, nil) })
-		c.Symbols = c.fitting(c.Symbols, func(one []string) (*fields.Selector, error) { return fields.NewSelector(protocol, nil, one) })
-	}
-	c.selector, err = fields.NewSelector(c.protocol, c.Types, c.Symbols)
-	if err != nil {
-		return nil, UsageError{err}
-	}
-	return c, nil
+	c.atHole = func(h moldcast.Hole) { c.notef("hole %v (%s)", h.Range, h.Reason) }
+	return m.add(ctx, c)
 }
 
-// notef first writes the lines that precede the note.
-func (c *cat) notef(format string, args ...any) {
-	if c.out.flush() == nil {
-		c.Notef("%v: %s", c.view.Ref(), fmt.Sprintf(format, args...))
+func (m *Cat) add(ctx context.Context, c *input) error {
+	if err := c.learnKeys(ctx, c.Range.First); err != nil {
+		return err
 	}
+	if first, _ := c.view.Bounds(); c.Range.First < first {
+		c.notef("the recording begins at %d", first)
+	}
+	r := c.read(c.Range)
+	r.index = len(m.readings)
+	m.readings = append(m.readings, r)
+	return nil
 }
 
-func (c *cat) remarkf(format string, args ...any) {
-	c.Remarkf("%v: "+format, slices.Concat([]any{c.view.Ref()}, args)...)
+// Run prints the stored messages. It continues after a hole, but then ends with an error that
+// wraps ErrIncomplete. The error for a closed pipe wraps syscall.EPIPE.
+func (m *Cat) Run(ctx context.Context) error {
+	return m.finish(m.merge(ctx, store.Forever, m.readings...))
 }
 
-func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
-	if c.Since != 0 && p.Time < c.Since {
-		c.learn(*p, limit)
-		return
+// finish writes the remaining lines and the closing notes, and returns the result of a run that has ended with err.
+func (m *Cat) finish(err error) error {
+	if errors.Is(err, syscall.EPIPE) {
+		return err
 	}
-	c.Since = 0 // The range has begun, even if a later time steps back.
-	if c.Until != 0 && p.Time >= c.Until {
-		c.Range.Next = min(c.Range.Next, p.First)
+	_ = m.out.flush() // Lines are left only after another error.
+	var missing uint64
+	for _, r := range m.readings {
+		r.noteLimits()
+		missing += r.missing.Count()
 	}
-	m := &c.message
-	m.Time = p.Time
-	m.Arrival = p.Arrival
-	m.Repaired = p.Flags&moldcast.Repaired != 0
-	msgs := p.Msgs
-	for seq := p.First; msgs.Len() > 0 && seq < min(limit, c.Range.Next); seq++ {
-		m.Seq = seq
-		m.Data = msgs.Next()
-		c.selector.Select(m, c.visit)
+	if missing > 0 && err == nil {
+		return fmt.Errorf("%w; messages in holes: %d; run `moldtape verify`", ErrIncomplete, missing)
 	}
+	return err
 }
 
-func (c *cat) skip(r moldcast.Range, reason moldcast.HoleReason) {
-	if !r.Empty() {
-		c.missing.Add(r)
-		c.atHole(moldcast.Hole{Range: r, Reason: reason})
+// merge prints the stored packets of some readings up to a time, always the earliest one next.
+func (m *Cat) merge(ctx context.Context, upTo moldcast.Stamp, readings ...*reading) error {
+	var ready []*reading
+	for _, r := range readings {
+		if err := r.fill(ctx); err != nil {
+			return err
+		}
+		ready = append(ready, r)
 	}
+	slices.SortFunc(ready, byTime)
+	for len(ready) > 0 && len(ready[0].block) > 0 && ready[0].time <= upTo {
+		r := ready[0]
+		r.printPiece(&r.block[0], r.part.Next)
+		r.block = r.block[1:]
+		if err := r.fill(ctx); err != nil {
+			return err
+		}
+		ordered.Reinsert(ready, byTime)
+	}
+	return m.out.flush()
 }
 
-// noteLimits says what the lines cannot show.
-func (c *cat) noteLimits() {
-	info := c.view.Info()
-	if end := c.view.Extent().Next; c.Range.Next > end && info.State != store.Live {
-		c.remarkf("the recording ends at %d, and its state is %q", end-1, info.State)
+// A reading is a cursor over the range of one recording, or over a part of it that was repaired later.
+type reading struct {
+	*input
+	part     moldcast.Range
+	cursor   *store.Cursor
+	follower *store.Follower // reads the cursor instead, unless it is nil
+	index    int             // breaks ties between equal times
+
+	block []moldcast.Piece // packets that are read, but not printed yet
+	// time is the place in the merge: the time of the first packet in block. Without a packet, it is store.Forever, or 0 if
+	// the other readings must wait for this one.
+	time moldcast.Stamp
+
+	gap      moldcast.Seq // the missing message at which Follow has last waited
+	gapPolls int          // how long it has waited there
+}
+
+func byTime(a, b *reading) int { return cmp.Or(cmp.Compare(a.time, b.time), a.index-b.index) }
+
+func (c *input) read(part moldcast.Range) *reading {
+	r := &reading{input: c, part: part, cursor: c.view.Scan(part.First)}
+	if c.Channel != "" { // Hundreds of channels must not all read ahead.
+		r.cursor.SetWorkers(1)
 	}
-	if info.Unsequenced+info.UnsequencedLost > 0 {
-		c.remarkf("packets without a sequence number are left out; `moldtape export` writes them to a pcap")
+	return r
+}
+
+func (r *reading) isRead() bool { return r.cursor.Seq() >= min(r.part.Next, r.Range.Next) }
+
+// fill reads the next block if it is needed and stored, and sets r.time.
+func (r *reading) fill(ctx context.Context) error {
+	r.time = store.Forever
+	for len(r.block) == 0 {
+		if err := r.readBlock(ctx); err != nil {
+			if r.holdsOthers() {
+				r.time = 0
+			}
+			return unlessEOF(err)
+		}
 	}
-	if n := c.selector.Undecoded; n > 0 {
-		c.remarkf("messages in the range that are unknown or too short: %d", n)
+	following := &r.block[min(1, len(r.block)-1)] // One wrong time must not hold back all later packets.
+	r.time = min(r.block[0].Time, following.Time, store.Forever-1)
+	return nil
+}
+
+func (r *reading) readBlock(ctx context.Context) (err error) {
+	if time.Since(r.out.flushed) > flushEvery {
+		_ = r.out.flush() // The next line tests the error.
 	}
-	if n := c.selector.Undecided; n > 0 {
-		c.remarkf("messages that are left out because their symbol is unknown: %d", n)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case r.out.err != nil:
+		return r.out.err
+	case r.isRead():
+		return io.EOF
+	case r.follower != nil:
+		r.block, err = r.follower.NextBlock()
+	default:
+		r.block, err = r.cursor.NextBlock()
 	}
-	if c.selector.Rekeyed {
-		c.remarkf("the %s of a selected symbol changes, so messages that have only a code may be missing or of another symbol", c.protocol.KeyName)
+	if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+		r.skip(hole.Hole.Range.Intersect(r.part), hole.Hole.Reason)
+		return nil
 	}
+	return err
+}
+
+func unlessEOF(err error) error {
+	if err == io.EOF {
+		return nil
+	}
+	return err
 }

@@ -13,11 +13,14 @@ import (
 // directorySize is more than the number of messages in which a venue lists its symbols.
 const directorySize = 200_000
 
-// A Describer returns the texts that Cat prints, for single messages. It starts faster than Cat,
-// because it skips the history between the directory of symbols and the range.
-// So it may not know the symbol of an older order.
+// A Describer returns the texts that `moldtape cat` prints, for single messages. `show --at` uses it for the few messages
+// around a moment.
+//
+// Many messages name only an order, so finding their symbol needs all earlier messages. A Describer starts faster than a
+// Cat, because it reads only the directory of symbols at the start of the day, and skips the rest before its range. So it
+// may not know the symbol of an older order.
 type Describer struct {
-	cat   *cat
+	input *input
 	texts []string
 }
 
@@ -26,22 +29,22 @@ type Describer struct {
 func NewDescriber(ctx context.Context, v *store.View, cfg CatConfig) (*Describer, error) {
 	cfg.Remarkf = cfg.Notef
 	cfg.JSON = false
-	c, err := newCat(v, cfg, &output{to: io.Discard})
+	c, err := newInput(v, cfg, &output{to: io.Discard})
 	if err != nil {
 		return nil, err
 	}
 	first, _ := v.Bounds()
-	return &Describer{cat: c}, c.learnKeys(ctx, min(cfg.Range.First, first+directorySize))
+	return &Describer{input: c}, c.learnKeys(ctx, min(cfg.Range.First, first+directorySize))
 }
 
-// Describe returns the type and the fields of a stored message, if it is selected or wanted.
-// A packet of SBE gives a text for each message. Call it for all messages of the range, in order.
-// The result is valid until the next call.
+// Describe returns the type and the fields of the message data from the packet p, if the filter selects it or wanted is
+// set. A packet of SBE gives a text for each of its messages. Call it for all messages of the range, in order. The result
+// is valid until the next call.
 func (d *Describer) Describe(p *moldcast.Piece, data []byte, wanted bool) []string {
 	d.texts = d.texts[:0]
-	m := &d.cat.message
+	m := &d.input.message
 	*m = fields.Message{Time: p.Time, Arrival: p.Arrival, Data: data}
-	d.cat.selector.Select(m, d.add)
+	d.input.selector.Select(m, d.add)
 	if wanted && len(d.texts) == 0 {
 		d.add(m)
 	}
@@ -49,14 +52,15 @@ func (d *Describer) Describe(p *moldcast.Piece, data []byte, wanted bool) []stri
 }
 
 func (d *Describer) add(m *fields.Message) {
-	text := d.cat.printer.AppendContent(nil, m)
+	text := d.input.printer.AppendContent(nil, m)
 	d.texts = append(d.texts, strings.TrimSpace(string(text)))
 }
 
-// VenueTime returns the venue's time of a stored message, or 0 if it needs other messages or has none.
+// VenueTime returns the venue's time of a stored message. It returns 0 if the message has none, or if the time depends on
+// other messages.
 func (d *Describer) VenueTime(p *moldcast.Piece, data []byte) moldcast.Stamp {
-	return d.cat.clock.timeOf(p, data)
+	return d.input.clock.timeOf(p, data)
 }
 
 // Undecided counts the messages that were not selected, but may be of a selected symbol.
-func (d *Describer) Undecided() uint64 { return d.cat.selector.Undecided }
+func (d *Describer) Undecided() uint64 { return d.input.selector.Undecided }

@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"io"
 	"slices"
 	"time"
 
@@ -10,35 +9,34 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// These count polls.
-const (
-	// patience is how long a gap holds back a recording before it gets a note. New recordings are looked for as often.
-	patience = int(time.Second / store.FollowEvery)
+// This file implements `cat --follow`, which prints the messages of recordings while a capture is still writing them.
+//
+// The lines of several recordings must appear in the order of time, but one recording may be stored a little later than
+// another. So the output stays mergeDelay behind the newest message. A gap that the capture still requests holds back its
+// own recording, and for a while the others too.
 
-	// mergeDelay is how long a message waits for earlier ones of other recordings.
-	// It exceeds patience, so that a new take is found in time.
-	mergeDelay = patience * 3 / 2
+// These durations are numbers of polls of the archive.
+const (
+	// After a second at a gap, the user gets a note. New recordings are looked for once a second too.
+	pollsPerSecond = int(time.Second / store.FollowEvery)
+
+	// mergeDelay is how long a message waits for earlier ones of other recordings. It exceeds a second, so that a recording
+	// that has just begun is found in time.
+	mergeDelay = pollsPerSecond * 3 / 2
 
 	// gapDelay is how long a gap holds back the other recordings. It exceeds the default of a capture's gap timeout.
-	gapDelay = 15 * patience
+	gapDelay = 15 * pollsPerSecond
 )
 
-func unlessEOF(err error) error {
-	if err == io.EOF {
-		return nil
-	}
-	return err
-}
-
-// Follow is Run, but it waits for more messages while a process records. From time to time it calls
-// more, which may Add new recordings. That reports whether the waiting continues.
+// Follow is like Run, but waits for further messages while a capture records. About once a second it calls more, which may
+// Add new recordings, and which reports whether to keep waiting.
 func (m *Cat) Follow(ctx context.Context, more func() (continues bool, err error)) error {
 	err := m.follow(ctx, more)
 	if err == nil {
 		_, err = m.printNew(ctx, store.Forever)
 	}
 	for _, r := range m.readings {
-		r.follower = nil // Open gaps are holes now.
+		r.follower = nil // Nobody waits for an open gap any more, so Run reports it as a hole.
 		NoteDoubts(r.view, r.Range, r.Notef)
 	}
 	if err != nil {
@@ -63,10 +61,11 @@ func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 		if err != nil {
 			return err
 		}
-		if continues && poll%patience != 0 {
+		if continues && poll%pollsPerSecond != 0 {
 			continue
 		}
-		hasEnded := !continues // A second look must confirm that, because a reset ends one take just before the next one shows.
+		// more must return false twice in a row. When the sender restarts, one recording ends just before the next appears.
+		hasEnded := !continues
 		continues, err = more()
 		if err != nil || hasEnded && !continues {
 			return err
@@ -74,19 +73,20 @@ func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 	}
 }
 
-// printNew prints the packets up to a time that all recordings have reached. It returns the followers that are still needed.
+// printNew prints the new packets up to the time settled, which all recordings are taken to have reached. It returns the
+// followers of the recordings that may still get selected messages.
 func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers []*store.Follower, _ error) {
 	for _, r := range m.readings {
 		if r.follower == nil {
 			r.follower = store.Follow(r.cursor, store.CaptureEnds)
 		}
-		if err := m.printRepaired(ctx, r.cat); err != nil {
+		if err := m.printRepaired(ctx, r.input); err != nil {
 			return nil, err
 		}
 	}
 	upTo := settled
 	if len(m.readings) == 1 && m.readings[0].Channel == "" {
-		upTo = store.Forever
+		upTo = store.Forever // A single recording has no other to wait for.
 	}
 	if err := m.merge(ctx, upTo, m.readings...); err != nil {
 		return nil, err
@@ -107,18 +107,19 @@ func (r *reading) holdsOthers() bool {
 	return r.follower != nil && r.follower.IsAtGap() && r.gapPolls < gapDelay
 }
 
+// noteGap counts the polls that r has waited at the same gap, and tells the user after a second.
 func (r *reading) noteGap() {
 	r.gapPolls++
 	if r.cursor.Seq() != r.gap || !r.follower.IsAtGap() {
 		r.gap = r.cursor.Seq()
 		r.gapPolls = 0
-	} else if r.gapPolls == patience {
+	} else if r.gapPolls == pollsPerSecond {
 		r.notef("waiting for message %d, which the capture still requests", r.gap)
 	}
 }
 
 // printRepaired prints the messages that were stored after their hole was reported.
-func (m *Cat) printRepaired(ctx context.Context, c *cat) error {
+func (m *Cat) printRepaired(ctx context.Context, c *input) error {
 	held := moldcast.SetOf(c.view.Coverage())
 	for _, hole := range slices.Clone(c.missing.Ranges()) {
 		for part := range held.Parts(hole, true) {

@@ -12,14 +12,15 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// samplePlaces is the number of places at which a recording is sampled. Each costs a block.
+// samplePlaces is the number of places at which a recording is sampled. Each costs the read of one block.
 const samplePlaces = 3
 
-// A sample has some packets from the beginning, the middle and the end of a range.
+// A sample has some packets from the beginning, the middle and the end of a range. It is enough to recognize the protocol
+// of the messages, or to estimate the offset of the venue's clock.
 type sample [samplePlaces][]moldcast.Piece
 
-// stored returns the range from the first to the last stored message.
-func stored(v *store.View) moldcast.Range {
+// storedRange returns the range from the first to the last stored message.
+func storedRange(v *store.View) moldcast.Range {
 	first, head := v.Bounds()
 	return moldcast.Range{First: first, Next: head}
 }
@@ -44,10 +45,10 @@ func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Prot
 	return fields.Detect(f, pieces, schemas...)
 }
 
-// Detect is [fields.Detect] for a recording. Its start alone would not do, because
-// different feeds of a venue begin with the same messages.
+// Detect recognizes the protocol of a recording's messages with [fields.Detect]. It samples three places, because different
+// feeds of a venue begin with the same messages.
 func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, fields.Calendar, error) {
-	s, err := sampleOf(v, stored(v))
+	s, err := sampleOf(v, storedRange(v))
 	if err != nil {
 		return nil, fields.Calendar{}, err
 	}
@@ -55,7 +56,8 @@ func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, fields.
 	return protocol, calendar, nil
 }
 
-// NoteDoubts says so if some messages are in doubt, because the output of a reader cannot show that.
+// NoteDoubts warns the user, through notef, if the archive has a doubt about some messages, such as a possible restart of
+// the sender among them. Printed or exported messages cannot show that themselves.
 func NoteDoubts(v *store.View, seqs moldcast.Range, notef func(format string, args ...any)) {
 	if doubts := verify.OfRange(v, seqs).Doubts; len(doubts) > 0 {
 		notef("%v: the messages are in doubt: %s; `moldtape verify` lists all doubts", v.Ref(), doubts[0].Describe())

@@ -11,16 +11,19 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Offset is the arrival time minus the venue's time, so it includes the delay of the
-// network. It is measured at the beginning, in the middle and at the end of a recording or a range.
+// Offset is the arrival time of messages minus the time that the venue has put into them. A small one is the delay of the
+// network, and a large one shows that a clock is wrong.
+//
+// It is sampled at the beginning, in the middle and at the end of a recording or a range. Each place gives the median of
+// its packets, and the fields describe those medians.
 type Offset struct {
 	Median float64 `json:"median_seconds"`
 	Least  float64 `json:"min_seconds"`
 	Most   float64 `json:"max_seconds"`
 }
 
-// OffsetOf returns nil if the sampled packets do not have both times.
-func OffsetOf(v *store.View) (*Offset, error) { return OffsetIn(v, stored(v)) }
+// OffsetOf returns the offset of a whole recording, or nil if the sampled packets do not have both times.
+func OffsetOf(v *store.View) (*Offset, error) { return OffsetIn(v, storedRange(v)) }
 
 // OffsetIn is OffsetOf for some messages.
 func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
@@ -56,7 +59,8 @@ type venueClock struct {
 	calendar fields.Calendar
 }
 
-// timeOf prefers the time in a message to that in the header of its packet, because tables use it. It returns 0 if there is none.
+// timeOf returns the venue's time of a message, or 0 if there is none. If the protocol has times in its messages, it uses
+// those instead of the time in the packet's header, as the exported tables do.
 func (c *venueClock) timeOf(p *moldcast.Piece, msg []byte) moldcast.Stamp {
 	if c.protocol == nil || !c.protocol.Timed {
 		return feed.SendTime(c.feed, p.Msgs, p.Header)

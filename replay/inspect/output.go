@@ -19,26 +19,28 @@ const (
 	batchBytes    = 256 << 10
 )
 
-// An output formats messages on all cores, and writes their lines in order.
+// An output turns messages into lines of text. Formatting is slow, so it collects the messages in batches, formats those on
+// all cores, and writes their lines in the original order.
 type output struct {
 	to      io.Writer
 	flushed time.Time
 	err     error // of the first write that has failed
 
 	current batch
-	full    ordered.Queue[batch]
+	pending ordered.Queue[batch] // the batches that are being formatted
 }
 
+// A batch is a run of messages that one worker formats.
 type batch struct {
 	messages    []fields.Message
-	printers    []*fields.Printer // one for each message; a task takes copies
-	data, lines []byte
+	printers    []*fields.Printer // one for each message, since they may be of different recordings
+	data, lines []byte            // the copied bytes of the messages, and the formatted result
 }
 
-// spareBatches are empty, but have their memory.
+// spareBatches holds empty batches, so that their memory is reused.
 var spareBatches = sync.Pool{New: func() any { return new(batch) }}
 
-// add copies a message.
+// add queues a message. It copies the bytes, because they are valid only until the next block is read.
 func (o *output) add(printer *fields.Printer, m *fields.Message) {
 	b := &o.current
 	start := len(b.data)
@@ -50,19 +52,19 @@ func (o *output) add(printer *fields.Printer, m *fields.Message) {
 	copied.Data = b.data[start:][:len(m.Data)]
 	copied.Packet = b.data[start+len(m.Data):]
 	if len(b.messages) >= batchMessages || len(b.data) >= batchBytes {
-		o.start()
+		o.submit()
 	}
-	if o.full.Full() {
+	if o.pending.Full() {
 		o.writeOldest()
 	}
 }
 
-// start passes the current batch to a worker.
-func (o *output) start() {
+// submit passes the current batch to a worker.
+func (o *output) submit() {
 	b := o.current
 	o.current = *spareBatches.Get().(*batch)
-	o.full.Go(func() batch {
-		copies := map[*fields.Printer]*fields.Printer{}
+	o.pending.Go(func() batch {
+		copies := map[*fields.Printer]*fields.Printer{} // A Printer is not safe for concurrent use.
 		for i, original := range b.printers {
 			printer := copies[original]
 			if printer == nil {
@@ -76,7 +78,7 @@ func (o *output) start() {
 }
 
 func (o *output) writeOldest() {
-	b := o.full.Next()
+	b := o.pending.Next()
 	if o.err == nil && len(b.lines) > 0 {
 		_, o.err = o.to.Write(b.lines)
 	}
@@ -85,8 +87,8 @@ func (o *output) writeOldest() {
 
 func (o *output) flush() error {
 	o.flushed = time.Now()
-	o.start()
-	for o.full.Len() > 0 {
+	o.submit()
+	for o.pending.Len() > 0 {
 		o.writeOldest()
 	}
 	if o.err == nil && readerHasLeft(o.to) {
@@ -95,7 +97,8 @@ func (o *output) flush() error {
 	return o.err
 }
 
-// readerHasLeft finds a closed pipe without a write. The next selected message may never come.
+// readerHasLeft reports whether w is a pipe whose reader has exited, as in `moldtape cat … | head`. A write would show that
+// too, but with a narrow filter the next write may never come.
 func readerHasLeft(w io.Writer) bool {
 	file, ok := w.(*os.File)
 	if !ok {

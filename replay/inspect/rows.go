@@ -9,19 +9,20 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Rows are the selected messages of one type as a table. See [fields.Table] for its shape.
+// Rows reads the selected messages of one type as the rows of a table, for `export --what messages`. It uses the machinery
+// of Cat with an output that prints nothing, so both select the same messages. See [fields.Table] for the columns.
 type Rows struct {
 	Columns   []fields.Column
 	Undecoded uint64 // the selected messages so far that have no row
 
-	cat   *cat
+	input *input
 	table *fields.Table
 }
 
 // OpenRows finds the columns of the one type in cfg.Types. It ignores cfg.JSON and cfg.Zone.
 // The error for wrong types or symbols is a UsageError.
 func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
-	c, err := newCat(v, cfg, &output{to: io.Discard})
+	c, err := newInput(v, cfg, &output{to: io.Discard})
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +30,7 @@ func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
 	if err != nil {
 		return nil, UsageError{err}
 	}
-	return &Rows{Columns: table.Columns, cat: c, table: table}, nil
+	return &Rows{Columns: table.Columns, input: c, table: table}, nil
 }
 
 // Each calls visit for each row, and may be called once. A row has a value for each column, and
@@ -38,12 +39,12 @@ func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
 // Each gives the same notes as Cat, but passes each hole to atHole. If that returns no
 // error, Each continues, and at the end returns an error that wraps ErrIncomplete.
 func (r *Rows) Each(ctx context.Context, atHole func(moldcast.Hole) error, visit func(row []fields.Value) error) error {
-	c := r.cat
+	c := r.input
 	var hasRow bool
 	visitUnlessFailed := func(row []fields.Value) {
 		hasRow = true
 		if c.out.err == nil {
-			c.out.err = visit(row)
+			c.out.err = visit(row) // An error of the output stops the Cat.
 		}
 	}
 	c.visit = func(m *fields.Message) {

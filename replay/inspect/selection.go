@@ -10,10 +10,13 @@ import (
 	"github.com/moldtape/moldtape/store/steady"
 )
 
+// A period that the user selects by time is turned into one range of sequence numbers. If the arrival times are out of
+// order, as after a step of the clock, no such range is exactly right. This file warns the user of that.
+
 // A Selection is the range of messages that stands for a period of arrival times.
 type Selection struct {
 	Seqs     moldcast.Range
-	Held     moldcast.Range // all of the recording at that moment
+	Held     moldcast.Range // the whole recording, as it was when Seqs was found
 	From, To moldcast.Stamp // To is excluded. 0 sets no limit.
 }
 
@@ -23,8 +26,8 @@ const (
 	SelectBySeq = "use --from-seq and --to-seq instead of times"
 )
 
-// NoteDisorder says if a selection by time is wrong. It is one range of sequences,
-// which cannot follow times that are out of order.
+// NoteDisorder warns, through notef, if a message before or after Seqs has a selected time, or if one within Seqs is
+// clearly earlier than From.
 func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ...any)) error {
 	before := cmp.Or(s.To, math.MaxInt64)
 	for _, wrong := range []struct {
@@ -51,7 +54,8 @@ func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ..
 	return nil
 }
 
-// NoteMisplaced is NoteDisorder for a span. It also says if a step of the clock has moved messages of its day to a later one.
+// NoteMisplaced is NoteDisorder for a span. If that was selected by a date, it also warns if a step of the clock has moved
+// some messages of that date into a later one.
 func NoteMisplaced(s span.Span, notef func(format string, args ...any)) error {
 	selected := Selection{Seqs: s.Seqs, Held: s.View.Extent(), From: s.From, To: s.To}
 	if s.HasDay() && s.To == 0 {

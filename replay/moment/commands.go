@@ -11,16 +11,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Commands are command lines for the period. They are empty if it has no stored message.
+// Commands are moldtape command lines that a user can paste in order to export or replay the messages of a moment's period.
+// They are empty if the period has no stored message.
 type Commands struct {
 	Pcap   string `json:"pcap"`
 	Replay string `json:"replay"`
 }
 
-// A Commander returns the command line for a verb, the name of a recording, and flags.
+// A Commander builds a whole command line from a verb, the name of a recording, and flags.
 type Commander func(verb, recording string, flags ...string) string
 
-// No example in a guide uses this group, so a pasted replay does not reach a running capture.
+// replayGroup is used by no example in the manual, so a pasted replay does not reach a capture that was set up from one.
 const replayGroup = "239.255.0.99:26499"
 
 var wordsOfName = regexp.MustCompile(`\w+`)
@@ -47,12 +48,12 @@ type Part struct {
 	File  string   // the name of the pcap
 }
 
-// Commands returns the command lines for the part. Both leave out missing messages. The replay
-// stays on this host. It never names the recorded group, because a pasted command must not reach the receivers of the venue.
+// Commands returns the command lines for the part. Both skip missing messages. The replay stays on this host, and never
+// names the recorded group, because a pasted command must not reach the receivers of the venue.
 func (p Part) Commands(command Commander) Commands {
 	export := slices.Concat(p.Flags, []string{"-o", p.File, "--allow-holes"})
 	replay := slices.Concat(p.Flags, []string{"--group", replayGroup, "--interface", "lo"})
-	name := p.Ref.Exact() // The session may get another take.
+	name := p.Ref.Exact() // A shorter name could mean another recording after the sender has restarted.
 	return Commands{Pcap: command("export", name, export...), Replay: command("replay", name, replay...)}
 }
 

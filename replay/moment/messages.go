@@ -13,14 +13,19 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-// A walk reads the period once. It lists the messages near a sequence, and follows the book.
+// This file adds the messages and the order books to the answer of `show --at`. The period around a moment may have far too
+// many messages to list. So only those nearest to the anchor are listed, which is the first message after the moment, or
+// the place to which the user has paged.
+
+// A walk reads the messages of the period once. It keeps those nearest to the anchor, and steps the book of the symbol
+// along.
 type walk struct {
 	*answer
 	describer *inspect.Describer
 	stepper   *books.Stepper // nil without a book
 
-	last, next []Message // below the anchor, and from it on
-	priceStep  int       // of the last Point
+	last, next []Message // the listed messages below the anchor, and those from it on
+	priceStep  int       // the step of the period to which the last Point belongs
 }
 
 // newWalk prepares for the messages of a range. Without symbols, it lists all.
@@ -45,26 +50,28 @@ func (a *answer) list(ctx context.Context, seqs moldcast.Range, symbols ...strin
 	return w.listed(), nil
 }
 
-// nearest returns the part of the period that has the listed messages, and one more on each side.
+// nearest returns the part of the period that has the messages to list, and one more on each side, which shows whether
+// there are further ones.
 func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
 	near := a.seqs()
 	below := moldcast.Range{First: near.First, Next: anchor}
 	above := moldcast.Range{First: anchor, Next: near.Next}
 	held := a.view.Coverage()
-	// A hole has sequences, but no messages.
+	// The range is widened by the messages that the recording lacks, because those cannot be listed.
 	back := uint64(a.query.Last+1) + below.Len() - moldcast.CountIn(held, below)
 	ahead := uint64(a.query.Next+1) + above.Len() - moldcast.CountIn(held, above)
 	return near.Intersect(moldcast.Range{First: anchor - min(anchor, moldcast.Seq(back)), Next: anchor + moldcast.Seq(ahead)})
 }
 
-// addBooks lists the messages of the symbol, each with the book after it.
+// addBooks adds the book of the symbol at the beginning of the period, at the moment and at the end. It also lists the
+// symbol's messages, each with the book after it.
 func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	rec.Clock = books.Arrival
 	seqs, err := rec.SeqsAt(ctx, moldcast.StampOf(a.From)-1, moldcast.StampOf(a.At), moldcast.StampOf(a.To)-1)
 	if err != nil {
 		return err
 	}
-	next := a.cutAt(seqs[1])
+	next := a.setAnchor(seqs[1])
 	upToMoment := moldcast.Range{First: min(seqs[0], next), Next: next}
 	rest := moldcast.Range{First: next, Next: max(seqs[2], next)}
 	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
@@ -92,7 +99,8 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
-	// A repair leaves nothing out. After any other event, the messages that name the symbol may be missing.
+	// An unknown symbol is the user's mistake, unless the messages that name it may be missing. That is possible after any
+	// event but a repair.
 	mayLackMessages := slices.ContainsFunc(a.Events, func(e report.Event) bool { return e.Kind != report.EventRepair })
 	if err := w.stepper.CheckSymbol(); err != nil && !mayLackMessages {
 		return err
@@ -108,7 +116,8 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	return nil
 }
 
-// addLastChange begins the list with the message before the period that has last changed the book.
+// addLastChange is for a book that has not changed within the period up to the moment. It begins the list with the earlier
+// message that has last changed the book.
 func (a *answer) addLastChange(ctx context.Context) error {
 	book := &a.Books.Before
 	found, err := a.list(ctx, moldcast.Range{First: book.Seq, Next: book.Seq + 1})
@@ -186,7 +195,7 @@ func (w *walk) step(ctx context.Context, seq moldcast.Seq, at moldcast.Stamp) (v
 	return venue, concernsBook, err
 }
 
-// keep lists the messages that are nearest to the anchor.
+// keep adds m to the list, and drops what is too far from the anchor. It notes on which side it has dropped something.
 func (w *walk) keep(m Message) {
 	switch {
 	case m.Seq < w.anchor:

@@ -1,5 +1,6 @@
-// Package moment answers "what happened at this time?" for a recording. The command
-// `show --at` and the console print the same answer.
+// Package moment answers "what happened at this time?" for a recording. For a short period around the time, it gathers
+// the losses and repairs, the traffic of each line, the messages, and the order book of one symbol.
+// The command `show --at` and the console print the same answer.
 package moment
 
 import (
@@ -35,16 +36,17 @@ type Query struct {
 	Seq        moldcast.Seq
 	Last, Next int
 	Depth      int // levels on each side of a book
-	Steps      int // of Moment.Lines, as in report.Window
+	Steps      int // into how many parts Moment.Lines divides the period; see report.Window
 
 	NoContent bool   // The answer has no messages and no books.
 	MaxRead   uint64 // A period with more messages is refused with ErrTooLarge. 0 sets no limit.
 
 	Schemas []*fields.Schema // as in inspect.CatConfig
 	Zone    *time.Location   // of the times in texts
-	Command Commander        // writes the offered commands; see term.Commander
+	Command Commander        // builds the command lines in the answer; see term.Commander
 
-	// WithBooks opens the books of the recording, and calls use. So the caller can show or limit a slow first look.
+	// WithBooks opens the books of the recording, and calls use. The first use of a day's books is slow, so the caller gets
+	// this chance to show the progress, or to limit the time.
 	WithBooks func(ctx context.Context, use func(context.Context, *books.Recording) error) error
 }
 
@@ -66,13 +68,13 @@ type Moment struct {
 	OmittedEvents int             `json:"omitted_events"`
 	Lines         report.Lines    `json:"lines"`        // of the seconds that the period touches
 	Burst         *inspect.Burst  `json:"burst"`        // the millisecond with the most messages, or nil
-	Offset        *inspect.Offset `json:"clock_offset"` // in the period, or nil; it is a latency also for a feed without send times
+	Offset        *inspect.Offset `json:"clock_offset"` // arrival minus the venue's time, or nil; it shows the latency even without send times
 
 	Books    *Books    `json:"books"`            // nil without a symbol, or if a note says why
 	Prices   []Point   `json:"prices,omitempty"` // of the symbol, if there are Books
 	Messages []Message `json:"messages"`         // of the symbol and the period, in order; they include the last change of Books.At
-	Earlier  bool      `json:"earlier"`          // The period has more of them before the list.
-	Later    bool      `json:"later"`            // It has more after the list.
+	Earlier  bool      `json:"earlier"`          // The period has more such messages before the list.
+	Later    bool      `json:"later"`            // The period has more such messages after the list.
 
 	Notes    []string `json:"notes"` // sentences about what is in doubt or is not shown
 	Commands Commands `json:"commands"`
@@ -93,7 +95,7 @@ type Message struct {
 	Line     string       `json:"line"`       // "A", "B", …, or "answer"
 	Repaired bool         `json:"repaired"`   // Its Time is then an estimate.
 	Text     string       `json:"text"`       // the type and the fields, as `cat` prints them
-	Book     *books.Look  `json:"book"`       // after this message; nil if Moment.Books is
+	Book     *books.Look  `json:"book"`       // after this message; nil if Moment.Books is nil
 }
 
 // An answer is a Moment that is being built.
@@ -103,7 +105,7 @@ type answer struct {
 	view    *store.View
 	instant instant
 
-	anchor moldcast.Seq // Query.Seq, or else the first message after At
+	anchor moldcast.Seq // the messages around it are listed; it is Query.Seq, or else the first message after At
 }
 
 // Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
@@ -137,7 +139,7 @@ func Of(ctx context.Context, s span.Span, q Query) (Moment, error) {
 
 func (a *answer) seqs() moldcast.Range { return moldcast.Range{First: a.FirstSeq, Next: a.NextSeq} }
 
-// notef takes the notes of other packages too, which begin with the name of the recording.
+// notef adds a note. Notes from other packages begin with the name of the recording, which it removes.
 func (a *answer) notef(format string, args ...any) {
 	a.Notes = append(a.Notes, strings.TrimPrefix(fmt.Sprintf(format, args...), a.Recording+": "))
 }
@@ -165,19 +167,20 @@ func (a *answer) findSeqs() error {
 	if err != nil {
 		return err
 	}
-	a.cutAt(afterAt)
+	a.setAnchor(afterAt)
 	inspect.NoteDoubts(a.view, s.Seqs, a.notef)
 	return s.NoteDisorder(a.view, a.notef)
 }
 
-// noteOpenEnd is for a period that reaches beyond the last stored message.
+// noteOpenEnd warns that the period reaches beyond the last stored message, unless the venue has ended the session there.
 func (a *answer) noteOpenEnd() {
 	if _, hasEnded := a.view.Ended(); !hasEnded {
 		a.notef("the recording stops before the end of this period, so the period may lack its last messages")
 	}
 }
 
-// addEvents adds the events and the lines. It comes after findSeqs, which may have found damage.
+// addEvents adds the events and the traffic of the lines. It must follow findSeqs, whose reading may have found damage,
+// which is an event too.
 func (a *answer) addEvents() error {
 	t := report.TimelineOf(a.view, report.Window{From: a.From, To: a.To, Steps: 1})
 	if t.FirstTime == nil {
@@ -217,6 +220,7 @@ func (a *answer) addTraffic(ctx context.Context) (err error) {
 	return nil
 }
 
+// addContent lists the messages, and adds the books if the query names a symbol and the feed has books.
 func (a *answer) addContent(ctx context.Context) (err error) {
 	if a.query.NoContent {
 		return nil

@@ -13,13 +13,14 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A Position is a typed arrival time, or the sequence number of the message just before the moment.
+// A Position is what the user has typed to name a moment: an arrival time, or the sequence number of the message just
+// before the moment.
 type Position struct {
 	time span.Time
 	seq  moldcast.Seq
 }
 
-// A leading zero, as in 0930, suggests a mistyped time.
+// seqPattern matches a sequence number. It rejects a leading zero, because 0930 is more likely a mistyped time.
 var seqPattern = regexp.MustCompile(`^[1-9]\d*$`)
 
 // PositionForms describes what ParsePosition accepts.
@@ -38,15 +39,16 @@ func ParsePosition(text string) (Position, bool) {
 // IsSet reports whether anything was typed.
 func (p Position) IsSet() bool { return p != Position{} }
 
-// An instant is a Position in one recording.
+// An instant is a Position that was resolved in one recording.
 type instant struct {
 	time time.Time
 
-	// These limit the first message after it, because the messages of a packet share their time.
+	// These bound the first message after the moment. A time alone cannot place the moment between two messages of one
+	// packet, because they share their time.
 	minNext, maxNext moldcast.Seq
 }
 
-// in gives a missing message the time of a stored neighbour.
+// in resolves p in a selected part of a recording. A message that the recording lacks gets the time of a stored neighbour.
 func (p Position) in(s span.Span) (instant, error) {
 	if p.seq == 0 {
 		return instant{time: s.Instant(p.time, s.Frame()), maxNext: math.MaxUint64}, nil
@@ -58,8 +60,9 @@ func (p Position) in(s span.Span) (instant, error) {
 	return instant{at.Time(), p.seq + 1, p.seq + 1}, err
 }
 
-// cutAt returns the first message after the moment, given the first one after its time. It sets the anchor.
-func (a *answer) cutAt(afterTime moldcast.Seq) moldcast.Seq {
+// setAnchor returns the first message after the moment, given the first one after its time. It also makes that message the
+// anchor, around which messages are listed, unless the query names another.
+func (a *answer) setAnchor(afterTime moldcast.Seq) moldcast.Seq {
 	next := min(max(afterTime, a.instant.minNext), a.instant.maxNext)
 	a.anchor = cmp.Or(a.query.Seq, next)
 	return next

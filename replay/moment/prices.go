@@ -7,7 +7,9 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// priceSteps divides the period. Moment.Prices has at most one Point for each step, and one for the beginning.
+// priceSteps is the number of steps into which the period is divided for a chart of the prices. So the size of
+// Moment.Prices does not depend on the number of messages: it has at most one Point for each step, and one for the
+// beginning.
 const priceSteps = 500
 
 // A Point has the prices of a symbol during one step. The bid and the ask then hold until the next Point.

@@ -9,24 +9,27 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file writes the packets of feeds other than MoldUDP64.
+// This file exports the recordings of feeds other than MoldUDP64. To write what the venue has sent, it encodes the venue's
+// headers again, and merges in the control packets. Those use no sequence number, such as heartbeats, and the archive
+// stores them apart from the messages.
 //
-// A control packet belongs to the range that holds the message after it. The control packets after the
-// last message belong to the range that reaches it. So adjacent ranges lose no control packet.
-// At the border of two days or periods, its time decides.
+// A control packet belongs to the range that holds the message after it. Those after the last message belong to the range
+// that reaches the end. So the exports of adjacent ranges lose no control packet. If a range was selected by a date or by
+// times, the time of the control packet decides at its borders.
 
 // Native reports whether the export of a feed has the venue's own packets, with its control packets.
 func (c *Config) Native(f moldcast.Feed) bool {
 	return f.Name != moldcast.DefaultFeed && c.Format.HasFrames() && !c.AsMoldUDP64
 }
 
+// openVenue prepares the control packets and the encoder. It does nothing for MoldUDP64.
 func (x *exporter) openVenue() (err error) {
 	f, from := x.view.Feed(), x.Range.First
 	if f.Name == moldcast.DefaultFeed {
 		return nil
 	}
 	if from <= x.view.Extent().First {
-		from = 0 // Control packets may precede all numbers.
+		from = 0 // Control packets may precede the first stored message.
 	}
 	x.controls = feed.NewControls(len(x.view.Groups()), func() feed.ControlCursor { return x.view.Controls(from) })
 	if x.Native(f) {
@@ -35,7 +38,7 @@ func (x *exporter) openVenue() (err error) {
 	return err
 }
 
-// writePiece writes p after the control packets that precede it.
+// writePiece writes the stored messages of one packet, after the control packets that precede them.
 func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 	for p.Msgs.Len() > 0 {
 		if err := x.writeControls(ctx, p.First, p.Time); err != nil {
@@ -46,7 +49,7 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 			return x.writer.Write(p)
 		}
 		if x.encoder.IsRemainder(p.Msgs) {
-			return nil
+			return nil // These messages have no datagram of their own.
 		}
 		x.report.Packets++
 		part := p.Cut(min(x.encoder.Fit(&p), x.controls.Fit(&p)))
@@ -64,12 +67,12 @@ func (x *exporter) writeLastControls(ctx context.Context, held moldcast.Range) e
 	if last >= held.Next {
 		last = math.MaxUint64
 	} else if x.Until == 0 {
-		last--
+		last-- // The control packets before the message Range.Next belong to the next range.
 	}
 	return x.writeControls(ctx, last, math.MaxInt64)
 }
 
-// writeControls writes the control packets before a piece. If the format cannot hold them, it only counts them.
+// writeControls writes the control packets that precede the message first, which arrived at the time at.
 func (x *exporter) writeControls(ctx context.Context, first moldcast.Seq, at moldcast.Stamp) error {
 	for x.controls != nil {
 		m, ok, err := x.controls.Before(first, at)
@@ -86,6 +89,8 @@ func (x *exporter) writeControls(ctx context.Context, first moldcast.Seq, at mol
 	return nil
 }
 
+// writeControl writes one control packet, unless it is outside the time bounds. If the format cannot hold it, it is at most
+// counted.
 func (x *exporter) writeControl(m moldcast.ControlPacket) error {
 	tooEarly := m.Next <= x.Range.First && m.Stamp < x.Since
 	tooLate := m.Next >= x.Range.Next && x.Until != 0 && m.Stamp >= x.Until
