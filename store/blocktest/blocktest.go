@@ -1,4 +1,8 @@
-// Package blocktest measures the codec of segments, for tests that have real feeds.
+// Package blocktest measures the size and the speed of the compression of segments. The tests that generate realistic feeds
+// lie outside of store, and cannot import store/internal/block, so they use this package.
+//
+// A block of messages has one of two encodings. As columns, it is split into fields by a plan that is learned from a sample
+// of the feed. As rows, the messages are compressed by zstd as they are.
 package blocktest
 
 import (

@@ -2,6 +2,9 @@
 // messages, such as checkpoints of order books. Unlike a snapshot, these files are not
 // audited, verified, synced or uploaded. Only an archive in a directory has them.
 // Its writer deletes them when space is short.
+//
+// A result becomes wrong if its messages change, for example when a repair fills a hole. So the name of each file
+// has a hash of the files from which it was computed ([OriginOf]), and a file with another hash is never read.
 package cache
 
 import (
@@ -42,8 +45,8 @@ type File struct {
 	Bytes int64  // of the content; set by List
 }
 
-// OriginOf returns a hash of the files that hold the messages below q. The random magic of
-// its journal stands for a file, so that the hash stays the same after a seal or a prune.
+// OriginOf returns a hash of the files that hold the messages below q. Each file is identified by the random number (magic)
+// of the journal in which it was first written. So the hash stays the same after a seal or a prune.
 func OriginOf(v *store.View, q moldcast.Seq) string {
 	var magics []record.Magic
 	for _, f := range slices.Concat(v.Segments(), slices.Collect(v.Files())) {
@@ -68,11 +71,11 @@ func parseName(name string) (f File, ok bool) {
 	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && disk.IsCache(name)
 }
 
-// namesUpTo returns the names below the root of the files whose Seq is at most q, with the temporary ones.
+// namesUpTo returns the files whose Seq is at most q, including the temporary ones, by their paths within the archive.
 func namesUpTo(v *store.View, q moldcast.Seq) (dir disk.Dir, files map[string]File, err error) {
 	dir, err = v.Archive().Disk()
 	if err != nil {
-		return dir, nil, nil // It has none.
+		return dir, nil, nil // An archive in a bucket has no cache files.
 	}
 	files = map[string]File{}
 	names, err := dir.List(v.Ref().Dir())
@@ -84,12 +87,13 @@ func namesUpTo(v *store.View, q moldcast.Seq) (dir disk.Dir, files map[string]Fi
 	return dir, files, err
 }
 
-// List lists the files by sequence. If the disk fails, it lists fewer. It deletes those that
-// were made from other files than the recording has now, if this user may.
+// List lists the valid files by sequence. If the disk fails, it lists fewer. It deletes the outdated ones, which were made
+// from other files than the recording has now, if this user may.
 func List(v *store.View) (files []File) {
 	dir, all, _ := namesUpTo(v, All) // Without the cache, a reader is only slower.
 	activity := v.Activity()
-	knowsAllFiles := activity.Writing == activity.Local // Another process that writes may know newer ones.
+	// If another process writes the recording, a name that looks outdated here may come from files that v lacks so far.
+	knowsAllFiles := activity.Writing == activity.Local
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch f := all[name]; {
 		case name == v.Ref().File(nameOf(v, f)):
@@ -149,7 +153,7 @@ func Read(v *store.View, f File) ([]byte, error) {
 	return data[:size], nil
 }
 
-// Remove deletes a file if this user may. Otherwise readers skip it again.
+// Remove deletes a file that has proved unusable. A failure is harmless, because the next reader skips the file too.
 func Remove(v *store.View, f File) {
 	if dir, err := v.Archive().Disk(); err == nil {
 		_ = dir.Remove(v.Ref().File(nameOf(v, f)))

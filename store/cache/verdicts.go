@@ -8,8 +8,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// One file in the root has the last verdicts on days. Package verify defines its content.
+// The file "verdicts" in the root of an archive caches the last verdict on each day, so that other processes can show it
+// without verifying the day again. Package verify defines its content. This file only reads and replaces it.
 
+// verdictsMu excludes the other goroutines of this process, while the lock of the file excludes other processes.
 var verdictsMu sync.Mutex
 
 // ReadVerdicts decodes the file into a pointer, if it is intact.

@@ -1,6 +1,12 @@
-// Package calendar stores the trading hours of channels. A capture stores them for the days
-// to come, an import for the days that it adds, and a person for a named date.
-// So new hours never change the verdict of an earlier day. store.Calendars reads them.
+// Package calendar stores the trading hours of channels in the audit log, from which store.Calendars reads them.
+//
+// Whether a day is complete depends on its hours. If they came from the current configuration, an edit could turn last
+// week's outage into time outside of the hours. So the archive stores which hours apply to which dates, and new hours do not
+// change the verdict of an earlier day. There are three writers:
+//
+//   - A capture stores its hours for the days to come ([StoreForCapture]).
+//   - An import stores its hours for the days that it adds ([Import]).
+//   - A person corrects a named date, and gives a reason ([Correct]).
 package calendar
 
 import (
@@ -18,7 +24,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// A writer appends changes to the audit log. After its first error, it writes nothing.
+// A writer appends changes of the hours to the audit log, and applies them to its own Calendars, so that later decisions see
+// them. After its first error, it writes nothing, and the caller checks err once at the end.
 type writer struct {
 	store.Calendars
 	archive *store.Archive
@@ -35,7 +42,7 @@ func newWriter(a *store.Archive) *writer {
 func (w *writer) write(channel string, c hours.Change) {
 	c.Stored = w.Now
 	w.Add(channel, c)
-	c = w.Stored[channel][len(w.Stored[channel])-1] // Now it has its first date.
+	c = w.Stored[channel][len(w.Stored[channel])-1] // Add has set its first date.
 	e := store.AuditEntry{Event: history.AuditHours, Channel: channel, FirstDate: c.First, LastDate: c.Last, Name: c.Source, By: w.by}
 	e.Calendar, _ = json.Marshal(c.Calendar) // All fields can be encoded.
 	e.Reason = fmt.Sprintf("%s: %s", channel, c.Describe(c.Last))
@@ -58,8 +65,9 @@ func (w *writer) newest(channel string) []store.Info {
 	return slices.DeleteFunc(near.Infos(), func(i store.Info) bool { return i.BaseChannel() != channel })
 }
 
-// given returns the configured calendar of a channel. Unless a file lists that channel, only its recordings show whether it has units.
-func (w *writer) given(channel string) hours.Calendar {
+// configured returns the configured calendar of a channel. Default hours may list units (the parts of a feed with their own
+// sequence numbers). They apply to a channel that the file does not list only if its recordings show that it has units.
+func (w *writer) configured(channel string) hours.Calendar {
 	c := w.Given.Of(channel)
 	_, isListed := w.Given.Channels[channel]
 	hasUnits := func(i store.Info) bool { return i.Properties().Covers == feed.CoversUnit }
@@ -69,12 +77,15 @@ func (w *writer) given(channel string) hours.Calendar {
 	return c
 }
 
-// removed returns the channels that an earlier version of a configuration has listed, and that it no longer lists.
-// Other captures and imports may share the archive, so their channels stay. A source is "COMMAND FILE", or "".
-func (w *writer) removed(listed map[string]hours.Calendar, source string) []string {
+// unlistedChannels returns the channels that an earlier version of a configuration has listed, and that it no longer lists.
+// Other captures and imports may share the archive, and their channels must stay. So only the hours from our own source
+// count. A source is "COMMAND FILE", or "".
+func (w *writer) unlistedChannels(listed map[string]hours.Calendar, source string) []string {
 	command, _, _ := strings.Cut(source, " ")
-	isOurs := map[string]bool{source: command == "capture"} // A script may write one file for many imports.
-	for channel := range listed {                           // The file may have got another name.
+	// For an import, the same file name proves nothing, because a script may rewrite one file for many imports.
+	isOurs := map[string]bool{source: command == "capture"}
+	// The file may have been renamed, so the earlier source of each listed channel is ours too.
+	for channel := range listed {
 		earlier := w.Of(channel).Newest().Source
 		isOurs[earlier] = strings.HasPrefix(earlier, command+" ")
 	}
@@ -96,10 +107,10 @@ func (w *writer) end(channel, date string) {
 // the channels that its file no longer lists. The source is "capture FILE", or "" if no file lists the channels.
 func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, source string) error {
 	w := newWriter(a)
-	for _, channel := range w.removed(channels, source) {
+	for _, channel := range w.unlistedChannels(channels, source) {
 		w.end(channel, "")
 	}
-	var kept []string
+	var kept []string // the days that have already opened with other hours
 	for _, channel := range slices.Sorted(maps.Keys(channels)) {
 		given, old := channels[channel], w.Of(channel).Newest()
 		hasMoved := old.IsSet() && old.Source != source
@@ -133,8 +144,8 @@ type Corrected struct {
 	After   string `json:"after"`
 }
 
-// Correct gives dates the calendars of Options.Hours, and returns what has changed.
-// What they do not set stays; see hours.Calendar.With.
+// Correct applies the calendars of Options.Hours to some dates, and returns what has changed. A part that these calendars do
+// not set keeps its stored value; see hours.Calendar.With.
 func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, err error) {
 	w := newWriter(a)
 	for _, c := range corrections {
@@ -153,12 +164,12 @@ func (w *writer) correct(c Correction) (changed []Corrected) {
 		old := w.Of(channel).Stored(c.Date)
 		change := hours.Change{First: c.Date, Correction: c.Reason}
 		if !c.Ends {
-			change.Calendar = old.With(w.given(channel))
+			change.Calendar = old.With(w.configured(channel))
 			change.Last = c.Date
 		}
 		result := Corrected{c.Date, channel, old.Describe(c.Date), change.Describe(c.Date)}
 		if c.Ends && !old.IsSet() && !old.IsCorrection() {
-			result.After = "ended" // Without hours, its silence would still count.
+			result.After = "ended" // A channel without hours is still expected to record, so ending it is a change.
 		}
 		if result.Before != result.After {
 			w.write(channel, change)

@@ -14,12 +14,16 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// An Import remembers what an archive had before an import. Its cost does not grow with the recordings.
+// An Import stores the trading hours of the days that an import adds. A day that the archive already had, or that a capture
+// has expected, keeps its hours, because an import must not change the verdict of such a day.
+//
+// After the import, its days cannot be told from the earlier ones. So BeforeImport first notes what the archive has, and
+// Store compares with that afterwards. The cost does not grow with the number of recordings.
 type Import struct {
 	archive  *store.Archive
 	source   string
-	sealed   *index.Index
-	unsealed []store.Info
+	sealed   *index.Index // the sealed recordings before the import
+	unsealed []store.Info // at least those that the index does not have yet
 }
 
 // BeforeImport must precede the first new message. The source is "import FILE", or "" if no file lists the channels.
@@ -38,8 +42,8 @@ func BeforeImport(a *store.Archive, source string) (*Import, error) {
 	return im, err
 }
 
-// had reports whether a channel had a recording from one time on, and before another.
-func (im *Import) had(channel string, from, to time.Time) bool {
+// hadRecording reports whether a channel had a recording from one time on, and before another.
+func (im *Import) hadRecording(channel string, from, to time.Time) bool {
 	reaches := func(i store.Info) bool { return i.In(channel) && i.Overlaps(from, to) }
 	times := ledger.Times{From: moldcast.StampOf(from), To: moldcast.StampOf(to) - 1}
 	return len(im.sealed.During(channel, times)) > 0 || slices.ContainsFunc(im.unsealed, reaches)
@@ -48,7 +52,7 @@ func (im *Import) had(channel string, from, to time.Time) bool {
 // Store stores Options.Hours for the days that these imported recordings have added to the archive.
 func (im *Import) Store(refs []store.Ref) error {
 	w := newWriter(im.archive)
-	removed := w.removed(w.Given.Channels, im.source)
+	removed := w.unlistedChannels(w.Given.Channels, im.source)
 	imported := map[string][]hours.Day{}
 	for _, ref := range refs {
 		v, err := im.archive.LoadOne(ref, store.FilesOnly)
@@ -65,15 +69,17 @@ func (im *Import) Store(refs []store.Ref) error {
 	for _, channel := range slices.Sorted(maps.Keys(imported)) {
 		added = append(added, im.storeChannel(w, channel, inOrder(imported[channel]))...)
 	}
-	// A backfill does not show which channels the plant has now.
-	added = slices.DeleteFunc(inOrder(added), func(d hours.Day) bool { return im.had("", d.End, store.Forever.Time()) })
+	// The new days may also end a channel, or make it expected. Only the days after all earlier recordings count
+	// for that, because an import of old days does not show which channels the plant has now.
+	added = slices.DeleteFunc(inOrder(added), func(d hours.Day) bool { return im.hadRecording("", d.End, store.Forever.Time()) })
 	for _, channel := range w.Channels("") {
 		i := slices.IndexFunc(added, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) })
 		switch given := w.Given.Channels[channel]; {
 		case i < 0:
 		case slices.Contains(removed, channel):
 			w.end(channel, added[i].Date)
-		case given.IsSet(): // The report must miss a listed channel that no file has.
+		case given.IsSet():
+			// The channel is listed. With stored hours, the daily report shows it as missing if no file has its messages.
 			im.storeChannel(w, channel, added[i:i+1])
 		}
 	}
@@ -88,31 +94,34 @@ func inOrder(days []hours.Day) []hours.Day {
 // isNewest reports whether a channel had neither a recording nor a change of its hours from a date on.
 func (im *Import) isNewest(w *writer, channel, date string) bool {
 	h := w.Of(channel)
-	return h.Newest().First <= date && !im.had(channel, h.Day(date).Begin, store.Forever.Time())
+	return h.Newest().First <= date && !im.hadRecording(channel, h.Day(date).Begin, store.Forever.Time())
 }
 
-// storeChannel returns the days that are new.
+// storeChannel stores the configured hours of a channel for some days, and returns those days of which the archive had no
+// recording. The hours of the newest day also apply to all later dates. Those of an older day apply to that date alone, and
+// only if the day is new.
 func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (added []hours.Day) {
-	given := w.given(channel)
+	given := w.configured(channel)
 	var kept []string
 	for _, d := range days {
 		h := w.Of(channel)
 		old := h.Stored(d.Date)
-		isNew := !im.had(channel, h.Day(d.Date).Begin, h.Day(d.Date).End)
+		isNew := !im.hadRecording(channel, h.Day(d.Date).Begin, h.Day(d.Date).End)
 		if isNew {
 			added = append(added, d)
 		}
 		change := hours.Change{Calendar: given, First: d.Date, Source: im.source}
 		hasSameHours := given.Describe(d.Date) == old.Describe(d.Date)
-		wasExpected := old.IsSet() && old.First <= d.Date && strings.HasPrefix(old.Source, "capture ") // even if that capture was down
+		// A capture has stored hours for this date. They count even if that capture was down, and has recorded nothing.
+		wasExpected := old.IsSet() && old.First <= d.Date && strings.HasPrefix(old.Source, "capture ")
 		switch {
-		case given.Equal(old.Calendar):
+		case given.Equal(old.Calendar): // These hours are stored already.
 		case wasExpected && !hasSameHours:
 			kept = append(kept, d.Date)
 		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date):
 			im.addHolidaysBefore(w, channel, d.Date)
 			w.write(channel, change)
-		case hasSameHours:
+		case hasSameHours: // The calendars differ only on other dates.
 		case isNew:
 			change.Last = d.Date
 			w.write(channel, change)
@@ -126,10 +135,11 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 	return added
 }
 
-// addHolidaysBefore stores the new holidays just before a date, such as 1 January. No file exists for them,
-// so no import brings their hours. They are corrections, because their verdict changes.
+// addHolidaysBefore stores the new holidays just before a date, such as 1 January. No file exists for a holiday, so no
+// import would store its hours, and the old hours would report it as missing. They are stored as corrections, because the
+// verdict of these dates changes.
 func (im *Import) addHolidaysBefore(w *writer, channel, date string) {
-	given := w.given(channel)
+	given := w.configured(channel)
 	usual := hours.History{Given: given.Usual()}
 	traded := hours.History{Given: given}.TradingDayBefore(date)
 	for holiday := usual.TradingDayBefore(date); holiday > traded; holiday = usual.TradingDayBefore(holiday) {

@@ -15,20 +15,29 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A collector finds the Witness and the Relayed entries of a Recording. It never mixes the times of two sites.
+// A collector finds the witnesses of one entry of a list: Recording.Witness and Recording.Relayed. All calls addPackets,
+// addUptimes and finish in this order.
+//
+// A witness says when the capture of a site was running, and which packets it has received next to some instants. Suppose
+// that site A was down from 09:25 to 09:35, across the open. If B was running, and its last packet before 09:30 announces
+// message 500, then A knows where the trading hours begin, although it has no packet of that time itself.
+//
+// One archive may hold the times of several sites, because repairs and imports copy them. Their clocks differ, so the
+// collector keeps one siteEvidence for each site, and never mixes the times of two.
 type collector struct {
 	recording *Recording
-	parts     []store.Part     // each with the name of its site
-	instants  []moldcast.Stamp // whose neighbouring packets are wanted
+	parts     []store.Part     // one for each node that has a copy, with the name of its site; see PartsOf
+	instants  []moldcast.Stamp // the packets just before and after these times are wanted
 
-	sites   map[string]*evidence
-	offsets []store.Witness
+	sites   map[string]*siteEvidence // by the name of the site
+	offsets []store.Witness          // the measured differences between the clocks of two sites
 
-	isSilent map[string]bool // no stored packet of a line shows the last number at this node
+	// missesHead is true for a node if no packet that it has stored from a line shows the last number of the recording.
+	missesHead map[string]bool
 }
 
 func newCollector(r *Recording, site string, instants []moldcast.Stamp) *collector {
-	c := &collector{recording: r, parts: PartsOf(r.View), instants: instants, sites: map[string]*evidence{}, isSilent: map[string]bool{}}
+	c := &collector{recording: r, parts: PartsOf(r.View), instants: instants, sites: map[string]*siteEvidence{}, missesHead: map[string]bool{}}
 	c.parts[0].Node = cmp.Or(c.parts[0].Node, site)
 	for node, w := range store.Witnesses(r.View) {
 		if w.Offset != nil {
@@ -38,23 +47,23 @@ func newCollector(r *Recording, site string, instants []moldcast.Stamp) *collect
 	return c
 }
 
-func (c *collector) of(site string) *evidence {
+func (c *collector) evidenceOf(site string) *siteEvidence {
 	if c.sites[site] == nil {
-		c.sites[site] = newEvidence(c.instants)
+		c.sites[site] = newSiteEvidence(c.instants)
 	}
 	return c.sites[site]
 }
 
 // addPackets finds the packets of the lines next to the instants, and which site has timed each message.
 func (c *collector) addPackets(ctx context.Context) error {
-	var preferred moldcast.Set // A reader of a bucket gets these messages from an earlier node.
+	var preferred moldcast.Set // the messages of the earlier parts, whose copies a reader of a bucket prefers
 	for _, part := range c.parts {
 		other := OtherTimesOf(part.View)
 		own := other.Copied.Missing(part.View.Coverage()...)
-		c.of(part.Node).include(store.Witness{Timed: own}, &preferred)
-		c.of(part.Node+unnamedSuffix).include(store.Witness{Timed: other.Invented.Missing(other.Imported.Ranges()...)}, &preferred)
+		c.evidenceOf(part.Node).include(store.Witness{Timed: own}, &preferred)
+		c.evidenceOf(part.Node+unnamedSuffix).include(store.Witness{Timed: other.Invented.Missing(other.Imported.Ranges()...)}, &preferred)
 		for _, w := range store.Witnesses(part.View) {
-			c.of(listedAs(part.Node, w).Site).include(w, &preferred)
+			c.evidenceOf(listedAs(part.Node, w).Site).include(w, &preferred)
 		}
 		if err := c.addReceived(ctx, part, &other); err != nil {
 			return err
@@ -72,7 +81,7 @@ func (c *collector) addPackets(ctx context.Context) error {
 // addReceived adds the packets of one node's own lines, and those of the files that it has imported.
 func (c *collector) addReceived(ctx context.Context, part store.Part, other *OtherTimes) error {
 	v := part.View
-	e, ofFiles := c.of(part.Node), c.of(part.Node+unnamedSuffix)
+	e, ofFiles := c.evidenceOf(part.Node), c.evidenceOf(part.Node+unnamedSuffix)
 	files := slices.Collect(v.Files())
 	var highest moldcast.Seq
 	add := func(s store.Observation) {
@@ -89,12 +98,13 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	}
 	held, own := moldcast.SetOf(v.Coverage()), moldcast.SetOf(other.Copied.Missing(v.Coverage()...))
 
-	// A message with a lower time than the first one shows that the clock was set back. After an error, these results are 0.
+	// Only a few messages are read: those at both ends, those next to each instant, and one with a lower time than
+	// the first, which shows that the clock was set back. After an error, these results are 0.
 	began, _ := span.TimeOf(v, own.Bounds().First)
 	setBack, _ := span.FirstWithin(v, own.Bounds(), 0, began-moldcast.Stamp(moldcast.ClockSkew))
 	seqs := []moldcast.Seq{own.Bounds().First, setBack, own.Bounds().Next - 1, held.Bounds().First, held.Bounds().Next - 1}
 	for _, at := range c.instants {
-		q, _ := span.SeqAt(v, 0, at) // Any other message is true evidence too.
+		q, _ := span.SeqAt(v, 0, at) // An error is harmless, because any other message is true evidence too.
 		seqs = append(seqs, q-1, q)
 	}
 	for _, q := range seqs {
@@ -104,21 +114,23 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	}
 	repeated, err := v.ReadObservations(ctx, c.recording.End, add)
 	e.repeated.Add(repeated.Within(c.recording.Times)...)
-	if other.HasImported() { // Some of them may be from a file.
+	if other.HasImported() { // Some of the repeated ends of the session may be from a file.
 		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
 	}
-	c.isSilent[part.Node] = max(highest, e.highest) < c.recording.Extent.Next
+	c.missesHead[part.Node] = max(highest, e.highest) < c.recording.Extent.Next
 	return err
 }
 
-// HasStartedLate reports whether the capture was down just before the first packet, so that earlier messages are no loss. It needs a View.
+// HasStartedLate reports whether the capture was down just before the first packet, so that earlier messages are no loss. It
+// needs a View.
 func (r *Recording) HasStartedLate() bool {
 	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
 	return store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
 }
 
-// cutUnseenBeginning sets the first number of the Extent after a late start. If a full disk has refused the first
-// packets, the stored ones do not show where the start was, and a copy must know of all that may be lost.
+// cutUnseenBeginning lets the Extent begin with the lowest number that any site has seen, if the capture has started late.
+// It does not if a full disk may have refused the first packets: the stored ones then do not show where the capture has
+// started, and a copy must know of all that may be lost.
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
 	if !r.HasStartedLate() || r.mayHaveRefusedFirst() {
@@ -139,7 +151,7 @@ func (r *Recording) mayHaveRefusedFirst() bool {
 	if refused == 0 {
 		return false
 	}
-	beginsBeforePackets := r.From+skew < r.View.PacketTimes().From // see timesOf
+	beginsBeforePackets := r.From+skew < r.View.PacketTimes().From // timesOf has moved From back to the start of the capture.
 
 	// If a clock is set back, a later packet has the earliest time. After an error, this time is 0.
 	held := moldcast.SetOf(r.Held)
@@ -147,7 +159,8 @@ func (r *Recording) mayHaveRefusedFirst() bool {
 	return beginsBeforePackets || refused <= first+skew
 }
 
-// uptimes has the running times and the restarts that all recordings of a channel show.
+// uptimes says when the captures of a channel were running, and when they have restarted. All recordings of the channel
+// contribute. own is from the nodes of this archive, and copied is from repairs and imports.
 type uptimes struct{ own, copied []store.Witness }
 
 func uptimesOf(site string, channel []*store.View) (u uptimes) {
@@ -172,13 +185,15 @@ func uptimesOf(site string, channel []*store.View) (u uptimes) {
 	return u
 }
 
-// addUptimes takes the time in which the recording was the newest one of its channel.
+// addUptimes adds the running times and the restarts of each site. current is the period in which the recording was the
+// newest one of its channel, and only running times within it count.
 func (c *collector) addUptimes(u uptimes, current store.Times) {
 	hasOpenLoss := slices.ContainsFunc(c.recording.View.Info().Doubts, moldcast.Doubt.IsOpenLoss)
 	for i, w := range slices.Concat(u.own, u.copied) {
-		e := c.of(w.Site)
+		e := c.evidenceOf(w.Site)
 		valid := current
-		if isOwn := i < len(u.own); isOwn && c.isSilent[w.Site] { // After their last packet, its lines would not have shown another session.
+		if isOwn := i < len(u.own); isOwn && c.missesHead[w.Site] {
+			// The lines of this node have fallen silent early, so after their last packet they would not have shown another session.
 			valid.To = min(valid.To, e.newest.Time)
 		}
 		if !hasOpenLoss {
@@ -196,7 +211,7 @@ func (c *collector) addUptimes(u uptimes, current store.Times) {
 // finish stores the result in the Recording.
 func (c *collector) finish() {
 	r, own := c.recording, c.parts[0].Node
-	r.Witness = c.of(own).witness(own)
+	r.Witness = c.evidenceOf(own).witness(own)
 	r.Relayed = c.offsets
 	for _, site := range slices.Sorted(maps.Keys(c.sites)) {
 		if w := c.sites[site].witness(site); site != own && !w.IsEmpty() {
@@ -205,29 +220,29 @@ func (c *collector) finish() {
 	}
 }
 
-// An evidence collects what one site has seen of one recording. It keeps heartbeats and ends apart
-// from the messages and from each other, because they show less: another session may run beside them.
-type evidence struct {
+// A siteEvidence collects what one site has seen of one recording. It keeps heartbeats and ends apart from the messages and
+// from each other, because they prove less: another session may run beside them.
+type siteEvidence struct {
 	messages, heartbeats, ends *ledger.Nearest
 
-	// If a clock was wrong, these are not the earliest and the latest packet. A verdict needs
-	// message 1, and a packet after the last restart.
+	// lowest has the lowest number, and newest was stored last. A verdict needs them to find message 1, and a packet after the
+	// last restart. They are chosen without their times, because a clock may have been wrong.
 	lowest, newest store.Observation
 
-	highest           moldcast.Seq // that any packet has announced
+	highest           moldcast.Seq // the highest number that any packet has announced
 	timed             moldcast.Set
 	watched, repeated store.TimeSet
 	restarts          []store.Restart
 }
 
-func newEvidence(instants []moldcast.Stamp) *evidence {
-	return &evidence{
+func newSiteEvidence(instants []moldcast.Stamp) *siteEvidence {
+	return &siteEvidence{
 		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
 		lowest: store.Observation{First: ledger.MaxSeq},
 	}
 }
 
-func (e *evidence) add(s store.Observation) {
+func (e *siteEvidence) add(s store.Observation) {
 	switch {
 	case s.IsEnd:
 		e.ends.Add(s)
@@ -245,8 +260,9 @@ func (e *evidence) add(s store.Observation) {
 	}
 }
 
-// include adds the packets of a witness. Its times of the replaced messages are not those that a reader gets.
-func (e *evidence) include(w store.Witness, replaced *moldcast.Set) {
+// include adds what a witness has seen. Its times of the replaced messages are left out, because a reader gets those
+// messages from another node.
+func (e *siteEvidence) include(w store.Witness, replaced *moldcast.Set) {
 	for _, s := range w.Packets {
 		e.add(s)
 	}
@@ -256,7 +272,7 @@ func (e *evidence) include(w store.Witness, replaced *moldcast.Set) {
 	e.repeated.Add(w.Repeated...)
 }
 
-func (e *evidence) witness(site string) store.Witness {
+func (e *siteEvidence) witness(site string) store.Witness {
 	always := store.Times{To: store.Forever}
 	w := store.Witness{Site: site, Timed: e.timed.Ranges(), Restarts: e.restarts, Watched: e.watched.Within(always), Repeated: e.repeated.Within(always)}
 	if len(w.Timed) > maxRanges { // The messages in the middle then have no site name, and must hold with each offset.

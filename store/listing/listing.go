@@ -1,5 +1,12 @@
-// Package listing says what an archive holds, so that another one can fetch the difference.
-// A recovery stream sends the same values as JSON; see package soup.
+// Package listing describes what an archive holds, so that another site can fetch what it lacks. A repair lists its own
+// archive and its source, pairs the recordings of the two lists, and copies the difference. A recovery stream sends the same
+// values as JSON (see package soup), so other versions of the program read them.
+//
+// Besides the stored messages, an entry has:
+//
+//   - doubts: ranges in which the sender may have restarted unseen, so that two takes (runs of its numbers) may be mixed;
+//   - witnesses: when the capture of a site was running, and which packets it has received next to some instants. They let
+//     the other site prove that it has missed nothing during its own outage. evidence.go collects them.
 package listing
 
 import (
@@ -14,7 +21,8 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-const maxRanges = 256 // of Recording.Held
+// maxRanges limits Recording.Held and Witness.Timed, so that an entry stays small.
+const maxRanges = 256
 
 // A Query selects the recordings of numbered feeds that were the newest of their channel, or received packets, within some time.
 type Query struct {
@@ -36,14 +44,14 @@ type Recording struct {
 	Session moldcast.Session `json:"session"`
 	Take    int              `json:"take"`
 	Feed    moldcast.Feed    `json:"feed"`
-	Quiet   time.Duration    `json:"quiet_ns,omitempty"` // see store.QuietOf
-	Lines   []string         `json:"lines"`              // their groups
+	Quiet   time.Duration    `json:"quiet_ns,omitempty"` // see store.View.Quiet
+	Lines   []string         `json:"lines"`              // the multicast group of each line
 	store.Times
 
 	// Extent has the messages that should be stored. After a late start, it begins with the lowest number that a packet has shown.
 	Extent moldcast.Range   `json:"extent"`
-	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
-	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
+	Held   []moldcast.Range `json:"held"`          // the stored messages; beyond maxRanges, the smallest holes count as held
+	End    moldcast.Seq     `json:"end,omitempty"` // the number in the End of Session, or 0
 
 	CopyOf string `json:"copy_of,omitempty"` // see store.Recording.SetCopyOf
 	Bytes  uint64 `json:"bytes,omitempty"`   // of its files; version 1.2 does not list them
@@ -51,7 +59,8 @@ type Recording struct {
 	// IsAllNumbered says that it has no unsequenced packet, so that equal messages show an equal recording. Version 1.2 does not list that.
 	IsAllNumbered bool `json:"all_numbered,omitempty"`
 
-	Outages int `json:"outages,omitempty"` // of its own capture between its packets, and those that a later import has filled
+	// Outages counts how often its own capture was down between its packets, even if a later import has filled the hole.
+	Outages int `json:"outages,omitempty"`
 
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
@@ -106,7 +115,8 @@ func (r *Recording) IsPart() bool { return strings.Contains(r.CopyOf, PartMark) 
 // Missing counts the messages of the extent that are not held.
 func (r *Recording) Missing() uint64 { return r.Extent.Len() - moldcast.CountIn(r.Held, r.Extent) }
 
-// Declared returns the bounds of the doubts that have a boundary of seqs, or the zero range.
+// Declared returns the smallest range that includes each doubt about a boundary between two messages of seqs. Without such a
+// doubt, it returns the zero range.
 func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 	for _, d := range r.Doubts {
 		if d.Intersect(seqs).Len() > 1 {
@@ -120,7 +130,7 @@ func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 // For example, the messages 1..30 and 50..90 with the doubt 20..60 have the runs 1..20, 21..30, 50..59 and 60..90.
 // A run outside the doubts is of one take, and may have holes.
 func (r *Recording) Runs() (runs []moldcast.Range) {
-	var cuts moldcast.Set // the first message after each
+	var cuts moldcast.Set // the first message after each cut
 	for _, d := range r.Doubts {
 		cuts.Add(moldcast.Only(d.First + 1))
 		cuts.Add(moldcast.Only(d.Next - 1))
@@ -143,7 +153,7 @@ func (r *Recording) Runs() (runs []moldcast.Range) {
 	return runs
 }
 
-// Offered is All for another site. It leaves out the void and the pruned recordings.
+// Offered is All for another site. It leaves out the recordings that are void (see moldcast.Provenance) or pruned.
 func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
 	all, err := All(ctx, a, q)
 	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
@@ -168,6 +178,7 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ e
 	for channel := range views {
 		uptimes[channel] = uptimesOf(site, views[channel])
 	}
+	// The newest come first, because each recording is the current one of its channel until the following one begins.
 	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Compare(b.From, a.From) })
 	next := map[string]moldcast.Stamp{} // when the following recording of each channel begins
 	for _, r := range all {
@@ -228,7 +239,8 @@ func Describe(v *store.View) *Recording {
 	return r
 }
 
-// timesOf includes the packets that a full disk has refused. Otherwise no source could be matched with their take.
+// timesOf returns the times of the first and the last packet. It includes the packets that a full disk has refused, because
+// a repair could otherwise not match their take with that of any source.
 func timesOf(v *store.View) store.Times {
 	times := v.PacketTimes()
 	if refused := RefusedTime(v); refused != 0 || times.From == 0 {
@@ -248,6 +260,7 @@ func RefusedTime(v *store.View) (last moldcast.Stamp) {
 	return last
 }
 
+// addDoubts sets Doubts, Inherited and Failovers from the doubts and faults of the recording.
 func (r *Recording) addDoubts(info store.Info) {
 	for _, d := range info.Doubts {
 		switch {
@@ -266,12 +279,14 @@ func (r *Recording) addDoubts(info store.Info) {
 		}
 	}
 	for _, f := range info.Faults {
-		if !f.Unreadable { // Such messages are not delivered.
+		if !f.Unreadable { // Unreadable messages are never served, so they cannot mislead the other site.
 			r.Doubts = append(r.Doubts, cmp.Or(f.Seqs(), r.Extent).Widen())
 		}
 	}
 }
 
+// isFailover reports whether a doubt only marks that another address has continued with the next number. The capture must
+// have been running at that time, and no sender may have gone back to a lower number since.
 func isFailover(v *store.View, d moldcast.Doubt) bool {
 	senders := v.Senders()
 	hasGoneBack := slices.ContainsFunc(senders.SeqRegressions, func(s moldcast.SeqRegression) bool { return s.Head >= d.Range.Next-1 })
@@ -299,7 +314,8 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 	return err == nil && !slices.ContainsFunc(r.Witnessed().Packets, func(s store.Observation) bool { return since <= s.Time && s.Time < at })
 }
 
-// hasReceivedWithin also finds a message after the clock was set back, when a seek by time may miss it.
+// hasReceivedWithin reports whether a line has delivered a message in a period. It also finds one after the clock was set
+// back, which a seek by time may miss.
 func hasReceivedWithin(v *store.View, since, before moldcast.Stamp) bool {
 	q, _ := span.FirstWithin(v, v.Extent(), since, before) // It is 0 after an error.
 	p, err := v.Cursor(q).Next()

@@ -9,6 +9,13 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
+// This file says whose clock has timed each stored message, and measures how far the clocks of two sites differ.
+//
+// Not every time in a recording is from its own capture. A repair copies messages with the times of another site, an import
+// adds those of a file, and a file without times gets invented ones. A verdict must not mix these clocks. Two clocks can be
+// compared on a message that both sites have received from a line (the venue's multicast feed): if message 500 has
+// 09:30:00.2 here and 09:30:02.2 there, the offset is 2 s.
+
 // A Probe requests the result of LastReceived for one recording, so that two sites can compare their clocks.
 type Probe struct {
 	Recording string       `json:"recording"`
@@ -36,7 +43,8 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 	return own
 }
 
-// Received is OwnTimes with our own packets that a repair has stored again, after a split or a restore.
+// Received is OwnTimes plus the messages that this site has received itself, and that a repair has stored again after a
+// split or a restore.
 func Received(v *store.View) moldcast.Set {
 	own := OwnTimes(v)
 	for _, w := range store.Witnesses(v) {
@@ -54,7 +62,8 @@ func IsCaptured(v *store.View) bool {
 	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(v.Witnessed().Packets) > 0
 }
 
-// OtherTimes has the messages without a time of the recording's own clock, besides those that are marked as repaired. Each set includes the next one.
+// OtherTimes has the messages whose times are not from the recording's own clock, besides those that are marked as repaired.
+// Each set includes the next one.
 type OtherTimes struct {
 	Copied   moldcast.Set // from another archive or from a file
 	Imported moldcast.Set // from a file
@@ -72,7 +81,8 @@ func (o *OtherTimes) IsImported(s store.Observation) bool {
 // HasImported reports whether IsImported holds for any packet.
 func (o *OtherTimes) HasImported() bool { return o.Imported.Len() > 0 || len(o.importedControls) > 0 }
 
-// OtherTimesOf does no I/O. If a recording is imported from several files, the first one stands for its own clock.
+// OtherTimesOf sorts the messages of a recording by the origin of their times. It does no I/O. If a recording is imported
+// from several files, the first file counts as the recording's own clock.
 func OtherTimesOf(v *store.View) (other OtherTimes) {
 	var imports []store.Fill
 	var isCaptured bool
@@ -196,9 +206,10 @@ func MeasureOffsets(ctx context.Context, v *store.View, other ReceivedFunc, seqs
 	return offsets, nil
 }
 
-// measureOffset uses the highest common message below a number. The result is nil without such a message.
+// measureOffset compares the times of the highest message below a number that both sites have received. The sites take turns
+// to name their highest one, until they agree. The result is nil without such a message.
 func measureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
-	const maxProbes = 16 // Each one skips an outage of each site.
+	const maxProbes = 16 // Each probe skips one outage of each site.
 	theirs := store.Observation{Next: below}
 	for range maxProbes {
 		ours, err := LastReceived(ctx, v, theirs.Next)

@@ -6,9 +6,18 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// An archive stores its own times and those of an unknown site without an ID. A list gives both a name that holds in each archive.
-// So no site can get its own times back as those of a peer, and use them to cover its outage.
+// This file translates the names of sites between an archive and a list. Each witness (what one site has observed of a
+// recording) names the site whose clock has measured its times. The stored names are relative to the archive, so a list
+// replaces them with names that mean the same everywhere:
+//
+//	whose times        stored in archive A  in a list
+//	those of A         store.ThisSite       "A"
+//	an unknown site's  ""                   "A/other"
+//	those of B         "B"                  "B"
+//
+// Otherwise A could get its own times back from B as those of a peer, and use them to cover its own outage.
 
+// unnamedSuffix follows the ID of an archive in the name for the times that it has from an unknown site.
 const unnamedSuffix = "/other"
 
 // SiteOf returns the Witness.Site under which a directory lists its own times.

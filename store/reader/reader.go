@@ -1,7 +1,9 @@
 // Package reader lists and reads recordings in your own Go program. It changes no
 // recording, and works beside a capture. Its API is stable within version 1.
 //
-// An archive is a directory or s3://BUCKET/PREFIX.
+// An archive is a directory or s3://BUCKET/PREFIX. A recording has the messages of one session of one channel (a feed),
+// by their sequence numbers. A hole is a range of messages that it lacks. Call [List] or [Open], loop over
+// [Recording.Messages], and then check [Recording.Verdict].
 package reader
 
 import (
@@ -31,14 +33,14 @@ type Info struct {
 
 	FirstSeq uint64 // the first sequence that is not pruned
 	HeadSeq  uint64 // one past the highest stored message
-	Messages uint64 // that can be read
+	Messages uint64 // the number of messages that can be read
 	Missing  uint64 // the messages in holes, without those that a capture still requests
 }
 
 // A Message is one numbered message of the venue.
 type Message struct {
 	Seq     uint64    // from 1
-	Time    time.Time // at which a replay sends it; the zero time if that is unknown
+	Time    time.Time // when a replay sends it; the zero time if that is unknown
 	Arrival time.Time // differs from Time if a request has repaired the message, or if the clock of its line was wrong
 	Data    []byte    // the caller may keep it, but must not change it
 }
@@ -109,7 +111,7 @@ func Open(archive, name string) (*Recording, error) {
 	return &Recording{spans[0].View, spans[0]}, nil
 }
 
-// skipEarlierDays moves a sequence to the beginning of the day.
+// skipEarlierDays moves a sequence to the beginning of the day, if the recording was opened by a date and begins earlier.
 func (r *Recording) skipEarlierDays(from uint64) uint64 {
 	if first := r.span.Whole.First; first > r.span.Extent.First {
 		return max(from, uint64(first))
@@ -117,7 +119,8 @@ func (r *Recording) skipEarlierDays(from uint64) uint64 {
 	return from
 }
 
-// untilNextDay makes next return io.EOF at the end of the day.
+// untilNextDay makes next return io.EOF at the end of the day, if the recording was opened by a date. If that day was not
+// over at Open, its last message is not known yet. The first new packet with a time after the day then ends it.
 func (r *Recording) untilNextDay(next func() ([]moldcast.Piece, error)) func() ([]moldcast.Piece, error) {
 	if !r.span.HasDay() {
 		return next
@@ -201,7 +204,8 @@ func awaitBlock(ctx context.Context, f *store.Follower) ([]moldcast.Piece, error
 // read yields the results of next, which begin at from, until io.EOF.
 func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yield func(Message, error) bool) {
 	next = r.untilNextDay(next)
-	block, err := next() // It comes first, because a new recording does not know where it begins.
+	// Read before calling beforeJoin, because a new recording knows where it begins only after its first packet.
+	block, err := next()
 	if late := r.beforeJoin(moldcast.Seq(from)); late != nil && !yield(Message{}, late) {
 		return
 	}
@@ -219,7 +223,8 @@ func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yie
 	}
 }
 
-// beforeJoin reports the wanted messages before a late join, which a Cursor skips.
+// beforeJoin returns a HoleError if the caller wants messages from before the capture has joined the session. A Cursor would
+// skip them silently.
 func (r *Recording) beforeJoin(from moldcast.Seq) error {
 	first := moldcast.Seq(r.view.Info().NeverRecorded) + 1
 	if from == 0 || from >= first {

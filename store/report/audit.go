@@ -11,10 +11,12 @@ import (
 // MaxAuditEntries limits the entries of a recent Audit, and separately its breaks.
 const MaxAuditEntries = 100
 
-// Audit is the audit log, and the state of its hash chain. Its lists are never nil.
+// An Audit is the audit log as `moldtape audit` and the console show it. That log lists each change of the archive, and each
+// of its lines has the hash of the line before. A break is a place where this chain does not hold, which shows that the log
+// was damaged or edited. The lists are never nil.
 type Audit struct {
 	Entries []store.AuditEntry `json:"entries"`
-	Lines   int                `json:"lines"` // with those that are not listed
+	Lines   int                `json:"lines"` // the number of all entries, including those that Entries leaves out
 	Breaks  []store.Break      `json:"breaks"`
 	Checked time.Time          `json:"checked"` // when it was read
 }
@@ -32,6 +34,7 @@ func ReadBriefAudit(a *store.Archive) (Audit, error) {
 
 func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Audit, error) {
 	entries, breaks, err := a.Backend().AuditLog(shorten)
+	// A log that was deleted and begun again has an unbroken chain. It only lacks the entry with which an archive begins.
 	if len(breaks) == 0 && !slices.ContainsFunc(entries, store.AuditEntry.BeginsLog) {
 		breaks = []store.Break{{Line: 1, Problem: "is missing: the log was deleted or begun anew"}}
 	}

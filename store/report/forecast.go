@@ -15,14 +15,19 @@ import (
 const (
 	day = 24 * time.Hour
 
-	forecastDays = 7 // A week has the quiet days too.
-	warningDays  = 7
-	minHistory   = 10 * time.Minute
-	// usualShrinking estimates a segment from its journal until a seal has shown the true ratio.
-	usualShrinking = 0.25
+	forecastDays = 7                // the days that are averaged; a whole week includes the days without trading
+	warningDays  = 7                // a disk that fills within this time is "full soon"
+	minHistory   = 10 * time.Minute // a shorter recording gives no forecast
+
+	// usualCompression is the size of a segment divided by that of its journal. It is used until a seal has shown the true
+	// ratio.
+	usualCompression = 0.25
 )
 
-// Forecast says when the disk of an archive will be full.
+// A Forecast says when the disk of an archive will be full, so that an operator can act before a capture has to pause.
+//
+// It divides the free space by the average growth of the last days: with 300 GB free and 20 GB a day, the disk is full in 15
+// days. It has no such time if retention, or the removal of uploaded segments, stops the growth earlier.
 type Forecast struct {
 	BytesPerDay      uint64  `json:"bytes_per_day"`      // sealed bytes, before retention
 	SecondsUntilFull *uint64 `json:"seconds_until_full"` // until storing pauses; nil if never, or if unknown
@@ -35,7 +40,7 @@ type Forecast struct {
 // usage is all that a Forecast depends on.
 type usage struct {
 	now         time.Time
-	files       []SegmentInfo // with messages of the last forecastDays and one more day
+	files       []SegmentInfo // those with messages of the last forecastDays and one more day
 	bytes, held uint64        // of all recordings, and of those on hold
 	space       *store.Space
 	retention   *retention.Rules
@@ -48,7 +53,8 @@ type Limits struct {
 	KeepLocal time.Duration    // the age at which uploaded segments leave the disk; 0 unless uploads work
 }
 
-// ForecastNeeds reports whether a forecast needs the segments of a recording.
+// ForecastNeeds reports whether a forecast needs the segments of a recording, because it is recent. Of an older recording,
+// the cached size is enough.
 func ForecastNeeds(x *store.CachedInfo, now time.Time) bool {
 	return now.Sub(moldcast.TimeOrZero(x.LastTime)) < (forecastDays+1)*day
 }
@@ -124,8 +130,9 @@ func (u usage) growth(period time.Duration) (bytes float64) {
 		if !f.Sealed && raw > 0 {
 			size = min(size, float64(f.BytesRaw)*sealed/raw)
 		} else if !f.Sealed {
-			size *= usualShrinking
+			size *= usualCompression
 		}
+		// If a file begins before the period, only its share within the period counts.
 		if early := u.now.Sub(*f.FirstTime) - period; early > 0 {
 			size *= max(0, 1-early.Seconds()/f.LastTime.Sub(*f.FirstTime).Seconds())
 		}
@@ -134,7 +141,8 @@ func (u usage) growth(period time.Duration) (bytes float64) {
 	return bytes
 }
 
-// extrapolate sets the time and the text of a forecast for an archive that grows.
+// extrapolate sets the time and the text of a forecast for an archive that grows. It sets no time if the size at which a
+// limit stops the growth still fits on the disk. Recordings on hold do not count towards a limit of age.
 func (u usage) extrapolate(f *Forecast, basis string) {
 	room, perDay := float64(u.space.FreeBytes-u.space.ReserveBytes), float64(f.BytesPerDay)
 	const never = "The disk will not fill, because %s limits the archive, unless holds or other files take the space."

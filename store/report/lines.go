@@ -13,17 +13,22 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
+// This file answers how good each line was, for `moldtape show` and the console. A venue sends the same packets on two or
+// more lines (multicast groups), and the archive stores each message only once. So the messages cannot show that line B was
+// slow or lossy. Instead, a capture or an import measures each line for each second, and stores these measurements beside
+// the messages. LinesOf sums them into steps, and finds the periods in which a line was late.
+
 const (
 	// A line is late in a second if its median lag reaches lateMedian, or its maximum lag reaches lateMax.
 	lateMedian = time.Millisecond
 	lateMax    = 50 * time.Millisecond
 
-	maxLate = 200 // spans
+	maxLate = 200 // the most spans in Lines.Late
 
 	// The measurements of a second are written at most this long after it, perhaps into a later file.
 	measuredWithin = moldcast.Stamp(time.Minute)
 
-	measuredApart = "in some seconds not all lines were measured; an import compares two lines only if one command reads both"
+	faultMeasuredApart = "in some seconds not all lines were measured; an import compares two lines only if one command reads both"
 )
 
 // Lines shows the quality of the lines over time. It has the steps of a Timeline for the same window.
@@ -33,7 +38,7 @@ type Lines struct {
 	Lines       []LineSeries `json:"lines"` // is empty if the window has no measurements
 	Late        []LateSpan   `json:"late"`  // in order of time
 
-	OmittedLate int    `json:"omitted_late"`    // spans that are no longer than those in Late
+	OmittedLate int    `json:"omitted_late"`    // counts the shorter spans that Late leaves out
 	Fault       string `json:"fault,omitempty"` // why the figures are incomplete
 }
 
@@ -107,17 +112,17 @@ func LinesOf(v *store.View, w Window) Lines {
 		l.addSeries(series, byLine[line])
 	}
 	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) && l.Fault == "" {
-		l.Fault = measuredApart
+		l.Fault = faultMeasuredApart
 	}
 	l.KeepLongest(maxLate)
 	return l
 }
 
-// A lineSecond is a measurement of one line.
+// A lineSecond is the measurement of one line in one second.
 type lineSecond struct {
 	*measure.LineSecond
-	unix     int64
-	hasRival bool
+	unix         int64
+	hasOtherLine bool // another line was measured in that second, so First and Lag have a meaning
 }
 
 func (s lineSecond) isLate() bool { return s.Lag.Median >= lateMedian || s.Lag.Max >= lateMax }
@@ -130,6 +135,7 @@ func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
 	var before moldcast.Stamp // the time of the latest message in the previous file that has any
 	for f := range v.Files() {
 		from, to := cmp.Or(f.Bounds.From, before), cmp.Or(f.Bounds.To, before)
+		// A file may also have measurements of the time before its first message.
 		earliest, latest := moldcast.MinNonZero(from, before)-measuredWithin, max(to, before)
 		before = to
 		if f.Spare || isOutside(earliest, latest) {
@@ -192,19 +198,20 @@ func sum(seconds []lineSecond) (step LineStep) {
 		step.Packets += s.Packets
 		step.Lost += s.Lost
 		latencies = append(latencies, s.Latency)
-		if s.hasRival {
+		if s.hasOtherLine {
 			step.First += s.First
 			lags = append(lags, s.Lag)
 		}
 	}
 	step.Late = slices.ContainsFunc(seconds, lineSecond.isLate)
-	step.Lag = join(lags)
-	step.Latency = join(latencies)
+	step.Lag = mergeSpreads(lags)
+	step.Latency = mergeSpreads(latencies)
 	return step
 }
 
-// join describes the durations of several seconds, or returns nil if there are none. It changes spreads.
-func join(spreads []measure.Spread) *Spread {
+// mergeSpreads returns the weighted median and the maximum of several seconds, or nil if they have no packet. It changes
+// spreads.
+func mergeSpreads(spreads []measure.Spread) *Spread {
 	spreads = slices.DeleteFunc(spreads, func(s measure.Spread) bool { return s.Packets == 0 })
 	slices.SortFunc(spreads, func(a, b measure.Spread) int { return cmp.Compare(a.Median, b.Median) })
 	var all, below uint64

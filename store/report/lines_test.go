@@ -169,7 +169,7 @@ func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
 	Equal(t, "late line", l.Late[0].Line, "B")
 	Equal(t, "its lag", l.Late[0].Lag, Spread{Max: 0.3})
 	Equal(t, "first", l.Lines[0].Total.First, 1000)
-	Equal(t, "fault", l.Fault, measuredApart)
+	Equal(t, "fault", l.Fault, faultMeasuredApart)
 }
 
 func TestAFullDiskLosesOnlyItsOwnSecondsOfTheLines(t *testing.T) {

@@ -10,6 +10,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file lets the console zoom into a burst. A Timeline normally comes from the stored counts of each second, so it
+// cannot show anything shorter. For a window of a few seconds, Refine reads the messages themselves, and counts them again.
+
 // Limits of a refined Timeline.
 const (
 	maxShortWindow = 10 * time.Second
@@ -43,7 +46,7 @@ func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) er
 	fine := *t
 	fine.From = w.From.UTC()
 	fine.setSteps(int64((length-1)/step)+1, step.Seconds())
-	fine.Peak = fine.Messages
+	fine.Peak = fine.Messages // Below a second, the peak of a step is its count, so both share one slice.
 	fine.countMissing()
 	for pieces, err := range v.Scan(seqs.First).HeldBelow(ctx, seqs.Next) {
 		if err != nil {

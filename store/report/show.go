@@ -1,5 +1,8 @@
-// Package report describes an archive for people: one recording in detail, a recording
-// over time, the audit log, and when the disk will be full. It reads seals, but no messages.
+// Package report describes an archive for people: one recording in detail (show.go), a recording and its lines over time
+// (timeline.go, lines.go), the audit log, and when the disk will be full. The commands and the console print its results.
+//
+// The figures come from the seals, which are the descriptions and statistics that are stored with each segment. Only
+// [Timeline.Refine] counts the messages themselves, so a report stays cheap for a large recording.
 package report
 
 import (
@@ -35,19 +38,20 @@ type (
 	Gap = traffic.Gap
 )
 
-// Detail is the result of `show --json`.
+// A Detail is all that the archive knows about one recording. It is the result of `show --json`, so its JSON must not
+// change.
 type Detail struct {
 	store.Info
 	BytesCache   uint64              `json:"bytes_checkpoints,omitempty"` // a part of BytesDisk
 	Ended        bool                `json:"ended"`
 	EndSeq       *moldcast.Seq       `json:"end_seq"`           // one past the last message, if it has ended
-	Groups       []string            `json:"groups"`            // of the lines, in order
+	Groups       []string            `json:"groups"`            // the multicast groups of the lines, in order
 	Senders      []netip.Addr        `json:"senders,omitempty"` // see store.View.Senders
 	Feed         FeedInfo            `json:"feed"`
 	Clock        store.Clock         `json:"clock"`      // the host's; the worst of the segments with messages
 	Timestamps   store.Timings       `json:"timestamps"` // of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
-	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or a possible restart lies
+	Outages      store.Outages       `json:"outages,omitempty"` // the outages of the capture that explain a hole or a possible restart
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
 	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
 	FillList     []store.Fill        `json:"fill_list"`
@@ -82,7 +86,7 @@ type SegmentInfo struct {
 	BytesDisk uint64       `json:"bytes_disk"`
 	FirstTime *time.Time   `json:"first_time"`
 	LastTime  *time.Time   `json:"last_time"`
-	Node      string       `json:"node"` // that sealed it
+	Node      string       `json:"node"` // the node that has sealed it
 	SealedAt  *time.Time   `json:"sealed_time"`
 	Clock     store.Clock  `json:"clock"` // of the host, while it received the messages
 	SHA256    string       `json:"sha256,omitempty"`
@@ -148,7 +152,7 @@ func (d *Detail) addFiles(v *store.View) {
 			info.Timestamps = f.Timings()
 			d.Timestamps = d.Timestamps.With(info.Timestamps...)
 		}
-		if !f.Spare {
+		if !f.Spare { // A spare file is a second node's copy of the same time, and would be counted twice.
 			if err := f.AddCounts(&counts); err != nil {
 				info.Fault = err.Error()
 			}

@@ -25,7 +25,12 @@ type Window struct {
 	Steps    int       // at most this many, up to MaxSteps; 0 selects DefaultSteps
 }
 
-// Timeline shows a recording over time. Its four series have one element for each step.
+// A Timeline shows a recording over time, as the console draws it. It divides a window into equal steps, and each of its
+// four series has one element for each step. For example, one hour in 600 steps has 6 s in each. Its events mark the
+// interruptions: holes (ranges of missing messages), repairs, restarts of the capture, and pruned ranges.
+//
+// The series are sums of the counts that each file stores for each second. A bad day may have thousands of events, so only
+// the MaxEvents most important ones are kept.
 type Timeline struct {
 	Recording   string     `json:"recording"`
 	FirstTime   *time.Time `json:"first_time"` // of the whole recording with its pruned parts, or nil
@@ -38,14 +43,14 @@ type Timeline struct {
 	Repaired []uint64 `json:"repaired"` // the part of Messages that a retransmission or a repair delivered
 	Missing  []uint64 `json:"missing"`  // a hole counts in the first step that it overlaps
 
-	Events        []Event `json:"events"` // that overlap the window, in order of time
+	Events        []Event `json:"events"` // those that overlap the window, in order of time
 	OmittedEvents int     `json:"omitted_events"`
 	Fault         string  `json:"fault,omitempty"` // why a part is not shown
 
-	window  Window  // as requested
-	seconds int64   // in a step, before Refine
+	window  Window  // as the caller has requested it
+	seconds int64   // the length of a step, before Refine
 	end     int64   // the Unix time after the window, which may end within the last step
-	holes   []Event // that overlap the window, including the omitted ones
+	holes   []Event // all that overlap the window, including those that Events omits
 }
 
 // EventKind says what an Event is, and what its Detail means.
@@ -103,8 +108,8 @@ func TimelineOf(v *store.View, w Window) Timeline {
 	return *t
 }
 
-// ofRepair reports whether a repair has written the file. It then holds nothing else.
-func ofRepair(f store.File) bool { return len(f.Fills) > 0 }
+// isFromRepair reports whether a repair has written the file. It then holds nothing else.
+func isFromRepair(f store.File) bool { return len(f.Fills) > 0 }
 
 // prunedSpans returns the bounds of each series of pruned segments.
 func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
@@ -124,7 +129,8 @@ func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
 	return spans
 }
 
-// divide makes the steps. There are none if neither the window nor the recording has times.
+// divide chooses the shortest step of whole seconds with which the window fits into w.Steps, and makes the empty series.
+// There are no steps if neither the window nor the recording has times.
 func (t *Timeline) divide(w Window) {
 	if t.FirstTime != nil {
 		end := t.LastTime.Add(1)
@@ -185,18 +191,19 @@ func (t *Timeline) addTraffic(files []store.File) {
 				totals[s.Unix] = total
 			}
 			t.Messages[step] += s.Messages
-			if ofRepair(f) {
+			if isFromRepair(f) {
 				s.Repaired = s.Messages
 			}
 			t.Repaired[step] += s.Repaired
 			t.Peak[step] = max(t.Peak[step], total)
 		}
-		if !ofRepair(f) { // Its fills describe the same ranges, and name their source.
+		if !isFromRepair(f) { // The gaps of a repair are shown by addFill, which also names their source.
 			t.addGaps(counted)
 		}
 	}
 }
 
+// addGaps adds an event for each gap that the capture itself has closed, from another line or by a request.
 func (t *Timeline) addGaps(counted traffic.Compact) {
 	t.OmittedEvents += counted.GapsOmitted
 	for _, g := range counted.Gaps {
@@ -214,6 +221,8 @@ func (t *Timeline) addRestarts(v *store.View) {
 	}
 }
 
+// addHoles adds an event for each hole. A missing message has no time, so the event lasts from the message before the hole
+// to the one after it.
 func (t *Timeline) addHoles(v *store.View) {
 	// If no message is left, the manifest may still have their times.
 	whole := v.Activity()
@@ -284,6 +293,7 @@ func MostImportant(events []Event, n int) []Event {
 // compareImportance puts holes and restarts first, then pruned ranges, then repairs.
 // Within a class, long events come first.
 func compareImportance(a, b Event) int {
+	// Index returns -1 for holes and restarts.
 	class := func(kind EventKind) int { return slices.Index([]EventKind{EventPruned, EventRepair}, kind) }
 	length := func(e *Event) moldcast.Stamp { return moldcast.StampOf(e.To) - moldcast.StampOf(e.From) }
 	return cmp.Or(class(a.Kind)-class(b.Kind), cmp.Compare(length(&b), length(&a)), cmp.Compare(a.FirstSeq, b.FirstSeq))

@@ -8,15 +8,18 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file computes how old a segment is, for Rules.Keep. The obvious answer, now minus the time of its seal, is dangerous:
+// a host that boots with a clock ten years ahead would delete the whole archive.
+
 // maxClockStep is the longest time between two seals that counts as age.
 const maxClockStep = 7 * 24 * time.Hour
 
-// ages returns the age of each segment. The segments are sorted by compareAge and
-// include pruned ones.
+// ages returns the age of each segment. The segments are sorted by compareAge and include pruned ones.
 //
-// An age is the sum of the steps from seal to seal, and then to now. A step that
-// is negative or longer than maxClockStep counts as zero, so a clock that is
-// wrong by years makes nothing old. The second result counts the long steps.
+// An age is the sum of the steps from seal to seal, and then to now. A step that is negative or longer than maxClockStep
+// counts as zero, so a clock that is wrong by years makes nothing old. For seals on 1, 2 and 3 March and a clock that then
+// jumps by a year, the ages are 2, 1 and 0 days. The second result counts the long steps after the oldest segment that is
+// not pruned.
 func ages(segments []store.File, now time.Time) (ages []time.Duration, ignored int) {
 	ages = make([]time.Duration, len(segments))
 	var sum time.Duration
@@ -28,10 +31,10 @@ func ages(segments []store.File, now time.Time) (ages []time.Duration, ignored i
 			sum += step
 		}
 		later = s.Sealed
-		// The monotonic clock proves the age on a node that seals nothing more.
+		// A node that seals nothing more has one long last step. Its segments still age by the monotonic clock.
 		sum = max(sum, time.Since(s.Loaded))
 		ages[i] = sum
-		// Several processes seal out of order, which makes the sum too large.
+		// Several processes may seal out of order, which makes the sum too large. So the plain difference limits it.
 		if plain := now.Sub(s.Sealed); plain > -maxClockStep {
 			ages[i] = min(sum, max(plain, 0))
 		}
@@ -42,8 +45,8 @@ func ages(segments []store.File, now time.Time) (ages []time.Duration, ignored i
 	return ages, ignored
 }
 
-// compareAge puts older segments first. The numbers of one directory give that order
-// without a clock. Files of other ranks come from several nodes, so only their times do.
+// compareAge puts older segments first. The numbers of one directory give that order without a clock. Files with a Rank
+// above 0 come from several nodes, each with its own numbers, so only their times can be compared.
 func compareAge(a, b store.File) int {
 	byNumber := cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number))
 	byTime := a.Sealed.Compare(b.Sealed)

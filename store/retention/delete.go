@@ -9,11 +9,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A Deletion removes one whole recording, such as a wrong import. Call Check, Mark and Delete in
-// this order. After an interruption, the same calls finish it.
+// A Deletion removes one whole recording, such as a wrong import. Call Check, Mark and Delete in this order. After an
+// interruption, the same calls finish it.
 //
-// The mark distinguishes it from a recording that retention has pruned. That one still belongs to
-// its day, and an import treats its messages as duplicates.
+// The mark distinguishes a deleted recording from one that retention has pruned. A pruned recording still belongs to its
+// day, and an import treats its messages as duplicates. A deleted one counts for no day.
 type Deletion struct {
 	Ref        store.Ref
 	Reason, By string // for the audit log

@@ -12,10 +12,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// Patience is how long a Guard lets drastic limits wait.
+// Patience is how long a Guard delays limits that would delete more than half of the archive.
 const Patience = 24 * time.Hour
 
-// A Guard applies the limits of a node, and gives its user a day to notice a mistake in them.
+// A Guard applies the limits of a node, and gives its user a day to notice a mistake in them, such as 90h instead of 90d.
 //
 // New or stricter limits wait if they would delete more than half of the archive. Meanwhile the earlier
 // limits apply, and the new ones delete only what a full disk needs. The audit log has the limits in
@@ -30,6 +30,7 @@ type Guard struct {
 	deadline time.Time // by the monotonic clock, so that a step of the clock does not end the wait
 }
 
+// limitsOf returns rules as the audit log stores them. There, "no limit" is 0, while in Rules it is negative.
 func limitsOf(r Rules) history.Limits {
 	return history.Limits{Keep: max(r.Keep, 0), MaxBytes: max(r.MaxBytes, 0)}
 }
@@ -39,6 +40,7 @@ func loosest(a, b history.Limits) Rules {
 	return Rules{Keep: looser(a.Keep, b.Keep), MaxBytes: looser(a.MaxBytes, b.MaxBytes)}
 }
 
+// looser takes two values of history.Limits, and returns a value for Rules.
 func looser[T ~int64](a, b T) T {
 	if min(a, b) == 0 {
 		return -1
@@ -46,7 +48,8 @@ func looser[T ~int64](a, b T) T {
 	return max(a, b)
 }
 
-// Apply is the function Apply with the guard. Without limits, it only notes that earlier ones have ended.
+// Apply prunes by g.Rules, or by the earlier limits while g.Rules must wait. It writes each change of the limits to the
+// audit log. Without limits, it only logs that earlier ones have ended.
 func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 	inForce, last, err := readLimits(a)
 	if err != nil {
@@ -56,7 +59,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 	rules := loosest(inForce, wanted)
 	g.Waiting = nil
 	if isStricter := limitsOf(rules) != wanted; isStricter {
-		if err := g.judge(a, last); err != nil {
+		if err := g.decideWait(a, last); err != nil {
 			return Report{}, err
 		}
 	}
@@ -65,7 +68,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 		e.Event = history.AuditLimits
 		rules = g.Rules
 	}
-	var logErr error // A full disk refuses the entry, and needs the deletions all the more.
+	var logErr error // This error does not prevent the prune, because a full disk refuses the entry and still needs room.
 	if e.Event != last.Event || e.Limits != last.Limits {
 		logErr = a.Audit(e)
 	}
@@ -101,8 +104,8 @@ func confirm(a *store.Archive, r Rules, by string) error {
 	return a.Audit(store.AuditEntry{Event: history.AuditLimits, Limits: last.Limits, By: by, Reason: last.Reason})
 }
 
-// judge sets Waiting if stricter limits must still wait.
-func (g *Guard) judge(a *store.Archive, last store.AuditEntry) error {
+// decideWait sets Waiting if stricter limits must still wait.
+func (g *Guard) decideWait(a *store.Archive, last store.AuditEntry) error {
 	now, wanted := a.Now(), limitsOf(g.Rules)
 	if g.deadline.IsZero() {
 		var waited time.Duration
@@ -115,20 +118,20 @@ func (g *Guard) judge(a *store.Archive, last store.AuditEntry) error {
 	if left <= 0 {
 		return nil
 	}
-	doomed, total, err := estimate(a, g.Rules)
+	selected, total, err := estimate(a, g.Rules)
 	// A user who sees the problem may first place holds. That must not end the wait for all other recordings.
 	isWaiting := last.Event == history.AuditLimitsWait && last.Limits == wanted
-	if doomed <= total/2 && !isWaiting {
+	if selected <= total/2 && !isWaiting {
 		return err
 	}
 	g.Waiting = fmt.Errorf("%v would delete %s of %s, so that waits until %s",
-		wanted, humanize.IBytes(doomed), humanize.IBytes(total), now.Add(left).UTC().Format("2006-01-02 15:04 MST"))
+		wanted, humanize.IBytes(selected), humanize.IBytes(total), now.Add(left).UTC().Format("2006-01-02 15:04 MST"))
 	return nil
 }
 
-// estimate returns how many bytes the rules would delete, and of how many. It also counts what
-// they would delete only after its seal, its upload or an hour, because the limits are not judged again then.
-func estimate(a *store.Archive, r Rules) (doomed, total uint64, err error) {
+// estimate returns how many bytes the rules would delete, and the size to compare that with. The limits are judged only
+// once. So it also counts what they would delete a little later: after a seal, after an upload, or within an hour.
+func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	if r.Keep > 0 {
 		r.Keep = max(r.Keep-time.Hour, 0)
 	}
@@ -151,18 +154,19 @@ func estimate(a *store.Archive, r Rules) (doomed, total uint64, err error) {
 		}
 	}
 	total = p.BytesBefore
+	// MaxBytes alone may delete more than half. Held recordings stay in any case.
 	if excess := total - min(total, max(held, uint64(p.rules.MaxBytes))); excess > total/2 {
 		return excess, total, nil
 	}
 	// A journal is not compressed, so its size must not hide that most segments would be deleted.
 	for i, age := range p.sortByAge(files) {
 		f := files[i]
-		p.BytesAfter = total - doomed
+		p.BytesAfter = total - selected
 		if p.reasonToRemove(f, age) != "" && f.View.Protection().Hold == nil {
-			doomed += f.Occupied()
+			selected += f.Occupied()
 		}
 	}
-	return doomed, total - unsealed, nil
+	return selected, total - unsealed, nil
 }
 
 // MakeRoom lets waiting limits delete as much as the disk needs to go on storing. It is cheap while the disk has room.
@@ -175,6 +179,6 @@ func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) 
 		return Report{}, nil
 	}
 	rules := g.Rules
-	rules.needed = &needed
+	rules.bytesToFree = &needed
 	return Apply(ctx, a, rules, g.By)
 }

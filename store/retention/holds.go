@@ -11,6 +11,13 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file places and ends the holds of whole days, for `moldtape hold` and `moldtape release` with a date. A hold forbids
+// any deletion, and there are two kinds. The hold of a recording protects one that exists (HoldDay, ReleaseDay). The hold of
+// a date also covers the recordings that the date gains later (HoldDates, ReleaseDates).
+//
+// A deletion cannot be undone, so a release keeps each hold that another day or another legal case may need. The reason of a
+// hold identifies its case.
+
 // A HoldChange is what HoldDay or ReleaseDay has done to one recording.
 type HoldChange struct {
 	Ref    store.Ref
@@ -18,7 +25,8 @@ type HoldChange struct {
 	Err    error       // nil if the recording is now as requested
 }
 
-// ownHold ignores a hold that a recording has borrowed from another take.
+// ownHold returns the hold of a recording, or nil. It ignores a hold that the recording only borrows from another take,
+// which may have the same messages.
 func ownHold(v *store.View) *store.Hold {
 	if p := v.Protection(); !p.Borrowed {
 		return p.Hold
@@ -32,7 +40,7 @@ func HoldDay(a *store.Archive, views []*store.View, reason, by string) (changes 
 	for _, v := range views {
 		ref := v.Ref()
 		c := HoldChange{Ref: ref, Before: ownHold(v)}
-		// A hold that the audit log has lost is placed again.
+		// Hold is called even if a hold exists, so that it is placed again if the audit log has lost it.
 		kept := reason
 		if c.Before != nil {
 			kept = c.Before.Reason

@@ -32,6 +32,7 @@ func Put(v *store.View, seq moldcast.Seq, src io.Reader, by string) (Info, error
 func Restore(v *store.View, from *Reader, by, source string) (restored bool, err error) {
 	info := from.Info()
 	s, wasListed := v.Sealed().Snapshots[info.Seq]
+	// A nil entry marks a removed snapshot. Below Joinable, the messages that follow a snapshot were pruned.
 	isUnwanted := wasListed && s == nil || info.Seq < v.Joinable()
 	isIntact := s != nil && s.Sum == info.Sum && readAll(v, s) == nil
 	if isUnwanted || isIntact {
@@ -54,24 +55,32 @@ func checkSeq(v *store.View, seq moldcast.Seq) error {
 	return nil
 }
 
-// A draft is a snapshot that is being written under a temporary name.
+// A draft is a snapshot that is being written under a temporary name. It becomes visible in three steps:
+//
+//  1. create checks the sequence, and creates and locks the temporary file.
+//  2. write copies the bytes, and syncs them.
+//  3. publish checks the sequence again, renames the file, and lists it in the audit log and the manifest.
+//
+// Readers only open what the manifest lists, so they never see a part of a snapshot. After a crash, the temporary file has
+// no lock, and RemoveLeftovers deletes it.
 type draft struct {
-	view *store.View
-	dir  disk.Dir
-	line history.Snapshot
-	temp string
-	file vfs.File // nil until create
-	lock *disk.Lock
+	view  *store.View
+	dir   disk.Dir
+	entry history.Snapshot // its future line in the manifest
+	temp  string
+	file  vfs.File // nil until create
+	lock  *disk.Lock
 }
 
-// put holds the lock of View.Change only at its beginning and its end, because src may be slow.
+// put holds the lock of View.Change only at its beginning and its end, because src may be slow. A prune may run between the
+// two.
 func put(v *store.View, info Info, src io.Reader, e store.AuditEntry) (Info, error) {
 	dir, err := v.Archive().Disk()
 	if err != nil {
 		return info, fmt.Errorf("store a snapshot: %w", err)
 	}
-	d := &draft{view: v, dir: dir, line: history.Snapshot{SnapshotInfo: info, Magic: record.NewMagic()}}
-	d.temp = fmt.Sprintf("%s.%08x%s", fileName(v, info.Seq), d.line.Magic, disk.TempSuffix)
+	d := &draft{view: v, dir: dir, entry: history.Snapshot{SnapshotInfo: info, Magic: record.NewMagic()}}
+	d.temp = fmt.Sprintf("%s.%08x%s", fileName(v, info.Seq), d.entry.Magic, disk.TempSuffix)
 	defer d.discard()
 	if err := v.Change(d.create); err != nil {
 		return info, err
@@ -80,11 +89,11 @@ func put(v *store.View, info Info, src io.Reader, e store.AuditEntry) (Info, err
 		return info, err
 	}
 	err = v.Change(func(c *store.Change) error { return d.publish(c, e) })
-	return d.line.SnapshotInfo, err
+	return d.entry.SnapshotInfo, err
 }
 
 func (d *draft) create(*store.Change) (err error) {
-	if err := checkSeq(d.view, d.line.Seq); err != nil {
+	if err := checkSeq(d.view, d.entry.Seq); err != nil {
 		return err
 	}
 	if err := d.dir.Mkdir(path.Dir(d.temp)); err != nil {
@@ -111,7 +120,7 @@ func (d *draft) discard() {
 // write copies src to the file, syncs it, and sets the size and the hash.
 func (d *draft) write(src io.Reader) error {
 	f := disk.WithSteadyWriteback(d.file)
-	s := &d.line
+	s := &d.entry
 	h := sha256.New()
 	var piece bytes.Buffer
 	var encoded []byte
@@ -140,7 +149,7 @@ func (d *draft) write(src io.Reader) error {
 
 // publish makes the draft the snapshot at its sequence, unless an intact one is there.
 func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
-	v, s := d.view, &d.line
+	v, s := d.view, &d.entry
 	if err := checkSeq(v, s.Seq); err != nil {
 		return err
 	}
@@ -152,7 +161,8 @@ func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
 		*s = *old
 		return nil
 	}
-	// A listed file of that name is a damaged form of the draft. Any other was removed, or never stored.
+	// Replacing an existing file loses nothing. If the manifest lists it, it is a damaged copy of the same bytes.
+	// Otherwise it was removed, or never completely stored.
 	if err := d.dir.Replace(d.temp, fileName(v, s.Seq), disk.Copied(nil)); err != nil {
 		return err
 	}

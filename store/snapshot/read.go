@@ -85,6 +85,7 @@ func Check(v *store.View, seq moldcast.Seq) error {
 	if err == nil {
 		return nil
 	}
+	// Another process may have removed the snapshot, which is no damage.
 	_ = v.Refresh() // If that fails, the first error counts.
 	if v.Sealed().Snapshots[seq] != s {
 		return nil
@@ -102,17 +103,18 @@ func readAll(v *store.View, s *history.Snapshot) error {
 	return err
 }
 
-// Reader reads a snapshot, even if it is removed meanwhile. It checks
-// each piece before it returns it. It belongs to one goroutine.
+// A Reader reads a snapshot, even if it is removed meanwhile. A snapshot may be large, so it is stored in pieces, each with
+// a checksum that is checked before the piece is returned. The SHA-256 of the whole can only be checked at the end, so a
+// caller must read until io.EOF before it trusts the state. A Reader belongs to one goroutine.
 type Reader struct {
 	ref    store.Ref
 	stored *history.Snapshot
 	file   vfs.File
-	at     int64  // in the file
-	done   uint64 // bytes of the snapshot
+	at     int64  // the offset of the next piece in the file
+	done   uint64 // the bytes of the snapshot that were returned so far
 	hash   hash.Hash
 	buf    []byte
-	unread []byte // of the current piece, for Read
+	unread []byte // the rest of the current piece, for Read
 }
 
 func (r *Reader) damaged(err error) error {

@@ -1,5 +1,6 @@
 // Package snapshot stores the state of an application beside a recording. A snapshot at
-// N is that state after all messages below N. The package does not interpret its bytes.
+// N is that state after all messages below N. So an application that starts late can load it and continue with
+// message N, instead of reading the whole session. The package does not interpret its bytes.
 //
 // The file is a series of records. The first sequence of each record is its offset in
 // the snapshot. The line in the manifest has the size and the SHA-256. Only an archive in
@@ -70,7 +71,7 @@ func Remove(v *store.View, seq moldcast.Seq, by string) error {
 	return v.Change(func(c *store.Change) error { return RemoveWithin(c, seq, by, "") })
 }
 
-// RemoveWithin is Remove within a Change.
+// RemoveWithin is Remove for a caller that is already within View.Change.
 func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	v := c.View()
 	if err := c.Protection().Err(); err != nil {
@@ -93,12 +94,13 @@ func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	return dir.Drop(fileName(v, seq), "", c.Deletion())
 }
 
-// Leftovers lists the files of interrupted calls of Put and Remove. Only within a
-// store.Change is that certain.
+// Leftovers lists the files that interrupted calls of Put and Remove have left: temporary files without a lock, and unlisted
+// snapshots that were removed or precede pruned messages. Outside of a store.Change, it may also list a file on which
+// another process is still at work.
 func Leftovers(v *store.View) (leftovers []string, err error) {
 	dir, err := v.Archive().Disk()
 	if err != nil {
-		return nil, nil // It has no snapshots.
+		return nil, nil // An archive in a bucket has no snapshots.
 	}
 	lines := v.Sealed().Snapshots
 	names, err := dir.List(v.Ref().File(disk.SnapshotsDir))

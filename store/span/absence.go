@@ -8,36 +8,41 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// An Absence is what a day may lack, although none of its recordings shows a loss.
-// An archive cannot tell a holiday from a capture that was down, and not each hole has a time.
+// An Absence lists what a day may lack, although none of its recordings shows a loss. A channel whose capture was down all
+// day has no recording that could show it, and an archive cannot tell that from a holiday. A hole (a range of missing
+// messages) at the end of an earlier recording has no time, so it may reach into the day.
+//
+// A verification and an export of evidence report these cases.
 type Absence struct {
-	Date      string
-	Channels  []string    // have an earlier recording, but none on the day
-	Losses    []store.Ref // are the last of their channel before the day, and end with a hole
-	Strangers []string    // the recordings of strangers on the day
-	Deleted   []string    // the recordings of the day that a user has deleted
-	Redundant []string    // see moldcast.Provenance
+	Date     string
+	Channels []string    // these have an earlier recording, but none on the day
+	Losses   []store.Ref // these are the last recordings of their channel before the day, and end with a hole
+
+	// These recordings have a part of the day, but count for no verdict; see moldcast.Provenance.
+	FromUnknownSenders []string
+	Deleted            []string // by a user
+	Redundant          []string // a repair has stored their messages in other takes
 }
 
-// Absence describes a day that was selected with the check store.WholeLog.
+// Absence describes a day that was selected with the check store.WholeLog. Only that check considers all earlier recordings.
 func (day Day) Absence() Absence {
 	absent := Absence{Date: day.Date}
 	hasDay := map[string]bool{}
-	before := map[string]dated{}
-	for _, d := range only(day.infos, dated.hasTimes) {
-		other, hasOther := before[d.Channel]
+	before := map[string]candidate{} // the last recording of each channel before the day
+	for _, c := range filter(day.candidates, candidate.hasTimes) {
+		other, hasOther := before[c.Channel]
 		switch {
-		case d.Deleted && d.reaches(day.Date, day.Date):
-			absent.Deleted = append(absent.Deleted, d.Ref().String())
-		case d.Redundant && d.reaches(day.Date, day.Date):
-			absent.Redundant = append(absent.Redundant, d.Ref().String())
-		case d.UnknownSender && d.reaches(day.Date, day.Date):
-			absent.Strangers = append(absent.Strangers, d.Ref().String())
-		case isAside(d.Info, "") || d.first > day.Date:
-		case d.last >= day.Date && !day.isSkippedBy(d):
-			hasDay[d.Channel] = true
-		case !hasOther || d.LastTime.After(*other.LastTime):
-			before[d.Channel] = d
+		case c.Deleted && c.reaches(day.Date, day.Date):
+			absent.Deleted = append(absent.Deleted, c.Ref().String())
+		case c.Redundant && c.reaches(day.Date, day.Date):
+			absent.Redundant = append(absent.Redundant, c.Ref().String())
+		case c.UnknownSender && c.reaches(day.Date, day.Date):
+			absent.FromUnknownSenders = append(absent.FromUnknownSenders, c.Ref().String())
+		case isSecondary(c.Info, "") || c.firstDate > day.Date:
+		case c.lastDate >= day.Date && !day.isSkippedBy(c):
+			hasDay[c.Channel] = true
+		case !hasOther || c.LastTime.After(*other.LastTime):
+			before[c.Channel] = c
 		}
 	}
 	for _, channel := range slices.Sorted(maps.Keys(before)) {
@@ -59,14 +64,14 @@ func (day Day) Absence() Absence {
 
 // isSkippedBy reports whether a recording is known to have messages only before and after the day.
 // One wrong arrival time would otherwise let it stand for all days up to that time.
-func (day Day) isSkippedBy(d dated) bool {
-	if d.first == day.Date || d.last == day.Date || d.PrunedMessages > 0 {
+func (day Day) isSkippedBy(c candidate) bool {
+	if c.firstDate == day.Date || c.lastDate == day.Date || c.PrunedMessages > 0 {
 		return false
 	}
-	v, err := day.archive.LoadOne(d.Ref(), store.FilesOnly)
+	v, err := day.archive.LoadOne(c.Ref(), store.FilesOnly)
 	if err != nil {
 		return false
 	}
-	seqs, err := SeqsOfDay(v, d.history.Day(day.Date))
+	seqs, err := SeqsOfDay(v, c.history.Day(day.Date))
 	return err == nil && moldcast.CountIn(v.Coverage(), seqs) == 0
 }

@@ -18,8 +18,8 @@ import (
 // increase: the host's clock may step, a single packet may have a wrong time (an outlier; see package steady), and a
 // repaired message has only an estimate. A missing message has no time at all, so a hole may lie on either side of an instant.
 
-// packetAt returns the first stored packet at or after seq, or io.EOF. The time
-// of an outlier is corrected, but steps before the packet are not added.
+// packetAt returns the first stored packet at or after seq, or io.EOF. If its time is an outlier, it gets the time of a
+// neighbour. Earlier steps of the clock are not corrected.
 func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
 	open := func(from moldcast.Seq) (steady.Cursor, error) { return v.Cursor(from), nil }
 	r, _ := new(steady.Clock).NewReader(open, seq) // Only open could fail.
@@ -38,22 +38,23 @@ func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 	return p.Time, err
 }
 
-// SeqAt is RecordedSeqAt, except that it never stops at an outlier. A time
-// that occurs twice because of a step means its first occurrence at or after from.
-// A search from the start also finds a time that occurs only after a step.
+// SeqAt returns the first stored message at or after from whose time is at or after t. Unlike RecordedSeqAt, it never stops
+// at an outlier. If the clock was set back so that t occurs twice, the first occurrence counts. A search from the start also
+// finds a time that occurs only after such a step.
 func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	held := v.Extent()
-	if stepped := afterEarlyStep(v, t); from <= held.First && stepped != 0 {
-		if seq, err := steadySeqAt(v, stepped, t); seq < held.Next {
+	if stepped := firstAfterStepBack(v, t); from <= held.First && stepped != 0 {
+		if seq, err := seqAtSkippingOutliers(v, stepped, t); seq < held.Next {
 			return seq, err
 		}
 	}
-	return steadySeqAt(v, from, t)
+	return seqAtSkippingOutliers(v, from, t)
 }
 
-// afterEarlyStep returns the first message at or before a time that precedes the first packet,
-// or 0. Only a step that is longer than the recording so far leads there.
-func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
+// firstAfterStepBack handles a clock that was set back to before the beginning of the recording. For example, the recording
+// begins at 10:00, the clock steps from 10:05 to 09:00, and t is 09:30. An ordinary search would stop at the first message.
+// The result is the first message after the step, or 0 if t is no such time.
+func firstAfterStepBack(v *store.View, t moldcast.Stamp) moldcast.Seq {
 	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance {
 		return 0
 	}
@@ -64,7 +65,8 @@ func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
 	return seq
 }
 
-func steadySeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+// seqAtSkippingOutliers repeats RecordedSeqAt until it finds a packet whose corrected time is at or after t too.
+func seqAtSkippingOutliers(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		seq, err := RecordedSeqAt(v, from, t)
 		if err != nil {
@@ -91,7 +93,7 @@ func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
 	return withHoleBefore(v, seq, t), nil
 }
 
-// withHoleBefore moves seq to the beginning of the hole before it, if that may have a message from t on.
+// withHoleBefore moves seq to the beginning of the hole before it, if that hole may have a message from t on.
 func withHoleBefore(v *store.View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	if found, err := TimeOf(v, seq); err == nil && found <= t {
 		return seq
@@ -121,13 +123,14 @@ func SeqsBetween(v *store.View, day store.Times) (moldcast.Range, error) {
 	return v.Extent().Intersect(moldcast.Range{First: begin.First, Next: end.Next}), err
 }
 
-// borderAt returns where a recording passes an instant for the first time. The result has the missing messages that
-// may lie on either side, so it is usually empty. A later instant never has an earlier border.
+// borderAt returns where a recording passes an instant for the first time: the messages below border.First are before t, and
+// those from border.Next on are not. The missing messages between the two may lie on either side, so the range is usually
+// empty. A later instant never has an earlier border.
 func borderAt(v *store.View, t moldcast.Stamp) (border moldcast.Range, err error) {
 	p, err := packetAt(v, 0)
 	if err == nil && p.Time < t {
 		var seq moldcast.Seq
-		seq, err = steadySeqAt(v, 0, t)
+		seq, err = seqAtSkippingOutliers(v, 0, t)
 		if err != nil {
 			return border, err
 		}
@@ -139,15 +142,16 @@ func borderAt(v *store.View, t moldcast.Stamp) (border moldcast.Range, err error
 	} else if err != nil {
 		return border, err
 	}
-	border.Next = byLonePacket(v, border.Next, t)
-	border.Next = byWitnesses(v, border.Next, t)
+	border.Next = adjustForLonePacket(v, border.Next, t)
+	border.Next = adjustForWitnesses(v, border.Next, t)
 	border.First = withHoleBefore(v, border.Next, t)
-	return byHeartbeats(v, border, t), nil
+	return narrowByHeartbeats(v, border, t), nil
 }
 
-// byLonePacket moves a border across a first or last packet that only looks like an outlier, because a night separates it
-// from the other messages. The heartbeat after it shows that its time is right. A verdict counts it on its own date too.
-func byLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+// adjustForLonePacket moves a border across a first or last packet that only looks like an outlier, because a night
+// separates it from the other messages. The heartbeat after that packet shows that its time is right. A verdict also counts
+// the packet on its own date, and the two must agree.
+func adjustForLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	first, head := v.Bounds()
 	activity := v.Activity()
 	mayBeMoved := border <= first && activity.FirstTime < t || border >= head && activity.LastTime >= t
@@ -156,7 +160,7 @@ func byLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast
 	}
 	recorded, seekErr := RecordedSeqAt(v, 0, t)
 	lone, readErr := v.Cursor(min(recorded, border)).Next()
-	if seekErr != nil || readErr != nil { // The reading of those messages reports it.
+	if seekErr != nil || readErr != nil { // The caller gets the error when it reads these messages.
 		return border
 	}
 	heartbeat, err := v.Controls(lone.Range().Next).Next()
@@ -166,10 +170,10 @@ func byLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast
 	return recorded
 }
 
-// byWitnesses moves a border across messages with estimated times, if another site has seen them on the other side of t.
-// A node that joins on Tuesday gets Monday from a request server, with times of Tuesday. The packets of its peer
-// then prove Monday, so Monday must also select those messages.
-func byWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+// adjustForWitnesses moves a border across messages with estimated times, if another site (a witness) has received them on
+// the other side of t. For example, a node that joins on Tuesday gets the messages of Monday from a request server, with
+// times of Tuesday. The packets of its peer then prove Monday, so Monday must also select those messages.
+func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	lowest, highest := border, border
 	for _, p := range v.Witnessed().Packets {
 		switch {
@@ -200,7 +204,8 @@ func byWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.
 	return moved
 }
 
-// piecesIn yields the stored packets that have a message of r. It ends at an error, which the reading of those messages reports.
+// piecesIn yields the stored packets that have a message of r. It ends silently at an error, which the caller of the search
+// gets when it reads these messages.
 func piecesIn(v *store.View, r moldcast.Range) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		for c := v.Cursor(r.First); !r.Empty(); {
@@ -212,8 +217,9 @@ func piecesIn(v *store.View, r moldcast.Range) iter.Seq[moldcast.Piece] {
 	}
 }
 
-// byHeartbeats removes from a hole what heartbeats show to lie before or after t. After an error, the rest stays.
-func byHeartbeats(v *store.View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range {
+// narrowByHeartbeats removes from a hole the messages that heartbeats show to lie before or after t. A heartbeat has the
+// next number of its sender, so all lower numbers were sent before it. After an error, the rest of the hole stays.
+func narrowByHeartbeats(v *store.View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range {
 	for c := v.Controls(hole.First); !hole.Empty(); {
 		switch m, err := c.Next(); {
 		case err != nil:
@@ -275,8 +281,8 @@ func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast
 	return seq, nil
 }
 
-// FirstWithin returns the first stored message of r whose recorded time is in [since, before), or 0.
-// The times may be in any order. So it shows what a selection by SeqAt has left out.
+// FirstWithin returns the first stored message of r whose recorded time is in [since, before), or 0. It does not assume that
+// the times increase, so it also finds a message that a selection by SeqAt has left out.
 func FirstWithin(v *store.View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		r.First = v.SkipToTimes(r.First, since, before)

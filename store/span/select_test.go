@@ -248,7 +248,7 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	if _, err := selectAs(a, now, byIndex, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
-	Equal(t, "takes of unknown senders", absenceOf(a, now, "yesterday").Strangers, []string{"c/DAY"})
+	Equal(t, "takes of unknown senders", absenceOf(a, now, "yesterday").FromUnknownSenders, []string{"c/DAY"})
 }
 
 // A replay gives the first group to the first name.

@@ -1,7 +1,12 @@
-// Package span turns names and times into ranges of messages. Every command and page that reads uses it.
+// Package span turns the names and times that a user types into ranges of messages. Every command and page that reads uses
+// it, so "itch/yesterday --from-time 09:30" means the same everywhere. That takes two steps:
 //
-// A date selects that day of each channel, across takes and within a session of a week. Any other name
-// selects whole recordings. SeqsOfDay has the rule for the border of two dates.
+//  1. [Select] resolves the names, and loads their recordings (select.go).
+//  2. [Of] cuts a [Span] out of each recording, by its date and by the [Limits] of the user. time.go gives a typed time its
+//     date, and seek.go finds the message at that time.
+//
+// A date selects that day of each channel, even if the day has several recordings, or if one session lasts a week. Any other
+// name selects whole recordings. [SeqsOfDay] has the rule for the border of two dates.
 package span
 
 import (
@@ -31,10 +36,16 @@ type Limits struct {
 // HasTimes reports whether a time is set.
 func (l Limits) HasTimes() bool { return l.FromTime.IsSet() || l.ToTime.IsSet() }
 
-// A Span is the selected part of one recording. It may be empty.
+// A Span is the selected part of one recording. It may be empty. Its ranges narrow the recording step by step. For a session
+// of a week, the name of its Tuesday, --from-seq 1200 and --to-time 12:00, they could be:
+//
+//	Extent   1..5000     the whole recording
+//	Whole    1001..2000  Tuesday
+//	Numbers  1200..2000  from --from-seq on
+//	Seqs     1200..1500  until 12:00
 type Span struct {
 	View    *store.View
-	History hours.History // of its channel
+	History hours.History // the trading hours of its channel
 	Day     hours.Day     // zero unless a date has selected it
 	Limits  Limits
 
@@ -43,16 +54,19 @@ type Span struct {
 	Head   moldcast.Seq // one past the last stored message
 
 	Whole   moldcast.Range // the messages of the day, or else of the recording
-	Numbers moldcast.Range // those within the limits of numbers; without a day, these may exceed Whole
-	Seqs    moldcast.Range // those within the limits of time too, by their arrival
+	Numbers moldcast.Range // those within FromSeq and ToSeq; without a day, these may exceed Whole
+	Seqs    moldcast.Range // those whose arrival is also within FromTime and ToTime
 
 	From, To moldcast.Stamp // the limits of time; 0 if they are not set, or do not narrow the day
 
-	now time.Time
-	lag time.Duration // of its first message behind that of all spans with which it shares its times
+	now time.Time // gives a typed time its zone, and "today" its date
+
+	// lag is how much later this span begins than the first of those with which it shares its times. With it,
+	// a length such as +5s counts from the same instant in all of them.
+	lag time.Duration
 }
 
-// Sharing says which spans take a time of day, or a length, for the same instant.
+// Sharing says whether a time of day such as 09:30, or a length such as +5s, means the same instant in all spans.
 type Sharing int
 
 // The choices concern whole recordings. The spans of one date always share their times.
@@ -90,7 +104,7 @@ func Named(a *store.Archive, q Request) ([]Span, error) {
 
 func (s Span) String() string { return s.View.Ref().String() }
 
-// Channel includes the unit.
+// Channel returns the name of the channel, including its unit.
 func (s Span) Channel() string { return s.View.Ref().Channel }
 
 // HasDay reports whether a date has selected s.
@@ -102,7 +116,7 @@ func (s Span) IsCut() bool { return s.Whole != s.Extent }
 // Held returns Seqs without the numbers that lie outside of the recording.
 func (s Span) Held() moldcast.Range { return s.Seqs.Intersect(s.Whole) }
 
-// cut applies a day, which may be zero, and the limits of numbers.
+// cut sets the ranges of s by a day, which may be zero, and by FromSeq and ToSeq.
 func (s *Span) cut(day hours.Day) (err error) {
 	s.Day = day
 	s.Extent = s.View.Extent()
@@ -117,7 +131,8 @@ func (s *Span) cut(day hours.Day) (err error) {
 	return err
 }
 
-// Bounds returns the times that limit the packets without messages, such as heartbeats. With 0, the numbers decide.
+// Bounds returns the times that limit the packets without messages, such as heartbeats. If a result is 0, the sequence
+// numbers limit that side.
 func (s Span) Bounds() (since, until moldcast.Stamp) {
 	if s.HasDay() && s.Numbers.First == s.Whole.First {
 		since = moldcast.StampOf(s.Day.Begin)
@@ -128,7 +143,8 @@ func (s Span) Bounds() (since, until moldcast.Stamp) {
 	return cmp.Or(s.From, since), cmp.Or(s.To, until)
 }
 
-// A Frame has the times of some messages by any clock. They give a time of day its date, unless a span has a day.
+// A Frame has the first and the last time of some messages, by their arrival or by another clock. If no date has selected a
+// span, its frame decides on which day a typed time such as 09:30 lies.
 type Frame struct {
 	First, Last time.Time
 	Begin       time.Time // of the first message of Span.Numbers
@@ -141,13 +157,13 @@ func (s Span) Frame() (f Frame) {
 	return f
 }
 
-func (f Frame) with(o Frame) Frame {
+func (f Frame) union(o Frame) Frame {
 	earlier := func(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
 	later := func(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 	return Frame{earlier(f.First, o.First), later(f.Last, o.Last), earlier(f.Begin, o.Begin)}
 }
 
-// Instant returns what a typed time means in s. A time of day lies within its day.
+// Instant returns what a typed time means in s. A time of day lies within the day of s, or else in or near the frame.
 func (s Span) Instant(t Time, f Frame) time.Time {
 	if s.HasDay() {
 		return t.next(s.Day.Begin.Add(-1), s.now)
@@ -155,7 +171,8 @@ func (s Span) Instant(t Time, f Frame) time.Time {
 	return t.From(f.First, f.Last, s.now)
 }
 
-// Times returns From and To for a frame. For ErrReversed in a day, it still returns the rest of that day.
+// Times converts the typed limits of s to instants, as for Span.From and Span.To. A result is 0 if its limit is not set, or
+// lies outside the day. If the limits are reversed in a day, it returns ErrReversed together with the rest of that day.
 func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
 	l := s.Limits
 	first, begin := cmp.Or(s.Day.Begin, f.First), f.Begin.Add(-s.lag)
@@ -176,6 +193,7 @@ func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
 	if end.IsSet() && !leavesDay {
 		to = moldcast.StampOf(last)
 	}
+	// In "--from-time 16:00 --to-time 09:00", the next 09:00 is on the following day. That counts as reversed.
 	wrapsAround := leavesDay && end.isTimeOfDay() && !sameDay(first, last, s.now)
 	if l.FromTime.IsSet() && end.IsSet() && (last.Before(first) || wrapsAround) {
 		err = s.errReversed()
@@ -191,7 +209,8 @@ func (s Span) errReversed() error {
 	return err
 }
 
-// narrowByTimes fails only if the times are reversed in all spans, because each venue's day has its own end.
+// narrowByTimes applies FromTime and ToTime to the spans. Those that share their times get one common Frame. It returns
+// ErrReversed only if the times are reversed in all spans, because the day of each venue has its own end.
 func narrowByTimes(spans []Span, sharing Sharing) error {
 	groupOf := func(s Span) string {
 		if sharing == Together || s.HasDay() {
@@ -203,7 +222,7 @@ func narrowByTimes(spans []Span, sharing Sharing) error {
 	for i, s := range spans {
 		own[i] = s.Frame()
 		if !s.Whole.Empty() {
-			shared[groupOf(s)] = cmp.Or(shared[groupOf(s)], own[i]).with(own[i])
+			shared[groupOf(s)] = cmp.Or(shared[groupOf(s)], own[i]).union(own[i])
 		}
 	}
 	errs := make([]error, len(spans))
@@ -222,6 +241,7 @@ func narrowByTimes(spans []Span, sharing Sharing) error {
 	return cmp.Or(errs...)
 }
 
+// findSeqs narrows Seqs to the messages between From and To.
 func (s *Span) findSeqs() (err error) {
 	if s.From != 0 {
 		s.Seqs.First, err = FirstSince(s.View, s.From)
@@ -236,8 +256,9 @@ func (s *Span) findSeqs() (err error) {
 // ErrRepeats means that a time of day occurs on several days of a recording.
 var ErrRepeats = errors.New("occurs on several days")
 
-// Period returns the period of a verdict on a recording. The day may be zero, and so is an open side.
-// Unlike a Span, the period is never shortened, so it may reach into the next day. Errors wrap ErrRepeats or ErrReversed.
+// Period returns the period for which a user requests a verdict on a recording. The day may be zero. A side without a limit
+// is the zero time. Unlike a Span, the period is never shortened, so it may reach into the next day. Errors wrap ErrRepeats
+// or ErrReversed.
 func (l Limits) Period(v *store.View, day hours.Day, now time.Time) (from, to time.Time, err error) {
 	s := Span{View: v, Limits: l, now: now}
 	if err := s.cut(day); err != nil {
@@ -266,13 +287,14 @@ func (l Limits) Period(v *store.View, day hours.Day, now time.Time) (from, to ti
 	return from, to, err
 }
 
-// HasSeveralChannels counts each unit as a channel.
+// HasSeveralChannels reports whether the spans are from more than one channel. Each unit counts as a channel.
 func HasSeveralChannels(spans []Span) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.Channel() != spans[0].Channel() })
 }
 
-// Union returns the messages that any of the spans of one take has, at several sites. A side
-// that no other date bounds stays open, so it includes what only another site has there.
+// Union returns the messages of a day, given the spans that several sites have of the same recording. If no site has
+// messages of an earlier date, the result begins at 1. If none has messages of a later date, it has no end. So it includes
+// the messages at both ends that only some other site has.
 func Union(spans []Span) moldcast.Range {
 	var union moldcast.Range
 	for _, s := range spans {

@@ -9,8 +9,10 @@ import (
 // TimeForms describes what ParseTime accepts.
 const TimeForms = "a time, such as 09:30, 09:30:00.5, 'yesterday 09:30', '2026-12-23 09:30' or 2026-12-23T14:30:00Z"
 
-// A Time is a time as the user typed it. It needs a time zone, and often a
-// recording, to become an instant. The zero Time is not set.
+// A Time is a time as the user typed it. It needs a time zone, and often a recording, to become an instant: in a recording
+// from Monday 22:00 to Tuesday 16:00, "09:30" means Tuesday and "23:00" means Monday. The zero Time is not set.
+//
+// The methods take the zone and the meaning of "today" from their parameter now.
 type Time struct {
 	text    string
 	instant time.Time // set for RFC 3339
@@ -67,12 +69,13 @@ func (t Time) At(now time.Time) time.Time {
 	return t.on(now, now.Location())[0]
 }
 
-// nearby is how far across midnight a time of day may lie outside of a recording.
+// nearby is how far a time of day may lie outside of a recording, if midnight lies between the two. For a recording from
+// 00:30 to 16:00, "23:00" means the evening before.
 const nearby = 6 * time.Hour
 
-// From is like At for the start of a range in a recording from first to last.
-// A time of day means its first occurrence in the recording. If there is none, it
-// lies before the recording if that is the same day or nearby, and else after it.
+// From is like At for the start of a range in a recording from first to last. A time of day means its first occurrence in
+// the recording. If there is none, it means the occurrence before the recording, provided that this is on the same day or
+// nearby. Otherwise it means the occurrence after the recording.
 func (t Time) From(first, last, now time.Time) time.Time {
 	before, after := t.around(first, now)
 	if after.After(last) && (sameDay(before, first, now) || first.Sub(before) < nearby) {
@@ -100,7 +103,8 @@ func (t Time) repeats(first, last, now time.Time) bool {
 	return twice.After(once) && !twice.After(last)
 }
 
-// next returns the first occurrence of a time of day after an instant, or else the time itself.
+// next returns the first occurrence of a time of day after an instant. A time with a date occurs only once, so it is
+// returned as it is.
 func (t Time) next(instant, now time.Time) time.Time {
 	_, after := t.around(instant.Add(1), now)
 	return after
@@ -110,7 +114,7 @@ func sameDay(a, b, now time.Time) bool {
 	return a.In(now.Location()).Format(time.DateOnly) == b.In(now.Location()).Format(time.DateOnly)
 }
 
-// around returns the last occurrence before an instant, and the first one from it on.
+// around returns the last occurrence of t before an instant, and the first one from that instant on.
 func (t Time) around(instant, now time.Time) (before, after time.Time) {
 	if !t.isTimeOfDay() {
 		return t.At(now), t.At(now)
@@ -131,8 +135,8 @@ func (t Time) fixedAt(instant time.Time) Time {
 	return t
 }
 
-// on returns the occurrences of the time of day on the date of day. There are two
-// where the clocks are set back. A time that they skip is read with the earlier offset.
+// on returns the occurrences of the time of day on the date of day. There are two in the hour that repeats when summer time
+// ends. A time in the hour that is skipped when it begins is read with the earlier offset from UTC.
 func (t Time) on(day time.Time, zone *time.Location) (instants []time.Time) {
 	year, month, date := day.Date()
 	wall := time.Date(year, month, date, t.clock.Hour(), t.clock.Minute(), t.clock.Second(), t.clock.Nanosecond(), time.UTC)

@@ -350,7 +350,7 @@ func missingOn(day hours.Day, views []*store.View) (missing uint64) {
 
 func (r *Report) addAbsence(absent span.Absence) {
 	r.Absences = append(r.Absences, absent)
-	r.FromUnknownSenders = append(r.FromUnknownSenders, absent.Strangers...)
+	r.FromUnknownSenders = append(r.FromUnknownSenders, absent.FromUnknownSenders...)
 	r.Deleted = append(r.Deleted, absent.Deleted...)
 	r.Redundant = append(r.Redundant, absent.Redundant...)
 	r.Uncovered = append(r.Uncovered, absent.Channels...)

@@ -1,5 +1,5 @@
-// Package formattest holds what the tests of the formats share. Unlike storetest, it does
-// not import store. Only tests import it.
+// Package formattest has the assertions and the crashing file system for the tests of the packages below store, such as
+// journal and segment. Those cannot use storetest, because it imports store, which imports them. Only tests import it.
 package formattest
 
 import (
@@ -19,14 +19,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// Check and Must end the test with a stack trace that shows the failed call.
+// Check panics at an error, which ends the test with a stack trace that shows the failed call.
 func Check(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// Must returns v if there is no error.
+// Must returns v, or panics as Check does.
 func Must[T any](v T, err error) T {
 	Check(err)
 	return v
@@ -49,7 +49,7 @@ func WantError(t Failer, err, want error) {
 // Hex decodes hexadecimal digits, and ignores white space.
 func Hex(text string) []byte { return Must(hex.DecodeString(strings.Join(strings.Fields(text), ""))) }
 
-// Flipped returns a copy of b with one other bit.
+// Flipped returns a copy of b in which one bit is inverted.
 func Flipped(b []byte, bit int) []byte {
 	b = slices.Clone(b)
 	b[bit/8] ^= 1 << (bit % 8)
@@ -86,8 +86,8 @@ func RealDir(t *testing.T) disk.Dir {
 	return d
 }
 
-// Crash returns a result of NewDir after a power failure. So many percent of the
-// unsynced pages and names survive.
+// Crash returns a copy of a directory from NewDir after a power failure. The given percentage of the unsynced pages and
+// names survives.
 func Crash(d disk.Dir, percent int) disk.Dir {
 	config := vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: envtest.Rand(1, uint64(percent))}
 	return disk.Dir{FS: d.FS.(*vfs.MemFS).CrashClone(config), Root: d.Root}

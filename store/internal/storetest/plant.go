@@ -17,8 +17,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// A Plant is an archive with one complete recording for each channel and day. Each segment has one message.
-// Only the last day is recorded. The others have true manifests and lines in the audit log, but empty files.
+// A Plant is a large archive for the tests of cost: it has one complete recording for each channel and day, and each segment
+// has one message. Recording years of days would take too long. So only the last day is really recorded. For the others,
+// Write produces valid manifests and lines in the audit log, but empty segment files, which a test must not read.
 type Plant struct{ Channels, Days, Segments int }
 
 // PlantEnd is the midnight after the last day of each Plant.
@@ -44,6 +45,7 @@ func (p Plant) Write(dir string) {
 		p.writeDay(d, day, &log)
 	}
 	Check(os.WriteFile(d.Path(disk.AuditFile), log.lines, 0o644))
+	// The real writer must continue after the numbers of the invented journals.
 	id := Must(identity.Read(d))
 	id.LastJournal = uint64((p.Days - 1) * p.Segments)
 	Check(errors.Join(d.Remove(disk.IdentityFile), identity.Write(d, id)))
@@ -72,6 +74,7 @@ func (p Plant) Record(a *store.Archive, day int) {
 	}
 }
 
+// A chain builds a manifest or an audit log in memory. Each line has the hash of the line before.
 type chain struct {
 	lines []byte
 	prev  string
@@ -83,6 +86,7 @@ func (c *chain) add(entry any) {
 	c.lines = append(append(c.lines, line...), '\n')
 }
 
+// writeDay writes the manifests and the empty segments of one day, and adds its entries to the audit log.
 func (p Plant) writeDay(d disk.Dir, day int, log *chain) {
 	manifests := make([]chain, p.Channels)
 	for n := range p.Segments {
@@ -110,6 +114,7 @@ func (p Plant) writeDay(d disk.Dir, day int, log *chain) {
 	}
 }
 
+// segment returns the description that a seal would have written.
 func (p Plant) segment(channel, day, n int) *segment.Info {
 	at := p.TimeOf(day, n)
 	listed := history.Listed{Session: p.Ref(channel, day).String(), SHA256: history.HashOf(fmt.Append(nil, channel, day, n))}

@@ -59,20 +59,25 @@ func Equal[T any](t formattest.Failer, what string, got, want T, opts ...cmp.Opt
 // Strings is formattest.Strings.
 func Strings[T fmt.Stringer](values []T) []string { return formattest.Strings(values) }
 
+// Named returns the first take of a session.
 func Named(channel, session string) store.Ref {
 	return store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}
 }
 
+// Between returns the range from first to just before next.
 func Between(first, next Seq) moldcast.Range { return moldcast.Range{First: first, Next: next} }
 
-// Message depends on the recording and the sequence. Some messages are empty.
+// Message returns the bytes of message q. They depend on the session and on q, so ReadAll can check any message without a
+// copy of what was written. Some messages are empty.
 func Message(ref store.Ref, q Seq) []byte {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(ref.Session[:], uint64(q)))
 	return sum[:q%33]
 }
 
+// Stamp returns the time of message q. The messages are 1 ms apart.
 func Stamp(q Seq) moldcast.Stamp { return 1_800_000_000e9 + moldcast.Stamp(q)*1e6 }
 
+// Packet returns one packet with the messages from first to just before next.
 func Packet(ref store.Ref, first, next Seq) moldcast.Piece {
 	var framed []byte
 	for q := first; q < next; q++ {
@@ -104,6 +109,7 @@ func ReadAll(t formattest.Failer, v *store.View) *moldcast.Set {
 	}
 }
 
+// HolesOf returns the range and the reason of each hole as text.
 func HolesOf(v *store.View) (holes []string) {
 	for _, h := range v.Holes() {
 		holes = append(holes, fmt.Sprint(h.Range, " ", h.Reason))
@@ -111,7 +117,8 @@ func HolesOf(v *store.View) (holes []string) {
 	return holes
 }
 
-// Disk is a file system in memory that can crash and fail.
+// A Disk is a file system in memory that can crash and fail. Its archive lies in "/a", and the names that Read, Write and
+// Flip take are relative to that.
 type Disk struct {
 	*vfs.MemFS
 	hook    atomic.Pointer[func(errorfs.Op) error]
@@ -120,6 +127,7 @@ type Disk struct {
 
 func NewDisk() *Disk { return DiskOf(vfs.NewCrashableMem()) }
 
+// DiskOf wraps a file system, so that each operation through Options first calls the hook of Before.
 func DiskOf(mem *vfs.MemFS) *Disk {
 	d := &Disk{MemFS: mem}
 	d.Before(func(errorfs.Op) error { return nil })
@@ -143,8 +151,8 @@ func (d *Disk) Fail(err error, part string, kinds ...errorfs.OpKind) {
 func (d *Disk) Writer() *store.Archive { return Must(store.OpenWriter("/a", d.Options)) }
 func (d *Disk) Reader() *store.Archive { return Must(store.Open("/a", d.Options)) }
 
-// Crash returns the disk after a power failure. So many percent of the unsynced
-// pages and names survive. With 100 it is the disk after kill -9.
+// Crash returns a copy of the disk after a power failure. The given percentage of the unsynced pages and names survives.
+// With 100, it is the disk after kill -9.
 func (d *Disk) Crash(percent int) *Disk {
 	return DiskOf(d.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: envtest.Rand(1, uint64(percent))}))
 }
@@ -161,12 +169,14 @@ func (d *Disk) Write(name string, data []byte) {
 	Check(errors.Join(f.Sync(), f.Close(), d.Rename("/a/"+name+".new", "/a/"+name)))
 }
 
+// Flip inverts one bit of a file.
 func (d *Disk) Flip(name string, bit int) {
 	f := Must(d.OpenReadWrite("/a/"+name, ""))
 	Must(f.WriteAt([]byte{d.Read(name)[bit/8] ^ 1<<(bit%8)}, int64(bit/8)))
 	Check(errors.Join(f.Sync(), f.Close()))
 }
 
+// Journals returns the numbers of the journal files.
 func (d *Disk) Journals() []uint64 {
 	return Must(disk.Dir{FS: d.MemFS, Root: "/a"}.Numbers(disk.JournalDir, ""))
 }
@@ -178,7 +188,7 @@ func AddSegment(a *store.Archive, ref store.Ref, first, next Seq) {
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 }
 
-// Repair does what the command does, with a source that has every message.
+// Repair does what `moldtape repair` does, with a source that has every message.
 func Repair(a *store.Archive, ref store.Ref) {
 	Must(verify.Run(Ctx, a, []store.Ref{ref}, nil))
 	r := Must(a.Record(ref))
@@ -243,9 +253,11 @@ func PruneOldest(a *store.Archive) retention.Report {
 	return Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(size) - 1}, false, "test"))
 }
 
+// SampleEnd is one past the last message of a Sample.
 const SampleEnd = 4001
 
-// Sample returns an archive with every kind of file, after kill -9. Its audit log is in the state that can best hide a loss.
+// Sample returns an archive with every kind of file, after kill -9: two segments, a hold, a snapshot and an open journal.
+// Its audit log does not say which recording that journal has, which is the state that can best hide a loss.
 func Sample() *Disk { return SampleWith(WithoutRecordings) }
 
 // A LogState is what the audit log says about the open journal of a sample.

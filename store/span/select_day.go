@@ -1,0 +1,121 @@
+package span
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+)
+
+// This file has the rules by which Select chooses the recordings of a date. A verdict on the day sees only those, so the
+// rules also include a recording that may have lost a part of the day. "yesterday" is the last date on which a channel has
+// traded.
+
+// A Day is a date that a name has selected. Selection.Dates says which recordings belong to it.
+type Day struct {
+	Date    string // YYYY-MM-DD
+	Channel string // empty for all channels
+
+	IsChannelUnknown bool // the named channel has neither hours nor a recording on any date
+	HasRecordings    bool
+	IsOver           bool // the date has ended in the trading hours of all channels
+
+	period     store.Times // from the earliest beginning of the date in any channel to its latest end
+	candidates []candidate // all that were considered, selected or not; Absence needs them
+	archive    *store.Archive
+}
+
+// MayLack reports whether a recording that its node has not uploaded yet may have a part of the day.
+func (day Day) MayLack(a store.Awaited) bool {
+	return a.Ref.MayBeIn(day.Channel) && max(a.Times.From, day.period.From) <= min(a.Times.To, day.period.To)
+}
+
+// addDay selects and returns the recordings of a day, and adds the day to the result. It replaces "yesterday" by its date.
+func (s *selector) addDay(day Day) []candidate {
+	primary := primaryOf(day.candidates, day.Channel)
+	lossUntil := day.Date
+	if day.Date == "yesterday" {
+		// A later trading day may have lost all its messages, and then looks like a day without trading.
+		lossUntil = s.yesterday()
+		day.Date = s.lastTradingDay(day.Channel, primary)
+	}
+	candidates := s.withoutVoid(day.candidates)
+	var selected []candidate
+	if s.WithVoid {
+		selected = withPartOf(candidates, day.Date)
+	} else {
+		selected = s.addCopies(withPartOf(primary, day.Date), candidates)
+	}
+	selected = addPossibleLosses(selected, candidates, day.Date, lossUntil)
+	s.period.From, s.period.To = s.boundsOf(day.Date)
+	day.period = s.period
+	day.IsOver = s.calendars.Now.After(s.period.To.Time())
+	day.IsChannelUnknown = day.Channel != "" && len(day.candidates) == 0 && len(s.calendars.Channels(day.Channel)) == 0
+	day.HasRecordings = len(selected) > 0
+	s.result.Days = append(s.result.Days, day)
+	for _, c := range selected {
+		s.addDate(c.Ref(), day.Date)
+	}
+	return selected
+}
+
+// withPartOf returns the candidates that have a part of a date, or of its trading hours. The two differ after a change of
+// the hours, because the new hours may begin before their first day does.
+func withPartOf(candidates []candidate, date string) []candidate {
+	return filter(candidates, func(c candidate) bool {
+		from, to, _ := c.history.On(date).Period(date) // Without hours, nothing matches.
+		return c.reaches(date, date) || c.Overlaps(from, to)
+	})
+}
+
+// addPossibleLosses adds the recordings that may have lost a part of the dates from first to last, although none of their
+// messages lies there. Without them, the day could look complete. There are two kinds: those with a loss or a doubt that
+// have only heartbeats, and those with a bad verdict whose times are unknown.
+func addPossibleLosses(selected, candidates []candidate, first, last string) []candidate {
+	selected = append(selected, filter(candidates, func(c candidate) bool {
+		hasLoss := !c.Verdict.Sound() || len(c.Doubts) > 0 // A doubt counts even if a user has accepted it.
+		return hasLoss && c.IsIdle() && c.reaches(first, last)
+	})...)
+	if len(selected) == 0 {
+		return nil // A recording without times does not make a day.
+	}
+	return append(selected, filter(candidates, func(c candidate) bool { return !c.hasTimes() && !c.Verdict.Sound() })...)
+}
+
+// lastTradingDay returns the date that "yesterday" means, or "". A channel with trading hours has traded on the days of its
+// calendar. A channel without hours has traded when it has sent messages.
+func (s *selector) lastTradingDay(channel string, primary []candidate) (date string) {
+	// If the venue lies in another time zone, the last hours of its Friday must not count as a Saturday.
+	const evening = 6 * time.Hour
+	today, yesterday := s.calendars.Today(), s.yesterday()
+	for _, name := range s.calendars.Channels(channel) {
+		date = max(date, s.calendars.Of(name).TradingDayBefore(today))
+	}
+	for _, c := range primary {
+		switch {
+		case c.history.On(yesterday).IsSet():
+			date = max(date, c.history.TradingDayBefore(today))
+		case c.reaches(yesterday, yesterday):
+			date = yesterday
+		case c.lastDate < yesterday:
+			date = max(date, c.firstDate, c.history.DayAt(c.LastTime.Add(-evening)).Date)
+		}
+	}
+	return date
+}
+
+func (s *selector) yesterday() string { return hours.AddDays(s.calendars.Today(), -1) }
+
+// boundsOf returns the first and the last moment of a date in any channel.
+func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
+	const unlisted = "" // stands for the channels without stored hours
+	epoch := time.Unix(0, 0)
+	begin = store.Forever
+	for _, channel := range append(s.calendars.Channels(""), unlisted) {
+		day := s.calendars.Of(channel).Day(date)
+		begin = min(begin, moldcast.Stamp(day.Begin.Sub(epoch)))
+		end = max(end, moldcast.Stamp(day.End.Add(-1).Sub(epoch)))
+	}
+	return begin, end
+}

@@ -1,0 +1,71 @@
+package span
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// This file is the part of Select for the names that do not mean a time. They select one whole recording: "itch/DAY1" is the
+// session DAY1 of the channel itch, and "itch/DAY1@2" is its second take, which began when the sender restarted its numbers.
+
+// byName selects the recording with a name, such as "itch/DAY1@2". If there is none, the name may be that of a channel.
+func (s *selector) byName(name string) error {
+	ref, err := s.archive.Find(name)
+	if errors.Is(err, store.ErrNotFound) {
+		return s.byChannel(strings.TrimSuffix(name, "/"), err)
+	}
+	if err != nil {
+		return err
+	}
+	s.add(ref)
+	if strings.Contains(name, "@") {
+		return nil
+	}
+	return s.checkFirstTake(name, ref)
+}
+
+// checkFirstTake refuses a name without a take if the first of several takes is deleted, or if an unknown sender has begun
+// it. Such a name means the first take, but the user probably wants another one.
+func (s *selector) checkFirstTake(name string, ref store.Ref) error {
+	v, err := s.archive.LoadOne(ref, store.FilesOnly)
+	if err != nil {
+		return nil // The caller reports a recording that cannot be read.
+	}
+	problem := "is deleted"
+	if x := v.Activity(); x.Sender.IsValid() {
+		problem = fmt.Sprintf("is from %v, which was no known sender", x.Sender)
+	} else if !x.Deleted {
+		return nil
+	}
+	takes, err := s.archive.Takes(ref.Channel, ref.Session)
+	if err != nil || len(takes) < 2 {
+		return err
+	}
+	return fmt.Errorf("%w: the first take of %s %s; write %[2]s@1 for it, or name another take, such as %[4]v",
+		store.ErrAmbiguous, name, problem, takes[len(takes)-1])
+}
+
+// byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
+func (s *selector) byChannel(channel string, notFound error) error {
+	found, err := s.load(store.Query{Channel: channel, Check: store.OwnLines})
+	if err != nil {
+		return err
+	}
+	var refs []store.Ref
+	for _, info := range found.Infos() {
+		if info.In(channel) && !isSecondary(info, channel) {
+			refs = append(refs, info.Ref())
+		}
+	}
+	switch len(refs) {
+	case 0:
+		return notFound
+	case 1:
+		s.add(refs[0])
+		return nil
+	}
+	return store.Ambiguous(channel, refs)
+}
