@@ -9,7 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A parameter is passed to the handler as a placeholder and as a variable.
+// A parameter is a value that the handler under test needs, such as the address of its multicast group. It is passed both
+// ways: the placeholder {group} in the command line is replaced, and the environment variable MOLDTAPE_GROUP is set.
 type parameter string
 
 const (
@@ -28,26 +29,30 @@ const (
 func (p parameter) placeholder() string { return "{" + string(p) + "}" }
 func (p parameter) variable() string    { return "MOLDTAPE_" + strings.ToUpper(string(p)) }
 
-// command is the handler's command line.
+// command is the handler's command line, with its placeholders. It also shows which features the handler has: a scenario is
+// skipped if it needs a parameter that the handler cannot know.
 type command []string
 
-// names reports whether c has the placeholder or the variable of a parameter.
-func (c command) names(p parameter) bool {
-	name := regexp.MustCompile(regexp.QuoteMeta(p.placeholder()) + "|" + p.variable() + `\b`) // One may begin with another.
+// mentions reports whether c has the placeholder or the variable of a parameter.
+func (c command) mentions(p parameter) bool {
+	// The \b keeps MOLDTAPE_GROUP from matching MOLDTAPE_GROUP_B.
+	name := regexp.MustCompile(regexp.QuoteMeta(p.placeholder()) + "|" + p.variable() + `\b`)
 	return slices.ContainsFunc(c, name.MatchString)
 }
 
-// readsVariables reports whether the handler must read the variables itself, because c does not name the group.
-func (c command) readsVariables() bool { return !c.names(groupName) }
+// readsVariables reports whether the handler must read the environment itself, because c does not even mention the group.
+// Such a handler may know every parameter.
+func (c command) readsVariables() bool { return !c.mentions(groupName) }
 
 // mayUse reports whether the handler can know a parameter.
-func (c command) mayUse(p parameter) bool { return c.names(p) || c.readsVariables() }
+func (c command) mayUse(p parameter) bool { return c.mentions(p) || c.readsVariables() }
 
+// expand replaces the placeholders, and returns the variables as NAME=VALUE.
 func (c command) expand(values map[parameter]string) (args, variables []string) {
 	var pairs []string
 	for p, value := range values {
 		ofShell := "$" + p.placeholder()
-		pairs = append(pairs, ofShell, ofShell, p.placeholder(), value)
+		pairs = append(pairs, ofShell, ofShell, p.placeholder(), value) // ${group} is a shell's own variable, and stays as it is.
 		variables = append(variables, p.variable()+"="+value)
 	}
 	replacer := strings.NewReplacer(pairs...)
@@ -59,7 +64,8 @@ func (c command) expand(values map[parameter]string) (args, variables []string) 
 
 var plainWord = regexp.MustCompile(`^[\w%.:+-]+$`)
 
-// checkSession keeps a name from the network out of a script, where it could run as code.
+// checkSession refuses to put an unusual session name into a shell script. The name comes from the network, and could run
+// as code there. An argument with white space is taken for a script.
 func (c command) checkSession(s moldcast.Session) error {
 	inScript := slices.ContainsFunc(c, func(arg string) bool {
 		return strings.Contains(arg, sessionName.placeholder()) && strings.ContainsAny(arg, " \t\n")

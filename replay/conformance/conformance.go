@@ -4,24 +4,25 @@
 //	tape ──▶ replay.Player ──▶ impair.Line ──▶ lo ──▶ handler ──▶ output
 //	  └─▶ replay.RetransmitWindow ─▶ servers ◀─── Tap ──┘
 //
-// A suite runs the scenarios. In each run, a script plays one through a sender, a handler
-// follows the program under test, and a judge gives the verdict.
+// A tape is the run of messages that a scenario sends, and a line is a multicast group on the loopback interface.
+// A suite runs the scenarios. A run is one start of the program under test. In it, a script plays the scenario
+// through a sender, the type handler observes the program, and a judge gives the verdict.
 //
 // A false failure is the worst fault of this package. These rules prevent it:
 //
 //   - The line waits until the handler has read its socket, so the host drops nothing.
-//     If it does, and the scenario fails, that is repeated with one packet at a time.
+//     If the host drops packets all the same, a failed scenario is repeated with one packet at a time.
 //   - A wait ends after a time without progress, and never at a fixed time.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
-//     A wrong one ends the scenario at once. If the handler then corrects it, the scenario is repeated.
+//     An output that is already wrong ends the run early. If the handler then corrects it, the scenario is repeated.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
 //
 // These rules prevent a false pass:
 //
-//   - A handler may buffer and sort the packets while it starts, so the fault waits for the end of that.
+//   - A handler may buffer and sort the packets while it starts, so the fault waits until it has started.
 //     Unless the output shows a quick start, a second run has the fault during the start. Both must pass.
-//   - A failure stands if the handler could get all messages, and its output is wrong. So does one after
-//     a timeout, because unfinished work looks like a loss.
+//   - A failure is not excused if the handler could get all messages, and its output is wrong. Neither is a failure
+//     after a timeout, because unfinished work cannot be told from a loss.
 package conformance
 
 import (
@@ -48,9 +49,9 @@ var ErrConfig = errors.New("conformance")
 
 // Config configures Run. Command, Timeout, Keep and Serve are required.
 type Config struct {
-	Command []string // with placeholders
+	Command []string // starts the handler; it has placeholders such as {group}
 
-	View  *store.View    // nil generates messages
+	View  *store.View    // the recording that supplies the messages; with nil, they are generated
 	Range moldcast.Range // the messages of View that may be used
 	Feed  string         // of generated messages; default MoldUDP64
 	Seed  uint64         // selects generated messages, and the place of the faults
@@ -60,10 +61,10 @@ type Config struct {
 
 	AgainstClean bool          // compare the output with that of the scenario clean
 	Book         bool          // compare it with the final order books instead
-	MaxRequests  int           // of one scenario
-	Wait         time.Duration // for the handler to join the group
-	StartTime    time.Duration // for its start, after its first packets and its snapshot; with 0, no fault waits for it
-	Timeout      time.Duration // without progress
+	MaxRequests  int           // a scenario fails if the handler sends more
+	Wait         time.Duration // how long the handler may take to join the group
+	StartTime    time.Duration // how long a fault waits for the handler to finish its start; with 0, it does not wait
+	Timeout      time.Duration // how long a wait may last without progress
 	Heartbeat    time.Duration // default 1 s
 
 	Keep  string                         // the folder for the files of failures
@@ -73,39 +74,40 @@ type Config struct {
 	Finished func(*Result) // called after each; may be nil
 }
 
-// anyFormat reports whether the output is not BinaryFILE.
+// anyFormat reports whether the handler writes a format of its own. Otherwise it must write BinaryFILE: each message after
+// its length.
 func (c *Config) anyFormat() bool { return c.AgainstClean || c.Book }
 
 // A suite is the state that the scenarios of one Run share.
 type suite struct {
 	Config
-	ctx              context.Context
-	command          command
-	framing          feed.Framing
-	dir              string // temporary
-	removeDir        func()
-	archive          *store.Archive // in dir; it holds the tapes
-	groups           groups
-	sample           *tape
-	isGenerated      bool
-	images           *books.Images
-	offers           []parameter   // the services of snapshots
-	expectsSnapshots bool          // The handler can request the books, and probably does.
-	patience         time.Duration // the timeout of the present run
+	ctx                context.Context
+	command            command
+	framing            feed.Framing
+	dir                string // temporary
+	removeDir          func()
+	archive            *store.Archive // in dir; it holds the tapes
+	groups             groups
+	sample             *tape // the tape of most scenarios
+	isGenerated        bool
+	images             *books.Images // builds the snapshots and the final books
+	snapshotParameters []parameter   // those of the snapshot services that are offered to the handler
+	expectsSnapshots   bool          // The handler can request the books, and probably does.
+	runTimeout         time.Duration // replaces Timeout in the present run; it is longer if the fault comes during the start
 
 	// The earlier scenarios have shown this about the handler.
-	window             int // packets that its socket may hold
-	restartsReceiver   bool
+	unreadLimit        int                // how many packets may wait in its socket
+	restartsReceiver   bool               // It is a script that starts its receiver again after a SIGTERM.
 	appends            bool               // It does not change what it has written.
-	schema             recovery.CMESchema // of the Logon that it gets
-	startsWithSnapshot bool               // until a scenario shows that it does not
-	isSchemaSettled    bool
-	hasJoined          bool
-	hasWritten         bool
+	schema             recovery.CMESchema // of the Logon that CME's server sends to it
+	startsWithSnapshot bool               // It requests a snapshot at its start; assumed until a scenario shows otherwise.
+	isSchemaSettled    bool               // No other schema will be tried.
+	hasJoined          bool               // It has joined the group in some run.
+	hasWritten         bool               // It has created its output in some run.
 	hasPassed          bool
-	mayWrite           bool
-	hopeless           string // why further scenarios would tell nothing
-	cleanOutput        map[*tape][]byte
+	mayWrite           bool             // It is expected to write an output; otherwise only its requests are judged.
+	reasonToSkipRest   string           // set once further scenarios would tell nothing
+	cleanOutput        map[*tape][]byte // the reference for Config.AgainstClean
 }
 
 // Run runs the selected scenarios. A failed one is no error. After an error, the Report
@@ -116,7 +118,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err != nil {
 		return report, err
 	}
-	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, window: windowPackets, cleanOutput: map[*tape][]byte{}}
+	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, unreadLimit: maxUnreadPackets, cleanOutput: map[*tape][]byte{}}
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
 	s.appends = !s.anyFormat()
@@ -144,6 +146,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return report, nil
 }
 
+// open prepares the messages and the addresses, and rejects a configuration that cannot be tested.
 func (s *suite) open() (err error) {
 	if _, err := exec.LookPath(s.command[0]); err != nil {
 		return fmt.Errorf("%w: the handler cannot be started: %w", ErrConfig, err)
@@ -188,7 +191,7 @@ func (s *suite) close() {
 	}
 }
 
-// A skipped is the reason why a scenario does not apply.
+// A skipped is an error that says why a scenario does not apply. It gives the verdict Skip.
 type skipped string
 
 func (s skipped) Error() string { return string(s) }
@@ -196,7 +199,7 @@ func (s skipped) Error() string { return string(s) }
 // test returns the result of one scenario.
 func (s *suite) test(sc *Scenario) (*Result, error) {
 	began := time.Now()
-	s.forgetFiles(sc)
+	s.deleteOldFiles(sc)
 	r, err := s.runScenario(sc)
 	if why, ok := errors.AsType[skipped](err); ok {
 		return &Result{Name: sc.Name, Verdict: Skip, Reason: string(why)}, nil
@@ -207,7 +210,7 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 	r.result.Seconds = time.Since(began).Seconds()
 	if r.failed() {
 		r.result.Repeat = fmt.Sprintf("--only %s --seed %d", sc.Name, s.Seed)
-		s.hopeless = r.whyHopeless()
+		s.reasonToSkipRest = r.reasonToSkipRest()
 		r.keepFiles()
 	} else {
 		s.learnFrom(r)

@@ -12,16 +12,20 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file turns a handler's wrong output into a sentence that helps to find the bug, such as "output 401 should be
+// message 401, but is message 405".
+
 // A finding describes the first wrong part of an output. It is zero if there is none.
 type finding struct {
 	text    string
 	index   int          // of the wrong message in the output, from 1; 0 if the format is unknown
-	seq     moldcast.Seq // of the message that belongs there
+	seq     moldcast.Seq // of the message that should be there
 	isShort bool         // All messages are right, but some are missing at the end.
-	upTo    moldcast.Seq // The events up to this message can have caused it.
+	upTo    moldcast.Seq // Only the scenario's events up to this message can have caused it.
 }
 
-// diagnose examines a concluded output. The foreign messages are those of another session.
+// diagnose examines the final output, after conclude. foreign has the messages of another session that the handler should
+// have ignored.
 func (o *output) diagnose(foreign [][]byte) finding {
 	switch {
 	case !o.exists:
@@ -34,14 +38,14 @@ func (o *output) diagnose(foreign [][]byte) finding {
 		return finding{text: o.describeDifference(), upTo: math.MaxUint64}
 	}
 	messages := o.messages()
-	right, offset := 0, 0
+	right, offset := 0, 0 // the messages and the bytes that are right at the start of the output
 	for right < len(messages) && offset+moldcast.LengthSize+len(messages[right]) <= o.matched {
 		offset += moldcast.LengthSize + len(messages[right])
 		right++
 	}
 	f := finding{index: right + 1, upTo: math.MaxUint64}
 	var wanted string
-	f.seq, wanted = o.name(right)
+	f.seq, wanted = o.nameOf(right)
 	got, isWhole := o.messageAt(offset)
 	switch {
 	case o.endsAt(offset):
@@ -61,6 +65,7 @@ func (o *output) diagnose(foreign [][]byte) finding {
 	return f
 }
 
+// messages returns all messages that the output should have.
 func (o *output) messages() (all [][]byte) {
 	for _, t := range o.tapes {
 		for rest := t.messagesFrom(t.First); rest.Len() > 0; {
@@ -70,8 +75,8 @@ func (o *output) messages() (all [][]byte) {
 	return all
 }
 
-// name describes the message with an index from 0.
-func (o *output) name(index int) (moldcast.Seq, string) {
+// nameOf returns the sequence number and a phrase for the expected message with an index from 0.
+func (o *output) nameOf(index int) (moldcast.Seq, string) {
 	suffix := ""
 	for _, t := range o.tapes {
 		if q := t.First + moldcast.Seq(index); t.Contains(q) {
@@ -83,6 +88,7 @@ func (o *output) name(index int) (moldcast.Seq, string) {
 	return 0, "the end of the file"
 }
 
+// messageAt reads the message whose length is at an offset of the output.
 func (o *output) messageAt(offset int) (message []byte, isWhole bool) {
 	length := o.read(offset, moldcast.LengthSize)
 	if len(length) < moldcast.LengthSize {
@@ -93,15 +99,16 @@ func (o *output) messageAt(offset int) (message []byte, isWhole bool) {
 	return message, len(message) == size
 }
 
-// identify says what got is. Of equal messages it names the one nearest to the wanted index.
+// identify says what the wrong message got is: an earlier one again, a later one, a damaged copy of the wanted one, or
+// something that was never sent. Of equal messages it names the one nearest to the index wanted.
 func (o *output) identify(got []byte, messages [][]byte, wanted int) string {
 	for distance := 1; distance <= len(messages); distance++ {
 		if i := wanted - distance; i >= 0 && bytes.Equal(messages[i], got) {
-			_, name := o.name(i)
+			_, name := o.nameOf(i)
 			return "is " + name + " again"
 		}
 		if i := wanted + distance; i < len(messages) && bytes.Equal(messages[i], got) {
-			_, name := o.name(i)
+			_, name := o.nameOf(i)
 			return "is " + name
 		}
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
+// This file makes up the messages for a conformance test that was given no recording. They are valid messages of the chosen
+// feed, so that a real handler accepts them, and the seed decides them, so that a failure can be repeated.
+
 var (
 	le = binary.LittleEndian
 
@@ -23,8 +26,8 @@ const generatedPacket = shortFault
 // The delivery flags of NYSE.
 const nyseOriginal, nyseReset = 11, 12
 
-// A generator makes the messages of a feed. No two are equal, so a wrong one can be named.
-// Package feed names the specifications.
+// A generator makes the messages of one feed. No two are equal, so a wrong one in the handler's output can be identified.
+// The venues' specifications are named in package feed.
 type generator struct {
 	session string
 	unit    uint32
@@ -33,7 +36,8 @@ type generator struct {
 	message func(q moldcast.Seq, at moldcast.Stamp) []byte
 }
 
-// generators has all types of ITCH, unless the final book is judged. It then needs an orderFlow.
+// generators returns the generator of each feed. For ITCH it makes messages of all types, unless the final book is judged.
+// That needs an orderFlow, in which each lost packet changes the book.
 func generators(seed uint64, forBook bool) map[string]generator {
 	day := itchgen.NewGenerator(sampleSize, seed)
 	nextITCH := func(moldcast.Seq, moldcast.Stamp) []byte {
@@ -55,7 +59,7 @@ func generators(seed uint64, forBook bool) map[string]generator {
 	}
 }
 
-// generate makes a sample that lasts one second.
+// generate makes the sample, which is the messages that most scenarios send. They span one second.
 func (s *suite) generate() (err error) {
 	g, ok := generators(s.Seed, s.Book)[s.Feed]
 	if !ok {

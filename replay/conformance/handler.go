@@ -10,26 +10,31 @@ import (
 )
 
 const (
+	// The pause between two observations of the handler grows from firstPoll to lastPoll.
 	firstPoll = 100 * time.Microsecond
 	lastPoll  = 20 * time.Millisecond
 
-	// longestTick is the most that one poll adds to a wait. If the host stalls, the
-	// handler has not had that time either.
+	// longestTick is the most that one poll adds to a wait. If the whole host stalls, the handler could not work either, so
+	// that time must not count against it.
 	longestTick = 50 * time.Millisecond
 
-	joinTime   = 100 * time.Millisecond // between the join and the first packet
-	settleTime = 250 * time.Millisecond // for a further request, a surplus message, or a crash
-	loopTime   = 500 * time.Millisecond // for a few rounds of CME's loops
-	briefTime  = time.Second            // for what a handler does at once, or never
+	joinTime   = 100 * time.Millisecond // between the handler's join and the first packet
+	settleTime = 250 * time.Millisecond // to wait for a further request, a surplus message, or a crash
+	loopTime   = 500 * time.Millisecond // for a few rounds of CME's snapshot and definition loops
+	briefTime  = time.Second            // for what a handler does either at once or never
 
-	// maxTimeouts bounds a wait in which progress cannot be seen, or cannot be trusted.
+	// maxTimeouts bounds, as a multiple of the timeout, a wait in which progress cannot be seen or cannot be trusted.
 	maxTimeouts = 12
 )
 
+// never makes await wait for its whole limit.
 func never() bool { return false }
 
-// A handler follows the program under test during one run: its processes, its sockets,
-// its output and its requests.
+// A handler observes the program under test during one run of a scenario. That program is a black box, so everything is
+// seen from outside, by polling: its processes, the queues of its sockets, its output file and its requests.
+//
+// A slow program must not fail, so no wait has a fixed length. Each lasts until there has been no progress in any of these
+// for some time.
 type handler struct {
 	*history
 	suite    *suite
@@ -39,25 +44,26 @@ type handler struct {
 	output   output
 	requests *requestLog
 	tap      *Tap
-	answers  int64 // of the tap, when it was last seen
+	answers  int64 // tap.answers at the last observation
 
 	// The sender sets these.
-	position       moldcast.Seq // the next message of the tape, or the highest number in a later session
-	excusedPackets int          // see allowedRequests
-	isDraining     bool         // The line waits until the sockets are empty.
-	hasTimedOut    bool
+	position       moldcast.Seq // the next message to be sent; the highest possible number once a second session has begun
+	excusedPackets int          // impaired packets for which it may send extra requests; see allowedRequests
+	isDraining     bool         // The sender is waiting until the handler's sockets are empty.
+	hasTimedOut    bool         // The last wait for its output ended without progress.
 
-	isJoined     bool
-	exit         *ending      // nil unless it has exited by itself
-	reached      moldcast.Seq // the position when it was last seen
-	hasEnded     bool
-	isStopping   bool
-	wasStuck     bool     // It was not reading its socket when it got SIGTERM.
-	wasWrong     bool     // Its output was wrong then.
-	wasRestarted bool     // see stopReceiver
-	unread       []string // sentences about the answers that it had not read then
+	isJoined      bool         // It has joined the group of line A.
+	exit          *exitStatus  // nil unless it has exited by itself
+	reached       moldcast.Seq // the position when it was last seen running
+	hasEnded      bool         // It has ended by itself.
+	isStopping    bool         // We have begun to stop it.
+	wasStuck      bool         // It was not reading its socket when it got SIGTERM.
+	wasWrong      bool         // Its output was wrong when it got SIGTERM.
+	wasRestarted  bool         // Its script has started the receiver again; see stopReceiver.
+	unreadAnswers []string     // sentences about the answers that it had not read at the end
 }
 
+// isListening reports whether it is still worth sending packets.
 func (h *handler) isListening() bool { return !h.hasEnded && !h.isDecided() }
 
 // isDecided reports whether further packets could not change the result.
@@ -82,7 +88,7 @@ func (h *handler) poll(done func() bool, limit time.Duration) bool {
 	}
 }
 
-// await is poll, but it also ends with the handler or the run.
+// await is like poll, but also gives up when the handler has ended or the result is decided.
 func (h *handler) await(done func() bool, limit time.Duration) (isDone bool) {
 	h.poll(func() bool {
 		isDone = done()
@@ -91,10 +97,11 @@ func (h *handler) await(done func() bool, limit time.Duration) (isDone bool) {
 	return isDone
 }
 
-// observe looks at the handler, and reports whether it has made progress.
+// observe updates what is known about the handler, and reports whether it has made progress. It fails the run at once if
+// the handler writes or requests without bounds.
 func (h *handler) observe() bool {
 	h.watchProcess()
-	hasRead := h.isDraining && h.sockets.refresh() // To read a heartbeat is no progress.
+	hasRead := h.isDraining && h.sockets.refresh() // At other times it reads only heartbeats, which is no progress.
 	hasWritten := h.output.refresh()
 	count, hasFetched := h.requests.refresh()
 	isGettingSnapshot := h.refreshSnapshot()
@@ -110,14 +117,16 @@ func (h *handler) observe() bool {
 	return isGettingSnapshot || hasRead || hasWritten || hasFetched
 }
 
-// refreshSnapshot reports whether more of a snapshot was sent since the last call. A large one takes longer than the timeout.
+// refreshSnapshot reports whether more of a snapshot was sent since the last call. That counts as progress, because a large
+// snapshot takes longer than the timeout.
 func (h *handler) refreshSnapshot() bool {
 	before := h.answers
 	h.answers = h.tap.answers.Load()
 	return h.answers > before && h.requests.seen.snapshots > 0 && time.Now().Before(h.output.trustUntil)
 }
 
-// watchProcess notes when the handler ends by itself. A daemon continues after an exit with 0.
+// watchProcess notes when the handler ends by itself. An exit with 0 is no end while other processes remain, because a
+// daemon starts that way.
 func (h *handler) watchProcess() {
 	if h.hasEnded || h.isStopping {
 		return
@@ -127,8 +136,9 @@ func (h *handler) watchProcess() {
 	h.reached = h.position
 }
 
-// allowedRequests excuses the requests for losses whose number no scenario has chosen.
-// Snapshots have no limit, because a handler may request each symbol alone.
+// allowedRequests returns how many requests the handler may have sent by now. Config.MaxRequests is meant for the fixed
+// faults of the scenarios, so losses from --impair or from a full socket raise the limit. Snapshots do not count, because a
+// handler may request each symbol alone.
 func (h *handler) allowedRequests() int {
 	const perPacket = 4
 	allowed := h.suite.MaxRequests + perPacket*h.excusedPackets + h.requests.seen.snapshots
@@ -138,8 +148,8 @@ func (h *handler) allowedRequests() int {
 	return allowed
 }
 
-// awaitStart waits until the handler has joined its groups. One that reads packets in
-// another way joins none, so that is no failure by itself.
+// awaitStart waits until the handler has joined the groups that the scenario uses. A handler that captures packets in
+// another way joins none, so a missing join is no failure by itself.
 func (h *handler) awaitStart(p plan) {
 	s := h.suite
 	h.isJoined = h.awaitJoin(s.groups.a, s.Wait)
@@ -150,21 +160,22 @@ func (h *handler) awaitStart(p plan) {
 	if p.usesRequests && s.hasAnswerGroup() {
 		h.awaitJoin(s.groups.answers, briefTime) // It may join at the first gap.
 	}
-	if s.hasLoop() && s.command.names(snapshotGroupName) {
+	if s.hasLoop() && s.command.mentions(snapshotGroupName) {
 		h.awaitJoin(s.groups.snapshots, briefTime)
 		h.await(never, loopTime)
 	}
 	switch {
 	case !p.usesLineB:
-	case s.command.names(groupBName):
-		h.awaitJoin(s.groups.b, s.patience)
+	case s.command.mentions(groupBName):
+		h.awaitJoin(s.groups.b, s.runTimeout)
 	case !h.awaitJoin(s.groups.b, briefTime) && h.isListening():
 		h.abandon(skipped("the handler has not joined $" + groupBName.variable()))
 	}
 	h.await(never, joinTime)
 }
 
-// awaitJoin waits until a group is joined. A handler may bind its socket after that.
+// awaitJoin waits until a group is joined. For a line it then also waits for a bound socket, because a handler may bind
+// after it joins.
 func (h *handler) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
 	isJoined := h.await(func() bool { return mcast.JoinedHere("lo", group.Addr()) }, limit)
 	if _, isLine := h.sockets.sent[group.Port()]; isJoined && isLine {
@@ -173,7 +184,8 @@ func (h *handler) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
 	return isJoined
 }
 
-// stop ends all processes. A handler may write its whole output only now.
+// stop ends all processes of the handler, first with SIGTERM and then with SIGKILL. It waits longer if the output is not
+// complete, because a handler may write all of it only when it is stopped.
 func (h *handler) stop() error {
 	h.observe()
 	h.isStopping = true
@@ -181,7 +193,7 @@ func (h *handler) stop() error {
 	h.wasWrong = h.output.isWrong
 	limit := briefTime
 	if h.isOutputPending() {
-		limit = h.suite.patience
+		limit = h.suite.runTimeout
 		h.stopReceiver()
 	}
 	h.process.Terminate()
@@ -194,26 +206,29 @@ func (h *handler) stop() error {
 	return h.process.Kill()
 }
 
-// stopReceiver spares the other processes of a script, which may have to pass on what the
-// receiver writes now. It notices a script that starts the receiver again instead.
+// stopReceiver sends SIGTERM only to the process that has the sockets. In a pipeline such as `receiver | convert`, the
+// other processes must live on to pass on what the receiver writes now. If a new socket appears, a script has started the
+// receiver again, and wasRestarted is set.
 func (h *handler) stopReceiver() {
 	if h.isOver() || h.suite.restartsReceiver {
 		return
 	}
 	sockets := h.sockets.inodes()
 	if h.process.TerminateOwners(sockets) {
-		h.awaitExit(h.suite.patience)
+		h.awaitExit(h.suite.runTimeout)
 		h.wasRestarted = len(h.sockets.inodes()) > len(sockets)
 	}
 }
 
-// isOutputPending is also true for a wrong output, because the handler may still correct that.
+// isOutputPending reports whether the handler still has something to write. That is also so for a wrong output, because the
+// handler may still correct it.
 func (h *handler) isOutputPending() bool { return h.suite.mayWrite && !h.output.isComplete() }
 
 func (h *handler) mayKill() bool { return h.process.Ended() || h.output.isTooLarge() }
 
-// awaitExit waits for all processes after a SIGTERM. It also ends with the run.
+// awaitExit waits for all processes after a SIGTERM, and reports false after limit without progress. It also returns when
+// the run is over.
 func (h *handler) awaitExit(limit time.Duration) bool {
-	h.output.trustUntil = time.Now().Add(h.suite.patience)
+	h.output.trustUntil = time.Now().Add(h.suite.runTimeout)
 	return h.poll(func() bool { return h.mayKill() || h.isOver() }, limit)
 }

@@ -12,18 +12,24 @@ import (
 	"github.com/prometheus/procfs"
 )
 
+// This file has what a conformance test needs from the Linux host: free multicast addresses, and a view of the handler's
+// sockets through /proc/net. That view shows whether the handler has read what was sent to it, and whether the kernel has
+// dropped packets, without any help from the handler.
+
 // Loopback is the address of the request server, with any free port.
 var Loopback = netip.MustParseAddrPort("127.0.0.1:0")
 
-// groups are the multicast addresses of one Run. Several may run on a host at once.
+// groups are the multicast addresses of one Run: lines A and B, the answers to requests, and the snapshot services. Several
+// tests may run on a host at once, so each reserves its own.
 type groups struct {
 	a, b, answers          netip.AddrPort
 	snapshots, definitions netip.AddrPort
 	locks                  []net.Listener
 }
 
-// reserve selects free UDP ports. They lie below those that Linux assigns for port 0, so
-// no other socket of the handler gets one. A TCP port of the same number keeps other runs away.
+// reserve selects free UDP ports, and derives a group from each. The ports lie below those that Linux assigns for port 0,
+// so no other socket of the handler gets one by chance. The UDP ports must stay free for the handler, so a TCP listener on
+// the same number serves as the lock against other tests.
 func (g *groups) reserve() error {
 	const first, count = 27_000, 5000
 	bound := map[uint16]bool{}
@@ -55,8 +61,8 @@ func (g *groups) release() {
 	}
 }
 
-// udpSockets lists those of this network namespace. Java and Go receive IPv4 on IPv6 sockets.
-// Drops is never nil.
+// udpSockets lists the UDP sockets of this network namespace. It includes those of IPv6, because Java and Go receive IPv4
+// on them. Drops is never nil.
 func udpSockets() procfs.NetUDP {
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
@@ -103,26 +109,28 @@ func unreadAnswers(tap *Tap) (sentences []string) {
 	return slices.Compact(sentences) // A handler of CME has a connection for each request.
 }
 
-// sockets follows the sockets on which the handler receives the lines. It is costly to read
-// the table of the host, so that happens only when a decision depends on it.
+// sockets follows the sockets on which the handler receives lines A and B. Reading the host's table is costly, so that
+// happens only when a decision depends on it.
 type sockets struct {
-	sent    map[uint16]int // packets, by the port of the line
-	byInode map[uint64]*socket
-	open    []*socket
-	stalled bool // one was not read for some time
+	sent    map[uint16]int     // how many packets were sent, by the port of the line
+	byInode map[uint64]*socket // all sockets that were ever seen
+	open    []*socket          // those that existed at the last refresh
+	stalled bool               // The handler has left a socket unread for a whole timeout.
 }
 
 type socket struct {
-	port           uint16
-	queued, drops  uint64
-	filters, stuck bool
+	port     uint16
+	queued   uint64 // bytes
+	drops    uint64 // packets
+	dropsAll bool   // It has a filter that rejects everything, so its drops are no losses.
+	stuck    bool   // The sender no longer waits for it; see ignoreUnread.
 }
 
 func newSockets(g *groups) sockets {
 	return sockets{sent: map[uint16]int{g.a.Port(): 0, g.b.Port(): 0}, byInode: map[uint64]*socket{}}
 }
 
-// refresh reports whether a queue has become shorter.
+// refresh reads the host's table, and reports whether a queue has become shorter.
 func (s *sockets) refresh() (hasShrunk bool) {
 	s.open = s.open[:0]
 	for _, now := range udpSockets() {
@@ -141,8 +149,9 @@ func (s *sockets) refresh() (hasShrunk bool) {
 		}
 		known.queued = now.RxQueue
 		known.drops = *now.Drops
-		// A full buffer has accepted something. This socket only holds the membership for a packet socket.
-		known.filters = known.filters || sent > 0 && known.drops >= uint64(sent)
+		// A socket that is merely full has accepted some packets. One that has dropped all of them only holds the group's
+		// membership for a handler that reads from a packet socket.
+		known.dropsAll = known.dropsAll || sent > 0 && known.drops >= uint64(sent)
 		s.open = append(s.open, known)
 	}
 	return hasShrunk
@@ -159,7 +168,7 @@ func (s *sockets) isBound(port uint16) bool {
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.port == port })
 }
 
-// areEmpty describes the time of the last refresh.
+// areEmpty reports whether the handler had read all packets at the last refresh.
 func (s *sockets) areEmpty() bool {
 	return !slices.ContainsFunc(s.open, func(o *socket) bool { return o.queued > 0 && !o.stuck })
 }
@@ -169,7 +178,8 @@ func (s *sockets) isStuck() bool {
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.stuck })
 }
 
-// ignoreUnread makes areEmpty ignore each socket with a queue, until that becomes shorter.
+// ignoreUnread gives up on the sockets that have unread packets. areEmpty ignores each of them until its queue becomes
+// shorter.
 func (s *sockets) ignoreUnread() {
 	s.stalled = true
 	for _, o := range s.open {
@@ -180,7 +190,7 @@ func (s *sockets) ignoreUnread() {
 // dropped counts the packets for which a socket had no room.
 func (s *sockets) dropped() (n uint64) {
 	for _, o := range s.byInode {
-		if !o.filters {
+		if !o.dropsAll {
 			n += o.drops
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"strings"
 )
 
-// A judge gives the verdict on a run whose handler and server have ended.
+// A judge gives the verdict on one run of a scenario, after the handler and the servers have ended. It judges the handler's
+// output if there is one, and otherwise whether the handler has requested all lost messages. A crash fails the run in
+// either case. After a failure, it also writes the explanation that the user reads.
 type judge struct {
 	*history
 	plan
@@ -23,7 +25,7 @@ func (j *judge) decide() {
 	h.output.conclude()
 	h.observe()
 	s.hasWritten = s.hasWritten || h.output.exists
-	s.mayWrite = s.hasWritten || s.anyFormat() || s.command.names(outputName)
+	s.mayWrite = s.hasWritten || s.anyFormat() || s.command.mentions(outputName)
 	result.Requests = h.requests.seen.count
 	result.HostDropped = h.sockets.dropped()
 	if result.HostDropped > 0 {
@@ -33,8 +35,8 @@ func (j *judge) decide() {
 	if s.mayWrite {
 		f = j.judgeOutput()
 	}
-	if j.early != "" && !h.output.isWrong {
-		f = finding{} // We have stopped the handler, so what is missing tells nothing.
+	if j.earlyFailure != "" && !h.output.isWrong {
+		f = finding{} // We have stopped the handler early, so it is no flaw that messages are missing.
 	}
 	result.Reason = j.reason(f)
 	switch {
@@ -47,21 +49,23 @@ func (j *judge) decide() {
 		result.Verdict = Pass
 		j.noteExit()
 		j.noteReference()
-	case requests(s, &j.plan) == nil:
+	case s.canRequest():
 		result.Verdict = RequestsOK
 		j.noteExit()
 	default:
-		s.hopeless = "the command has no {output} and no {requests}, so nothing can be judged"
-		j.abandon(skipped(s.hopeless))
+		s.reasonToSkipRest = "the command has no {output} and no {requests}, so nothing can be judged"
+		j.abandon(skipped(s.reasonToSkipRest))
 	}
 }
 
+// judgeOutput returns the first flaw of the output. A format of the handler's own need not show a lost message, so there
+// the requests must be right too.
 func (j *judge) judgeOutput() finding {
 	h := j.handler
-	f := h.output.diagnose(j.foreign)
-	hasFirstSession := f.index > int(j.tape.Len())
+	f := h.output.diagnose(j.foreignMessages)
+	hasFirstSession := f.index > int(j.tape.Len()) // Only messages of the second session are wrong or missing.
 	if f.isShort && hasFirstSession && h.exit != nil {
-		return finding{} // It has chosen to exit.
+		return finding{} // A handler may exit instead of delivering a second session.
 	}
 	if f.text == "" && h.output.anyFormat {
 		return j.judgeRequests()
@@ -72,20 +76,20 @@ func (j *judge) judgeOutput() finding {
 // noteExit reports an exit code that is no failure, but may be a crash.
 func (j *judge) noteExit() {
 	if exit := j.handler.process.Exit(); exit.Status.Exited() && !exit.Success() && !exit.Terminated() {
-		j.notef("At the end, the handler %v. It printed: %q", exit, j.handler.log.tellingLine())
+		j.notef("At the end, the handler %v. It printed: %q", exit, j.handler.log.errorLine())
 	}
 }
 
-// noteReference says that only a timeout has ended the output with which all others are compared.
+// noteReference warns if the output of the clean scenario, with which all others are compared, was ended only by a timeout.
 func (j *judge) noteReference() {
 	h := j.handler
 	if j.scenario == clean && j.suite.AgainstClean && !h.hasEnded {
 		j.notef("This output of %s is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
-			counted(h.output.size, "byte"), j.suite.patience)
+			counted(h.output.size, "byte"), j.suite.runTimeout)
 	}
 }
 
-// judgeRequests is for an output that need not show a lost message, or for none.
+// judgeRequests checks that the handler has recovered every lost message, and has kept running until the last one.
 func (j *judge) judgeRequests() finding {
 	h := j.handler
 	f := finding{upTo: math.MaxUint64}
@@ -104,17 +108,18 @@ func (j *judge) judgeRequests() finding {
 	return f
 }
 
-// reason returns why the scenario has failed, if it has.
+// reason returns why the scenario has failed, or "". A handler that did not start or has crashed comes before the finding f
+// in its output or requests.
 func (j *judge) reason(f finding) string {
 	h := j.handler
 	showsLife := h.isJoined || h.requests.seen.hasContact || h.output.hasMessage()
-	hasFailed := h.exit != nil && !h.exit.Success() && !h.exit.Terminated() // A script may end its own group.
-	refusesSession := hasFailed && h.reached > j.tape.Next && h.exit.Status.Exited()
+	hasFailed := h.exit != nil && !h.exit.Success() && !h.exit.Terminated()          // A script may send SIGTERM to its own process group.
+	refusesSession := hasFailed && h.reached > j.tape.Next && h.exit.Status.Exited() // It may exit with any code at a second session.
 	switch exit := h.process.Exit(); {
 	case exit.Error != "":
 		return "the handler " + exit.String()
-	case j.early != "":
-		return strings.TrimPrefix(f.text+"; "+j.early, "; ")
+	case j.earlyFailure != "":
+		return strings.TrimPrefix(f.text+"; "+j.earlyFailure, "; ")
 	case !showsLife && h.exit != nil:
 		return fmt.Sprintf("the handler %v, and had not joined the group", exit)
 	case !showsLife:
@@ -138,21 +143,22 @@ func (j *judge) explain(f finding) {
 	if h.output.anyFormat && h.output.matched < h.output.size {
 		upTo = min(upTo, j.tape.Next-1) // The difference may lie long before the end.
 	}
-	if story := j.storyUpTo(upTo); story != "" && h.isJoined {
-		add("Before that, %s.", story)
+	if events := j.eventsUpTo(upTo); events != "" && h.isJoined {
+		add("Before that, %s.", events)
 	}
 	if h.requests.seen.hasContact || !j.sender.hasRecovered() {
 		add("%s", h.requests.summary())
 	}
-	j.result.Details = append(j.result.Details, h.unread...)
-	isUnfinished := h.isJoined && j.early == "" && f.upTo == math.MaxUint64
+	j.result.Details = append(j.result.Details, h.unreadAnswers...)
+	isUnfinished := h.isJoined && j.earlyFailure == "" && f.upTo == math.MaxUint64
 	switch {
 	case isUnfinished && h.exit != nil && h.exit.Success():
 		add("The handler exited with code 0.")
 	case isUnfinished && h.exit == nil && h.hasTimedOut:
-		add("The handler got SIGTERM after %v without progress; see --timeout.", j.suite.patience)
+		add("The handler got SIGTERM after %v without progress; see --timeout.", j.suite.runTimeout)
 	}
-	if line := h.log.tellingLine(); line != "" && h.exit != nil && (!h.exit.Success() || !h.isJoined) {
+	hasGivenUp := h.exit != nil && (!h.exit.Success() || !h.isJoined)
+	if line := h.log.errorLine(); line != "" && hasGivenUp {
 		add("It printed: %q", line)
 	}
 	if advice := j.adviceFor(f); advice != "" {
@@ -168,7 +174,7 @@ func (j *judge) adviceFor(f finding) string {
 	switch {
 	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."
-	case j.advice != "" || !h.isJoined || j.early != "" || h.sockets.stalled:
+	case j.advice != "" || !h.isJoined || j.earlyFailure != "" || h.sockets.stalled:
 		return j.advice
 	case cannotRequest:
 		return "If the handler cannot request, add {group} to its command. Such scenarios are then skipped."

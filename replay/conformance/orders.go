@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
+// This file generates orders for a conformance test without a recording. An orderFlow decides what happens, and one
+// orderEncoder for each of ITCH, PITCH and Pillar writes that in the venue's bytes.
+
 var generatedSymbols = []string{"ZAA", "ZAB", "ZAC", "ZAD", "ZAE", "ZAF", "ZAG", "ZAH"}
 
 // An order is open in a generated day.
@@ -23,8 +26,8 @@ type order struct {
 	price  uint32 // in 1/10,000 of a dollar
 }
 
-// An orderEncoder makes the messages of one feed. A message has the nanoseconds ns since
-// generatedOpen. An order has its size and price after the message.
+// An orderEncoder makes the messages of one feed. ns is the time of a message since generatedOpen. The order is passed with
+// the size and the price that it has after the message.
 type orderEncoder interface {
 	opening() [][]byte // the messages with which a day begins
 	add(ns uint32, o order) []byte
@@ -33,23 +36,29 @@ type orderEncoder interface {
 	remove(ns uint32, o order) []byte
 }
 
-// An orderFlow is a day of one second. Each message after the opening changes a book, and no book is crossed.
+// An orderFlow is a trading day that lasts one second. Each message after the opening changes a book, and no book is
+// crossed.
 //
-// A packet begins with an order that stays, and ends with an execution of the previous packet's. So the final
-// book shows if a handler skips or repeats a packet, or is one message off after a snapshot.
+// A test with --book sees only the final books, so every fault must leave a trace in them. Each packet therefore begins
+// with a lasting order, which is never removed, and ends with a partial execution of the previous packet's lasting order:
+//
+//	packet n:     add A   …   …   execute the lasting order of packet n-1
+//	packet n+1:   add B   …   …   execute 100 shares of A
+//
+// So the final book shows if a handler skips or repeats a packet, or is one message off after a snapshot.
 type orderFlow struct {
-	encoder      orderEncoder
-	opening      [][]byte
-	random       *rand.Rand
-	open         []order // that may change
-	older, newer order   // that stay
+	encoder                  orderEncoder
+	opening                  [][]byte
+	random                   *rand.Rand
+	changing                 []order // the open orders that random messages may change or remove
+	previousLasting, lasting order   // of the previous packet and of the present one
 }
 
 func newOrderFlow(e orderEncoder, seed uint64) *orderFlow {
 	return &orderFlow{encoder: e, opening: e.opening(), random: rand.New(rand.NewPCG(seed, 0))}
 }
 
-// message must be called for each number from 1 on.
+// message returns the message q. It must be called for each number in turn, from 1 on.
 func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 	if int(q) <= len(f.opening) {
 		return f.opening[q-1]
@@ -58,20 +67,20 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 	percent := f.random.IntN(100)
 	switch place := q % generatedPacket; {
 	case place == 1:
-		f.older = f.newer
-		f.newer = f.newOrder(q)
-		return f.encoder.add(ns, f.newer)
-	case place == 0 && f.older.size > 0:
-		f.older.size -= 100
-		return f.encoder.execute(ns, f.older, 100)
-	case percent < 35 || len(f.open) == 0:
+		f.previousLasting = f.lasting
+		f.lasting = f.newOrder(q)
+		return f.encoder.add(ns, f.lasting)
+	case place == 0 && f.previousLasting.size > 0:
+		f.previousLasting.size -= 100
+		return f.encoder.execute(ns, f.previousLasting, 100)
+	case percent < 35 || len(f.changing) == 0:
 		o := f.newOrder(q)
-		f.open = append(f.open, o)
+		f.changing = append(f.changing, o)
 		return f.encoder.add(ns, o)
 	}
-	// Young orders change most, so that some of each time stay until the end.
-	i := len(f.open) - 1 - f.random.IntN(min(len(f.open), 20))
-	o := &f.open[i]
+	// Only the newest orders change, so that some from every part of the day are still open at the end.
+	i := len(f.changing) - 1 - f.random.IntN(min(len(f.changing), 20))
+	o := &f.changing[i]
 	var message []byte
 	switch {
 	case percent < 60:
@@ -86,7 +95,7 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 		message = f.encoder.remove(ns, *o)
 	}
 	if o.size == 0 {
-		f.open = slices.Delete(f.open, i, i+1)
+		f.changing = slices.Delete(f.changing, i, i+1)
 	}
 	return message
 }
@@ -215,8 +224,8 @@ func pillarMessage(code uint16, body []byte) []byte {
 	return append(le.AppendUint16(le.AppendUint16(nil, uint16(4+len(body))), code), body...)
 }
 
-// about appends the nanoseconds, the symbol index, and the symbol's next number.
-func (e pillarEncoder) about(b []byte, ns uint32, symbol int) []byte {
+// appendSymbolHeader appends the nanoseconds, the symbol index, and the symbol's next number.
+func (e pillarEncoder) appendSymbolHeader(b []byte, ns uint32, symbol int) []byte {
 	e.numbers[symbol]++
 	b = le.AppendUint32(b, ns)
 	b = le.AppendUint32(b, uint32(1+symbol))
@@ -237,7 +246,7 @@ func (e pillarEncoder) opening() [][]byte {
 		copy(mapping[16:], []byte{1, 0, pillarEngine, 'N', 4, 'C', 100, 0}) // market, engine, exchange, decimals, common stock, lot
 		copy(mapping[33:], []byte{'Y', 1, 0, 100, 0})                       // round lots, tick, unit of trade
 
-		status := append(e.about(slices.Clone(second), 0, i), "O~"...) // the core session, and no halt
+		status := append(e.appendSymbolHeader(slices.Clone(second), 0, i), "O~"...) // the core session, and no halt
 		status = append(status, make([]byte, 12)...)
 		status = append(status, " \x00\x00\x00\x00\x00\x00\x00\x00~O\x00"...) // no short sale restriction
 		messages = append(messages, pillarMessage(3, mapping), pillarMessage(34, status))
@@ -246,7 +255,7 @@ func (e pillarEncoder) opening() [][]byte {
 }
 
 func (e pillarEncoder) ofOrder(ns uint32, o order) []byte {
-	return le.AppendUint64(e.about(nil, ns, o.symbol), o.id)
+	return le.AppendUint64(e.appendSymbolHeader(nil, ns, o.symbol), o.id)
 }
 
 func (e pillarEncoder) add(ns uint32, o order) []byte {

@@ -17,37 +17,42 @@ const (
 	outputFactor = 16
 )
 
-// output follows the file that the handler writes.
+// output follows the file that the handler under test writes, and compares it with the expected bytes while it grows. The
+// sender needs that to know whether the handler makes progress, and to end a run early if the output is already wrong.
+//
+// What is expected depends on the mode. By default it is the sent messages as BinaryFILE, in which each follows its length.
+// With --against-clean it is the output of a run without faults, and with --book it is a final order book.
 type output struct {
 	path       string
-	limit      int
-	anyFormat  bool       // want is the output of a clean run, or nil in the first one
+	limit      int        // bytes; see outputSlack
+	anyFormat  bool       // The file is not BinaryFILE.
 	isAppended bool       // The handler is not expected to change what it has written.
-	want       []byte     // else it is the BinaryFILE of tapes
-	book       *finalBook // replaces want; may be nil
-	tapes      []*tape
+	want       []byte     // the expected bytes; nil with a book, and in the first clean run of --against-clean
+	book       *finalBook // the expected books with --book, and else nil
+	tapes      []*tape    // the messages that make up want, one tape for each session
 
 	exists                  bool
-	size, largest           int
+	size, largest           int       // bytes now, and the most that were ever written
 	matched                 int       // leading bytes that equal want
-	isWrong                 bool      // It cannot become right.
-	wasPartial, hasDiffered bool      // at any time
-	trustUntil              time.Time // Until then, any growth is progress. A handler may write for ever.
+	isWrong                 bool      // It differs from want, and the handler only appends, so it cannot become right.
+	wasPartial, hasDiffered bool      // At some time it was incomplete, or had other bytes than want.
+	trustUntil              time.Time // Until then, any growth of an anyFormat file is progress. A handler may write for ever.
 }
 
 func newOutput(path string, s *suite, t *tape) output {
-	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.anyFormat(), book: t.book, want: s.cleanOutput[t]}
+	return output{path: path, limit: outputSlack + outputFactor*len(t.binaryFile), anyFormat: s.anyFormat(), book: t.book, want: s.cleanOutput[t]}
 }
 
 // expect adds the messages of a session.
 func (o *output) expect(t *tape) {
 	if !o.anyFormat {
 		o.tapes = append(o.tapes, t)
-		o.want = slices.Concat(o.want, t.truth)
+		o.want = slices.Concat(o.want, t.binaryFile)
 	}
 }
 
-// sizeBelow returns the size of the output when the newest tape is delivered up to next.
+// sizeBelow returns the size that the output should have when the handler has written the messages of t below next. t must
+// be the newest tape. The result is math.MaxInt if the size cannot be known.
 func (o *output) sizeBelow(t *tape, next moldcast.Seq) int {
 	if o.anyFormat {
 		return math.MaxInt
@@ -72,7 +77,7 @@ func (o *output) refresh() bool {
 	o.size = int(info.Size())
 	written := min(o.size, int(info.Sys().(*syscall.Stat_t).Blocks)*512) // A handler may map a sparse file.
 	if o.anyFormat {
-		written = o.size // It is read into memory.
+		written = o.size // Such a file is read into memory as a whole, so its full size must be bounded.
 	}
 	hasGrown := written > o.largest
 	o.largest = max(o.largest, written)
@@ -82,6 +87,7 @@ func (o *output) refresh() bool {
 	return o.matched > before || hasGrown && isTrusted
 }
 
+// compare advances matched over the bytes that were added since the last call.
 func (o *output) compare() {
 	const step = 64 << 10
 	for o.matched < min(o.size, len(o.want)) && !o.isWrong {
@@ -109,7 +115,7 @@ func (o *output) conclude() {
 // hasOnlyGrown reports whether the file was seen on its way to want, and never with other bytes.
 func (o *output) hasOnlyGrown() bool { return o.wasPartial && !o.hasDiffered }
 
-// endsAt reports whether the file has this size. BinaryFILE may end with a length of zero.
+// endsAt reports whether the file ends at size. BinaryFILE may have a length of zero after that, which marks its end.
 func (o *output) endsAt(size int) bool {
 	hasEndMark := !o.anyFormat && bytes.Equal(o.read(size, 3), []byte{0, 0})
 	return o.size == size || hasEndMark

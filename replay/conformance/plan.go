@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/replay/inspect"
 )
 
+// This file prepares a scenario before the handler starts. Each scenario lists its needs, such as a request server or a
+// second line. A need is a function that checks whether the feed and the handler's command allow the scenario, and adds
+// what it has prepared to the plan.
+
 // selectScenarios applies Only and Skip.
 func (c *Config) selectScenarios() ([]*Scenario, error) {
 	all := Scenarios()
@@ -40,22 +44,23 @@ func (c *Config) selectScenarios() ([]*Scenario, error) {
 // A plan has what a scenario needs before the handler starts.
 type plan struct {
 	scenario     *Scenario
-	tape         *tape
-	successor    *tape // of new-session
-	busiest      moldcast.Range
-	missed       moldcast.Range // sent before the handler starts
+	tape         *tape          // the messages to send
+	successor    *tape          // the second session of the scenario new-session
+	busiest      moldcast.Range // the second that the scenario burst sends at twice its speed
+	missed       moldcast.Range // the messages that count as sent before the handler starts
 	usesLineB    bool
 	usesRequests bool
 	isEarly      bool // The fault comes while the handler may still be starting.
 }
 
-// A need adds to a plan. It returns a skipped if the scenario does not apply.
+// A need checks one precondition of a scenario, and may add to the plan. It returns an error of type skipped if the
+// scenario does not apply.
 type need func(*suite, *plan) error
 
 func (s *suite) plan(sc *Scenario) (plan, error) {
 	p := plan{scenario: sc, tape: s.sample}
-	if s.hopeless != "" {
-		return p, skipped(s.hopeless)
+	if s.reasonToSkipRest != "" {
+		return p, skipped(s.reasonToSkipRest)
 	}
 	for _, meet := range sc.needs {
 		if err := meet(s, &p); err != nil {
@@ -65,46 +70,49 @@ func (s *suite) plan(sc *Scenario) (plan, error) {
 	return p, s.prepareBooks(p.tape)
 }
 
-// places are the messages that the faults hit.
+// places are the ranges of messages at which the scenarios put their faults.
 type places struct {
-	short, long moldcast.Range // They begin with the same message.
-	second      moldcast.Range // as long as short, and soon after it
-	packet      moldcast.Range // the part of short that is in its first packet
-	cut         moldcast.Range // packet, or only its lasting order, because the end of another message may not change a book
-	overlap     moldcast.Range // short begins in its middle
-	tail        moldcast.Range
+	short, long moldcast.Range // for a short and a long gap; they begin with the same message
+	second      moldcast.Range // another fault as long as short, soon after it
+	packet      moldcast.Range // the part of short that lies in its first packet
+	cut         moldcast.Range // to be truncated: packet, or with --book only its first order, because only that is sure to show
+	overlap     moldcast.Range // a packet whose second half is the beginning of short
+	tail        moldcast.Range // the last messages
 }
 
-// placesIn puts the faults after 400 messages with the seed 1, and later with other seeds.
-// If the final book is judged, a loss begins with an order that is part of it.
+// placesIn chooses the places in a tape. With the seed 1 the faults begin after 400 messages, and with other seeds at a
+// random later message. If the final book is judged, a loss begins with an order that is still in that book.
 func placesIn(t *tape, seed uint64) (p places) {
 	long := moldcast.Seq(min(longFault, t.Len()/5))
 	short := min(shortFault, long)
 	shift := (impair.Derive(seed, 0) - impair.Derive(1, 0)) % (t.Len() - 4*uint64(long))
 	at := t.book.firstLasting(moldcast.Range{First: t.First + long + moldcast.Seq(shift), Next: t.Next - 3*long})
-	p.short = span(at, short)
-	p.long = span(at, long)
-	second := t.book.firstLasting(span(p.short.Next+min(long, gapDistance), long-short))
-	p.second = span(second, short)
+	p.short = rangeOf(at, short)
+	p.long = rangeOf(at, long)
+	second := t.book.firstLasting(rangeOf(p.short.Next+min(long, gapDistance), long-short))
+	p.second = rangeOf(second, short)
 	p.packet = moldcast.Range{First: at, Next: min(p.short.Next, t.packetEnd(at))}
 	p.cut = p.packet
 	if t.book != nil {
-		p.cut = span(at, 1)
+		p.cut = rangeOf(at, 1)
 	}
-	p.overlap = span(at-short/2, short)
-	p.tail = span(t.Next-short, short)
+	p.overlap = rangeOf(at-short/2, short)
+	p.tail = rangeOf(t.Next-short, short)
 	return p
 }
 
+// hasServer reports whether moldtape can answer requests in the protocol of the feed.
 func (s *suite) hasServer() bool {
 	_, ofVenue := recovery.Published(s.Feed)
 	return ofVenue || s.Feed == moldcast.DefaultFeed
 }
 
+// hasAnswerGroup reports whether the answers go to a multicast group, as at Cboe and NYSE.
 func (s *suite) hasAnswerGroup() bool {
 	return s.hasServer() && s.framing.Properties().HasGroups
 }
 
+// requests is the need of a scenario in which the handler must request lost messages.
 func requests(s *suite, p *plan) error {
 	switch {
 	case !s.hasServer():
@@ -118,7 +126,7 @@ func requests(s *suite, p *plan) error {
 	return nil
 }
 
-// repairs is requests, but a snapshot is as good if the output need not have each message.
+// repairs is the need of a scenario in which the handler must recover from a loss, by a request or else by a snapshot.
 func repairs(s *suite, p *plan) error {
 	err := requests(s, p)
 	if s.takesSnapshotsAsRepairs() {
@@ -127,6 +135,13 @@ func repairs(s *suite, p *plan) error {
 	return err
 }
 
+// canRequest reports whether the need requests is met.
+func (s *suite) canRequest() bool { return requests(s, new(plan)) == nil }
+
+// canRepair reports whether the need repairs is met.
+func (s *suite) canRepair() bool { return repairs(s, new(plan)) == nil }
+
+// takesSnapshotsAsRepairs reports whether a snapshot can replace lost messages. It cannot if the output must have each one.
 func (s *suite) takesSnapshotsAsRepairs() bool { return s.anyFormat() && s.expectsSnapshots }
 
 func lineB(s *suite, p *plan) error {
@@ -142,11 +157,12 @@ func (s *suite) mayBeginAnywhere() bool {
 	return s.command.mayUse(firstName) || s.takesSnapshotsAsRepairs()
 }
 
+// lateStart is the need of late-join. It chooses the first messages, which the handler misses.
 func lateStart(s *suite, p *plan) error {
 	if p.tape.First != 1 && !s.mayBeginAnywhere() {
 		return skipped("the messages do not begin at 1, and the command has no {first}")
 	}
-	p.missed = p.tape.fewAnswers(leading(p.tape.Range, placesIn(p.tape, s.Seed).long.Len()))
+	p.missed = p.tape.shortenForRequests(leading(p.tape.Range, placesIn(p.tape, s.Seed).long.Len()))
 	return nil
 }
 
@@ -164,6 +180,7 @@ func sessionNames(s *suite, _ *plan) error {
 	return nil
 }
 
+// packetOf returns the need for a feed that has a kind of control packet.
 func packetOf(kind moldcast.Kind, name string) need {
 	return func(s *suite, p *plan) error {
 		if len(p.tape.control(kind, p.tape.Next)) == 0 {
@@ -173,6 +190,7 @@ func packetOf(kind moldcast.Kind, name string) need {
 	}
 }
 
+// roomForOverlap is the need for a packet that holds both old and new messages.
 func roomForOverlap(s *suite, p *plan) error {
 	both := p.tape.piece(placesIn(p.tape, s.Seed).overlap)
 	if s.framing.Properties().MaxCount < both.Msgs.Len() {
@@ -192,6 +210,7 @@ func nextSession(s *suite, p *plan) (err error) {
 	return err
 }
 
+// busiestSecond is the need of burst. It replaces the tape with one that has the recording's busiest second.
 func busiestSecond(s *suite, p *plan) error {
 	busiest, err := inspect.Busiest(s.ctx, s.View, s.Range, time.Second)
 	if errors.Is(err, inspect.ErrUntimed) {
@@ -209,6 +228,7 @@ func busiestSecond(s *suite, p *plan) error {
 	return err
 }
 
+// impairedPart is the need of --impair. It makes sure that the tape has the messages that the user wants dropped.
 func impairedPart(s *suite, p *plan) (err error) {
 	var dropped moldcast.Range
 	for _, f := range s.Impair.Script {
@@ -229,7 +249,8 @@ func impairedPart(s *suite, p *plan) (err error) {
 	return err
 }
 
-// checkImpair refuses faults that cannot be tested. The user has named them, so a skip would not do.
+// checkImpair returns an error if the faults of --impair cannot be tested. The user has requested them explicitly, so
+// skipping their scenario would mislead.
 func (s *suite) checkImpair() error {
 	if s.Impair.Harmless() {
 		return nil

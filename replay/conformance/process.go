@@ -18,24 +18,24 @@ import (
 // killWait bounds the wait for processes that cannot be killed, such as those of another user.
 const killWait = 5 * time.Second
 
-// An ending says how the first process of a command has ended.
-type ending struct {
+// An exitStatus says how the first process of a command has ended. The supervisor sends it as JSON.
+type exitStatus struct {
 	Status syscall.WaitStatus
 	Error  string // why it could not be started
 }
 
 // Success reports whether the exit code is 0.
-func (e *ending) Success() bool { return *e == ending{} }
+func (e *exitStatus) Success() bool { return *e == exitStatus{} }
 
-// Crashed reports whether a signal has ended the process that programs cause themselves.
-func (e *ending) Crashed() bool {
+// Crashed reports whether the process was ended by one of the signals that a faulty program causes itself.
+func (e *exitStatus) Crashed() bool {
 	return slices.Contains([]syscall.Signal{unix.SIGSEGV, unix.SIGBUS, unix.SIGABRT, unix.SIGFPE, unix.SIGILL, unix.SIGTRAP}, e.signal())
 }
 
 // Terminated reports whether SIGTERM has ended the process.
-func (e *ending) Terminated() bool { return e.signal() == unix.SIGTERM }
+func (e *exitStatus) Terminated() bool { return e.signal() == unix.SIGTERM }
 
-func (e *ending) signal() syscall.Signal {
+func (e *exitStatus) signal() syscall.Signal {
 	if e.Status.Exited() {
 		return syscall.Signal(e.Status.ExitStatus() - 128) // This is how a shell reports it.
 	}
@@ -43,7 +43,7 @@ func (e *ending) signal() syscall.Signal {
 }
 
 // String returns the predicate of a sentence, such as "exited with code 3".
-func (e *ending) String() string {
+func (e *exitStatus) String() string {
 	switch {
 	case e.Error != "":
 		return "could not be started (" + e.Error + ")"
@@ -55,16 +55,16 @@ func (e *ending) String() string {
 	return fmt.Sprint("exited with code ", e.Status.ExitStatus())
 }
 
-// A process is a running command with all its descendants. None of them outlives moldtape.
+// A process is the running command of the handler under test, with all its descendants. None of them outlives moldtape.
 //
-// A process group would not do: a daemon leaves it, and nobody ends it if moldtape is
-// killed. So this program is started again, as a supervisor. That adopts all orphans
-// of the command (PR_SET_CHILD_SUBREAPER), and kills them when its stdin closes.
+// A process group would not ensure that: a daemon leaves its group, and nobody ends the group if moldtape is killed. So
+// moldtape starts itself again as a supervisor, which runs the command. The supervisor adopts all orphans of the command
+// (PR_SET_CHILD_SUBREAPER), and kills them when its stdin closes, which also happens if moldtape dies.
 type process struct {
 	supervisor *exec.Cmd
-	orders     io.WriteCloser
-	exit       atomic.Pointer[ending]
-	done       chan struct{}
+	commands   io.WriteCloser // the supervisor's stdin; a byte means SIGTERM for all, and its end SIGKILL
+	exit       atomic.Pointer[exitStatus]
+	done       chan struct{} // closed when the supervisor has exited
 }
 
 // startProcess runs a command with more variables, as NAME=VALUE. Its stdout and stderr go to
@@ -75,7 +75,7 @@ func startProcess(args, variables []string, log io.Writer) (*process, error) {
 		Stderr: log, WaitDelay: time.Second,
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true}, // Ctrl-C must reach only the caller.
 	}
-	orders, err := cmd.StdinPipe()
+	commands, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
@@ -86,14 +86,15 @@ func startProcess(args, variables []string, log io.Writer) (*process, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("cannot start the supervisor of %s: %w", args[0], err)
 	}
-	p := &process{supervisor: cmd, orders: orders, done: make(chan struct{})}
+	p := &process{supervisor: cmd, commands: commands, done: make(chan struct{})}
 	go p.watch(json.NewDecoder(reports))
 	return p, nil
 }
 
+// watch reads the supervisor's reports: the exit of the first process, and at the end perhaps the crash of an orphan.
 func (p *process) watch(reports *json.Decoder) {
 	defer close(p.done)
-	var exit, crash ending
+	var exit, crash exitStatus
 	if reports.Decode(&exit) != nil {
 		exit.Status = syscall.WaitStatus(unix.SIGKILL) // The command dies with its supervisor.
 	}
@@ -104,9 +105,9 @@ func (p *process) watch(reports *json.Decoder) {
 	_ = p.supervisor.Wait()
 }
 
-// Exit returns nil while the first process runs. When all have ended, the crash of an orphan
-// replaces the result. Otherwise a script that ends at SIGTERM would hide that of its child.
-func (p *process) Exit() *ending { return p.exit.Load() }
+// Exit returns how the first process has ended, or nil while it runs. When all processes have ended, the crash of an orphan
+// replaces that result. Otherwise a script that exits at SIGTERM would hide the crash of its child.
+func (p *process) Exit() *exitStatus { return p.exit.Load() }
 
 // Ended reports whether all processes have ended.
 func (p *process) Ended() bool {
@@ -120,12 +121,12 @@ func (p *process) Ended() bool {
 
 // Terminate sends SIGTERM to all processes.
 func (p *process) Terminate() {
-	_, _ = p.orders.Write([]byte{0}) // It fails if they have ended.
+	_, _ = p.commands.Write([]byte{0}) // It fails if they have ended.
 }
 
 // Kill sends SIGKILL to all processes, and waits for them. Afterwards the log is complete.
 func (p *process) Kill() error {
-	p.orders.Close()
+	p.commands.Close()
 	select {
 	case <-p.done:
 		return nil
@@ -144,7 +145,7 @@ func (p *process) Kill() error {
 // their inodes. It spares a child that has only inherited one, and reports whether it found any.
 func (p *process) TerminateOwners(sockets []uint64) bool {
 	if p.Ended() {
-		return false // Another process may have got the supervisor's number.
+		return false // Another process may have the supervisor's PID by now.
 	}
 	parents := map[int]int{} // of the processes with a socket
 	for _, pid := range descendantsOf(p.supervisor.Process.Pid) {

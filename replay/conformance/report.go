@@ -114,8 +114,8 @@ type junitMessage struct {
 	Text    string `xml:",chardata"`
 }
 
-// WriteJUnit writes one test case for each scenario. The error of Run becomes one more,
-// so that an unfinished run does not look like a passed one.
+// WriteJUnit writes the report as JUnit XML for a CI system, with one test case for each scenario. An error of Run becomes
+// one more case, so that an unfinished run does not look like a passed one.
 func (r *Report) WriteJUnit(w io.Writer, runErr error) error {
 	const name = "moldtape.conformance"
 	suite := junitSuite{Name: name, Failures: r.Failed, Skipped: r.Skipped, Time: fmt.Sprintf("%.3f", r.Seconds)}

@@ -14,13 +14,19 @@ import (
 	"github.com/moldtape/moldtape/replay"
 )
 
+// This file gives a scenario its request and snapshot servers, and records what the handler requests from them.
+//
+// The servers are moldtape's real ones. This package may not import package retransmit, so it describes them as a Service,
+// and Config.Serve opens them. They call back for each request, which lets a scenario count it, delay its answer, or lose
+// that.
+
 // Service describes the servers of one scenario. They listen on Loopback, and
 // have no limits on rates or quotas.
 type Service struct {
 	Feed    string
 	Windows Windows
 	Images  Images
-	Tap     *Tap // must wrap all sockets but those of the loops, which answer nothing
+	Tap     *Tap // must wrap all sockets except those of CME's loops, which answer no request
 
 	Options         recovery.Options // of the request server
 	HasSnapshotPort bool             // for GLIMPSE or the spin server
@@ -30,8 +36,8 @@ type Service struct {
 	Snapshots   netip.AddrPort // NYSE's refreshes, or CME's snapshot loop
 	Definitions netip.AddrPort // CME's other loop
 
-	// RequestHook sees each request before its answer is sent. If it returns false, that is lost.
-	// It may wait, to hold the answer back.
+	// RequestHook sees each request before its answer is sent. If it returns false, the server must not send the answer. It
+	// may block in order to hold the answer back.
 	RequestHook func(Request) bool
 }
 
@@ -47,7 +53,7 @@ func (windows Windows) Of(session moldcast.Session) *replay.RetransmitWindow {
 	return windows[i]
 }
 
-// Servers are those of a Service. Run closes their sockets.
+// Servers are the opened servers of a Service. Run serves until its context ends, and then closes their sockets.
 type Servers struct {
 	Requests, Snapshots string // HOST:PORT
 	Run                 func(context.Context) error
@@ -59,7 +65,7 @@ type Request struct {
 	Wanted, Answered moldcast.Range // For a snapshot, both are the messages that it includes.
 	Refusal          string         // the server's reason; empty if there is an answer
 	IsSnapshot       bool
-	IsSilence        bool // It is no request, but the end of a connection on which a message was due.
+	IsSilence        bool // This is no request: a connection has ended while the server was waiting for a message.
 }
 
 // serve starts the servers. The address of one that does not exist is empty.
@@ -76,7 +82,7 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		service.Options.Answers = []recovery.AnswerGroup{{Addr: s.groups.answers}}
 	}
 	switch {
-	case len(s.offers) == 0:
+	case len(s.snapshotParameters) == 0:
 	case s.snapshotService() == recovery.SnapshotRefresh:
 		service.Snapshots = s.groups.snapshots
 	case s.hasLoop():
@@ -105,30 +111,32 @@ func (r *run) requestHook(request Request) (send bool) {
 	return send
 }
 
-// maxInvalid ends a scenario. Such a handler makes no progress, although it may read a packet after each try.
+// maxInvalid is how many unusable requests in a row fail a scenario. The timeout would not stop such a handler, because it
+// may read a packet after each try, which looks like progress.
 const maxInvalid = 5
 
 // shownRequests is the number of different requests that a failure lists.
 const shownRequests = 3
 
-// requestLog follows the requests of one run.
+// requestLog records the handler's requests during one run. The servers' goroutines write it through requestHook, and the
+// run reads it through refresh.
 type requestLog struct {
 	windows Windows
-	seen    requestTotals // at the last refresh; the run owns it
+	seen    requestTotals // a copy from the last refresh, which the run's goroutine reads without the lock
 
 	mu        sync.Mutex
 	count     int
-	snapshots int // are part of count
-	invalid   int // in a row, while a gap was open
+	snapshots int // those of count that were for a snapshot
+	invalid   int // unusable requests in a row, while a gap was open
 	answered  map[moldcast.Session]*moldcast.Set
-	toLose    moldcast.Seq // The first answer with this message is lost.
-	shown     []string
-	silence   string // a sentence about the last silent connection
+	toLose    moldcast.Seq // The next answer with this message is lost on purpose.
+	shown     []string     // descriptions of the first requests, for a failure
+	silence   string       // a sentence about the last silent connection
 }
 
 type requestTotals struct {
 	count, snapshots, invalid int
-	answered                  uint64 // different messages
+	answered                  uint64 // how many different messages were resent
 	hasContact                bool   // The handler has sent a request, or has had a silent connection.
 }
 
@@ -149,6 +157,7 @@ func (l *requestLog) loseAnswerWith(q moldcast.Seq) {
 	l.toLose = q
 }
 
+// requestHook counts a request, marks its messages as recovered, and decides whether its answer is sent.
 func (l *requestLog) requestHook(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,6 +194,7 @@ func (l *requestLog) requestHook(r Request) (send bool) {
 	return send
 }
 
+// describe returns a phrase about a request and its fate. window is nil if the request names an unknown session.
 func (r Request) describe(window *replay.RetransmitWindow) string {
 	switch {
 	case r.IsSnapshot && r.Answered.Next > 0:

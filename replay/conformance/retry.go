@@ -6,19 +6,27 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// runScenario sends the fault after the handler's start, and then during it. It returns the run that decides.
+// This file decides how often a scenario is run. One run is not always enough for a fair verdict, so each of these
+// functions wraps the next, and may repeat it:
+//
+//	runScenario        once with the fault after the handler's start, and once during it
+//	runFairly          again if the host, or our guess of CME's schema, may have caused a failure
+//	runWithReference   first a run without faults, if the output is compared with that
+
+// runScenario sends the fault after the handler's start. If that passes, and the handler was slow to start, it sends the
+// fault again during the start. It returns the run that decides the verdict.
 func (s *suite) runScenario(sc *Scenario) (*run, error) {
 	p, err := s.plan(sc)
 	if err != nil {
 		return nil, err
 	}
-	s.patience = s.Timeout
+	s.runTimeout = s.Timeout
 	late, err := s.runFairly(p)
 	if err != nil || late.failed() || !late.sender.startsSlowly || sc == clean {
 		return late, err
 	}
 	p.isEarly = true
-	s.patience = max(s.Timeout, s.StartTime)
+	s.runTimeout = max(s.Timeout, s.StartTime)
 	early, err := s.runFairly(p)
 	if early.failed() {
 		early.notef("This fault came while the handler was starting. It had passed the same fault after its start.")
@@ -27,16 +35,16 @@ func (s *suite) runScenario(sc *Scenario) (*run, error) {
 	return late, err
 }
 
-// runFairly runs a scenario again if the host or our choice of a schema may have kept messages from the handler.
-// A run with an error has not failed.
+// runFairly runs a scenario again if the host or our choice of a schema may have kept messages from the handler. A run that
+// returns an error does not count as failed.
 func (s *suite) runFairly(p plan) (*run, error) {
 	r, err := s.runWithReference(p)
 	if r.mayKnowOnlyCoreSchema() {
 		r, err = s.runWithCoreSchema(p, r)
 	}
-	if r.failed() && r.mayBlameHost() && s.window > 1 {
+	if r.failed() && r.mayBlameHost() && s.unreadLimit > 1 {
 		dropped := r.result.HostDropped
-		s.window = 1
+		s.unreadLimit = 1
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
@@ -44,18 +52,21 @@ func (s *suite) runFairly(p plan) (*run, error) {
 	return r, err
 }
 
-// hasWrongOutput reports whether the output of a failed run is more than just short. A book always is.
+// hasWrongOutput reports whether the output of a failed run has wrong bytes, and is not just short. With --book, that is so
+// for any output that is not empty.
 func (r *run) hasWrongOutput() bool { return r.handler.output.matched < r.handler.output.size }
 
-// mayKnowOnlyCoreSchema reports whether a handler of CME has failed after it had connected.
-// Its Logon does not show which schema it expects in the response.
+// mayKnowOnlyCoreSchema reports whether a handler of CME has failed after it had connected, in a way that our choice of the
+// schema may explain. CME has two schemas for the response to a Logon, and the handler's Logon does not show which it
+// expects.
 func (r *run) mayKnowOnlyCoreSchema() bool {
 	isOwnLoss := r.hasWrongOutput() && r.handler.requests.seen.answered > 0
 	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.handler.requests.seen.hasContact && !isOwnLoss
 }
 
-// runWithCoreSchema repeats a failed run with CME's older schema. It keeps that if the handler gets further,
-// and fails again with the newer one.
+// runWithCoreSchema finds out whether a failed handler expects CME's older core schema. It first repeats the run unchanged,
+// to rule out a chance failure, and then with the core schema. It keeps that schema for all further runs if the handler
+// gets further with it.
 func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 	first.keepFiles() // The next run replaces them.
 	s.isSchemaSettled = true
@@ -71,13 +82,14 @@ func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 		first.notef("A try with CME's core schema for Logon and Logout failed too.")
 		return first, err
 	}
-	s.forgetFiles(p.scenario)
+	s.deleteOldFiles(p.scenario)
 	core.notef("Two tries failed with the Logon and Logout that CME sends since November 2024 (templates 408 and 409).")
 	core.notef("From here on, the handler gets those of the core schema (templates 15 and 16).")
 	return core, err
 }
 
-// runWithReference first gets the output of a clean run, if it needs one.
+// runWithReference runs a plan. With Config.AgainstClean, it first runs the same messages without a fault, unless it has
+// that output already.
 func (s *suite) runWithReference(p plan) (*run, error) {
 	if p.scenario == clean {
 		clear(s.cleanOutput)
@@ -96,15 +108,15 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 	return s.run(p)
 }
 
-// mayBlameHost reports whether the host has dropped packets although the line has waited.
-// That is no excuse for a handler that could request them, and has continued without them.
+// mayBlameHost reports whether the kernel has dropped packets although the sender has waited for the handler. That is no
+// excuse for a handler that could have requested them, and has continued without them.
 func (r *run) mayBlameHost() bool {
-	isOwnLoss := r.hasWrongOutput() && repairs(r.suite, new(plan)) == nil
-	return r.result.HostDropped > 0 && !r.sender.wasUnchecked && !r.handler.sockets.stalled && !isOwnLoss
+	isOwnLoss := r.hasWrongOutput() && r.suite.canRepair()
+	return r.result.HostDropped > 0 && !r.sender.wasUnthrottled && !r.handler.sockets.stalled && !isOwnLoss
 }
 
-// whyHopeless returns a reason to skip the other scenarios after a failure, if there is one.
-func (r *run) whyHopeless() string {
+// reasonToSkipRest returns why the remaining scenarios would tell nothing after this failed run, or "".
+func (r *run) reasonToSkipRest() string {
 	h := r.handler
 	hasNoMessage := r.result.WrongOutput == 1 || r.suite.mayWrite && !h.output.exists
 	switch {

@@ -12,8 +12,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A run is one start of the handler. One goroutine at a time uses it and its parts: that of Run,
-// or the player for which Run waits. The server shares only the requestLog and the Tap.
+// A run is one start of the handler under test for one scenario. It opens the lines and the servers, starts the handler,
+// plays the scenario, stops the handler, and has the result judged.
+//
+// One goroutine at a time uses a run and its parts: that of Run, or that of the replay.Player for which Run waits. The
+// servers share only the requestLog and the Tap.
 type run struct {
 	*history
 	plan
@@ -21,7 +24,7 @@ type run struct {
 	handler *handler
 	sender  *sender
 	dir     string
-	closers []func() error
+	closers []func() error // called in reverse order at the end
 
 	result       Result
 	hasKeptFiles bool
@@ -41,13 +44,14 @@ func (s *suite) newRun(p plan) *run {
 	return r
 }
 
-// run starts the handler, plays a scenario and judges it. The result is never nil.
+// run starts the handler, plays a scenario and judges it. It starts over if the way in which we stopped the handler may
+// have spoiled the output. The result is never nil.
 func (s *suite) run(p plan) (*run, error) {
 	r := s.newRun(p)
 	r.err = r.start()
 	if r.err == nil {
 		r.play()
-		r.handler.unread = unreadAnswers(r.sender.tap)
+		r.handler.unreadAnswers = unreadAnswers(r.sender.tap)
 		r.abandon(r.handler.stop())
 	}
 	for _, closePart := range slices.Backward(r.closers) {
@@ -70,15 +74,17 @@ func (s *suite) run(p plan) (*run, error) {
 	return r, r.err
 }
 
+// play waits for the handler's start, runs the scenario's script, and then waits for the output.
 func (r *run) play() {
 	r.handler.awaitStart(r.plan)
 	if !r.handler.isListening() {
 		return
 	}
-	// A wrong output may end the run only from now on. A handler that still starts could not correct it.
+	// Only from now on may a wrong output end the run early. A handler that is still starting could not correct it.
 	r.handler.output.isAppended = r.suite.appends
 	place := placesIn(r.tape, r.suite.Seed)
-	// A handler may need a few more packets to leave its start.
+	// The sender waits for the end of the handler's start a little before the fault, because the handler may need a few
+	// more packets to finish starting.
 	r.sender.pauseAt = place.short.First - moldcast.Seq(min(gapDistance, place.long.Len()/2))
 	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0
 	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
@@ -89,6 +95,7 @@ func (r *run) play() {
 	r.sender.awaitOutput(settle)
 }
 
+// start opens the lines and the servers, and starts the handler with their addresses.
 func (r *run) start() (err error) {
 	s := r.suite
 	if err := os.RemoveAll(r.dir); err != nil {

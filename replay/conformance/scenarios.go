@@ -10,20 +10,22 @@ import (
 )
 
 const (
-	shortFault  = 4   // messages
-	longFault   = 400 // messages
-	gapDistance = 20  // messages
-	copyLag     = 20  // packets
-	oldCopies   = 600 // packets; three times the default of --max-requests
-	silentBeats = 5
-	openGap     = 50 * time.Millisecond // On lo, a gap would close before the next packet.
+	shortFault  = 4                     // messages
+	longFault   = 400                   // messages
+	gapDistance = 20                    // messages between two gaps
+	copyLag     = 20                    // packets between an original and its copy
+	oldCopies   = 600                   // packets; three times the default of --max-requests
+	silentBeats = 5                     // heartbeat intervals
+	openGap     = 50 * time.Millisecond // how long a gap is kept open; on lo, it would otherwise close before the next packet
 	answerDelay = 200 * time.Millisecond
 
-	// cutBytes is less than any message of CME, whose packets have no count or size.
+	// cutBytes is how much a truncated packet lacks. It is less than any message of CME, whose packets have no count or
+	// size, so a cut between two messages would go unnoticed.
 	cutBytes = 7
 )
 
-// A Scenario is one named test.
+// A Scenario is one named test of a feed handler: one kind of fault, the script that sends it, and the needs without which
+// it is skipped.
 type Scenario struct {
 	Name  string `json:"name"`
 	Fault string `json:"fault"` // for people
@@ -64,32 +66,34 @@ var scenarios = []*Scenario{
 // Scenarios lists the scenarios in the order in which they run.
 func Scenarios() []*Scenario { return slices.Clone(scenarios) }
 
-// A script plays a scenario in one run.
+// A script plays a scenario in one run. Each scenario is a method, which sets up its fault, notes it with addEvent for the
+// explanation of a failure, and sends the tape, which is the run of test messages.
 type script struct {
 	*sender
 	plan
 	place places
 }
 
-// session sends the whole tape, with a pause after the faults.
+// session sends the whole tape, and pauses for the handler's recovery after the usual place of a fault.
 func (s *script) session() {
 	s.heartbeat()
 	s.pauseAfter(s.place.short.Next)
 	s.finish()
 }
 
+// pauseAfter sends some messages beyond a fault, and then waits until the handler has recovered what was lost.
 func (s *script) pauseAfter(fault moldcast.Seq) {
-	s.sendUpTo(s.tape.packetEnd(s.tape.fewAnswers(span(fault, afterFault)).Next))
-	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.patience))
+	s.sendUpTo(s.tape.packetEnd(s.tape.shortenForRequests(rangeOf(fault, afterFault)).Next))
+	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.runTimeout))
 	if !hasRecovered && s.handler.requests.seen.hasContact { // It may wait longer before it repeats a request.
-		s.awaitRecovery(s.suite.patience - recoveryPause)
+		s.awaitRecovery(s.suite.runTimeout - recoveryPause)
 	}
 }
 
 // withhold drops messages on the only line.
 func (s *script) withhold(messages moldcast.Range) {
 	s.lines[0].script(impair.Drop, messages, 0)
-	s.tell(messages.First, "%v was not sent", messages)
+	s.addEvent(messages.First, "%v was not sent", messages)
 }
 
 func (s *script) gap() {
@@ -98,7 +102,7 @@ func (s *script) gap() {
 }
 
 func (s *script) longGap() {
-	gap := s.tape.fewAnswers(s.place.long)
+	gap := s.tape.shortenForRequests(s.place.long)
 	s.withhold(gap)
 	s.heartbeat()
 	s.pauseAfter(gap.Next)
@@ -106,7 +110,7 @@ func (s *script) longGap() {
 }
 
 func (s *script) lateJoin() {
-	s.tell(s.missed.First, "the handler joined after %v", s.missed)
+	s.addEvent(s.missed.First, "the handler joined after %v", s.missed)
 	s.advice = "If the handler is meant to begin with the first packet that it receives, use --skip late-join."
 	s.pauseAfter(s.missed.Next)
 	s.finish()
@@ -114,7 +118,7 @@ func (s *script) lateJoin() {
 
 func (s *script) tailGap() {
 	s.withhold(s.place.tail)
-	s.tell(s.place.tail.First, "only heartbeats followed")
+	s.addEvent(s.place.tail.First, "only heartbeats followed")
 	s.session()
 }
 
@@ -127,13 +131,13 @@ func (s *script) endGap() {
 
 func (s *script) duplicate() {
 	s.lines[0].script(impair.Repeat, s.place.packet, 0)
-	s.tell(s.place.packet.First, "%v was sent twice", s.place.packet)
+	s.addEvent(s.place.packet.First, "%v was sent twice", s.place.packet)
 	s.session()
 }
 
 func (s *script) reorder() {
 	s.lines[0].script(impair.Hold, s.place.packet, 1)
-	s.tell(s.place.packet.First, "%v was sent after the packet that follows it", s.place.packet)
+	s.addEvent(s.place.packet.First, "%v was sent after the packet that follows it", s.place.packet)
 	s.session()
 }
 
@@ -141,7 +145,7 @@ func (s *script) overlap() {
 	both := s.place.overlap
 	s.heartbeat()
 	s.sendUpTo(s.place.short.First)
-	s.tell(s.next, "the messages up to %d were sent, and then a packet with %v", s.next-1, both)
+	s.addEvent(s.next, "the messages up to %d were sent, and then a packet with %v", s.next-1, both)
 	s.offer(both, s.tape.encode(s.tape.session(), s.tape.piece(both)))
 	s.finish()
 }
@@ -153,7 +157,7 @@ func (s *script) lostAnswer() {
 
 func (s *script) slowAnswer() {
 	s.tap.delay.Store(int64(answerDelay))
-	s.tell(s.place.short.First, "each answer took %v", answerDelay)
+	s.addEvent(s.place.short.First, "each answer took %v", answerDelay)
 	s.gap()
 }
 
@@ -162,7 +166,7 @@ func (s *script) doubleFeed() {
 	s.withhold(s.place.short)
 	s.tap.delay.Store(int64(openGap))
 	s.lines[0].script(impair.Repeat, after, 0)
-	s.tell(s.place.short.First, "each packet from %d on was sent twice", after.First)
+	s.addEvent(s.place.short.First, "each packet from %d on was sent twice", after.First)
 	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(s.place.second.Next)) }) // A snapshot lacks these.
 	s.pauseAfter(after.First)
 	s.finish()
@@ -185,18 +189,18 @@ func (s *script) secondGap() {
 	second := s.place.second
 	s.withhold(s.place.short)
 	s.lines[0].script(impair.Drop, second, 0)
-	s.tell(second.First, "%v was lost too, before the answer for the first gap was sent", second)
+	s.addEvent(second.First, "%v was lost too, before the answer for the first gap was sent", second)
 	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(second.Next)) })
 	s.pauseAfter(second.Next)
 	s.finish()
 }
 
-// oldPackets does not repeat the first message, which a handler may take for a restart.
+// oldPackets repeats the message just before the gap. It avoids the first message, which a handler may take for a restart.
 func (s *script) oldPackets() {
-	old := span(s.place.short.First-1, 1)
+	old := rangeOf(s.place.short.First-1, 1)
 	packet := s.tape.encode(s.tape.session(), s.tape.piece(old))
 	s.withhold(s.place.short)
-	s.tell(s.place.short.First, "message %d was sent %d more times while that gap was open", old.First, oldCopies)
+	s.addEvent(s.place.short.First, "message %d was sent %d more times while that gap was open", old.First, oldCopies)
 	s.duringRepair(func() {
 		for range oldCopies {
 			s.awaitRoom()
@@ -210,7 +214,7 @@ func (s *script) oldPackets() {
 func (s *script) laggingCopy() {
 	rest := moldcast.Range{First: s.place.short.First, Next: s.tape.Next}
 	s.lines[0].script(impair.Repeat, rest, copyLag)
-	s.tell(rest.First, "each packet from %d on was sent again %d packets later", rest.First, copyLag)
+	s.addEvent(rest.First, "each packet from %d on was sent again %d packets later", rest.First, copyLag)
 	s.session()
 }
 
@@ -220,31 +224,31 @@ func (s *script) otherSession() {
 	for rest := p.Msgs; rest.Len() > 0; {
 		if message := rest.Next(); len(message) > 0 {
 			message[len(message)-1] ^= 1
-			s.foreign = append(s.foreign, message)
+			s.foreignMessages = append(s.foreignMessages, message)
 		}
 	}
 	s.heartbeat()
 	s.sendUpTo(p.First)
-	s.tell(p.First, "a packet of the session %v had the numbers %v", name, p.Range())
+	s.addEvent(p.First, "a packet of the session %v had the numbers %v", name, p.Range())
 	s.lines[0].emit(s.tape.encode(name, p))
 	s.finish()
 }
 
 func (s *script) cutPacket() {
 	s.lines[0].script(impair.Truncate, s.place.cut, cutBytes)
-	s.tell(s.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", s.place.cut, cutBytes)
+	s.addEvent(s.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", s.place.cut, cutBytes)
 	s.session()
 }
 
 func (s *script) failover() {
 	onA := s.place.short
-	onB := span(s.place.long.Next, moldcast.Seq(onA.Len()))
+	onB := rangeOf(s.place.long.Next, moldcast.Seq(onA.Len()))
 	stop := onB.First + moldcast.Seq(s.place.long.Len())
 	s.lines[0].script(impair.Drop, onA, 0)
 	s.lines[1].script(impair.Drop, onB, 0)
-	s.tell(onA.First, "%v was sent only on line B", onA)
-	s.tell(onB.First, "%v was sent only on line A", onB)
-	s.tell(stop, "line A stopped before %d", stop)
+	s.addEvent(onA.First, "%v was sent only on line B", onA)
+	s.addEvent(onB.First, "%v was sent only on line A", onB)
+	s.addEvent(stop, "line A stopped before %d", stop)
 	s.heartbeat()
 	s.sendUpTo(stop)
 	s.lines = s.lines[1:]
@@ -254,7 +258,7 @@ func (s *script) failover() {
 func (s *script) newSession() {
 	s.session()
 	s.await(never, settleTime) // It may exit, or open new sockets.
-	s.tell(s.next, "the session %v began at 1", s.successor.session())
+	s.addEvent(s.next, "the session %v began at 1", s.successor.session())
 	s.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
 	s.begin(s.successor)
 	s.heartbeat()
@@ -265,13 +269,13 @@ func (s *script) silence() {
 	pause := silentBeats * s.suite.Heartbeat
 	s.heartbeat()
 	s.sendUpTo(s.place.short.First)
-	s.tell(s.next, "nothing was sent for %v after message %d", pause, s.next-1)
+	s.addEvent(s.next, "nothing was sent for %v after message %d", pause, s.next-1)
 	s.staySilent(pause)
 	s.finish()
 }
 
-// burst lets the host drop packets only if the handler can request them. Otherwise the
-// load of the host would decide the result.
+// burst sends without waiting for the handler only if the handler can recover what the host then drops. Otherwise the load
+// of the host would decide the result.
 func (s *script) burst() {
 	leadIn := leading(s.tape.Range, min(longFault, s.busiest.Len()/10)) // The handler starts with these.
 	s.busiest.First = max(s.busiest.First, leadIn.Next)
@@ -280,13 +284,13 @@ func (s *script) burst() {
 	s.heartbeat()
 	s.sendUpTo(s.busiest.First)
 	s.drain()
-	s.tell(s.next, "%v was sent at twice its recorded speed", s.busiest)
-	s.unchecked = repairs(s.suite, &s.plan) == nil
-	s.wasUnchecked = s.unchecked
+	s.addEvent(s.next, "%v was sent at twice its recorded speed", s.busiest)
+	s.isUnthrottled = s.suite.canRepair()
+	s.wasUnthrottled = s.isUnthrottled
 	sent := s.play(s.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
-	s.unchecked = false
+	s.isUnthrottled = false
 	s.notef("The burst %v had %s. It was due in %.3f s, and took %.3f s.", s.busiest, counted(sent.Packets, "packet"), sent.Scheduled, sent.Elapsed)
-	if !s.wasUnchecked {
+	if !s.wasUnthrottled {
 		s.notef("The line waited for the handler, because that cannot request what the host drops.")
 	}
 	s.finish()
@@ -294,7 +298,7 @@ func (s *script) burst() {
 
 func (s *script) impaired() {
 	s.lines[0].faults = s.suite.Impair
-	s.tell(s.tape.First, "the line had the impairment %v", s.suite.Impair)
+	s.addEvent(s.tape.First, "the line had the impairment %v", s.suite.Impair)
 	s.notef("This scenario sent the messages %v.", s.tape.Range)
 	s.excusesLosses = true
 	s.pauseAt = s.tape.First

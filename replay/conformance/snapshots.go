@@ -15,15 +15,19 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// snapshotNames has the parameters of each service.
+// This file decides which snapshot services a conformance test offers to the handler, and supplies their order books. A
+// handler that builds books may start from a snapshot, or recover from a gap with one.
+
+// snapshotNames has, for each kind of snapshot service, the placeholders that give the handler its addresses.
 var snapshotNames = map[recovery.SnapshotService][]parameter{
 	recovery.SnapshotPorts:   {snapshotName},
 	recovery.SnapshotRefresh: {snapshotGroupName},
 	recovery.SnapshotLoop:    {snapshotGroupName, definitionGroupName},
 }
 
-// Images is the source of snapshots for the servers. It reads the whole recording instead
-// of their view, because that is a tape, which may lack the earlier orders.
+// Images is the source of snapshots for the servers. The servers know only the tape, which is the short run of messages
+// that a scenario sends. But a snapshot must also have the earlier orders, so Images ignores their view, and reads the
+// whole recording.
 type Images struct {
 	source   *books.Images
 	view     *store.View
@@ -35,14 +39,14 @@ func (i Images) At(ctx context.Context, _ *store.View, next moldcast.Seq) (*book
 	return i.source.At(ctx, i.view, max(next, i.earliest))
 }
 
-// Prepare does nothing. The suite has done that if the handler is known to take snapshots.
+// Prepare does nothing, because prepareBooks has done the slow work before the handler started.
 func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return nil }
 
 func (s *suite) imagesForServers() Images {
 	images := Images{source: s.images, view: s.View}
 	if s.snapshotService() == recovery.SnapshotRefresh {
-		// A refresh without symbols has no packet, so a handler would wait for ever.
-		// The first messages of a day map symbols. The faults come later.
+		// NYSE's refresh has no packet if it has no symbols, so a handler would wait for ever. A snapshot therefore always
+		// includes the first messages of the day, which map the symbols. The faults come later.
 		const opening = 20
 		images.earliest = s.View.Extent().First + moldcast.Seq(min(opening, s.sample.Len()/5))
 	}
@@ -60,27 +64,28 @@ func (s *suite) offerSnapshots() error {
 		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)
 	}
 	if noBooks == nil || s.hasLoop() {
-		s.offers = slices.DeleteFunc(slices.Clone(snapshotNames[s.snapshotService()]), func(p parameter) bool { return !s.command.mayUse(p) })
+		s.snapshotParameters = slices.DeleteFunc(slices.Clone(snapshotNames[s.snapshotService()]), func(p parameter) bool { return !s.command.mayUse(p) })
 	}
 	for _, p := range []parameter{snapshotName, snapshotGroupName, definitionGroupName} {
-		if s.command.names(p) && !slices.Contains(s.offers, p) {
+		if s.command.mentions(p) && !slices.Contains(s.snapshotParameters, p) {
 			why := cmp.Or(noBooks, fmt.Errorf("the feed %s has no such service", s.Feed))
 			return fmt.Errorf("%w: remove %s from the command: %w", ErrConfig, p.placeholder(), why)
 		}
 	}
 	// A handler that reads variables and writes each message has little use for snapshots.
 	isLikely := s.anyFormat() || !s.command.readsVariables()
-	s.expectsSnapshots = noBooks == nil && len(s.offers) > 0 && isLikely
+	s.expectsSnapshots = noBooks == nil && len(s.snapshotParameters) > 0 && isLikely
 	s.startsWithSnapshot = s.expectsSnapshots
 	return nil
 }
 
 func (s *suite) snapshotService() recovery.SnapshotService { return recovery.SnapshotServiceOf(s.Feed) }
 
-// hasLoop reports whether the feed's snapshots come without a request. They then have only a placeholder.
+// hasLoop reports whether the feed's snapshots are repeated in a loop without a request, as at CME. The test's loop has
+// only one empty instrument.
 func (s *suite) hasLoop() bool { return s.snapshotService() == recovery.SnapshotLoop }
 
-// prepareBooks does the slow work before the handler starts.
+// prepareBooks builds the books for a tape before the handler starts, so that the handler does not have to wait for them.
 func (s *suite) prepareBooks(t *tape) (err error) {
 	if s.Book && t.book == nil {
 		t.book, err = s.finalBookOf(t)
@@ -94,6 +99,6 @@ func (s *suite) prepareBooks(t *tape) (err error) {
 	if err := s.images.Prepare(s.ctx, s.View, t.First); err != nil {
 		return err
 	}
-	_, err = s.images.At(s.ctx, s.View, t.First) // Unlike Prepare, it also goes back.
+	_, err = s.images.At(s.ctx, s.View, t.First) // Unlike Prepare, At also moves the books back from an earlier scenario's position.
 	return err
 }

@@ -12,6 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file is the supervisor: a second moldtape process that stands between a conformance test and the handler under test,
+// so that no process of the handler can outlive the test. It adopts the handler's orphans, and kills them all when its
+// stdin closes, which also happens if the test is killed. startProcess starts it.
+//
+// It takes over in init, so that it works in any program that links this package, including a test binary.
+
 // supervisorName is the argument 0 under which a program is the supervisor.
 const supervisorName = "moldtape-supervisor"
 
@@ -22,10 +28,11 @@ func init() {
 	}
 }
 
-// runSupervisor returns when no process of the command is left. It writes the ending of the first
-// process to stdout, and at the end that of a crashed orphan.
+// runSupervisor runs the command, and returns when none of its processes is left. It writes the exitStatus of the first
+// process to stdout, and at the end that of a crashed orphan, if there is one.
 func runSupervisor(args []string) {
-	// A signal for all processes named moldtape must not leave the command behind.
+	// These signals are caught and ignored. If someone signals all processes named moldtape, the supervisor must stay in
+	// order to end the command.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 	reports := json.NewEncoder(os.Stdout)
 	cmd := exec.Command(args[0], args[1:]...)
@@ -41,18 +48,18 @@ func runSupervisor(args []string) {
 		err = cmd.Start()
 	}
 	if err != nil {
-		_ = reports.Encode(ending{Error: err.Error()})
+		_ = reports.Encode(exitStatus{Error: err.Error()})
 		return
 	}
-	go obey(cmd.Process.Pid)
-	var crash *ending
+	go signalOnCommand(cmd.Process.Pid)
+	var crash *exitStatus
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, unix.WALL, nil)
 		if err == unix.ECHILD {
 			break
 		}
-		exit := &ending{Status: status}
+		exit := &exitStatus{Status: status}
 		if pid == cmd.Process.Pid {
 			_ = reports.Encode(exit) // It fails if the caller has died.
 		} else if exit.Crashed() {
@@ -64,8 +71,9 @@ func runSupervisor(args []string) {
 	}
 }
 
-// obey sends SIGTERM for each byte on stdin. At its end it kills until the supervisor exits.
-func obey(group int) {
+// signalOnCommand sends SIGTERM to all processes for each byte on stdin. When stdin closes, it sends SIGKILL again and
+// again until the supervisor exits.
+func signalOnCommand(group int) {
 	for {
 		if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
 			break
@@ -78,8 +86,8 @@ func obey(group int) {
 	}
 }
 
-// signalAll signals whole groups, because a fork cannot escape that. The supervisor has
-// a session of its own, so these groups have no other processes.
+// signalAll signals the process groups of all descendants. Signalling single processes could miss a child that is forked
+// meanwhile. The supervisor has a session of its own, so these groups have no other processes.
 func signalAll(firstGroup int, s syscall.Signal) {
 	groups := map[int]bool{firstGroup: true}
 	for _, pid := range descendantsOf(os.Getpid()) {

@@ -14,23 +14,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// A Tap writes the traffic of a scenario to a pcap file, which needs no privilege. It can
-// also delay requests. It is safe for concurrent use.
+// A Tap sits between the servers of a scenario and the handler under test, by wrapping the servers' sockets. It has three
+// jobs:
+//
+//   - It writes the traffic to a pcap file for debugging. Unlike a capture on the interface, that needs no privilege.
+//   - It delays or holds back the answers, for scenarios that need a gap to stay open.
+//   - It notes where answers were sent, so that a failure can say that the handler has not read them.
+//
+// It is safe for concurrent use.
 type Tap struct {
-	delay   atomic.Int64 // ns
+	delay   atomic.Int64 // ns by which each request is delayed
 	answers atomic.Int64 // counts what the servers send, without heartbeats
 
-	pause   sync.Mutex // It is locked from hold to release.
-	isHeld  bool       // Only the run uses it.
-	resumed time.Time
+	gate    sync.Mutex // It is locked from hold to release, which blocks awaitRelease.
+	isHeld  bool       // Only the run's goroutine uses it.
+	resumed time.Time  // when the last hold was released
 
 	mu    sync.Mutex
 	file  *os.File
 	pcap  *capfile.Dialog
-	peers map[peer]bool // to which a server has sent
+	peers map[peer]bool // the handler's sockets to which a server has sent
 }
 
-// A peer is a socket of the handler. Only one of TCP has the port of the server.
+// A peer is a socket of the handler. server is the server's port for TCP, and 0 for UDP.
 type peer struct{ port, server uint16 }
 
 func newTap(path string) (*Tap, error) {
@@ -55,6 +61,7 @@ func (t *Tap) recordTCP(src, dst netip.AddrPort, payload []byte) {
 	t.pcap.WriteTCP(moldcast.StampOf(time.Now()), src, dst, payload)
 }
 
+// noteAnswer records what a server sends, unless it is so short that it is taken for a heartbeat.
 func (t *Tap) noteAnswer(to peer, payload []byte) {
 	const longestHeartbeat = 16
 	if len(payload) <= longestHeartbeat {
@@ -74,7 +81,7 @@ func (t *Tap) hasAnswered(p peer) bool {
 
 // hold makes awaitRelease wait.
 func (t *Tap) hold() {
-	t.pause.Lock()
+	t.gate.Lock()
 	t.isHeld = true
 }
 
@@ -83,25 +90,27 @@ func (t *Tap) release() {
 	if t.isHeld {
 		t.isHeld = false
 		t.resumed = time.Now()
-		t.pause.Unlock()
+		t.gate.Unlock()
 	}
 }
 
-// awaitRelease precedes each answer. After a hold, the handler gets time for what it has read.
+// awaitRelease is called before each answer. It blocks during a hold, and a little longer, so that the handler can process
+// the packets that it has read meanwhile.
 func (t *Tap) awaitRelease() {
-	t.pause.Lock()
+	t.gate.Lock()
 	due := t.resumed.Add(openGap)
-	t.pause.Unlock()
+	t.gate.Unlock()
 	time.Sleep(time.Until(due))
 }
 
-// holdBack counts the delay from the arrival, so that the delays of queued requests do not add up.
-func (t *Tap) holdBack(arrival time.Time) {
+// delayRequest waits until the delay has passed since a request arrived. Counting from the arrival keeps the delays of
+// queued requests from adding up.
+func (t *Tap) delayRequest(arrival time.Time) {
 	delay := time.Duration(t.delay.Load())
 	time.Sleep(delay - max(0, time.Since(arrival)))
 }
 
-// Socket wraps a socket of the server. The group is the address of Send, if it has one.
+// Socket wraps a UDP socket of a server. group is the destination of its Send, if it has one.
 func (t *Tap) Socket(s mcast.Socket, group netip.AddrPort) mcast.Socket {
 	return &tappedSocket{s, t, group}
 }
@@ -113,10 +122,10 @@ type tappedSocket struct {
 }
 
 func (s *tappedSocket) ReadBatch(ds []mcast.Datagram) (int, error) {
-	n, err := s.Socket.ReadBatch(ds[:1])
+	n, err := s.Socket.ReadBatch(ds[:1]) // One at a time, so that each request gets its own delay.
 	for _, d := range ds[:n] {
 		s.tap.recordUDP(d.Stamp.Time(), d.Src, s.LocalAddr(), d.Data)
-		s.tap.holdBack(d.Stamp.Time())
+		s.tap.delayRequest(d.Stamp.Time())
 	}
 	return n, err
 }
@@ -165,7 +174,7 @@ func (c *tappedConn) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
 	if n > 0 {
 		c.tap.recordTCP(c.client, c.server, b[:n])
-		c.tap.holdBack(time.Now())
+		c.tap.delayRequest(time.Now())
 	}
 	return n, err
 }

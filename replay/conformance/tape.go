@@ -14,25 +14,27 @@ import (
 
 // Numbers of messages.
 const (
-	sampleSize = 10_000
-	fullSample = 5 * longFault // With fewer, the faults become shorter.
+	sampleSize = 10_000        // of the tape that most scenarios use
+	fullSample = 5 * longFault // With a shorter tape, the faults become shorter too.
 	minSample  = 20
-	maxLeadIn  = 100_000   // that are sent only to reach a later part of the recording
-	maxTape    = 2_000_000 // A tape is in memory.
+	maxLeadIn  = 100_000   // the most that are sent only to reach a later part of the recording
+	maxTape    = 2_000_000 // bounds the memory, because a tape is held in it
 )
 
-// A tape holds the messages of a scenario. It is a copy without holes, heartbeats and
-// unsequenced packets, so the scenario's fault is the only one.
+// A tape holds the messages that a scenario sends to the handler under test. It is a copy of a part of the user's
+// recording, or of generated messages. It has no holes, heartbeats or unsequenced packets, so that the scenario's fault is
+// the only one.
 type tape struct {
 	moldcast.Range
-	view   *store.View
-	pieces []moldcast.Piece
-	truth  []byte     // the messages as BinaryFILE
-	book   *finalBook // nil without Config.Book
+	view       *store.View      // the copy in the suite's temporary archive, which the replay and the servers read
+	pieces     []moldcast.Piece // the packets
+	binaryFile []byte           // each message after its length, which is the right output of a handler
+	book       *finalBook       // nil without Config.Book
 }
 
 func (t *tape) session() moldcast.Session { return t.view.Ref().Session }
 
+// record stores packets in the temporary archive, and returns their tape.
 func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldcast.Piece) (*tape, error) {
 	w, err := s.archive.RecordNew("tape", session)
 	if err != nil {
@@ -45,12 +47,13 @@ func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldc
 			return nil, errors.Join(err, w.Close())
 		}
 		t.Range = t.Span(p.Range())
-		t.truth = append(t.truth, p.Msgs.Framed()...)
+		t.binaryFile = append(t.binaryFile, p.Msgs.Framed()...)
 	}
 	return t, w.Close()
 }
 
-// loadSample makes the tape of most scenarios. Generated messages become the View.
+// loadSample makes the tape that most scenarios use. It takes the first run of messages without a hole that is long enough,
+// or else the longest. Without a recording, it generates messages, which then stand in for s.View.
 func (s *suite) loadSample() (err error) {
 	f := moldcast.Feed{Name: s.Feed}
 	if s.View != nil {
@@ -77,11 +80,14 @@ func (s *suite) loadSample() (err error) {
 	return err
 }
 
+// leading returns the first n messages of r, or all if it has fewer.
 func leading(r moldcast.Range, n uint64) moldcast.Range {
-	return span(r.First, moldcast.Seq(min(r.Len(), n)))
+	return rangeOf(r.First, moldcast.Seq(min(r.Len(), n)))
 }
 
-func span(first, n moldcast.Seq) moldcast.Range { return moldcast.Range{First: first, Next: first + n} }
+func rangeOf(first, n moldcast.Seq) moldcast.Range {
+	return moldcast.Range{First: first, Next: first + n}
+}
 
 // copyOf returns the tape of a range that the recording holds.
 func (s *suite) copyOf(r moldcast.Range) (*tape, error) {
@@ -97,8 +103,8 @@ func (s *suite) copyOf(r moldcast.Range) (*tape, error) {
 	return s.record(s.View.Feed(), s.View.Ref().Session, moldcast.Below(pieces, r.Next))
 }
 
-// tapeWith returns a tape with the wanted messages, and some around them. If possible, it
-// begins like the sample, because a handler may need every message from the first.
+// tapeWith returns a tape with the wanted messages, and some around them. If possible, it begins where the sample begins,
+// because a handler may need every message from the first.
 func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 	coverage := s.View.Coverage()
 	i := slices.IndexFunc(coverage, func(r moldcast.Range) bool { return r.Intersect(wanted) == wanted })
@@ -119,7 +125,8 @@ func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 	return s.copyOf(r)
 }
 
-// successor returns the tape of the next session. It has the first messages of t again.
+// successor returns the tape of a second session, which repeats the first messages of t under another name, numbered from
+// 1.
 func (s *suite) successor(t *tape) (*tape, error) {
 	pieces := slices.Clone(moldcast.Below(t.pieces, t.First+longFault))
 	for i := range pieces {
@@ -130,7 +137,7 @@ func (s *suite) successor(t *tape) (*tape, error) {
 	return s.record(t.view.Feed(), s.otherName(t.session()), pieces)
 }
 
-// otherName raises the last character of a name. The result is valid in each feed.
+// otherName returns another session name, by raising its last character. The result is valid in each feed.
 func (s *suite) otherName(name moldcast.Session) moldcast.Session {
 	last := 7 // IEX and MEMX use 8 bytes for the session.
 	if s.Feed == moldcast.DefaultFeed {
@@ -144,8 +151,8 @@ func (s *suite) otherName(name moldcast.Session) moldcast.Session {
 	return name
 }
 
-// from returns the rest of the packet that has message q. At the end it has no messages.
-func (t *tape) from(q moldcast.Seq) moldcast.Piece {
+// pieceFrom returns the packet that has the message q, without its earlier messages. At the end of the tape it is empty.
+func (t *tape) pieceFrom(q moldcast.Seq) moldcast.Piece {
 	p := t.pieces[sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].First > q })-1]
 	p.Cut(int(q - p.First))
 	return p
@@ -153,7 +160,7 @@ func (t *tape) from(q moldcast.Seq) moldcast.Piece {
 
 // packetEnd returns the number after the packet that has message q, or the end of the tape.
 func (t *tape) packetEnd(q moldcast.Seq) moldcast.Seq {
-	p := t.from(min(q, t.Next))
+	p := t.pieceFrom(min(q, t.Next))
 	return p.Range().Next
 }
 
@@ -161,10 +168,10 @@ func (t *tape) packetEnd(q moldcast.Seq) moldcast.Seq {
 func (t *tape) piece(r moldcast.Range) moldcast.Piece {
 	var framed []byte
 	for q := r.First; q < r.Next; q++ {
-		rest := t.from(q)
+		rest := t.pieceFrom(q)
 		framed = moldcast.AppendMessage(framed, rest.Msgs.Next())
 	}
-	p := t.from(r.First)
+	p := t.pieceFrom(r.First)
 	p.Msgs = moldcast.MessagesOf(framed, int(r.Len()))
 	return p
 }
@@ -185,16 +192,17 @@ func (t *tape) control(kind moldcast.Kind, next moldcast.Seq) []byte {
 	if kind == moldcast.End {
 		return e.AppendControl(nil, moldcast.ControlPacket{Kind: kind, Next: next})
 	}
-	return e.AppendHeartbeat(nil, next, t.from(next).Header)
+	return e.AppendHeartbeat(nil, next, t.pieceFrom(next).Header)
 }
 
 func (t *tape) messagesFrom(q moldcast.Seq) moldcast.Messages {
-	_, rest := moldcast.MessagesOf(t.truth, int(t.Len())).Split(int(q - t.First))
+	_, rest := moldcast.MessagesOf(t.binaryFile, int(t.Len())).Split(int(q - t.First))
 	return rest
 }
 
-// fewAnswers shortens a range of long MoldUDP64 messages, because each packet needs a request.
-func (t *tape) fewAnswers(messages moldcast.Range) moldcast.Range {
+// shortenForRequests shortens a range that is to be lost if its messages are long. A MoldUDP64 answer is a single packet,
+// so the handler would need too many requests for the whole range.
+func (t *tape) shortenForRequests(messages moldcast.Range) moldcast.Range {
 	const bytes = 40 << 10
 	if t.view.Feed().Name != moldcast.DefaultFeed {
 		return messages

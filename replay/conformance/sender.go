@@ -18,25 +18,24 @@ import (
 const (
 	rate = 50_000 // messages a second, unless the handler is slower
 
-	// The line waits for the handler after this much. It is a third of what a socket
-	// of the default size holds.
-	windowPackets = 32
-	windowBytes   = 32 << 10
+	// The sender waits for the handler after this much. It is a third of what a socket of the default size holds.
+	maxUnreadPackets = 32
+	maxUnreadBytes   = 32 << 10
 
-	// afterFault is the number of messages between a fault and the pause for its recovery.
-	// They reveal one request for each packet, but overflow no usual buffer.
+	// afterFault is the number of messages between a fault and the pause for its recovery. They are enough to expose a
+	// handler that sends a request for each packet, but overflow no usual buffer.
 	afterFault = 1000
 
-	recoveryPause = 1500 * time.Millisecond // Some handlers request only while packets arrive.
+	recoveryPause = 1500 * time.Millisecond // is limited, because some handlers request only while packets arrive
 
-	// An answer is held for a fifth of the timeout at most, and for a fifth of that without progress.
+	// Answers are held back for at most a fifth of the timeout, and for a fifth of that if the handler makes no progress.
 	holdShare = 5
 )
 
 // A line is one multicast group with its faults.
 type line struct {
 	faults impair.Config
-	link   *impair.Line // made from faults for the first packet
+	link   *impair.Line // applies the faults; it is created for the first packet
 	emit   func(packet []byte)
 }
 
@@ -44,7 +43,11 @@ func (l *line) script(a impair.Action, messages moldcast.Range, n int) {
 	l.faults.Script = append(l.faults.Script, impair.Fault{Action: a, Messages: messages, N: n})
 }
 
-// A sender sends the packets of one run on its lines, and waits for the handler between them.
+// A sender sends the packets of one run of a scenario to the handler under test, on one or two lines.
+//
+// The scenario's fault must be the only one. If the sender outran the handler, the kernel would drop further packets. So
+// after every few packets it waits until the handler's sockets are empty; see drain. It also waits for the handler's start
+// before the fault, and for the handler's recovery after it.
 type sender struct {
 	*history
 	suite   *suite
@@ -52,22 +55,22 @@ type sender struct {
 	tap     *Tap
 	lines   []*line
 
-	current        *tape
-	window         *replay.RetransmitWindow // of current
-	next           moldcast.Seq
-	pauseAt        moldcast.Seq // see pauseBeforeFault
+	current        *tape                    // the messages of the session that is being sent
+	window         *replay.RetransmitWindow // what the servers may resend of current, and what the handler still lacks
+	next           moldcast.Seq             // the next message to send
+	pauseAt        moldcast.Seq             // the message at which pauseBeforeFault runs
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
-	holdUntil      time.Time // see holdAnswers
+	holdUntil      time.Time // when held answers are released at the latest
 	parsed         feed.Packet
 
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
 
-	unchecked, wasUnchecked bool // The line does not wait for the handler.
-	awaitsStart             bool // The fault comes after the handler's start.
-	startsSlowly            bool // The output has not shown the end of that at once.
-	excusesLosses           bool // The handler may send more requests for each impaired packet.
+	isUnthrottled, wasUnthrottled bool // The sender does not wait for the handler, now or at some time of this run.
+	awaitsStart                   bool // The fault must wait until the handler has started.
+	startsSlowly                  bool // The handler's output did not show at once that it had started.
+	excusesLosses                 bool // The handler may send more requests for each impaired packet.
 }
 
 // SendConfig returns the settings that keep a group on this host.
@@ -98,7 +101,7 @@ func (s *sender) begin(t *tape) {
 	s.handler.output.expect(t)
 }
 
-// miss treats the first messages as sent, and as lost.
+// miss treats the first messages as sent and lost, as they are for a handler that joins late.
 func (s *sender) miss(first moldcast.Range) {
 	s.moveTo(max(s.next, first.Next))
 	s.window.Publish(s.next)
@@ -116,7 +119,7 @@ func (s *sender) moveTo(next moldcast.Seq) {
 // finish sends the rest. End of Session follows only if no gap is open.
 func (s *sender) finish() {
 	s.sendUpTo(s.current.Next)
-	if s.awaitRecovery(s.suite.patience) {
+	if s.awaitRecovery(s.suite.runTimeout) {
 		s.end()
 	}
 }
@@ -128,12 +131,12 @@ func (s *sender) end() {
 	s.heartbeat()
 	hasEnd := len(s.current.control(moldcast.End, s.next)) > 0
 	if hasEnd && s.handler.isListening() && !s.isLaterSession {
-		s.tell(s.next, "End of Session was sent")
+		s.addEvent(s.next, "End of Session was sent")
 	}
 	s.drain()
 }
 
-// heartbeat sends one, or repeats End of Session.
+// heartbeat sends a heartbeat on all lines, or repeats End of Session. It sends nothing if the feed has neither.
 func (s *sender) heartbeat() {
 	s.lastSent = time.Now()
 	control := s.current.control(moldcast.End, s.next)
@@ -159,7 +162,7 @@ func (s *sender) flush() {
 
 func (s *sender) sendUpTo(next moldcast.Seq) { s.play(next, pace.Config{Rate: rate}) }
 
-// play replays the messages below next.
+// play sends the messages below next. A replay.Player encodes and paces them, and passes them back to Send.
 func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	t := s.current
 	stream := replay.Stream{Session: t.session(), View: t.view, Range: moldcast.Range{First: s.next, Next: next}, Sender: s}
@@ -179,7 +182,8 @@ func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	return report
 }
 
-// Send implements replay.Sender. The scenario sends the heartbeats and the end itself.
+// Send implements replay.Sender. It discards the Player's heartbeats and its End of Session, because the scenario decides
+// when those are sent.
 func (s *sender) Send(batch [][]byte) (int, error) {
 	for i, packet := range batch {
 		if err := s.suite.framing.Parse(packet, &s.parsed); err != nil {
@@ -189,19 +193,21 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 			return i, net.ErrClosed
 		}
 		if s.parsed.Kind == moldcast.Data {
-			s.offer(span(s.next, moldcast.Seq(s.parsed.Msgs.Len())), packet)
+			s.offer(rangeOf(s.next, moldcast.Seq(s.parsed.Msgs.Len())), packet)
 		}
 	}
 	return len(batch), nil
 }
 
-// offer puts a packet on all lines. No pause separates two swapped packets, or the copies on A and B.
+// offer puts a packet on all lines, through their faults. It waits only before or after that, so no pause separates the
+// copies on A and B, or a held packet from the one that releases it.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
-	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
+	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.runTimeout)
 	s.moveTo(messages.Next)
 	s.window.Publish(s.next)
-	// With the real time, jitter would give another order in each run.
+	// The faults get a time that is derived from the sequence number. With the real time, jitter would give another order
+	// in each run.
 	now := moldcast.Instant(messages.First-s.current.First) * moldcast.Instant(time.Second/rate)
 	passed := false
 	for _, l := range s.lines {
@@ -230,8 +236,9 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	}
 }
 
-// pauseBeforeFault keeps the handler's start from hiding the fault. A handler may begin that only
-// after some packets, so the pause is as late as possible. Only a delivered message shows its end.
+// pauseBeforeFault waits until the handler has started. A handler that buffers and sorts packets during its start would
+// pass a fault that it cannot handle later. Its start may be triggered by the first packets, so the pause comes as late as
+// possible. Only a message in the output shows that the start is over.
 func (s *sender) pauseBeforeFault() {
 	s.flush()
 	if s.suite.startsWithSnapshot {
@@ -245,18 +252,20 @@ func (s *sender) pauseBeforeFault() {
 	}
 }
 
-// awaitFirstSnapshot waits for the request, because a later snapshot would include the messages of the fault.
+// awaitFirstSnapshot waits until the handler has requested its first snapshot. A later snapshot would include the messages
+// of the fault, and so hide it.
 func (s *sender) awaitFirstSnapshot() {
 	h := s.handler
-	if !s.await(func() bool { return h.requests.seen.snapshots > 0 }, s.suite.patience) && h.isListening() {
+	if !s.await(func() bool { return h.requests.seen.snapshots > 0 }, s.suite.runTimeout) && h.isListening() {
 		s.suite.startsWithSnapshot = false
-		s.notef("The handler took no snapshot within %v, so no later fault waits for one. If it starts with a snapshot, raise --timeout.", s.suite.patience)
+		s.notef("The handler took no snapshot within %v, so no later fault waits for one. If it starts with a snapshot, raise --timeout.", s.suite.runTimeout)
 	}
 }
 
+// awaitRoom waits for the handler if another packet might overflow its socket.
 func (s *sender) awaitRoom() {
-	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
-	if isFull && !s.unchecked {
+	isFull := s.unread.packets >= s.suite.unreadLimit || s.unread.bytes >= maxUnreadBytes
+	if isFull && !s.isUnthrottled {
 		s.drain()
 	}
 }
@@ -271,8 +280,8 @@ func (s *sender) holdAnswers() {
 // longestHold grows with the timeout, because a slow handler needs longer to read the whole fault.
 func (s *sender) longestHold() time.Duration { return max(briefTime, s.suite.Timeout/holdShare) }
 
-// limitHold releases the answers early if the handler is slow, or reads nothing while it waits
-// for one. It might give up otherwise. The scenario then tests less, so the report says that.
+// limitHold releases the held answers early if the handler is slow, or reads nothing while it waits for an answer.
+// Otherwise the handler might give up. The scenario then tests less, so the report says that.
 func (s *sender) limitHold() {
 	h := s.handler
 	keepsUp := time.Now().Before(s.holdUntil) && h.await(h.sockets.areEmpty, s.longestHold()/holdShare)
@@ -282,7 +291,7 @@ func (s *sender) limitHold() {
 	}
 }
 
-// await is that of the handler, but it sends heartbeats.
+// await is handler.await, but sends heartbeats while it waits.
 func (s *sender) await(done func() bool, limit time.Duration) bool {
 	return s.handler.await(func() bool {
 		if done() {
@@ -295,14 +304,14 @@ func (s *sender) await(done func() bool, limit time.Duration) bool {
 	}, limit)
 }
 
-// drain waits without heartbeats until the handler has read all packets. The kernel may not show
-// its progress before it has read a quarter of its buffer, so a longer backlog gets more time.
+// drain waits, without heartbeats, until the handler has read all packets. The kernel may not show any progress before the
+// handler has read a quarter of its buffer, so a longer backlog gets more time.
 func (s *sender) drain() {
 	h := s.handler
-	windows := min(max(1, s.unread.packets/windowPackets), maxTimeouts)
-	limit := time.Duration(windows) * s.suite.patience
+	timeouts := min(max(1, s.unread.packets/maxUnreadPackets), maxTimeouts)
+	limit := time.Duration(timeouts) * s.suite.runTimeout
 	if s.unread.packets == h.sockets.totalSent() {
-		limit = max(limit, s.suite.Wait) // It may have joined early in its start.
+		limit = max(limit, s.suite.Wait) // These are the first packets, and the handler may have joined early in its start.
 	}
 	h.isDraining = true
 	if s.tap.isHeld {
@@ -322,7 +331,7 @@ func (s *sender) staySilent(d time.Duration) {
 	s.handler.await(func() bool { return time.Since(s.lastSent) >= d }, d)
 }
 
-// awaitRecovery sends heartbeats until the handler has got all that was withheld.
+// awaitRecovery sends heartbeats until every lost message was resent to the handler, and reports whether that has happened.
 func (s *sender) awaitRecovery(limit time.Duration) bool {
 	h := s.handler
 	s.drain()
@@ -333,7 +342,8 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	if !s.hasRecovered() {
 		return false
 	}
-	// A handler may have discarded later packets, and still requests them.
+	// A handler may have discarded the packets after a gap, and still be requesting them. So give its output time to catch
+	// up.
 	sent := h.output.sizeBelow(s.current, s.next)
 	hasCaughtUp := func() bool { return h.output.matched >= sent }
 	if h.sockets.dropped() > 0 {
@@ -344,6 +354,7 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	return true
 }
 
+// hasRecovered reports whether every message that was lost so far has been resent.
 func (s *sender) hasRecovered() bool {
 	_, unanswered := s.window.Owed()
 	return unanswered.Empty()
@@ -359,7 +370,7 @@ func (s *sender) awaitOutput(settle time.Duration) {
 		}
 		return s.hasRecovered() && !h.sockets.isStuck()
 	}
-	hasFinished := s.ended && s.await(isFinal, s.suite.patience)
+	hasFinished := s.ended && s.await(isFinal, s.suite.runTimeout)
 	h.hasTimedOut = !hasFinished && !h.output.isWrong
 	s.await(never, settle)
 }

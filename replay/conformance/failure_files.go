@@ -7,6 +7,9 @@ import (
 	"regexp"
 )
 
+// This file keeps the evidence of a failed scenario in a folder, so that the author of the handler can debug it: the
+// packets in both directions, the handler's output, and the end of what it has printed.
+
 // The files of a failure.
 const (
 	pcapFile   = "packets.pcap"
@@ -35,8 +38,9 @@ func (l *logTail) tail() []byte { return l.text[max(0, len(l.text)-keptLog):] }
 
 var panicLine = regexp.MustCompile(`(?m)^(panic: |Exception in thread ).*`)
 
-// tellingLine returns the last line, or the one before the stack of a Go or Java program.
-func (l *logTail) tellingLine() string {
+// errorLine returns the line of the log that most likely says why the handler has exited. That is the last one, or else the
+// line that begins the stack trace of a Go or Java program.
+func (l *logTail) errorLine() string {
 	text := bytes.TrimSpace(l.text)
 	line := text[bytes.LastIndexByte(text, '\n')+1:]
 	if found := panicLine.Find(text); found != nil {
@@ -45,17 +49,18 @@ func (l *logTail) tellingLine() string {
 	return string(line[:min(len(line), 200)])
 }
 
-// forgetFiles deletes those of an earlier failure, which a reader would take for new ones.
-func (s *suite) forgetFiles(sc *Scenario) {
+// deleteOldFiles deletes the files of an earlier failure of a scenario, which the user would take for new ones.
+func (s *suite) deleteOldFiles(sc *Scenario) {
 	dir := filepath.Join(s.Keep, sc.Name)
 	if os.Remove(filepath.Join(dir, pcapFile)) != nil {
-		return // The folder is not ours.
+		return // Without our pcap, the folder may be the user's own.
 	}
-	for _, name := range []string{outputFile, cleanFile, logFile, ""} {
+	for _, name := range []string{outputFile, cleanFile, logFile, ""} { // The empty name removes the folder, if nothing else is in it.
 		os.Remove(filepath.Join(dir, name))
 	}
 }
 
+// keepFiles copies the files of a failed run to Config.Keep, once.
 func (r *run) keepFiles() {
 	if r.hasKeptFiles {
 		return

@@ -15,6 +15,12 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
+// This file implements `conformance --book`, for a feed handler that writes its final order books instead of each message.
+// It computes the true books, and compares the handler's text with them.
+//
+// A lost message shows in the final book only if its order is still open at the end. So the file also finds the messages
+// that add such lasting orders, and the scenarios put their faults there.
+
 // A level is a price on one side of a book.
 type level struct {
 	symbol string
@@ -26,13 +32,13 @@ func (a level) compare(b level) int {
 	return cmp.Or(cmp.Compare(a.symbol, b.symbol), cmp.Compare(a.side, b.side), cmp.Compare(a.price, b.price))
 }
 
-// A finalBook has the true books after the last message of a tape.
+// A finalBook has the true books after the last message of a tape, which is the run of messages that a scenario sends.
 type finalBook struct {
-	shares  map[level]float64 // whole numbers
-	lasting []moldcast.Seq    // the messages of the tape that add one of their orders, in order
+	shares      map[level]float64 // whole numbers
+	lastingAdds []moldcast.Seq    // the messages of the tape that add an order of the final book, ascending
 }
 
-// finalBookOf builds the books from the recording, because the tape may lack its beginning.
+// finalBookOf builds the books from the whole recording, because orders from before the tape may still be open.
 func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 	if t.First > s.View.Extent().First && !s.expectsSnapshots {
 		return nil, skipped(fmt.Sprintf("the book has orders from before message %d, and the command cannot get a snapshot", t.First))
@@ -53,20 +59,21 @@ func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 	sides := [...]string{book.Bid: "B", book.Ask: "S"}
 	for _, o := range image.Orders {
 		symbol := image.Symbols[o.Symbol].Name
+		// The books use such a name for a symbol that no message has named.
 		if strings.HasPrefix(symbol, "#") {
 			return nil, fmt.Errorf("%w: --book: %v does not name the symbol %s; use a recording from the start of the day", ErrConfig, s.View.Ref(), symbol)
 		}
 		final.shares[level{symbol, sides[o.Side], o.Price}] += float64(o.Size)
 		isOpen[o.ID] = true
 	}
-	final.lasting, err = s.addsOf(isOpen, t.Range)
-	if s.isGenerated { // Only a fault of a whole packet is sure to show; see orderFlow.
-		final.lasting = slices.DeleteFunc(final.lasting, func(q moldcast.Seq) bool { return q%generatedPacket != 1 })
+	final.lastingAdds, err = s.addsOf(isOpen, t.Range)
+	if s.isGenerated { // Only a fault of a whole packet is sure to show, so keep those that begin one; see orderFlow.
+		final.lastingAdds = slices.DeleteFunc(final.lastingAdds, func(q moldcast.Seq) bool { return q%generatedPacket != 1 })
 	}
 	return final, err
 }
 
-// addsOf returns the messages within a range that add some orders.
+// addsOf returns the messages within a range that add one of the orders with these IDs.
 func (s *suite) addsOf(orders map[uint64]bool, within moldcast.Range) (adds []moldcast.Seq, err error) {
 	rec, err := books.Open(s.View)
 	if err != nil {
@@ -83,7 +90,7 @@ func (s *suite) addsOf(orders map[uint64]bool, within moldcast.Range) (adds []mo
 			}
 		})
 	}
-	from, _ := slices.BinarySearch(adds, within.First)
+	from, _ := slices.BinarySearch(adds, within.First) // The Reader has begun at an earlier checkpoint.
 	return adds[from:], nil
 }
 
@@ -91,8 +98,8 @@ func (s *suite) addsOf(orders map[uint64]bool, within moldcast.Range) (adds []mo
 // It accepts a nil b.
 func (b *finalBook) firstLasting(r moldcast.Range) moldcast.Seq {
 	if b != nil {
-		if i := slices.IndexFunc(b.lasting, r.Contains); i >= 0 {
-			return b.lasting[i]
+		if i := slices.IndexFunc(b.lastingAdds, r.Contains); i >= 0 {
+			return b.lastingAdds[i]
 		}
 	}
 	return r.First
@@ -104,7 +111,8 @@ var filledLine = regexp.MustCompile(`\S(?:.*\S)?`)
 // bookLine has a symbol, which may contain spaces, a side, a price and a size.
 var bookLine = regexp.MustCompile(`^(.+?)\s+([BS])\s+(-?\d+(?:\.\d*)?)\s+(\d+(?:\.0*)?)$`)
 
-// describeDifference compares a handler's book with b. It returns "" if they are equal.
+// describeDifference compares a handler's output with b, and names the first level that differs. It returns "" if they are
+// equal. Lines for the same level are added up, so a handler may write single orders.
 func (b *finalBook) describeDifference(text []byte) string {
 	got := map[level]float64{}
 	for _, line := range filledLine.FindAllString(string(text), -1) {
