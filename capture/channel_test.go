@@ -262,7 +262,7 @@ func TestAnswersAreAcceptedOnlyFromConfiguredServers(t *testing.T) {
 	r.send(0, packet(101, 102))
 	r.send(0, packet(105, 106))
 	r.until("a request", func(s Status) bool { return s.NaksSent > 0 })
-	// A stranger on another loopback address answers at the request socket.
+	// An unknown sender on another loopback address answers at the request socket.
 	c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), requests.LocalAddr().Port())))
 	if err != nil {
 		t.Fatal(err)
@@ -271,7 +271,7 @@ func TestAnswersAreAcceptedOnlyFromConfiguredServers(t *testing.T) {
 	if _, err := c.Write(packet(102, 105)); err != nil {
 		t.Fatal(err)
 	}
-	st := r.until("the stranger's datagram, and 105 stored", func(s Status) bool { return s.WrongSession == 1 && s.Messages >= 3 })
+	st := r.until("the unknown sender's datagram, and 105 stored", func(s Status) bool { return s.WrongSession == 1 && s.Messages >= 3 })
 	if st.Messages != 3 {
 		t.Errorf("%d messages stored, want 3", st.Messages)
 	}

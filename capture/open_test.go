@@ -104,13 +104,13 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 	if got := channels[1].Lines()[1]; got != addr.String() {
 		t.Errorf("line B of the second channel is on %s, want %v", got, addr)
 	}
-	a, b, stranger := from(t, "127.0.0.2", addr.String()), from(t, "127.0.0.3", addr.String()), from(t, "127.0.0.4", addr.String())
+	a, b, unknownSender := from(t, "127.0.0.2", addr.String()), from(t, "127.0.0.3", addr.String()), from(t, "127.0.0.4", addr.String())
 	for q := moldcast.Seq(1); q <= 40; q += 2 {
 		send(t, a, packet(q, q+2))
 		if q <= 20 {
 			send(t, b, packet(q, q+2))
 		}
-		send(t, stranger, packet(q, q+2))
+		send(t, unknownSender, packet(q, q+2))
 	}
 	send(t, from(t, "127.0.0.9", channels[1].Lines()[0]), packet(21, 31)) // its line A is its own
 	n.until(0, "40 messages", func(st Status) bool { return st.Messages == 40 && st.WrongSession == 20 })
@@ -124,7 +124,7 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 		}
 	}
 	if n.statuses[1].WrongSession != 0 {
-		t.Errorf("the second channel counts %d strangers too", n.statuses[1].WrongSession)
+		t.Errorf("the second channel counts %d packets of the unknown sender too", n.statuses[1].WrongSession)
 	}
 }
 

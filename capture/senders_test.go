@@ -326,14 +326,14 @@ func TestMoveLosesNothingAtAHighRate(t *testing.T) {
 	}
 }
 
-// Version 1.0 has recorded strangers apart. A capture neither continues nor prefers such a take.
-func TestStrangersTakeIsNotContinued(t *testing.T) {
+// Version 1.0 has recorded unknown senders apart. A capture neither continues nor prefers such a take.
+func TestUnknownSendersTakeIsNotContinued(t *testing.T) {
 	t.Parallel()
 	a := newArchiveWithBuffer(t, store.DefaultQueueBytes)
-	for _, isStranger := range []bool{false, true} {
+	for _, isUnknownSender := range []bool{false, true} {
 		r := checked(a.RecordNew("test", checked(moldcast.ParseSession("DAY"))))
 		r.Start(1)
-		r.SetProvenance(moldcast.Provenance{UnknownSender: isStranger})
+		r.SetProvenance(moldcast.Provenance{UnknownSender: isUnknownSender})
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}

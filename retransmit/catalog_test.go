@@ -509,28 +509,28 @@ func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 		channel, session string
 		take             int
 		head             moldcast.Seq // a higher head has a newer message
-		open             string       // "here", "there", "stranger" or ""
+		open             string       // "here", "there", "unknown" or ""
 	}
 	for name, c := range map[string]struct {
 		channels       []string
 		recs           []rec
 		named, current string // the recordings for S1 and for a blank name
 	}{
-		"none":               {},
-		"other name":         {nil, []rec{{"a", "S2", 1, 10, ""}}, "", "a/S2"},
-		"latest take":        {nil, []rec{{"a", "S1", 1, 90, "here"}, {"a", "S1", 2, 10, ""}}, "a/S1@2", "a/S1@2"},
-		"newest session":     {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S2", 1, 90, ""}, {"a", "S3", 1, 50, ""}}, "a/S1", "a/S2"},
-		"just begun":         {nil, []rec{{"a", "S1", 1, 10, "here"}, {"a", "S2", 1, 1, "here"}}, "a/S1", "a/S2"},
-		"three channels":     {nil, []rec{{"a", "S1", 1, 50, ""}, {"b", "S1", 1, 90, ""}, {"c", "S1", 1, 10, ""}}, "", ""},
-		"another process":    {nil, []rec{{"a", "S1", 1, 90, ""}, {"b", "S1", 1, 10, "there"}}, "", ""},
-		"this process":       {nil, []rec{{"a", "S1", 1, 90, "there"}, {"b", "S1", 1, 10, "here"}}, "", ""},
-		"both grow":          {nil, []rec{{"a", "S1", 1, 10, "here"}, {"b", "S1", 1, 90, "here"}}, "", ""},
-		"stranger's take":    {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S1", 2, 90, "stranger"}}, "a/S1", "a/S1"},
-		"stranger first":     {nil, []rec{{"a", "S1", 1, 90, "stranger"}, {"a", "S1", 2, 1, "here"}}, "a/S1@2", "a/S1@2"},
-		"stranger's name":    {nil, []rec{{"a", "S0", 1, 10, ""}, {"a", "S1", 1, 90, "stranger"}}, "", "a/S0"},
-		"stranger's channel": {nil, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "stranger"}}, "a/S1", "a/S1"},
-		"one channel":        {[]string{"a"}, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "here"}}, "a/S1", "a/S1"},
-		"unknown channel":    {[]string{"z"}, []rec{{"a", "S1", 1, 10, ""}}, "", ""},
+		"none":                     {},
+		"other name":               {nil, []rec{{"a", "S2", 1, 10, ""}}, "", "a/S2"},
+		"latest take":              {nil, []rec{{"a", "S1", 1, 90, "here"}, {"a", "S1", 2, 10, ""}}, "a/S1@2", "a/S1@2"},
+		"newest session":           {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S2", 1, 90, ""}, {"a", "S3", 1, 50, ""}}, "a/S1", "a/S2"},
+		"just begun":               {nil, []rec{{"a", "S1", 1, 10, "here"}, {"a", "S2", 1, 1, "here"}}, "a/S1", "a/S2"},
+		"three channels":           {nil, []rec{{"a", "S1", 1, 50, ""}, {"b", "S1", 1, 90, ""}, {"c", "S1", 1, 10, ""}}, "", ""},
+		"another process":          {nil, []rec{{"a", "S1", 1, 90, ""}, {"b", "S1", 1, 10, "there"}}, "", ""},
+		"this process":             {nil, []rec{{"a", "S1", 1, 90, "there"}, {"b", "S1", 1, 10, "here"}}, "", ""},
+		"both grow":                {nil, []rec{{"a", "S1", 1, 10, "here"}, {"b", "S1", 1, 90, "here"}}, "", ""},
+		"unknown sender's take":    {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S1", 2, 90, "unknown"}}, "a/S1", "a/S1"},
+		"unknown sender first":     {nil, []rec{{"a", "S1", 1, 90, "unknown"}, {"a", "S1", 2, 1, "here"}}, "a/S1@2", "a/S1@2"},
+		"unknown sender's name":    {nil, []rec{{"a", "S0", 1, 10, ""}, {"a", "S1", 1, 90, "unknown"}}, "", "a/S0"},
+		"unknown sender's channel": {nil, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "unknown"}}, "a/S1", "a/S1"},
+		"one channel":              {[]string{"a"}, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "here"}}, "a/S1", "a/S1"},
+		"unknown channel":          {[]string{"z"}, []rec{{"a", "S1", 1, 10, ""}}, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -541,7 +541,7 @@ func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 					a = there
 				}
 				w := testWriter(t, a, r.channel, testSession(t, r.session), r.take)
-				w.SetProvenance(moldcast.Provenance{UnknownSender: r.open == "stranger"})
+				w.SetProvenance(moldcast.Provenance{UnknownSender: r.open == "unknown"})
 				w.Start(1)
 				feed{first: 1}.write(t, w, 1, r.head)
 				if r.open == "" {

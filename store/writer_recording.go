@@ -46,7 +46,7 @@ type Recording struct {
 	headShownAt moldcast.Stamp // see showHead
 	mayHaveLoss bool           // otherwise a packet need not look at the doubts
 
-	timestamps moldcast.Timestamps // see Timed
+	timestamps moldcast.Timestamps // see SetTimestamps
 }
 
 // unwritten is what the writer has not taken yet, besides the packets in the tail.

@@ -25,14 +25,14 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-var troubleBegins = time.Date(2000, 1, 1, 0, 0, 1, 0, time.UTC) // one second after the start of virtual time
+var faultyLinesBegin = time.Date(2000, 1, 1, 0, 0, 1, 0, time.UTC) // one second after the start of virtual time
 
-// troubledLines returns 30 s of a CME channel with 20 packets a second. The venue's clock is 37 s ahead.
+// faultyLines returns 30 s of a CME channel with 20 packets a second. The venue's clock is 37 s ahead.
 // Line A is 5 ms late in the seconds 3 to 5, line B is dead in 10 to 21, and both lose a packet in 25.
-func troubledLines() (all []dgram) {
+func faultyLines() (all []dgram) {
 	for i := range 600 {
 		second := i / 20
-		at := moldcast.StampOf(troubleBegins.Add(time.Duration(i) * 50 * time.Millisecond))
+		at := moldcast.StampOf(faultyLinesBegin.Add(time.Duration(i) * 50 * time.Millisecond))
 		data := binary.LittleEndian.AppendUint32(nil, uint32(i+1))
 		data = binary.LittleEndian.AppendUint64(data, uint64(at+37e9))
 		data = append(data, 10, 0, 0, 0, 46, 0, 1, 0, 9, 0)
@@ -104,12 +104,12 @@ func capturedLines(t *testing.T, all []dgram) (lines report.Lines, st capture.St
 }
 
 func TestCaptureAndImportShowWhenALineWasLateOrDead(t *testing.T) {
-	all, cme := troubledLines(), config{Feed: feedNamed("cme-mdp3"), Channel: "x"}
+	all, cme := faultyLines(), config{Feed: feedNamed("cme-mdp3"), Channel: "x"}
 	whole, dir := captureFile(t, "whole.pcap", all...), archiveDir(t)
 	want := importedLines(t, dir, cme, whole)
 
 	lag := report.Spread{Median: 0.005, Max: 0.005}
-	late := []report.LateSpan{{Line: "A", From: troubleBegins.Add(3 * time.Second), To: troubleBegins.Add(6 * time.Second), Lag: lag}}
+	late := []report.LateSpan{{Line: "A", From: faultyLinesBegin.Add(3 * time.Second), To: faultyLinesBegin.Add(6 * time.Second), Lag: lag}}
 	if diff := gocmp.Diff(late, want.Late); diff != "" {
 		t.Error(diff)
 	}
@@ -171,7 +171,7 @@ func TestOrderOfImportsDoesNotChangeTheLossesOfALine(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(40, 4)) {
 		var files []string
-		for part := range slices.Chunk(troubledLines(), 250) {
+		for part := range slices.Chunk(faultyLines(), 250) {
 			files = append(files, captureFile(t, "x.pcap", part...))
 		}
 		slices.Reverse(files)

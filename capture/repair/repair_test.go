@@ -159,7 +159,7 @@ func TestOnlyMissingMessagesAreStoredWithInterpolatedTimes(t *testing.T) {
 
 func fromServer(t *testing.T) {
 	w := holed(t)
-	stranger, _ := moldcast.ParseSession("OTHER")
+	otherSession, _ := moldcast.ParseSession("OTHER")
 	lie := func(moldcast.Seq) string { return "lie" }
 	src := answerInBubble(t, func(r moldcast.Request) [][]byte {
 		n := min(int(r.Count), 7)
@@ -167,7 +167,7 @@ func fromServer(t *testing.T) {
 			n = int(100 - r.First) // The server lacks message 100.
 		}
 		out := [][]byte{
-			packet(stranger, r.First, 3, lie),
+			packet(otherSession, r.First, 3, lie),
 			packet(r.Session, 5000, 3, lie), // This was not requested.
 			{1, 2, 3},
 		}
@@ -241,10 +241,10 @@ func fromOtherTake(t *testing.T) {
 func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
 	t.Parallel()
 	const length = 1000
-	for trial := range envtest.Scaled(300, 12) {
+	for round := range envtest.Scaled(300, 12) {
 		synctest.Test(t, func(t *testing.T) {
-			random := envtest.Rand(2, uint64(trial))
-			kind := []string{"short answers", "large messages", "original packets"}[trial%3]
+			random := envtest.Rand(2, uint64(round))
+			kind := []string{"short answers", "large messages", "original packets"}[round%3]
 			text := message
 			if kind == "large messages" {
 				text = func(q moldcast.Seq) string { return fmt.Sprintf("%800d", q) }
@@ -273,7 +273,7 @@ func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
 			src.timeout = time.Minute
 			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if info := w.View().Info(); err != nil || info.Messages != length || info.Verdict != store.Intact {
-				t.Errorf("trial %d with %s: %d messages, the doubts %v, the errors %v and %v", trial, kind, info.Messages, info.Doubts, res.failures, err)
+				t.Errorf("round %d with %s: %d messages, the doubts %v, the errors %v and %v", round, kind, info.Messages, info.Doubts, res.failures, err)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
 	p := Start(t, t.TempDir(), "publish", "--json", "--interface", "lo", "--group", "239.255.78.2:"+envtest.ReservePort(t),
 		"--session", "E2E", "--generate", "1000", "--ring", "500", "--linger", "1h", "--retransmit-listen", "127.0.0.1:0", "--allow", "127.0.0.1/32")
 	addr := p.Event("ready")["retransmit"].(string)
-	allowed, stranger, tooOld := Dial(t, addr), DialFrom(t, 9, addr), Dial(t, addr)
+	allowed, notAllowed, tooOld := Dial(t, addr), DialFrom(t, 9, addr), Dial(t, addr)
 	answered := func(c *net.UDPConn, first moldcast.Seq) bool {
 		_, _ = c.Write(Request(first, 1))
 		_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
@@ -31,7 +31,7 @@ func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
 	envtest.Eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
 	// The second round would read a late answer to the first.
 	for _, q := range []moldcast.Seq{501, 502} {
-		if answered(stranger, 600) || answered(tooOld, 500) {
+		if answered(notAllowed, 600) || answered(tooOld, 500) {
 			t.Error("a request from outside --allow or --ring was answered")
 		}
 		envtest.Eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })

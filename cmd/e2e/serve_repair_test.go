@@ -58,7 +58,7 @@ func partialServer(t *testing.T, has func(moldcast.Seq) bool) (addr string, unan
 	return conn.LocalAddr().String(), unanswered
 }
 
-// report is the output of `repair --json`.
+// repairReport is the output of `repair --json`.
 type repairReport struct {
 	OK       bool
 	Holes    int

@@ -73,8 +73,8 @@ func TestHostileClientsAreClosed(t *testing.T) {
 	onlyOne := admit.Config{Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/32")}}
 	for name, message := range valid {
 		virtual(t, venue.Config{Feed: name, Admit: onlyOne}, func(w world, p pipes) {
-			stranger := p.dial(2)
-			stranger.want(stranger.rest(), nil)
+			notAllowed := p.dial(2)
+			notAllowed.want(notAllowed.rest(), nil)
 			w.wantRefused(retransmit.NotAllowed, 1)
 			for _, sent := range [][]byte{nil, message[:len(message)-1], make([]byte, 99), bytes.Repeat([]byte("1 GET /"), 20000)} {
 				c := p.dial(1)

@@ -223,11 +223,11 @@ func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
 	}
 }
 
-func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
+func TestAnUnknownSenderNeverTakesTheVenuesPlace(t *testing.T) {
 	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
-	stranger := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), UnknownSender: true}
+	unknownSender := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), UnknownSender: true}
 	record := func(session string, by moldcast.Provenance, daysAgo int) {
 		at := moldcast.StampOf(now.AddDate(0, 0, -daysAgo))
 		r := Must(a.RecordNew("c", Must(moldcast.ParseSession(session))))
@@ -235,9 +235,9 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 		Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
 		Check(r.Close())
 	}
-	record("DAY", stranger, 2)
+	record("DAY", unknownSender, 2)
 	record("DAY", moldcast.Provenance{}, 2)
-	record("latest", stranger, 1)
+	record("latest", unknownSender, 1)
 	Check(a.Seal(t.Context(), nil))
 	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
 		wantSelected(t, name, Must(selectAs(a, now, byIndex, name)), "c/DAY@2")

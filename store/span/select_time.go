@@ -22,7 +22,7 @@ func (s *selector) byTime(name string) error {
 	isShadowed := findErr == nil || errors.Is(findErr, store.ErrAmbiguous)
 	channel, word := store.SplitName(name)
 	if word == "today" {
-		if isShadowed { // Unlike the other words, "today" is a valid name of a session even without a take.
+		if isShadowed { // The format names a session "today" without a take, unlike one that is called "latest".
 			return s.byName(name)
 		}
 		word = s.calendars.Today()

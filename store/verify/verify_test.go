@@ -105,8 +105,8 @@ func TestAChangeOfRecordingIsNotCompleteAcrossALossOrAnOutage(t *testing.T) {
 	}
 }
 
-// Version 1.0 has marked the recordings of strangers and of substitutes.
-func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
+// Version 1.0 has marked the recordings of unknown senders and of substitutes.
+func TestOnlyAnUnknownSendersRecordingStaysOutsideTheVerdict(t *testing.T) {
 	addr := netip.MustParseAddr("10.0.0.9")
 	for by, want := range map[moldcast.Provenance]store.Verdict{
 		{Sender: addr, UnknownSender: true}: store.Intact,

@@ -91,18 +91,18 @@ var jsonSamples = map[reflect.Type]any{
 
 func TestReferenceListsEveryJSONField(t *testing.T) {
 	var text string
-	outline := jsonOutline{}
+	listed := jsonListing{}
 	for _, output := range jsonOutputs {
-		text += outline.item("- **"+output.title+"**", output.title, reflect.TypeOf(output.value))
+		text += listed.item("- **"+output.title+"**", output.title, reflect.TypeOf(output.value))
 	}
 	manualtest.Check(t, "json", text)
 }
 
-// A jsonOutline has the path at which each struct was first listed. Later places refer to it.
-type jsonOutline map[reflect.Type]string
+// A jsonListing has the path at which each struct was first listed. Later places refer to it.
+type jsonListing map[reflect.Type]string
 
 // item returns a line with the fields of a struct, and the indented items of its objects.
-func (o jsonOutline) item(bullet, path string, t reflect.Type) string {
+func (o jsonListing) item(bullet, path string, t reflect.Type) string {
 	if first, isListed := o[t]; isListed {
 		return fmt.Sprintf("%s: as *%s*\n", bullet, first)
 	}
@@ -112,7 +112,7 @@ func (o jsonOutline) item(bullet, path string, t reflect.Type) string {
 	return strings.TrimSuffix(bullet+": "+strings.Join(names, ", "), ": ") + "\n" + items
 }
 
-func (o jsonOutline) fields(indent, path string, t reflect.Type) (names []string, items string) {
+func (o jsonListing) fields(indent, path string, t reflect.Type) (names []string, items string) {
 	if sample, ok := jsonSamples[t]; ok {
 		return fieldsOfSample(sample), ""
 	}

@@ -290,7 +290,7 @@ func TestARepairLogsInAsTheChannelOfItsPeerDoes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for peer, want := range map[Peer]string{"peer:1": "secret", "stranger:1": ""} {
+	for peer, want := range map[Peer]string{"peer:1": "secret", "other:1": ""} {
 		if cfg, err := c.Receiver(peer); err != nil || cfg.Peers.Password != want {
 			t.Errorf("%s gets the password %q: %v", peer, cfg.Peers.Password, err)
 		}

@@ -789,7 +789,7 @@ func (s *site) hasReceivedHours(day int) bool {
 // witness for each step from one packet of a unit to the next: a capture that has stored both, or that could ask
 // the server. A step to another address needs two lines or sites, or the server.
 func (w *plant) isSettled(day int) bool {
-	seen := sightings{copies: map[sighting]int{}, since: map[*process]moment{}, arrivals: map[*packet]moment{}}
+	seen := storedPackets{copies: map[storedPacket]int{}, since: map[*process]moment{}, arrivals: map[*packet]moment{}}
 	served := map[*take]int{} // the index of the last packet up to which the server could be asked
 	for _, s := range w.sites {
 		for _, r := range s.receipts {
@@ -837,20 +837,21 @@ func failsOverInSilence(before, after *packet, pause time.Duration) bool {
 	return before.sender != after.sender && before.take == after.take && !hasEnded && pause > shortestSilence
 }
 
-// sightings says what each capture has stored.
-type sightings struct {
-	copies   map[sighting]int    // one for each line
-	since    map[*process]moment // when its first packet was sent
-	arrivals map[*packet]moment  // the first one at any site
+// storedPackets says what each capture has stored.
+type storedPackets struct {
+	copies   map[storedPacket]int // one for each line
+	since    map[*process]moment  // when its first packet was sent
+	arrivals map[*packet]moment   // the first one at any site
 }
 
-type sighting struct {
+// A storedPacket is one packet of the venue at one capture.
+type storedPacket struct {
 	capture *process
 	packet  *packet
 }
 
-func (s sightings) add(r *receipt) {
-	s.copies[sighting{r.capture, r.packet}]++
+func (s storedPackets) add(r *receipt) {
+	s.copies[storedPacket{r.capture, r.packet}]++
 	s.arrivals[r.packet] = min(cmp.Or(s.arrivals[r.packet], r.arrived), r.arrived)
 	s.since[r.capture] = cmp.Or(s.since[r.capture], r.sent)
 }
@@ -859,12 +860,12 @@ func (s sightings) add(r *receipt) {
 //
 // A heartbeat is stored without its address. So an archive with one line shows a failover after a silence only if one capture
 // has run from the message before it to the message after it. Otherwise it may have received only the heartbeats of the old site.
-func (s sightings) witnesses(before, after *packet, pause time.Duration) (count int) {
+func (s storedPackets) witnesses(before, after *packet, pause time.Duration) (count int) {
 	needsProof := failsOverInSilence(before, after, pause)
 	lower, upper := messagesAround(before, after)
 	for capture, since := range s.since {
-		lines := min(s.copies[sighting{capture, before}], s.copies[sighting{capture, after}])
-		showsFailover := since <= lower.sent && s.copies[sighting{capture, upper}] > 0
+		lines := min(s.copies[storedPacket{capture, before}], s.copies[storedPacket{capture, after}])
+		showsFailover := since <= lower.sent && s.copies[storedPacket{capture, upper}] > 0
 		if lines > 1 || showsFailover || !needsProof {
 			count += lines
 		}

@@ -431,14 +431,14 @@ func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
 	}
 }
 
-func TestRepairDoubtsWhatAStrangerSends(t *testing.T) {
+func TestRepairDoubtsWhatAnUnknownSenderSends(t *testing.T) {
 	each(t, groupFeeds, func(w *world) {
-		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
+		unknownSender := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
 		w.recordHoles()
 		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 71 }})
 		w.take++
 		forged := [][]byte{w.packet(1, 71, true), w.packet(1, 294, true)}
-		w.forge.Store(new(func() { _, _ = stranger.Send(forged) }))
+		w.forge.Store(new(func() { _, _ = unknownSender.Send(forged) }))
 		if w.repair() == nil {
 			w.Error("the repair has succeeded")
 		}

@@ -67,7 +67,7 @@ func Size(full, sample int) int {
 	return sample
 }
 
-// Scaled is Size for an expensive number of random trials or messages. Only a search with a new
+// Scaled is Size for an expensive number of random cases or messages. Only a search with a new
 // MOLDTAPE_SEED gets the full number. The long tests of each commit get a fifth, or the sample.
 func Scaled(full, sample int) int {
 	if Seed() == 0 {

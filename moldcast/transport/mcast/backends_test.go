@@ -76,15 +76,15 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	cable(t)
 	const port, other = 5000, 5001
 	one, two, only := "239.77.0.1", "239.77.0.2", "239.77.0.3"
-	stranger := address("10.77.0.9", 4000)
+	otherSender := address("10.77.0.9", 4000)
 	lines := []ListenConfig{
 		{Addr: address(one, port), Interface: "vb"},
 		{Addr: address(two, port), Interface: "vb"},
 		{Addr: address(one, other), Interface: "vb"},
-		{Addr: address(only, port), Interface: "vb", Senders: []netip.Addr{stranger.Addr()}},
+		{Addr: address(only, port), Interface: "vb", Senders: []netip.Addr{otherSender.Addr()}},
 	}
 	frame := func(to string, port uint16, payload string, change func(*udpFrame)) []byte {
-		u := &udpFrame{src: stranger, dst: address(to, port), payload: []byte(payload)}
+		u := &udpFrame{src: otherSender, dst: address(to, port), payload: []byte(payload)}
 		if change != nil {
 			change(u)
 		}

@@ -90,7 +90,7 @@ func TestTapReadsThroughTagsAndTunnels(t *testing.T) {
 			}
 		}
 		send(otherTraffic(1)...)
-		send(taptest.UDPFrame(address("10.6.6.6", 1), named.Addr, []byte("stranger")))
+		send(taptest.UDPFrame(address("10.6.6.6", 1), named.Addr, []byte("other sender")))
 		send(damaged(frameTo(group, name)), frameTo(group, long)[:100])
 		send(fragmentFrames(damaged(frameTo(group, long)), 7, 400)...)
 		invalid += 3

@@ -37,7 +37,7 @@ func TestLatenessSeparatesDelayFromDrift(t *testing.T) {
 	}
 }
 
-func TestMediansAreTakenPerTrialAndFigure(t *testing.T) {
+func TestMediansAreTakenPerMeasurementAndFigure(t *testing.T) {
 	results := [][]float64{{9, 1}, {70}, {1, 2}, {50}, {5, 3}, {60}}
 	next := func() (figures []float64) {
 		figures, results = results[0], results[1:]
