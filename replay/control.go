@@ -49,7 +49,7 @@ func (p *Player) Scale(by float64) {
 	p.command(func(c *conductor) { c.schedule.Scale(c.clock.Now(), by) })
 }
 
-// steps counts what the user has told a paused replay to send, and it has not sent yet.
+// steps counts the packets or messages that the user has requested from a paused replay, and that are not sent yet.
 type steps struct{ packets, messages int }
 
 // Step pauses and sends the next packet at once.

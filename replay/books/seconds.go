@@ -22,11 +22,14 @@ const (
 	farSecond  = 1 << 22 // the limit, which is more than a channel sends in a second
 )
 
-// calibrate compares the venue's clock with the times of the packets, at the first message whose
-// second is known. That dates the messages before it.
+// calibrate reads up to the first message whose second is known, and keeps what that shows about the venue's clock compared
+// with the times of the packets. The messages before it get their times from that comparison.
 func (rec *Recording) calibrate() {
 	rec.cfg = rec.readToSecond(0).Config()
-	if rec.cfg.Protocol == fields.PITCH { // NYSE's packets have a send time, which is the same on each line.
+	// After missing messages, the decoder must estimate the second from a packet's time, and the next announced second
+	// bounds that estimate. NYSE needs no such bound, because its packets carry a send time, which is the same on each
+	// line.
+	if rec.cfg.Protocol == fields.PITCH {
 		rec.cfg.NextSecond = func(q moldcast.Seq) moldcast.Stamp { return cmp.Or(rec.readToSecond(q).Second(), store.Forever) }
 	}
 }

@@ -261,7 +261,7 @@ func (x *tableExporter) writeRows(ctx context.Context) error {
 }
 
 // findMisplaced searches the messages before and after those that were read for one whose time is within the range. The
-// table lacks such a message, and the user must be told.
+// table lacks such a message, so the report names it.
 func (x *tableExporter) findMisplaced(ctx context.Context, rec *books.Recording) (err error) {
 	for _, rest := range []moldcast.Range{{First: x.reader.Seq(), Next: x.Range.Next}, {First: x.Range.First, Next: x.began}} {
 		if err == nil && x.report.Misplaced == 0 && rest.First < rest.Next {

@@ -87,7 +87,7 @@ type Server struct {
 	hubs                map[string]*hub // by channel
 	clients, allClients int             // all connected clients, and those of them that want all symbols
 	admission           *rate.Limiter
-	lastRetryAt         time.Duration // when the latest refused client was told to come back, counted from started
+	lastRetryAt         time.Duration // when the latest refused client may come back, counted from started
 }
 
 // New returns a Server that costs nothing until the first login.
