@@ -161,7 +161,7 @@ func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 			if state := catalog.Report()[0].State; state != retransmit.ServedOK {
 				t.Fatalf("the channel is %s before the read", state)
 			}
-			if _, n, _ := a.Resident().Named(ref.Session)[0].Append(nil, 1, 1, 1000, true); n != 0 {
+			if _, n, _ := (store.Recordings{Views: a.Resident().Views()}).View(ref).Append(nil, 1, 1, 1000, true); n != 0 {
 				t.Fatal("a damaged message was read")
 			}
 			// A node that captures has only these figures.
