@@ -1,64 +1,148 @@
-// The view Archive lists the days, the recordings, the statements and the audit log, and forecasts the disk.
-import {h, button, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
-  tiles} from './dom.js';
-import {archive, href, listAll, redraw} from './node.js';
-import {gridCard} from './grid.js';
-import {missingArchive, newestFirst} from './day.js';
-import {auditCard, stampOf, statementsCard} from './audit.js';
-import {paged} from './pages.js';
+// The view Archive shows what is stored: the days of a week, the recordings, the signed statements and the audit log.
+// It also forecasts when the disk is full.
 
-const list = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
+import {auditCard, evidenceCell, evidenceWord, statementsCard} from './audit.js';
+import {button, card, empty, h, pill, sub, table, tile, tiles} from './dom.js';
+import {bytes, count, duration, number, percent, sum} from './format.js';
+import {gridCard} from './grid.js';
+import {redraw} from './node.js';
+import {paged} from './pages.js';
+import {href} from './place.js';
+import {listAll, loadArchive, missingArchive, newestFirst} from './recordings.js';
+import {dateTime} from './time.js';
+
+/** @import * as api from '../api.d.ts' */
+/** @import {Child} from './dom.js' */
+/** @import {Place} from './place.js' */
+
+const recordingTable = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
 let filter = '';
 
-export function archiveView(status, here) {
-  if (!archive().data) return missingArchive(archive());
-  const {recordings, omitted, disk, forecast, evidence} = archive().data;
-  const all = newestFirst(recordings).map(r => ({...r, ...stampOf(r, evidence)}));
-  const words = r => [r.name, r.state, r.verdict, r.stamp, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
-  const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
-  const size = sum(all, r => r.bytes_disk), incomplete = all.filter(r => r.tone === 'bad').length;
-  const unverified = all.filter(r => r.verdict === 'unverified').length;
-  const {seconds_until_full: left, bytes_per_day: growth} = forecast, outlook = growth ? 'not expected' : 'not known yet';
+/**
+ * @param {Place} here
+ * @returns {Child}
+ */
+export function archiveView(here) {
+  const {data, error} = loadArchive();
+  if (!data) return missingArchive(error);
+  const {omitted, disk, forecast, evidence} = data;
+  const recordings = newestFirst(data.recordings);
   return [
-    gridCard(here, all[0]?.last_time),
-    omitted.pruned + omitted.older > 0 && h('p.hint', null,
-      `The list and its totals leave out ${number(omitted.pruned)} pruned and ${count(omitted.older, 'older recording')}. `,
-      omitted.flawed > 0 && `Of these, ${number(omitted.flawed)} are incomplete or unverified. `, button('List all', listAll)),
-    tiles(
-      tile('Recordings', number(all.length), `${number(all.filter(r => r.hold).length)} on hold`),
-      tile('Incomplete', number(incomplete), `and ${number(unverified)} unverified`, incomplete ? 'bad' : unverified && 'warn'),
-      tile('Size', bytes(size), count(sum(all, r => r.messages), 'message')),
-      tile('Growth', growth ? bytes(growth) : '–', 'a day'),
-      tile('Disk full in', left === null ? '–' : duration(left), left !== null ? 'at this growth' : outlook,
-        forecast.is_full ? 'bad' : forecast.is_full_soon && 'warn')),
+    gridCard(here, recordings.at(0)?.last_time),
+    omittedHint(omitted),
+    tiles(recordingTiles(recordings), forecastTiles(forecast)),
     card('Disk', null, h('div.disk', null, disk && diskBar(disk, forecast.bytes_local), h('p', null, forecast.text))),
-    card('Recordings',
-      h('input', {type: 'search', value: filter, placeholder: 'Filter by name, date or state',
-        'aria-label': 'Filter the recordings', oninput: e => { filter = e.target.value; redraw(); }}),
-      matching.length ? paged(`recordings ${filter}`, matching, page => list.of(page.map(row)))
-        : empty(all.length ? 'No recording matches the filter.' : 'The archive has no recording yet.'),
-      h('p.hint', null, 'This list does not read the messages. Only ', h('code', null, 'moldtape verify'),
-        ' finds damage on the disk.')),
+    recordingsCard(recordings, evidence),
     statementsCard(evidence),
     auditCard(),
   ];
 }
 
-function row(r) {
-  return list.row({key: r.name},
-    [h('a', {href: href({view: 'day', recording: r.name})}, r.name), sub(`${r.state} · ${r.feed}`)],
-    [pill(r.tone, r.verdict), r.fault && sub(r.fault), r.findings.map(text => sub(text))], r.stampCell,
-    [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
-    number(r.messages), bytes(r.bytes_disk), r.hold ? [r.hold.reason, sub(`since ${dateTime(r.hold.time)}`)] : '–');
+/** @param {api.Omitted} omitted */
+function omittedHint({pruned, older, flawed}) {
+  if (pruned + older === 0) return null;
+  return h(
+    'p.hint',
+    null,
+    `The list and its totals leave out ${number(pruned)} pruned and ${count(older, 'older recording')}. `,
+    flawed > 0 && `Of these, ${number(flawed)} are incomplete or unverified. `,
+    button('List all', listAll),
+  );
 }
 
-function diskBar({size_bytes: size, free_bytes: free, reserve_bytes: reserve}, own) {
-  const parts = [['own', 'Archive', own], ['other', 'Other files', Math.max(0, size - free - own)],
-    ['free', 'Free', Math.max(0, free - reserve)], ['reserve', 'Reserve', Math.min(free, reserve)]];
-  const share = n => `${100 * n / Math.max(1, size)}%`;
+/** @param {api.Recording[]} recordings */
+function recordingTiles(recordings) {
+  const held = recordings.filter(r => r.hold).length;
+  const incomplete = recordings.filter(r => r.tone === 'bad').length;
+  const unverified = recordings.filter(r => r.verdict === 'unverified').length;
+  const size = sum(recordings, r => r.bytes_disk);
+  const messages = sum(recordings, r => r.messages);
   return [
-    h('svg', {role: 'img', 'aria-label': `${percent(free / size)} of the disk is free.`}, parts.map(([name, , n], i) =>
-      h('rect', {class: name, x: share(sum(parts.slice(0, i), part => part[2])), width: share(n), height: '100%'}))),
-    h('p.readout', null, parts.map(([name, text, n]) => h('span.key', {class: name}, `${text} ${bytes(n)}`))),
+    tile('Recordings', number(recordings.length), `${number(held)} on hold`),
+    tile(
+      'Incomplete',
+      number(incomplete),
+      `and ${number(unverified)} unverified`,
+      incomplete > 0 ? 'bad' : unverified > 0 && 'warn',
+    ),
+    tile('Size', bytes(size), count(messages, 'message')),
   ];
+}
+
+/** @param {api.Forecast} forecast */
+function forecastTiles({bytes_per_day: growth, seconds_until_full: secondsLeft, is_full, is_full_soon}) {
+  const growthTile = tile('Growth', growth > 0 ? bytes(growth) : '–', 'a day');
+  const tone = is_full ? 'bad' : is_full_soon && 'warn';
+  if (secondsLeft === null) return [growthTile, tile('Disk full in', '–', growth > 0 ? 'not expected' : 'not known yet', tone)];
+  return [growthTile, tile('Disk full in', duration(secondsLeft), 'at this growth', tone)];
+}
+
+/**
+ * @param {api.Disk} disk
+ * @param {number} archiveBytes
+ */
+function diskBar({size_bytes: size, free_bytes: free, reserve_bytes: reserve}, archiveBytes) {
+  const parts = [
+    {name: 'own', label: 'Archive', n: archiveBytes},
+    {name: 'other', label: 'Other files', n: Math.max(0, size - free - archiveBytes)},
+    {name: 'free', label: 'Free', n: Math.max(0, free - reserve)},
+    {name: 'reserve', label: 'Reserve', n: Math.min(free, reserve)},
+  ];
+  /** @type {(n: number) => string} */
+  const share = n => `${(100 * n) / Math.max(1, size)}%`;
+  const bars = parts.map(({name, n}, i) => {
+    const before = sum(parts.slice(0, i), part => part.n);
+    return h('rect', {class: name, x: share(before), width: share(n), height: '100%'});
+  });
+  const legend = parts.map(({name, label, n}) => h('span.key', {class: name}, `${label} ${bytes(n)}`));
+  return [
+    h('svg', {role: 'img', 'aria-label': `${percent(free / size)} of the disk is free.`}, bars),
+    h('p.readout', null, legend),
+  ];
+}
+
+/**
+ * @param {api.Recording[]} recordings
+ * @param {api.Statements} chain
+ */
+function recordingsCard(recordings, chain) {
+  const matching = recordings.filter(r => {
+    const words = [r.name, r.state, r.verdict, evidenceWord(r, chain), dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`];
+    return words.join(' ').toLowerCase().includes(filter.toLowerCase());
+  });
+  const field = h('input', {
+    type: 'search',
+    value: filter,
+    placeholder: 'Filter by name, date or state',
+    'aria-label': 'Filter the recordings',
+    oninput: event => {
+      filter = event.target.value;
+      redraw();
+    },
+  });
+  const list = paged(`recordings ${filter}`, matching, page => recordingTable.of(page.map(r => recordingRow(r, chain))));
+  const whyEmpty = recordings.length > 0 ? 'No recording matches the filter.' : 'The archive has no recording yet.';
+  const advice = [
+    'This list does not read the messages. Only ',
+    h('code', null, 'moldtape verify'),
+    ' finds damage on the disk.',
+  ];
+  return card('Recordings', field, matching.length > 0 ? list : empty(whyEmpty), h('p.hint', null, advice));
+}
+
+/**
+ * @param {api.Recording} r
+ * @param {api.Statements} chain
+ */
+function recordingRow(r, chain) {
+  return recordingTable.row(
+    {key: r.name},
+    [h('a', {href: href({view: 'day', recording: r.name})}, r.name), sub(`${r.state} · ${r.feed}`)],
+    [pill(r.tone, r.verdict), r.fault && sub(r.fault), r.findings.map(text => sub(text))],
+    evidenceCell(r, chain),
+    [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
+    number(r.messages),
+    bytes(r.bytes_disk),
+    r.hold ? [r.hold.reason, sub(`since ${dateTime(r.hold.time)}`)] : '–',
+  );
 }

@@ -1,30 +1,61 @@
-// This module writes the commands that the console offers. They are pasted into a shell, and names come from the wire.
-import {h, button, card, empty} from './dom.js';
-import {archive} from './node.js';
+// This module shows the commands that the console offers. Users paste them into a shell,
+// and the names in them come from the wire, so each unusual word is quoted.
 
-const quoted = word => /^[\w%+,./:@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+import {button, card, empty, h} from './dom.js';
+import {loadArchive} from './recordings.js';
 
-// command returns a command for the archive of the node. The recording is optional.
-export function command(verb, recording, ...more) {
-  const flags = ['--archive', archive().data?.archive ?? 'DIR', ...more];
-  const words = recording?.startsWith('-') ? [...flags, '--', recording] : [recording, ...flags];
+/** @import * as api from '../api.d.ts' */
+
+/** @param {string} word */
+function quoted(word) {
+  const isHarmless = /^[\w%+,./:@-]+$/.test(word);
+  return isHarmless ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/**
+ * Writes a command for the archive of the node.
+ * @param {string} verb
+ * @param {string} recording may be empty.
+ * @param {string[]} moreFlags
+ */
+export function command(verb, recording = '', ...moreFlags) {
+  const flags = ['--archive', loadArchive().data?.archive ?? 'DIR', ...moreFlags];
+  const looksLikeFlag = recording.startsWith('-');
+  const words = looksLikeFlag ? [...flags, '--', recording] : [recording, ...flags];
   return h('code', null, `moldtape ${verb} ${words.filter(Boolean).map(quoted).join(' ')}`);
 }
 
-// A page without TLS has no navigator.clipboard.
+/**
+ * Copies the command before a button. A page without TLS has no navigator.clipboard.
+ * @param {{target: Element}} click
+ */
 function copy({target}) {
-  getSelection().selectAllChildren(target.previousSibling);
+  if (!target.previousSibling) return;
+  getSelection()?.selectAllChildren(target.previousSibling);
   document.execCommand('copy');
 }
 
-export const offer = (verb, line) =>
-  h('div.command', null, h('code', null, line), button('Copy', copy, {'aria-label': `Copy the ${verb} command`}));
+/**
+ * Shows a command line that the node has written, with a button that copies it.
+ * @param {string} verb
+ * @param {string} line
+ */
+export function offer(verb, line) {
+  return h('div.command', null, h('code', null, line), button('Copy', copy, {'aria-label': `Copy the ${verb} command`}));
+}
 
-// commandsCard offers the two commands that the node has written for a period or a recording.
+/**
+ * @param {'period' | 'recording'} what
+ * @param {api.Commands | null} commands
+ * @param {boolean} hasHoles
+ */
 export function commandsCard(what, commands, hasHoles) {
   const title = `Export or replay this ${what}`;
   if (!commands?.pcap) return card(title, null, empty('It has no stored message.'));
-  return card(title, null, offer('export', commands.pcap), offer('replay', commands.replay),
-    h('p.hint', null, 'Run them on the host of this node. ', hasHoles && 'Both leave out the missing messages. ',
-      'To replay to another host, change the group and the interface.'));
+  const advice = [
+    'Run them on the host of this node. ',
+    hasHoles && 'Both leave out the missing messages. ',
+    'To replay to another host, change the group and the interface.',
+  ];
+  return card(title, null, offer('export', commands.pcap), offer('replay', commands.replay), h('p.hint', null, advice));
 }

@@ -1,14 +1,28 @@
-// The view Day shows the timeline of a recording, and what was missing in it.
-import {h, brief, button, card, clamp, clock, count, date, duration, empty, hint, iso, millis, note, number, pill, range,
-  sentence, sub, sum, table, tile, tiles} from './dom.js';
-import {archive, go, href, leadsTo, redraw} from './node.js';
-import {axisButton, eventClass, loadTimeline, pointer, stepName, timeline} from './chart.js';
-import {commandsCard} from './commands.js';
-import {linesCard} from './lines.js';
-import {paged} from './pages.js';
+// The view Day shows the timeline of a recording, the quality of its lines, and what was missing in it.
+// The URL has the recording, and the zoom as "from" and "to". A click on a chart leads to the view Moment.
 
-const maxChoices = 500;
-const events = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
+import {pointedTime, pointer} from './chart.js';
+import {commandsCard} from './commands.js';
+import {button, buttons, card, empty, h, hint, keys, pill, sub, table, tile, tiles} from './dom.js';
+import {clamp, count, duration, number, range, sentence, sum} from './format.js';
+import {linesCard} from './lines.js';
+import {redraw} from './node.js';
+import {paged} from './pages.js';
+import {go, href, leadsTo} from './place.js';
+import {loadArchive, missingArchive, newestFirst, picker} from './recordings.js';
+import {brief, clock, date, iso, millis, unixSecond} from './time.js';
+import {axisButton, eventClass, loadTimeline, stepName, timeline} from './timeline.js';
+
+/** @import * as api from '../api.d.ts' */
+/** @import {Gestures} from './chart.js' */
+/** @import {Child, Tone} from './dom.js' */
+/** @import {Place, Target} from './place.js' */
+/** @import {Time} from './time.js' */
+/** @import {Timeline} from './timeline.js' */
+
+const eventColumns = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
+
+/** @type {Partial<Record<string, string>>} */
 const holeReasons = {
   unrecoverable: 'no line and no retransmission delivered them in time',
   quota: 'the quota of requests at the venue was spent',
@@ -16,151 +30,257 @@ const holeReasons = {
   not_captured: 'the capture did not receive them',
   damaged: 'the stored messages fail their checksum',
 };
-const kinds = {
-  hole: ['bad', 'lost', e => sentence(holeReasons[e.detail] ?? e.detail)],
-  gap: ['warn', 'gap open', () => 'The capture still waits for them.'],
-  repair: ['info', 'repaired', e => `Filled by ${e.detail}.`],
-  restart: ['idle', 'restart', e => `The capture on ${e.detail} was started again.`],
-  pruned: ['idle', 'pruned', () => 'Retention has deleted them.'],
+
+/** @type {Record<api.Event['kind'] | 'gap', {tone: Tone, word: string, outcome: (detail: string) => string}>} */
+const eventTexts = {
+  hole: {tone: 'bad', word: 'lost', outcome: reason => sentence(holeReasons[reason] ?? reason)},
+  gap: {tone: 'warn', word: 'gap open', outcome: () => 'The capture still waits for them.'},
+  repair: {tone: 'info', word: 'repaired', outcome: source => `Filled by ${source}.`},
+  restart: {tone: 'idle', word: 'restart', outcome: host => `The capture on ${host} was started again.`},
+  pruned: {tone: 'idle', word: 'pruned', outcome: () => 'Retention has deleted them.'},
 };
 
-export const newestFirst = recordings => recordings.toSorted((a, b) =>
-  (b.state === 'live') - (a.state === 'live') || (a.state === 'live' ? 0 : new Date(b.last_time) - new Date(a.last_time)));
-
-// picker goes to a place with the chosen recording.
-export const picker = (to, names, chosen) => h('select',
-  {'aria-label': 'Recording', value: chosen, onchange: e => go({...to, recording: e.target.value})},
-  [...new Set([...names.slice(0, maxChoices), chosen])].map(name => h('option', {key: name, value: name}, name)));
-
-// missingArchive returns what a view shows while it has no list of recordings.
-export const missingArchive = ({error}) =>
-  error ? note('bad', sentence(`The recordings cannot be listed: ${error}`)) : empty('The recordings are loading.');
-
+/**
+ * @param {api.Status} status
+ * @param {Place} here
+ * @returns {Child}
+ */
 export function dayView(status, here) {
-  if (!archive().data) return missingArchive(archive());
-  const recordings = newestFirst(archive().data.recordings);
-  const name = here.recording ?? status.sessions?.[0]?.session ?? recordings[0]?.name;
+  const archive = loadArchive();
+  if (!archive.data) return missingArchive(archive.error);
+  const recordings = newestFirst(archive.data.recordings);
+  const names = recordings.map(r => r.name);
+  const isReplay = status.role === 'replay';
+  const replayed = isReplay ? status.sessions.at(0)?.session : undefined;
+  const name = here.recording ?? replayed ?? names.at(0);
   if (!name) return empty('The archive has no recording yet.');
-  const from = Date.parse(here.from), to = Date.parse(here.to), zoom = from < to ? {from, to} : null;
-  const {data, placeholder} = loadTimeline(name, zoom, recordings.find(r => r.name === name));
-  const choice = picker({view: 'day'}, recordings.map(r => r.name), name);
-  if (!data) return card('Timeline', choice, placeholder);
-  const hasMoments = status.role !== 'replay';
-  const onpick = hasMoments ? (time, perPixel) => go(momentNear(data, time, perPixel)) : null;
-  const {zoomBy, pan, onkeydown} = controls(data, onpick);
-  const handlers = {ondrag: (a, b) => go(zoomed(data, a, b)), onpick};
-  const zoomTo = span => zoomed(data, Date.parse(span.from) - 3000, Date.parse(span.to) + 3000);
-  // Repairs are routine, so they come last.
-  const repairs = data.events.filter(e => e.kind === 'repair');
-  const listed = [...data.events.filter(e => e.kind !== 'repair'), ...repairs];
-  const omitted = data.omitted_events;
+
+  const from = Date.parse(here.from ?? '');
+  const to = Date.parse(here.to ?? '');
+  const zoom = from < to ? {from, to} : null; // A missing or invalid time is NaN, which is never less.
+  const info = recordings.find(r => r.name === name);
+  const {data, placeholder} = loadTimeline(name, zoom, info);
+  const recordingPicker = picker({view: 'day'}, names, name);
+  if (!data) return card('Timeline', recordingPicker, placeholder);
+
+  // A replay has no view Moment.
+  /** @type {Gestures} */
+  const gestures = {ondrag: (a, b) => go(zoomed(data, a, b))};
+  if (!isReplay) gestures.onpick = (time, perPixel) => go(momentNear(data, time, perPixel));
+  /** @type {(span: api.LateSpan) => Target} */
+  const targetOfLate = span => (isReplay ? zoomedAround(data, span, 3000) : momentOfSpan(data.recording, span));
+  const hasMessages = data.messages.some(n => n > 0);
+  const hasHoles = data.missing.some(n => n > 0);
   return [
-    card('Timeline',
-      [choice, data.days.length > 1 && dayPicker(data, here), axisButton(), h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
-        button('←', () => pan(-0.5), {'aria-label': 'Earlier'}), button('→', () => pan(0.5), {'aria-label': 'Later'}),
-        button('−', () => zoomBy(3), {'aria-label': 'Zoom out'}),
-        button('+', () => zoomBy(1 / 3), {'aria-label': 'Zoom in'}),
-        button('All', () => zoomBy(Infinity), {'aria-label': 'All of the recording'}))],
-      summary(data),
-      timeline(data, {...handlers, attrs: {onkeydown, role: 'application',
-        'aria-label': 'Timeline of messages per second', 'aria-describedby': 'keys'}}),
-      hint(hasMoments ? 'Click to see what happened at that moment. Drag to zoom.' : 'Drag to zoom.',
-        `← → move the readout, ${hasMoments ? 'Enter opens it, ' : ''}Shift with ← → pans, + and − zoom, 0 shows all.`)),
-    linesCard(data, handlers, hasMoments ? span => momentOfSpan(data, span) : zoomTo),
-    commandsCard(zoom ? 'period' : 'recording', data.messages.some(Boolean) && data.commands, data.missing.some(Boolean)),
-    card('Holes, repairs and restarts',
-      omitted > 0 && sub(`Zoom in to see ${count(omitted, 'more event')}.`),
-      listed.length ? paged(`events ${name} ${from} ${to}`, listed, page => eventTable(data, page, e => zoomToEvent(data, e)))
-        : empty('This period has none.')),
+    timelineCard(data, gestures, [recordingPicker, data.days.length > 1 && dayPicker(data, here)]),
+    linesCard(data, gestures, targetOfLate),
+    commandsCard(zoom ? 'period' : 'recording', hasMessages ? data.commands : null, hasHoles),
+    eventsCard(data, `events ${name} ${from} ${to}`),
   ];
 }
 
-// dayPicker shows one trading day of a longer recording, as a date does in the commands.
-function dayPicker({recording, days}, here) {
-  const show = day => go({view: 'day', recording, from: day?.begin, to: day?.end});
-  const chosen = days.find(d => d.begin === here.from && d.end === here.to)?.date ?? '';
-  return h('select', {'aria-label': 'Trading day', value: chosen, onchange: e => show(days.find(d => d.date === e.target.value))},
-    h('option', {key: '', value: ''}, 'All days'), days.map(d => h('option', {key: d.date, value: d.date}, d.date)));
+/**
+ * @param {Timeline} data
+ * @param {Gestures} gestures
+ * @param {Child} pickers
+ */
+function timelineCard(data, gestures, pickers) {
+  const {toolbar, onkeydown} = controls(data, gestures);
+  const attrs = {onkeydown, role: 'application', 'aria-label': 'Timeline of messages per second', 'aria-describedby': 'keys'};
+  const mouseHint = gestures.onpick ? 'Click to see what happened at that moment. Drag to zoom.' : 'Drag to zoom.';
+  const enterHint = gestures.onpick ? 'Enter opens it, ' : '';
+  return card(
+    'Timeline',
+    [pickers, axisButton(), toolbar],
+    summary(data),
+    timeline(data, {...gestures, attrs}),
+    hint(mouseHint, `← → move the readout, ${enterHint}Shift with ← → pans, + and − zoom, 0 shows all.`),
+  );
 }
 
-// roundUnit returns the largest power of ten that is not above a number of milliseconds, from 1 µs to 1 s.
+/**
+ * Zooms to one trading day of a longer recording, as a date does in the commands.
+ * @param {Timeline} data
+ * @param {Place} here
+ */
+function dayPicker({recording, days}, here) {
+  const chosen = days.find(day => day.begin === here.from && day.end === here.to);
+  /** @param {string} wanted */
+  const show = wanted => {
+    const day = days.find(candidate => candidate.date === wanted);
+    go({view: 'day', recording, from: day?.begin, to: day?.end});
+  };
+  return h(
+    'select',
+    {'aria-label': 'Trading day', value: chosen?.date ?? '', onchange: event => show(event.target.value)},
+    h('option', {key: '', value: ''}, 'All days'),
+    days.map(day => h('option', {key: day.date, value: day.date}, day.date)),
+  );
+}
+
+/**
+ * Returns the buttons that pan and zoom, and the handler for the keys.
+ * @param {Timeline} data
+ * @param {Gestures} gestures
+ */
+function controls(data, {onpick}) {
+  const length = data.to - data.from;
+  const center = () => pointedTime(data) ?? data.from + length / 2;
+  /** @param {number} factor */
+  const zoomBy = factor => go(zoomed(data, center() - (length * factor) / 2, center() + (length * factor) / 2));
+  const zoomIn = () => zoomBy(1 / 3);
+  const zoomOut = () => zoomBy(3);
+  const showAll = () => zoomBy(Infinity);
+  /** @param {number} direction */
+  const pan = direction => go(zoomed(data, data.from + (direction * length) / 2, data.to + (direction * length) / 2));
+  /** @param {number} direction */
+  const moveReadout = direction => {
+    pointer.time = clamp(center() + direction * data.step, data.from, data.to - data.step / 2);
+    redraw();
+  };
+  const onkeydown = keys({
+    '+': zoomIn,
+    '=': zoomIn,
+    '-': zoomOut,
+    0: showAll,
+    Enter: () => onpick?.(center(), data.step),
+    ArrowLeft: event => (event.shiftKey ? pan(-1) : moveReadout(-1)),
+    ArrowRight: event => (event.shiftKey ? pan(1) : moveReadout(1)),
+  });
+  const toolbar = buttons(
+    'Zoom',
+    button('←', () => pan(-1), {'aria-label': 'Earlier'}),
+    button('→', () => pan(1), {'aria-label': 'Later'}),
+    button('−', zoomOut, {'aria-label': 'Zoom out'}),
+    button('+', zoomIn, {'aria-label': 'Zoom in'}),
+    button('All', showAll, {'aria-label': 'All of the recording'}),
+  );
+  return {toolbar, onkeydown};
+}
+
+/**
+ * Returns the largest power of ten that is not above a number of milliseconds, from 1 µs to 1 s.
+ * @type {(most: number) => number}
+ */
 const roundUnit = most => clamp(10 ** Math.floor(Math.log10(most)), 0.001, 1000);
+
+/** @type {(time: number, precision: number) => number} */
 export const rounded = (time, precision) => Math.round(time / roundUnit(precision)) * roundUnit(precision);
 
-// zoomed returns the place that shows from..to in round numbers, within the recording. It has at least a millisecond.
+/**
+ * Returns the place that shows from..to in round numbers, within the recording. It shows at least a millisecond.
+ * @param {Timeline} data
+ * @param {number} from
+ * @param {number} to
+ * @returns {Target}
+ */
 function zoomed(data, from, to) {
-  const first = 1000 * Math.floor(Date.parse(data.first_time) / 1000), next = 1000 * Math.floor(Date.parse(data.last_time) / 1000 + 1);
-  const unit = roundUnit(Math.max(1, (to - from) / 10)), span = unit * Math.max(1, Math.round((to - from) / unit));
-  const all = {view: 'day', recording: data.recording};
-  if (span >= next - first) return all;
-  const start = clamp(rounded((from + to - span) / 2, unit), first, next - span);
-  return {...all, from: iso(start), to: iso(start + span)};
+  const recordingStart = 1000 * unixSecond(data.first_time);
+  const recordingEnd = 1000 * (unixSecond(data.last_time) + 1);
+  const unit = roundUnit(Math.max(1, (to - from) / 10));
+  const length = unit * Math.max(1, Math.round((to - from) / unit));
+  const whole = {view: 'day', recording: data.recording};
+  if (length >= recordingEnd - recordingStart) return whole;
+  const start = clamp(rounded((from + to - length) / 2, unit), recordingStart, recordingEnd - length);
+  return {...whole, from: iso(start), to: iso(start + length)};
 }
 
-// momentOfSpan shows a short span with some seconds around it, and of a long one the beginning.
-function momentOfSpan({recording}, {from, to}) {
+/** @type {(data: Timeline, span: {from: api.Time, to: api.Time}, marginMillis: number) => Target} */
+const zoomedAround = (data, {from, to}, marginMillis) =>
+  zoomed(data, Date.parse(from) - marginMillis, Date.parse(to) + marginMillis);
+
+/**
+ * Returns the moment that shows a short span with some seconds around it, or the beginning of a long span.
+ * @param {string} recording
+ * @param {{from: api.Time, to: api.Time}} span
+ * @returns {Target}
+ */
+function momentOfSpan(recording, {from, to}) {
   const at = millis(from) + Math.min((millis(to) - millis(from)) / 2, 2000);
   return {view: 'moment', recording, at: iso(at), around: '4s'};
 }
 
-// momentNear returns the place for a click. In a whole day, a pixel is wider than a late span or a hole that it shows.
+/**
+ * Returns the moment for a click. In a whole day, a pixel is wider than the hole or the
+ * late span that it shows, so a click within three pixels of one leads to that one.
+ * @param {Timeline} data
+ * @param {number} time
+ * @param {number} perPixel in milliseconds
+ * @returns {Target}
+ */
 export function momentNear(data, time, perPixel) {
-  const isHit = span => Math.abs(millis(span.from) - time) < 3 * perPixel;
-  const hit = perPixel > 200 && [...data.events.filter(e => e.kind === 'hole'), ...data.lines.late].find(isHit);
-  if (hit) return momentOfSpan(data, hit);
-  const at = clamp(rounded(time, perPixel), millis(data.first_time), millis(data.last_time)), half = (data.to - data.from) / 2;
+  const isCoarse = perPixel > 200;
+  const spans = [...data.events.filter(event => event.kind === 'hole'), ...data.lines.late];
+  const hit = spans.find(span => Math.abs(millis(span.from) - time) < 3 * perPixel);
+  if (isCoarse && hit) return momentOfSpan(data.recording, hit);
+  const at = clamp(rounded(time, perPixel), millis(data.first_time), millis(data.last_time));
+  const half = (data.to - data.from) / 2;
   return {view: 'moment', recording: data.recording, at: iso(at), around: half < 1000 && `${half}ms`};
 }
 
-function controls(data, onpick) {
-  const span = data.to - data.from;
-  const focus = () => pointer.time >= data.from && pointer.time < data.to ? pointer.time : data.from + span / 2;
-  const zoomBy = factor => go(zoomed(data, focus() - span * factor / 2, focus() + span * factor / 2));
-  const pan = share => go(zoomed(data, data.from + share * span, data.to + share * span));
-  const move = (e, steps) => {
-    if (e.shiftKey) return pan(steps / 2);
-    pointer.time = clamp(focus() + steps * data.step, data.from, data.to - data.step / 2);
-    redraw();
-  };
-  const onkeydown = keys({'+': () => zoomBy(1 / 3), '=': () => zoomBy(1 / 3), '-': () => zoomBy(3),
-    0: () => zoomBy(Infinity), Enter: () => onpick?.(focus(), data.step),
-    ArrowLeft: e => move(e, -1), ArrowRight: e => move(e, 1)});
-  return {zoomBy, pan, onkeydown};
-}
+/** @type {(event: api.Event) => bigint} */
+const messagesOf = event => BigInt(event.last_seq) - BigInt(event.first_seq) + 1n;
 
-// keys returns a key handler that leaves the shortcuts of the browser alone.
-export const keys = actions => e => {
-  if (!actions[e.key] || e.ctrlKey || e.metaKey || e.altKey) return;
-  e.preventDefault();
-  actions[e.key](e);
-};
-
-const sizeOf = e => BigInt(e.last_seq) - BigInt(e.first_seq) + 1n;
-
+/** @param {Timeline} data */
 function summary(data) {
-  const gaps = data.events.filter(e => eventClass(e) === 'gap');
-  const awaited = sum(gaps, e => Number(sizeOf(e)));
-  const lost = data.events.some(e => eventClass(e) === 'hole') ? sum(data.missing, n => n) - awaited : 0;
+  /** @type {(counts: number[]) => number} */
+  const total = counts => sum(counts, n => n);
+  const gaps = data.events.filter(event => eventClass(event) === 'gap');
+  const awaited = sum(gaps, gap => Number(messagesOf(gap)));
+  const hasHoles = data.events.some(event => eventClass(event) === 'hole');
+  const lost = hasHoles ? total(data.missing) - awaited : 0; // The missing messages include the awaited ones.
   return tiles(
     tile('Period', duration((data.to - data.from) / 1000), `${date(data.from)} ${brief(data.from)}`),
-    tile('Messages', number(sum(data.messages, n => n)), 'in this period'),
+    tile('Messages', number(total(data.messages)), 'in this period'),
     tile(`Busiest ${stepName(data)}`, number(Math.max(0, ...data.peak)), 'messages'),
-    tile('Repaired', number(sum(data.repaired, n => n)), 'messages in this period'),
-    tile('Lost', number(lost), awaited ? `and ${number(awaited)} in open gaps` : 'messages in holes', lost && 'bad'));
+    tile('Repaired', number(total(data.repaired)), 'messages in this period'),
+    tile('Lost', number(lost), awaited > 0 ? `and ${number(awaited)} in open gaps` : 'messages in holes', lost !== 0 && 'bad'),
+  );
 }
 
-function zoomToEvent(data, e) {
-  const from = Date.parse(e.from), to = Date.parse(e.to), margin = Math.max(5000, (to - from) / 2);
-  return zoomed(data, from - margin, to + margin);
+/**
+ * @param {Timeline} data
+ * @param {string} listName
+ */
+function eventsCard(data, listName) {
+  // Repairs are routine, so they come last.
+  const events = [
+    ...data.events.filter(event => event.kind !== 'repair'),
+    ...data.events.filter(event => event.kind === 'repair'),
+  ];
+  /** @param {api.Event} event */
+  const targetOf = event => {
+    const length = Date.parse(event.to) - Date.parse(event.from);
+    return zoomedAround(data, event, Math.max(5000, length / 2));
+  };
+  return card(
+    'Holes, repairs and restarts',
+    data.omitted_events > 0 && sub(`Zoom in to see ${count(data.omitted_events, 'more event')}.`),
+    events.length > 0 ? paged(listName, events, page => eventTable(page, data.from, targetOf)) : empty('This period has none.'),
+  );
 }
 
-// eventTable lists events. A click on one leads to the place targetOf(event).
-export const eventTable = (data, list, targetOf) => events.of(list.map(e => eventRow(data, e, targetOf(e))));
-
-function eventRow(data, e, target) {
-  const [tone, word, outcome] = kinds[eventClass(e)], {from, to} = e;
-  const time = t => [date(t) !== date(data.from) && `${date(t)} `, clock(t, 12)], numbered = e.kind !== 'restart';
-  return events.row({key: `${e.kind} ${e.first_seq} ${e.from}`, ...leadsTo(target)},
-    h('a', {href: href(target), title: 'Go to this event'}, time(from)), time(to), pill(tone, word),
-    numbered ? number(sizeOf(e)) : '–', numbered ? range(e) : '–', outcome(e));
+/**
+ * @param {api.Event[]} events
+ * @param {Time} periodStart The times of its date are shown without that date.
+ * @param {(event: api.Event) => Target} targetOf returns where a click on an event leads.
+ */
+export function eventTable(events, periodStart, targetOf) {
+  /** @type {(time: api.Time) => Child} */
+  const timeCell = time => [date(time) !== date(periodStart) && `${date(time)} `, clock(time, 'HH:MM:SS.nnn'.length)];
+  const rows = events.map(event => {
+    const {tone, word, outcome} = eventTexts[eventClass(event)];
+    const target = targetOf(event);
+    const hasMessages = event.kind !== 'restart';
+    return eventColumns.row(
+      {key: `${event.kind} ${event.first_seq} ${event.from}`, ...leadsTo(target)},
+      h('a', {href: href(target), title: 'Go to this event'}, timeCell(event.from)),
+      timeCell(event.to),
+      pill(tone, word),
+      hasMessages ? number(messagesOf(event)) : '–',
+      hasMessages ? range(event) : '–',
+      outcome(event.detail),
+    );
+  });
+  return eventColumns.of(rows);
 }

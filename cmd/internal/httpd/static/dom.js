@@ -1,21 +1,78 @@
-// This module builds the page and formats values. Text only ever becomes a text node, because names come from the wire.
-import nodeZone from './zone.js'; // The node writes this module.
+// This module builds the page. A view describes its elements with h, and patch makes the document equal that description.
+// Text only ever becomes a text node, and never HTML, because names come from the wire.
 
-// h describes an element. Its name may have classes, as in "p.note". The attribute "key" identifies it in a list.
+/**
+ * @typedef {object} Tag describes an element.
+ * @property {string} name may have classes, as in "p.note".
+ * @property {Attrs} attrs
+ * @property {Child[]} children
+ */
+
+/**
+ * A child that is false, null or empty is left out, so `condition && h(…)` works. Lists are flattened.
+ * A number is no child: format it first.
+ * @typedef {Tag | string | false | null | undefined | Child[]} Child
+ */
+
+/**
+ * @typedef {Event & {target: HTMLInputElement | HTMLSelectElement}} FieldEvent
+ * @typedef {PointerEvent & {currentTarget: Element}} PointEvent
+ */
+
+/**
+ * @typedef {object} KnownAttrs
+ * @property {string | boolean} [key] identifies an element among its siblings of the same name.
+ * @property {string | false} [class]
+ * @property {(event: MouseEvent & {target: Element}) => void} [onclick]
+ * @property {(event: FieldEvent) => void} [onchange]
+ * @property {(event: FieldEvent) => void} [oninput]
+ * @property {(event: KeyboardEvent) => void} [onkeydown]
+ * @property {(event: SubmitEvent & {target: HTMLFormElement}) => void} [onsubmit]
+ */
+
+/**
+ * An attribute that is null or undefined is removed.
+ * @typedef {KnownAttrs & Record<string, unknown>} Attrs
+ */
+
+/**
+ * A tone is a colour of the style sheet. Words always go with it, so that nobody needs to see colours.
+ * @typedef {'good' | 'warn' | 'bad' | 'idle' | 'info' | 'late'} Tone
+ */
+
+/** @type {(name: string, attrs?: Attrs | null, ...children: Child[]) => Tag} */
 export const h = (name, attrs, ...children) => ({name, attrs: attrs ?? {}, children});
 
-// patch changes only those nodes below parent that differ, so that focus and selected text survive an update.
+/** @type {WeakMap<Node, string>} the identity of each node that patch has created */
+const identities = new WeakMap();
+
+/** @type {WeakMap<Element, Record<string, unknown>>} the attributes that patch has set last */
+const appliedAttrs = new WeakMap();
+
+/**
+ * Changes only those nodes below parent that differ, so that focus and selected text survive an update.
+ * @param {Element} parent
+ * @param {Child[]} children
+ */
 export function patch(parent, children) {
-  const old = new Map([...parent.childNodes].map(node => [node.key, node])), seen = {};
-  const nodes = children.flat(Infinity).filter(child => child || child === 0).map(child => {
-    const id = `${child.name} ${child.attrs?.key}`, key = `${id} ${seen[id] = (seen[id] ?? 0) + 1}`;
-    const node = old.get(key) ?? Object.assign(create(parent, child.name), {key});
-    old.delete(key);
-    if (child.name) update(node, child);
-    else if (node.data !== String(child)) node.data = child;
+  const unused = new Map([...parent.childNodes].map(node => [identities.get(node), node]));
+  /** @type {Map<string, number>} */
+  const seen = new Map();
+  const nodes = flatten(children).map(child => {
+    // Siblings with the same name and key are matched in their order.
+    const kind = typeof child === 'string' ? '#text' : `${child.name} ${child.attrs.key}`;
+    const position = seen.get(kind) ?? 0;
+    seen.set(kind, position + 1);
+    const identity = `${kind} ${position}`;
+
+    const node = unused.get(identity) ?? create(parent, child);
+    unused.delete(identity);
+    identities.set(node, identity);
+    update(node, child);
     return node;
   });
-  old.forEach(node => node.remove());
+  for (const node of unused.values()) node.remove();
+
   let next = parent.firstChild;
   for (const node of nodes) {
     if (node === next) next = next.nextSibling;
@@ -23,108 +80,131 @@ export function patch(parent, children) {
   }
 }
 
-function create(parent, name) {
-  if (!name) return document.createTextNode('');
-  const tag = name.split('.')[0];
-  return document.createElementNS(tag === 'svg' ? 'http://www.w3.org/2000/svg' : parent.namespaceURI, tag);
+/**
+ * @param {Child} child
+ * @returns {(Tag | string)[]}
+ */
+function flatten(child) {
+  if (Array.isArray(child)) return child.flatMap(flatten);
+  return child ? [child] : [];
 }
 
-function update(node, {name, attrs, children}) {
-  const before = node.attrs ?? {};
-  node.attrs = {...attrs, key: null, class: [...name.split('.').slice(1), attrs.class].filter(Boolean).join(' ') || null};
-  patch(node, children);
-  for (const attr in {...before, ...node.attrs}) {
-    const value = node.attrs[attr];
-    if (value == before[attr]) continue;
-    if (attr.startsWith('on') || attr === 'value') node[attr] = value;
-    else if (value == null) node.removeAttribute(attr);
-    else node.setAttribute(attr, value);
+/**
+ * @param {Element} parent
+ * @param {Tag | string} child
+ * @returns {ChildNode}
+ */
+function create(parent, child) {
+  if (typeof child === 'string') return document.createTextNode('');
+  const [tag] = child.name.split('.');
+  const namespace = tag === 'svg' ? 'http://www.w3.org/2000/svg' : parent.namespaceURI;
+  return document.createElementNS(namespace, tag);
+}
+
+/**
+ * @param {ChildNode} node was created for a child of the same name.
+ * @param {Tag | string} child
+ */
+function update(node, child) {
+  if (typeof child === 'string') {
+    if (node.nodeValue !== child) node.nodeValue = child;
+    return;
+  }
+  const element = /** @type {Element} */ (node);
+  const classes = [...child.name.split('.').slice(1), child.attrs.class].filter(Boolean);
+  patch(element, child.children); // A select needs its options before it gets its value.
+  applyAttrs(element, {...child.attrs, key: null, class: classes.join(' ') || null});
+}
+
+/**
+ * Compares with the last description, and not with the element, so that an update keeps what the user has typed.
+ * @param {Element} element
+ * @param {Record<string, unknown>} attrs
+ */
+function applyAttrs(element, attrs) {
+  const before = appliedAttrs.get(element) ?? {};
+  appliedAttrs.set(element, attrs);
+  for (const name of Object.keys({...before, ...attrs})) {
+    const value = attrs[name] ?? null;
+    if (value === (before[name] ?? null)) continue;
+    const isProperty = name.startsWith('on') || name === 'value';
+    if (isProperty) Reflect.set(element, name, value);
+    else if (value === null) element.removeAttribute(name);
+    else element.setAttribute(name, String(value));
   }
 }
 
-// A tone is "good", "warn", "bad" or "idle". Words always go with it.
+/** @type {(tone: Tone, text: string) => Tag} */
 export const pill = (tone, text) => h('span.pill', {class: tone}, text);
+
+/** @type {(...text: Child[]) => Tag} */
 export const sub = (...text) => h('span.sub', null, text);
+
+/** @type {(tone: Tone, ...text: Child[]) => Tag} */
 export const note = (tone, ...text) => h('p.note', {class: tone}, text);
+
+/** @type {(text: string) => Tag} */
 export const empty = text => h('p.empty', null, text);
+
+/** @type {(text: string, onclick: KnownAttrs['onclick'], attrs?: Attrs) => Tag} */
 export const button = (text, onclick, attrs) => h('button', {type: 'button', onclick, ...attrs}, text);
+
+/** @type {(label: string, ...list: Child[]) => Tag} */
+export const buttons = (label, ...list) => h('div.buttons', {role: 'group', 'aria-label': label}, list);
+
+/** @type {(...list: Child[]) => Tag} */
 export const tiles = (...list) => h('dl.tiles', null, list);
+
+/** @type {(label: string, value: string, detail?: Child, tone?: Tone | false) => Tag} */
 export const tile = (label, value, detail, tone) =>
   h('div', {class: tone}, h('dt', null, label), h('dd.value', null, value), h('dd.sub', null, detail));
+
+/** @type {(title: string, tools: Child, ...body: Child[]) => Tag} */
 export const card = (title, tools, ...body) =>
   h('section.card', {key: title, 'aria-label': title}, h('header', null, h('h2', null, title), tools), body);
 
-// hint explains how a chart is used. Its keys are hidden where there is no keyboard.
-export const hint = (text, keys) =>
-  h('p.hint', {id: 'keys'}, text, h('span.keys', null, ` With the focus on the chart: ${keys}`));
+/**
+ * Explains how a chart is used. The style sheet hides the keys where there is no keyboard.
+ * @type {(text: string, shortcuts: string) => Tag}
+ */
+export const hint = (text, shortcuts) =>
+  h('p.hint', {id: 'keys'}, text, h('span.keys', null, ` With the focus on the chart: ${shortcuts}`));
 
-// table has the methods row and of. A title that begins with "#" marks a column of numbers.
+/**
+ * Returns the functions that describe a row and a whole table with these columns.
+ * @param {string[]} titles A title that begins with "#" marks a column of numbers.
+ */
 export function table(...titles) {
-  const columns = titles.map(title => ({label: title.replace('#', ''), class: title.startsWith('#') && 'number'}));
+  const labels = titles.map(title => title.replace('#', ''));
+  const classes = titles.map(title => title.startsWith('#') && 'number');
+  const headings = labels.map((label, i) => h('th', {class: classes[i], scope: 'col'}, label));
+  /** @type {(content: Child, column: number) => Tag} */
+  const cell = (content, column) => h('td', {class: classes[column], 'data-label': labels[column]}, content);
   return {
-    row: (attrs, ...cells) =>
-      h('tr', attrs, cells.map((cell, i) => h('td', {class: columns[i].class, 'data-label': columns[i].label}, cell))),
-    of: (rows, attrs) => h('table', attrs,
-      h('thead', null, h('tr', null, columns.map(c => h('th', {class: c.class, scope: 'col'}, c.label)))),
-      h('tbody', null, rows)),
+    /** @type {(attrs: Attrs | null, ...cells: Child[]) => Tag} */
+    row: (attrs, ...cells) => h('tr', attrs, cells.map(cell)),
+    /** @type {(rows: Child, attrs?: Attrs) => Tag} */
+    of: (rows, attrs) => h('table', attrs, h('thead', null, h('tr', null, headings)), h('tbody', null, rows)),
   };
 }
 
-const digits = new Intl.NumberFormat('en-US', {maximumFractionDigits: 0});
-const rough = new Intl.NumberFormat('en-US', {maximumSignificantDigits: 3});
-export const compact = new Intl.NumberFormat('en-US', {notation: 'compact', maximumSignificantDigits: 3}).format;
-export const number = n => digits.format(typeof n === 'string' ? BigInt(n) : n);
-export const count = (n, word) => `${number(n)} ${word}${Number(n) === 1 ? '' : 's'}`;
-export const percent = share => `${rough.format(100 * share)}%`;
-export const sum = (list, of) => list.reduce((total, item) => total + (of(item) ?? 0), 0);
-export const clamp = (x, least, most) => Math.max(least, Math.min(most, x));
-export const range = r => r.first_seq === r.last_seq ? r.first_seq : `${r.first_seq}..${r.last_seq}`;
-export const sentence = text => text.charAt(0).toUpperCase() + text.slice(1).replace(/\.?$/, '. ');
-const needsTake = s => s.take > 1 || /^(latest|yesterday|\d{4}-\d\d-\d\d)$/.test(s.session);
-export const nameOf = (s, channel = s.channel) => `${channel}/${s.session}${needsTake(s) ? `@${s.take}` : ''}`;
-
-function scaled(x, units) {
-  const [size, unit] = units.findLast(([size]) => x >= size) ?? units[0];
-  return `${rough.format(x / size)}\u00a0${unit}`;
-}
-export const bytes = n => scaled(n, [[1, 'B'], [1e3, 'kB'], [1e6, 'MB'], [1e9, 'GB'], [1e12, 'TB']]);
-
-export function duration(seconds) {
-  const s = Math.round(seconds), day = 86400;
-  if (s >= 2 * day) return s < 730 * day ? count(s / day, 'day') : count(s / day / 365.25, 'year');
-  if (s >= 3600) return `${Math.floor(s / 3600)}\u00a0h ${Math.floor(s / 60) % 60}\u00a0min`;
-  if (s >= 60) return `${Math.floor(s / 60)}\u00a0min${s % 60 ? ` ${s % 60}\u00a0s` : ''}`;
-  if (seconds < 0) return `−${duration(-seconds)}`;
-  return seconds > 0 ? scaled(seconds, [[1e-9, 'ns'], [1e-6, 'µs'], [1e-3, 'ms'], [1, 's']]) : '0\u00a0s';
+/**
+ * Returns a key handler that leaves the shortcuts of the browser alone.
+ * @param {Partial<Record<string, (event: KeyboardEvent) => void>>} actions by the name of the key
+ * @returns {(event: KeyboardEvent) => void}
+ */
+export function keys(actions) {
+  return event => {
+    const action = actions[event.key];
+    const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
+    if (!action || hasModifier) return;
+    event.preventDefault();
+    action(event);
+  };
 }
 
-// delay keeps the microseconds of a long time, because a clock that counts TAI adds 37 s to each latency.
-export const delay = seconds => Math.abs(seconds) < 1 ? duration(seconds) : `${seconds.toFixed(6)}\u00a0s`;
+/** Reports whether the style sheet makes each row of a table a block of several lines. */
+export const isNarrowScreen = () => innerWidth <= 900;
 
-// Times are milliseconds since 1970 or RFC 3339 texts. Only a text is exact to the nanosecond.
-const fractionOf = text => (text.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0');
-export const millis = time => typeof time === 'string' ? Date.parse(time) + fractionOf(time).slice(3) / 1e6 : time;
-export const nanos = text => BigInt(Date.parse(text)) * 1000000n + BigInt(fractionOf(text).slice(3));
-
-// iso keeps microseconds.
-export function iso(time) {
-  const micros = Math.round(millis(time) * 1000), rest = String(micros % 1000).padStart(3, '0');
-  return new Date(Math.floor(micros / 1000)).toISOString().replace('Z', `${rest}Z`).replace(/\.?(000)+Z/, 'Z');
-}
-
-// Times are shown in the zone of the node, as its commands show them.
-export const zone = nodeZone.name;
-const ruleAt = time => nodeZone.offsets.findLast(o => 1000 * o.since <= millis(time)) ?? nodeZone.offsets[0];
-export const offsetAt = time => 1000 * ruleAt(time).seconds;
-export const zoneAt = time => ruleAt(time).name;
-const local = time => new Date(new Date(time).getTime() + offsetAt(time)).toISOString();
-export const date = time => local(time).slice(0, 10);
-export const dateTime = time => time ? `${date(time)} ${clock(time)}` : '–';
-
-// clock returns so many characters of HH:MM:SS.nnnnnnnnn.
-export function clock(time, length = 8) {
-  const text = typeof time === 'string' ? time : iso(time);
-  return `${local(text).slice(11, 19)}.${fractionOf(text)}`.slice(0, length);
-}
-export const exact = time => clock(time, 18);
-export const brief = time => exact(time).replace(/\.?(000)+$/, '');
+/** Returns the width of the views in pixels, or 0 before the page is first drawn. */
+export const mainWidth = () => document.querySelector('main')?.clientWidth ?? 0;

@@ -1,98 +1,258 @@
-// This module draws the last known verdicts of a week: a total for each date, and a cell for each channel and date.
-// The URL has the last date as "until", and the selection as "date" and "channel".
-import {h, button, card, date, dateTime, empty, note, number, pill, sentence, sub} from './dom.js';
-import {go, href, loader, node} from './node.js';
+// This module draws the card Days of the view Archive, which answers whether each day of a week is complete.
+// It shows the last known verdicts: a total for each date, and a cell for each channel and date.
+// The URL has the last date of the week as "until", and the selection as "date" and "channel".
+
 import {offer} from './commands.js';
+import {button, card, empty, h, mainWidth, note, pill, sub} from './dom.js';
+import {number, sentence} from './format.js';
+import {loader, node} from './node.js';
+import {go, href, queryOf} from './place.js';
+import {date, dateTime, dayMillis} from './time.js';
 
-const maxRoomy = 45; // More channels get small cells.
+/** @import * as api from '../api.d.ts' */
+/** @import {Attrs, Child} from './dom.js' */
+/** @import {Loader} from './node.js' */
+/** @import {Place} from './place.js' */
+
+/**
+ * In a week, `dates` has the cells of whole dates, and `cells` only those of channels.
+ * @typedef {api.Days & {today: string, dates: api.Cell[]}} Week
+ */
+
+/** @typedef {api.Meaning & {state: string, n: number}} StateCount */
+
+const maxRoomyChannels = 45; // More channels get small cells.
+const maxAgeMillis = 5000;
+const compareNames = new Intl.Collator('en', {numeric: true}).compare;
+
+/** @type {Loader<api.Days>} */
 const load = loader();
+
+/** @type {(day: string) => string} */
 const weekday = day => new Date(day).toUTCString().slice(0, 3);
-const addDays = (day, n) => new Date(Date.parse(day) + n * 864e5).toISOString().slice(0, 10);
-const byName = new Intl.Collator('en', {numeric: true}).compare;
 
-// gridCard offers the week of the newest message, if that is an earlier one.
+/** @type {(day: string, n: number) => string} */
+const addDays = (day, n) => new Date(Date.parse(day) + n * dayMillis).toISOString().slice(0, 10);
+
+/**
+ * @param {Place} here
+ * @param {api.Time | null | undefined} newest the time of the archive's newest message
+ */
 export function gridCard(here, newest) {
-  const today = date(node.status.time ?? Date.now());
-  const {data: answer, error} = load(`days?${new URLSearchParams({until: here.until ?? today})}`, 5000);
-  const data = answer && {...answer, today, dates: answer.cells.filter(c => !c.channel), cells: cellsOf(answer)};
+  const {status} = node;
+  const today = date(status && status.role !== 'replay' ? status.time : Date.now());
+  const {data, error} = load(`days?${queryOf({until: here.until ?? today})}`, maxAgeMillis);
   if (!data) return card('Days', null, error ? note('bad', sentence(error)) : empty('The verdicts are loading.'));
-  const until = data.dates.at(-1).date, show = day => go({view: 'archive', until: day !== data.today && day});
-  const tools = [
-    newest && date(newest) < data.dates[0].date && button('Newest recording', () => show(date(newest))),
-    h('input', {type: 'date', value: until, 'aria-label': 'Last date', onchange: e => e.target.value >= '1970' && show(e.target.value)}),
-    h('div.buttons', null, button('←', () => show(addDays(until, -7)), {'aria-label': 'The week before'}),
-      button('→', () => show(addDays(until, 7)), {'aria-label': 'The week after'}))];
-  if (!data.cells.length) return card('Days', tools, empty('No channel has recordings or trading hours in this week.'));
-  return card('Days', tools,
-    h('div.dates', null, data.dates.map(day => total(data, day, here))),
-    blocks(data, here),
-    h('p.readout.states', null, tally(data, data.cells).map(m => h('span', {title: m.text}, h('span.cell', {class: `${m.tone} ${m.state}`}), m.word))),
-    data.is_bucket && h('p.hint', null, 'A bucket keeps no verdicts. The console of the recording node shows them.'),
-    details(data, here));
+
+  const week = {...data, today, dates: data.cells.filter(cell => !cell.channel), cells: cellsOfActiveChannels(data.cells)};
+  const tools = weekControls(week, newest);
+  if (week.cells.length === 0) return card('Days', tools, empty('No channel has recordings or trading hours in this week.'));
+  const totals = week.dates.map(day => dateTotal(week, day, here));
+  const legend = countStates(week, week.cells).map(({tone, state, word, text}) =>
+    h('span', {title: text}, h('span.cell', {class: `${tone} ${state}`}), word),
+  );
+  return card(
+    'Days',
+    tools,
+    h('div.dates', null, totals),
+    channelBlocks(week, here),
+    h('p.readout.states', null, legend),
+    week.is_bucket && h('p.hint', null, 'A bucket keeps no verdicts. The console of the recording node shows them.'),
+    details(week, here),
+  );
 }
 
-// cellsOf leaves out the channels that had neither hours nor a recording in the week, such as removed ones.
-function cellsOf({cells}) {
-  const shown = new Set(cells.filter(c => c.hours || c.recordings).map(c => c.channel));
-  return cells.filter(c => shown.has(c.channel));
+/**
+ * Leaves out the channels that had neither hours nor a recording in the week, such as removed ones.
+ * @param {api.Cell[]} cells
+ */
+function cellsOfActiveChannels(cells) {
+  const active = new Set(cells.filter(cell => cell.hours || cell.recordings).map(cell => cell.channel));
+  return cells.filter(cell => active.has(cell.channel));
 }
 
-// tally counts the cells of each state, in the order of the node.
-const tally = ({states, meanings}, cells) =>
-  states.map(state => ({...meanings[state], state, n: cells.filter(c => c.state === state).length})).filter(m => m.n);
-const tallyOn = (data, day) => tally(data, data.cells.filter(c => c.date === day.date));
-
-// selects returns the attributes of a link to the details. A second click closes them.
-function selects({date, channel}, here) {
-  const isChosen = date === here.date && channel === here.channel;
-  return {href: href({view: 'archive', until: here.until, ...!isChosen && {date, channel}}), 'aria-current': isChosen ? 'true' : null};
-}
-
-function total(data, day, here) {
-  const [worst, ...rest] = tallyOn(data, day), counted = m => `${number(m.n)}\u00a0${m.word}`;
-  const name = {[data.today]: 'Today', [addDays(data.today, -1)]: 'Yesterday'}[day.date] ?? weekday(day.date);
-  return h('a', {...selects(day, here), class: worst?.tone ?? 'idle'}, sub(`${name} ${day.date}`),
-    h('strong', null, !worst ? '–' : rest.length ? counted(worst) : worst.word),
-    sub(rest.length ? rest.map(counted).join(', ') : worst?.n > 1 && `all ${number(worst.n)} channels`));
-}
-
-// rowsOf puts the channels with the most urgent states first, and among those the ones with the later dates.
-function rowsOf({cells, dates, states, meanings}) {
-  const rows = new Map(cells.map(c => [c.channel, dates.map(() => null)]));
-  for (const c of cells) rows.get(c.channel)[dates.findIndex(d => d.date === c.date)] = c;
-  const last = states.length * dates.length;
-  const rank = (c, i) => meanings[c?.state]?.verbs ? states.indexOf(c.state) * dates.length - i : last;
-  return [...rows].map(([channel, week]) => ({channel, week, ranks: week.map(rank).sort((a, b) => a - b)}))
-    .sort((a, b) => a.ranks.map((n, i) => n - b.ranks[i]).find(Boolean) ?? byName(a.channel, b.channel));
-}
-
-function blocks(data, here) {
-  const rows = rowsOf(data), isRoomy = rows.length <= maxRoomy;
-  const columns = Math.max(1, Math.floor((document.querySelector('main').clientWidth - 18) / (isRoomy ? 380 : 200)));
-  const size = Math.max(7, Math.ceil(rows.length / columns));
-  const cell = c => {
-    const {tone, word} = data.meanings[c.state];
-    return h('a.cell', {...selects(c, here), class: `${tone} ${c.state}`, title: `${c.channel}/${c.date}: ${word}`});
+/**
+ * @param {Week} week
+ * @param {api.Time | null | undefined} newest
+ */
+function weekControls({dates, today}, newest) {
+  const until = dates[dates.length - 1].date;
+  /** @param {string} day Today stays out of the URL, so that the page moves on at midnight. */
+  const show = day => go({view: 'archive', until: day !== today && day});
+  /** @type {Attrs['onchange']} */
+  const onchange = ({target}) => {
+    const hasWholeYear = target.value >= '1970'; // The field also reports 0002 and 0020 while the user types 2026.
+    if (hasWholeYear) show(target.value);
   };
-  const row = ({channel, week}) => [h('span.name', {title: channel}, h('bdi', null, channel)), week.map(c => c ? cell(c) : h('span'))];
-  return h('div.days', {class: isRoomy && 'roomy'}, Array.from({length: Math.ceil(rows.length / size)}, (_, i) => h('div', null,
-    h('span'), data.dates.map(day => h('span.weekday', {title: day.date}, weekday(day.date).slice(0, isRoomy ? 2 : 1))),
-    rows.slice(i * size, (i + 1) * size).map(row))));
+  return [
+    newest && date(newest) < dates[0].date && button('Newest recording', () => show(date(newest))),
+    h('input', {type: 'date', value: until, 'aria-label': 'Last date', onchange}),
+    h(
+      'div.buttons',
+      null,
+      button('←', () => show(addDays(until, -7)), {'aria-label': 'The week before'}),
+      button('→', () => show(addDays(until, 7)), {'aria-label': 'The week after'}),
+    ),
+  ];
 }
 
-// details describes the selected cell or date.
-function details(data, here) {
-  const chosen = [...data.dates, ...data.cells].find(c => c.date === here.date && c.channel === here.channel);
-  const meaning = chosen && (data.meanings[chosen.state] ?? tallyOn(data, chosen)[0]);
+/**
+ * Counts the cells of each state that occurs, the most urgent state first.
+ * @param {Week} week
+ * @param {api.Cell[]} cells
+ * @returns {StateCount[]}
+ */
+function countStates({states, meanings}, cells) {
+  return states
+    .map(state => ({...meanings[state], state, n: cells.filter(cell => cell.state === state).length}))
+    .filter(({n}) => n > 0);
+}
+
+/**
+ * @param {Week} week
+ * @param {string} day
+ */
+function countStatesOn(week, day) {
+  const cells = week.cells.filter(cell => cell.date === day);
+  return countStates(week, cells);
+}
+
+/** @type {(cell: api.Cell, here: Place) => boolean} */
+const isSelected = (cell, here) => cell.date === here.date && cell.channel === here.channel;
+
+/**
+ * Returns the attributes of a link to the details of a cell. A second click closes them.
+ * @param {api.Cell} cell
+ * @param {Place} here
+ */
+function selectionLink(cell, here) {
+  const closed = {view: 'archive', until: here.until};
+  if (isSelected(cell, here)) return {href: href(closed), 'aria-current': 'true'};
+  return {href: href({...closed, date: cell.date, channel: cell.channel})};
+}
+
+/**
+ * @param {string} day
+ * @param {string} today
+ */
+function dayName(day, today) {
+  if (day === today) return 'Today';
+  return day === addDays(today, -1) ? 'Yesterday' : weekday(day);
+}
+
+/**
+ * Shows the most urgent state of a date in large letters, and the others below it.
+ * @param {Week} week
+ * @param {api.Cell} day
+ * @param {Place} here
+ */
+function dateTotal(week, day, here) {
+  const counts = countStatesOn(week, day.date);
+  const worst = counts.at(0);
+  let headline = worst?.word ?? '–';
+  let rest = worst && worst.n > 1 && `all ${number(worst.n)} channels`;
+  if (counts.length > 1) {
+    const texts = counts.map(({n, word}) => `${number(n)}\u00a0${word}`);
+    headline = texts[0];
+    rest = texts.slice(1).join(', ');
+  }
+  const attrs = {...selectionLink(day, here), class: worst?.tone ?? 'idle'};
+  return h('a', attrs, sub(`${dayName(day.date, week.today)} ${day.date}`), h('strong', null, headline), sub(rest));
+}
+
+/**
+ * @typedef {object} Row is the week of one channel.
+ * @property {string} channel
+ * @property {(api.Cell | undefined)[]} cells one for each date
+ * @property {number[]} ranks of these cells, in ascending order; a lower rank is more urgent.
+ */
+
+/**
+ * Puts the channels with the most urgent states first, and among those the ones with the later dates.
+ * @param {Week} week
+ * @returns {Row[]}
+ */
+function rowsOf({cells, dates, states, meanings}) {
+  /** @type {(cell: api.Cell | undefined, dateIndex: number) => number} */
+  const rank = (cell, dateIndex) => {
+    const needsAction = cell && meanings[cell.state].verbs;
+    return needsAction ? states.indexOf(cell.state) * dates.length - dateIndex : states.length * dates.length;
+  };
+  const channels = new Set(cells.map(cell => cell.channel ?? ''));
+  const byName = new Map(cells.map(cell => [`${cell.channel}/${cell.date}`, cell]));
+  const rows = [...channels].map(channel => {
+    const own = dates.map(day => byName.get(`${channel}/${day.date}`));
+    return {channel, cells: own, ranks: own.map(rank).sort((a, b) => a - b)};
+  });
+  return rows.sort((a, b) => {
+    const firstDifference = a.ranks.map((n, i) => n - b.ranks[i]).find(difference => difference !== 0);
+    return firstDifference ?? compareNames(a.channel, b.channel);
+  });
+}
+
+/**
+ * Draws the rows in as many blocks side by side as the screen holds.
+ * @param {Week} week
+ * @param {Place} here
+ */
+function channelBlocks(week, here) {
+  const rows = rowsOf(week);
+  const isRoomy = rows.length <= maxRoomyChannels;
+  const blockWidth = isRoomy ? 380 : 200;
+  const maxBlocks = Math.max(1, Math.floor((mainWidth() - 18) / blockWidth));
+  const rowsPerBlock = Math.max(7, Math.ceil(rows.length / maxBlocks));
+
+  /** @type {(cell?: api.Cell) => Child} */
+  const drawCell = cell => {
+    if (!cell) return h('span');
+    const {tone, word} = week.meanings[cell.state];
+    return h('a.cell', {
+      ...selectionLink(cell, here),
+      class: `${tone} ${cell.state}`,
+      title: `${cell.channel}/${cell.date}: ${word}`,
+    });
+  };
+  /** @type {(row: Row) => Child} */
+  const drawRow = ({channel, cells}) => [h('span.name', {title: channel}, h('bdi', null, channel)), cells.map(drawCell)];
+  const weekdays = week.dates.map(day => h('span.weekday', {title: day.date}, weekday(day.date).slice(0, isRoomy ? 2 : 1)));
+  const blocks = [];
+  for (let first = 0; first < rows.length; first += rowsPerBlock) {
+    blocks.push(h('div', null, h('span'), weekdays, rows.slice(first, first + rowsPerBlock).map(drawRow)));
+  }
+  return h('div.days', {class: isRoomy && 'roomy'}, blocks);
+}
+
+/**
+ * Describes the selected cell or date, and offers the commands that help.
+ * @param {Week} week
+ * @param {Place} here
+ */
+function details(week, here) {
+  const cell = [...week.dates, ...week.cells].find(candidate => isSelected(candidate, here));
+  if (!cell) return null;
+  // A date without a state of its own gets the most urgent one of its channels.
+  const meaning = cell.state in week.meanings ? week.meanings[cell.state] : countStatesOn(week, cell.date).at(0);
   if (!meaning) return null;
-  const open = recording => h('a', {href: href({view: 'day', recording, from: chosen.begin, to: chosen.end})}, `Open this day of ${recording}`);
-  return h('div.day-details', {'aria-live': 'polite'},
-    h('p', null, h('strong', null, `${chosen.channel ?? 'All channels'} on ${chosen.date}`), pill(meaning.tone, meaning.word),
-      meaning.text, chosen.recordings?.map(open)),
-    chosen.verified && h('p.hint', null, chosen.is_current && sentence(chosen.text), `The last check was at ${dateTime(chosen.verified)}. `,
-      !chosen.is_current && 'The day was not over then, or its recordings or hours have changed.'),
-    chosen.fault && note('bad', `That check has found a fault of the archive: ${chosen.fault}`),
-    meaning.verbs?.map(verb => offer(verb, chosen.commands[verb])),
-    meaning.verbs && h('p.hint', null, 'Run this on the host of the node, as the owner of the archive. A capture may keep running. ',
-      meaning.verbs.includes('repair') && 'SOURCE is a request server, another node, or a copy of the archive.'));
+
+  const title = h('strong', null, `${cell.channel ?? 'All channels'} on ${cell.date}`);
+  const links = cell.recordings?.map(recording =>
+    h('a', {href: href({view: 'day', recording, from: cell.begin, to: cell.end})}, `Open this day of ${recording}`),
+  );
+  const lastCheck = [
+    cell.is_current && sentence(cell.text),
+    `The last check was at ${dateTime(cell.verified)}. `,
+    !cell.is_current && 'The day was not over then, or its recordings or hours have changed.',
+  ];
+  const advice = [
+    'Run this on the host of the node, as the owner of the archive. A capture may keep running. ',
+    meaning.verbs?.includes('repair') && 'SOURCE is a request server, another node, or a copy of the archive.',
+  ];
+  return h(
+    'div.day-details',
+    {'aria-live': 'polite'},
+    h('p', null, title, pill(meaning.tone, meaning.word), meaning.text, links),
+    cell.verified && h('p.hint', null, lastCheck),
+    cell.fault && note('bad', `That check has found a fault of the archive: ${cell.fault}`),
+    meaning.verbs && [meaning.verbs.map(verb => offer(verb, cell.commands[verb])), h('p.hint', null, advice)],
+  );
 }

@@ -1,18 +1,50 @@
-// This module gives words and colours to what the node has judged. It has no rules of its own.
-import {h, count, sentence} from './dom.js';
+// This module gives words and colours to the node's report on its health. It has no rules of its own,
+// so that the console and `moldtape status` never disagree.
 
-export const verdictTone = verdict => ({complete: 'good', intact: 'idle', unverified: 'warn'})[verdict] ?? 'bad';
-export const toneOf = severity => ({critical: 'bad', ok: 'good', idle: 'idle', notice: 'idle'})[severity] ?? 'warn';
+import {h} from './dom.js';
+import {count, sentence} from './format.js';
 
-// holesOf leaves out the open gaps of a recording in the status.
-export const holesOf = s => s.holes - (s.open_gaps ?? 0);
+/** @import * as api from '../api.d.ts' */
+/** @import {Child, Tone} from './dom.js' */
 
-export const heading = text => sentence(text).slice(0, -2);
-export const adviceOf = group => sentence(group.advice).split('`').map((part, i) => i % 2 ? h('code', null, part) : part);
+/**
+ * A verdict is the banner at the top of each view.
+ * @typedef {{tone: Tone, title: string, detail: Child}} Verdict
+ */
 
-// verdict returns the tone, the title and the detail for a capture or a retransmit node.
-export function verdict({health, relay, live}) {
+/** @type {Partial<Record<string, Tone>>} */
+const verdictTones = {complete: 'good', intact: 'idle', unverified: 'warn'};
+
+/** @type {Partial<Record<string, Tone>>} */
+const severityTones = {critical: 'bad', ok: 'good', idle: 'idle', notice: 'idle'};
+
+/** @type {(verdictOfRecording: string) => Tone} */
+export const verdictTone = verdictOfRecording => verdictTones[verdictOfRecording] ?? 'bad';
+
+/** @type {(severity: string) => Tone} */
+export const severityTone = severity => severityTones[severity] ?? 'warn';
+
+/** @type {(text: string) => string} */
+export const heading = text => sentence(text).slice(0, -'. '.length);
+
+/**
+ * Shows the parts of the advice that are in backticks as code.
+ * @param {api.ProblemGroup} group
+ */
+export function adviceOf(group) {
+  const parts = sentence(group.advice).split('`');
+  return parts.map((part, i) => (i % 2 === 1 ? h('code', null, part) : part));
+}
+
+/**
+ * @param {api.NodeStatus} status
+ * @returns {Verdict}
+ */
+export function nodeVerdict({health, relay, live}) {
   const worst = health.problems.find(group => group.severity === health.severity);
-  if (relay && !worst) return ['idle', `Relaying to ${count(live.clients, 'client')}`, `The books come from ${relay}`];
-  return [toneOf(health.severity), heading(health.headline), worst ? adviceOf(worst) : 'Nothing needs attention.'];
+  if (relay && !worst) {
+    return {tone: 'idle', title: `Relaying to ${count(live?.clients ?? 0, 'client')}`, detail: `The books come from ${relay}`};
+  }
+  const detail = worst ? adviceOf(worst) : 'Nothing needs attention.';
+  return {tone: severityTone(health.severity), title: heading(health.headline), detail};
 }

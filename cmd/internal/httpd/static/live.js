@@ -1,92 +1,164 @@
-// This module follows the book of one symbol through /live. cmd/manual/09-read-data.md describes the frames.
-import {parse, redraw, request} from './node.js';
+// This module follows the book of one symbol through the WebSocket /live, for the view Book.
+// The node sends a snapshot and then changes, in numbered frames; cmd/manual/09-read-data.md describes them.
+// If a frame is missing or late, the book may be wrong, so the module connects again and gets a new snapshot.
 
-const silenceLimit = 4000, firstBackoff = 500, lastBackoff = 15000; // in milliseconds
+import {parse, redraw, request} from './node.js';
+import {queryOf} from './place.js';
+
+/** @import * as api from '../api.d.ts' */
+/** @import {Result} from './node.js' */
+
+/**
+ * The sides map prices to sizes.
+ * @typedef {api.BookHeader & {bids: Map<number, number>, asks: Map<number, number>}} LiveBook
+ */
+
+/**
+ * @typedef {object} Subscription is what is known of a symbol. It outlasts its sockets.
+ * @property {string} url
+ * @property {string} symbol
+ * @property {boolean} hasArchive
+ * @property {api.Frame | null} frame the last one
+ * @property {LiveBook | null} book
+ * @property {api.Trade[]} trades the oldest first
+ * @property {string} problem why the connection is interrupted
+ * @property {number} backoffMillis
+ * @property {WebSocket} [socket]
+ * @property {number} [timer] waits either for the next frame, or for the next attempt to connect.
+ */
+
+const silenceMillis = 4000;
+const firstBackoffMillis = 500;
+const maxBackoffMillis = 15000;
 const maxTrades = 10;
 
-let connection = null;
+/** @type {Subscription | null} */
+let current = null;
 
-// follow returns what is known of a symbol: the last frame, the book, the trades, and why the connection is interrupted.
-// With hasArchive, the trades from before the login are loaded too.
-export function follow(channel, symbol, hasArchive) {
-  const url = `live?${new URLSearchParams({symbols: symbol, ...channel && {channel}})}`;
-  if (connection?.url !== url) {
-    unfollow();
-    connection = {url, symbol, hasArchive, backoff: firstBackoff, frame: null, book: null, trades: [], problem: ''};
-    open(connection);
-  }
-  return connection;
+/**
+ * Subscribes to a symbol, unless it is followed already.
+ * @param {string | null} channel is null for a relay, which has no archive with earlier trades.
+ * @param {string} symbol
+ */
+export function follow(channel, symbol) {
+  const url = `live?${queryOf({symbols: symbol, channel})}`;
+  if (current?.url === url) return current;
+  unfollow();
+  const hasArchive = Boolean(channel);
+  current = {url, symbol, hasArchive, frame: null, book: null, trades: [], problem: '', backoffMillis: firstBackoffMillis};
+  open(current);
+  return current;
 }
 
 export function unfollow() {
-  if (connection) close(connection);
-  connection = null;
+  if (current) close(current);
+  current = null;
 }
 
+/** @param {Subscription} s */
 function open(s) {
-  const socket = s.socket = new WebSocket(new URL(s.url, location.href).href.replace(/^http/, 'ws'));
   let frames = 0;
-  socket.onmessage = event => {
-    const frame = parse(event.data);
-    if (frame.frame !== ++frames) return retry(s, `Frame ${frames} is missing`);
-    if (frames === 1) Object.assign(s, {book: null, trades: [], problem: ''});
+  s.socket = new WebSocket(new URL(s.url, location.href).href.replace(/^http/, 'ws'));
+  s.socket.onmessage = event => {
+    const frame = /** @type {api.Frame} */ (parse(event.data));
+    frames++;
+    if (frame.frame !== frames) {
+      retry(s, `Frame ${frames} is missing`);
+      return;
+    }
+    if (frames === 1) {
+      s.book = null;
+      s.trades = [];
+      s.problem = '';
+    }
     receive(s, frame);
   };
-  socket.onclose = ({reason}) => {
+  s.socket.onclose = ({reason}) => {
     retry(s, reason || 'The connection was refused, or has failed');
-    if (!reason && !frames) explainRefusal(s);
+    if (!reason && frames === 0) explainRefusal(s);
   };
   expectFrame(s);
 }
 
-function close(s) {
-  clearTimeout(s.timer);
-  Object.assign(s.socket, {onmessage: null, onclose: null}).close();
+/** @param {Subscription} s */
+function close({socket, timer}) {
+  clearTimeout(timer);
+  if (!socket) return;
+  socket.onmessage = null;
+  socket.onclose = null;
+  socket.close();
 }
 
+/** @param {Subscription} s */
 function expectFrame(s) {
   clearTimeout(s.timer);
-  s.timer = setTimeout(retry, silenceLimit, s, 'The node has stopped sending frames');
+  s.timer = setTimeout(() => retry(s, 'The node has stopped sending frames'), silenceMillis);
 }
 
-// retry waits as long as the node says. Else it waits longer each time, and at random, so that viewers spread out.
+/**
+ * Connects again after the time that the node has named. If it has named none, the wait grows with
+ * each attempt, and is random, so that the viewers do not all return at once.
+ * @param {Subscription} s
+ * @param {string} problem
+ */
 function retry(s, problem) {
   close(s);
-  const wait = problem.match(/retry in (\d+) ms/)?.[1] ?? s.backoff * (0.5 + Math.random());
-  Object.assign(s, {problem, backoff: Math.min(2 * s.backoff, lastBackoff), timer: setTimeout(open, wait, s)});
+  const named = problem.match(/retry in (\d+) ms/);
+  const wait = named ? Number(named[1]) : s.backoffMillis * (0.5 + Math.random());
+  s.problem = problem;
+  s.backoffMillis = Math.min(2 * s.backoffMillis, maxBackoffMillis);
+  s.timer = setTimeout(() => open(s), wait);
   redraw();
 }
 
-// A browser hides why a WebSocket was refused, but a plain request gets the same answer. With 400 the node
-// misses only the handshake, and does not say whether it would admit one.
-function explainRefusal(s) {
-  request(s.url).catch(({message, cause: status}) => {
-    if (!status || !s.problem) return;
-    s.problem = status !== 400 ? message
-      : 'The node has too many book clients, or does not trust this host name. It trusts an IP address and the name in --http';
-    redraw();
-  });
+/**
+ * A browser hides why a WebSocket was refused, but a plain request gets the same answer.
+ * @param {Subscription} s
+ */
+async function explainRefusal(s) {
+  const {error, httpStatus} = await request(s.url);
+  const hasRecovered = !s.problem;
+  if (!error || !httpStatus || hasRecovered) return;
+  // With 400, the node only complains that this request is no handshake. Two reasons for the refusal then remain.
+  const remainingReasons =
+    'The node has too many book clients, or does not trust this host name. It trusts an IP address and the name in --http';
+  s.problem = httpStatus === 400 ? remainingReasons : error;
+  redraw();
 }
 
+/**
+ * @param {Subscription} s
+ * @param {api.Frame} frame
+ */
 function receive(s, frame) {
   expectFrame(s);
-  const hadBook = s.book;
-  for (const update of frame.books ?? []) if (update.symbol === s.symbol) s.book = apply(s.book, update);
-  s.trades = [...s.trades, ...(frame.trades ?? []).filter(t => t.symbol === s.symbol)].slice(-maxTrades);
+  const hadBook = s.book !== null;
+  for (const update of frame.books ?? []) {
+    if (update.symbol === s.symbol) s.book = apply(s.book, update);
+  }
+  const trades = (frame.trades ?? []).filter(trade => trade.symbol === s.symbol);
+  s.trades = [...s.trades, ...trades].slice(-maxTrades);
   s.frame = frame;
   if (s.book && !hadBook) {
-    s.backoff = firstBackoff;
-    if (s.hasArchive) loadEarlierTrades(s);
+    s.backoffMillis = firstBackoffMillis;
+    if (s.hasArchive) loadEarlierTrades(s, frame.recording);
   }
   redraw();
 }
 
-// apply returns the book after an update. Its sides map prices to sizes.
+/**
+ * Returns the book after an update. It reuses the maps of the old book.
+ * @param {LiveBook | null} book
+ * @param {api.Update} update
+ * @returns {LiveBook}
+ */
 function apply(book, update) {
+  /** @param {'bids' | 'asks'} name */
   const side = name => {
+    /** @type {Map<number, number>} */
     const levels = book && !update.snapshot ? book[name] : new Map();
     for (const {price, size} of update[name] ?? []) {
-      if (size) levels.set(price, size);
+      if (size > 0) levels.set(price, size);
       else levels.delete(price);
     }
     return levels;
@@ -94,12 +166,20 @@ function apply(book, update) {
   return {...update, bids: side('bids'), asks: side('asks')};
 }
 
-// The archive is read after the snapshot, so no trade lies between its trades and those of the connection.
-function loadEarlierTrades(s) {
+/**
+ * Adds the trades from before the login. The archive is read after the snapshot,
+ * so no trade lies between its trades and those of the connection.
+ * @param {Subscription} s
+ * @param {string} recording
+ */
+async function loadEarlierTrades(s, recording) {
   const {socket} = s;
-  request(`book?${new URLSearchParams({recording: s.frame.recording, symbol: s.symbol, depth: 1})}`).then(look => {
-    const next = s.trades.length ? BigInt(s.trades[0].seq) : BigInt(s.frame.seq) + 1n;
-    if (s.socket === socket) s.trades = [...look.trades.filter(t => BigInt(t.seq) < next), ...s.trades].slice(-maxTrades);
-    redraw();
-  }, () => {}); // The list then begins at the login.
+  /** @type {Result<api.BookAt>} */
+  const {data: stored} = await request(`book?${queryOf({recording, symbol: s.symbol, depth: 1})}`);
+  const hasReconnected = s.socket !== socket;
+  if (!stored || !s.frame || hasReconnected) return; // The list then begins at the login.
+  const firstLive = s.trades.length > 0 ? BigInt(s.trades[0].seq) : BigInt(s.frame.seq) + 1n;
+  const earlier = stored.trades.filter(trade => BigInt(trade.seq) < firstLive);
+  s.trades = [...earlier, ...s.trades].slice(-maxTrades);
+  redraw();
 }

@@ -1,59 +1,108 @@
-// This module draws the frame of the console: the views of the role, and one verdict.
-import {h, patch, dateTime, note, sentence, zone} from './dom.js';
-import {node, connect, href, place} from './node.js';
-import {verdict} from './health.js';
-import {nowView} from './now.js';
-import {dayView} from './day.js';
-import {momentView} from './moment.js';
+// This is the entry of the console. It draws what all views share: the tabs, one verdict on the node, and the footer.
+// After each event, it describes the whole page again from the node's status and the URL, and patch applies the difference.
+
 import {archiveView} from './archive.js';
 import {bookView} from './book.js';
+import {dayView} from './day.js';
+import {h, note, patch} from './dom.js';
+import {sentence} from './format.js';
+import {nodeVerdict} from './health.js';
 import {unfollow} from './live.js';
-import {replayView, replayVerdict} from './replay.js';
+import {momentView} from './moment.js';
+import {connect, node} from './node.js';
+import {nowView} from './now.js';
+import {href, place} from './place.js';
+import {replayVerdict, replayView} from './replay.js';
+import {dateTime, zone} from './time.js';
 
-function overall() {
-  const {status, live, problem} = node, age = status && `The numbers below are from ${dateTime(node.received)}. `;
-  if (problem) return ['bad', 'No current status', [sentence(problem), age, 'The page keeps trying.']];
-  if (!live) return ['idle', 'Connecting', age];
-  return status.role === 'replay' ? replayVerdict(status) : verdict(status);
+/** @import * as api from '../api.d.ts' */
+/** @import {Child, Tone} from './dom.js' */
+/** @import {Verdict} from './health.js' */
+/** @import {Place} from './place.js' */
+
+/** @typedef {{name: string, title: string, draw: (here: Place) => Child}} View */
+
+/** @type {Partial<Record<Tone, string>>} */
+const signs = {good: '✓', idle: '–'};
+
+/** @returns {Verdict} */
+function currentVerdict() {
+  const {status, isCurrent, problem} = node;
+  const age = status && `The numbers below are from ${dateTime(node.received)}. `;
+  if (problem) return {tone: 'bad', title: 'No current status', detail: [sentence(problem), age, 'The page keeps trying.']};
+  if (!isCurrent || !status) return {tone: 'idle', title: 'Connecting', detail: age};
+  return status.role === 'replay' ? replayVerdict(status) : nodeVerdict(status);
 }
 
-// A server that answers no requests is only a console.
-const roleOf = ({role, requests, streams, relay}) => role === 'retransmit' && !(requests || streams || relay) ? 'console' : role;
+/** @param {api.Status} status */
+function roleOf(status) {
+  const isOnlyConsole = status.role === 'retransmit' && !status.requests && !status.streams && !status.relay;
+  return isOnlyConsole ? 'console' : status.role;
+}
 
+/**
+ * Returns the views that a node offers. The first one is the default.
+ * @param {api.Status} status
+ * @returns {View[]}
+ */
 function viewsOf(status) {
-  const now = ['now', 'Now', nowView], day = ['day', 'Day', dayView], book = ['book', 'Book', bookView];
-  const archive = ['archive', 'Archive', archiveView], moment = ['moment', 'Moment', momentView];
-  if (status.role === 'replay') return [['replay', 'Replay', replayView], day, archive];
+  /** @type {View} */
+  const day = {name: 'day', title: 'Day', draw: here => dayView(status, here)};
+  const archive = {name: 'archive', title: 'Archive', draw: archiveView};
+  if (status.role === 'replay') return [{name: 'replay', title: 'Replay', draw: here => replayView(status, here)}, day, archive];
+
+  /** @type {View} */
+  const now = {name: 'now', title: 'Now', draw: here => nowView(status, here)};
+  /** @type {View} */
+  const book = {name: 'book', title: 'Book', draw: here => bookView(status, here)};
+  const moment = {name: 'moment', title: 'Moment', draw: momentView};
   if (status.relay) return [book, now];
-  return status.live ? [now, day, moment, book, archive] : [now, day, moment, archive];
+  const hasBooks = Boolean(status.live);
+  return hasBooks ? [now, day, moment, book, archive] : [now, day, moment, archive];
 }
 
-function draw() {
-  const {status, live} = node, here = place(), focused = document.activeElement, [tone, title, detail] = overall();
+/** @param {Verdict} verdict */
+function verdictBanner({tone, title, detail}) {
+  const sign = h('span.sign', {'aria-hidden': true}, signs[tone] ?? '!');
+  const words = h('div', null, h('h1', {'aria-live': 'polite'}, title), h('p', null, detail));
+  return h('section.verdict', {class: tone}, sign, words);
+}
+
+/** @param {api.Status | null} status */
+function footer(status) {
+  const hasVersion = status && status.role !== 'replay';
+  const version = hasVersion && `This node runs moldtape ${status.version.split(' ')[0]} since ${dateTime(status.started)}.`;
+  return h('footer', null, `Times are in ${zone}, the time zone of this node. `, version);
+}
+
+function drawPage() {
+  const {status, isCurrent} = node;
+  const here = place();
+  const focused = /** @type {HTMLElement | null} */ (document.activeElement);
+  const verdict = currentVerdict();
   const views = status ? viewsOf(status) : [];
-  const [shown, , view] = views.find(([name]) => name === here.view) ?? views[0] ?? [];
-  if (shown !== 'book') unfollow();
-  const tab = ([name, text]) =>
-    h('a', {href: href({view: name, recording: here.recording}), 'aria-current': name === shown ? 'page' : null}, text);
-  document.title = document.hidden ? 'moldtape' : `${title} · moldtape`;
+  const shown = views.find(view => view.name === here.view) ?? views.at(0);
+  if (shown?.name !== 'book') unfollow();
+
+  const tabs = views.map(view => {
+    const link = href({view: view.name, recording: here.recording});
+    return h('a', {href: link, 'aria-current': view === shown ? 'page' : null}, view.title);
+  });
+  const brand = h('span.brand', null, 'moldtape', h('span.role', null, status && roleOf(status)));
+  const connection = h('span.link', {class: isCurrent ? 'good' : verdict.tone}, isCurrent ? location.host : 'not connected');
+  document.title = document.hidden ? 'moldtape' : `${verdict.title} · moldtape`;
   patch(document.body, [
-    h('header.top', null,
-      h('span.brand', null, 'moldtape', h('span.role', null, status && roleOf(status))),
-      h('nav', {'aria-label': 'Views'}, views.map(tab)),
-      h('span.link', {class: live ? 'good' : tone}, live ? location.host : 'not connected')),
-    h('section.verdict', {class: tone},
-      h('span.sign', {'aria-hidden': true}, {good: '✓', idle: '–'}[tone] ?? '!'),
-      h('div', null, h('h1', {'aria-live': 'polite'}, title), h('p', null, detail))),
-    h('main', {class: !live && 'stale'}, status && h('div.view', {key: shown}, view(status, here))),
-    h('footer', null, `Times are in ${zone}, the time zone of this node. `,
-      status?.started && `This node runs moldtape ${status.version.split(' ')[0]} since ${dateTime(status.started)}.`),
+    h('header.top', null, brand, h('nav', {'aria-label': 'Views'}, tabs), connection),
+    verdictBanner(verdict),
+    h('main', {class: !isCurrent && 'stale'}, shown && h('div.view', {key: shown.name}, shown.draw(here))),
+    footer(status),
   ]);
   if (document.activeElement !== focused) focused?.focus({preventScroll: true}); // A row loses the focus when it moves.
 }
 
-for (const event of ['redraw', 'hashchange', 'resize']) addEventListener(event, draw);
+for (const event of ['redraw', 'hashchange', 'resize']) addEventListener(event, drawPage);
 // After a fault in a view, old numbers must not stay on the page.
-addEventListener('error', e => patch(document.body, [note('bad', `The page has failed: ${e.message}. See /status.`)]));
+addEventListener('error', event => patch(document.body, [note('bad', `The page has failed: ${event.message}. See /status.`)]));
 document.addEventListener('visibilitychange', connect);
 connect();
-draw();
+drawPage();

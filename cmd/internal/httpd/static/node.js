@@ -1,134 +1,228 @@
-// This module holds what the page knows of the node, and the place in the URL.
+// This module talks to the node, which is the moldtape process that serves the page. It follows the node's
+// status through an event stream, and loads all other answers for the views. Each answer causes a redraw.
 
-const silenceLimit = 8000, retryAfter = 1000, requestLimit = 30000; // in milliseconds
-const historyLength = 60;
+/** @import * as api from '../api.d.ts' */
+
+const silenceMillis = 8000; // The node sends its status more often; see maxEventAge in console.go.
+const retryMillis = 1000;
+const reloadAfterErrorMillis = 2000;
+const requestTimeoutMillis = 30000;
+const keptRates = 60;
+
+/** Data that may grow is loaded again at this age. A status arrives at most once a second, and each one redraws. */
+export const liveMaxAge = 1900;
 
 export const node = {
-  status: null, // the last answer of /status
-  received: 0, // when it arrived
-  live: false, // The status is current.
-  problem: '', // why it is not
-  rates: new Map(), // messages per second at the last events, by channel and by "channel line"
+  /** @type {api.Status | null} the last status, which stays on the page while the connection is interrupted */
+  status: null,
+  /** when the status has arrived, in milliseconds since 1970 */
+  received: 0,
+  isCurrent: false,
+  /** why the status is not current */
+  problem: '',
+  /** @type {Map<string, number[]>} messages per second at the last events, by "CHANNEL" and by "CHANNEL LINE" */
+  rates: new Map(),
 };
 
-export const redraw = () => dispatchEvent(new Event('redraw'));
+export function redraw() {
+  dispatchEvent(new Event('redraw'));
+}
 
-// place returns the view, the recording, and what the view adds. href returns a link to such a place.
-export const place = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-export const href = to => '#' + new URLSearchParams(Object.entries(to).filter(([, value]) => value));
-export const go = to => { location.hash = href(to); };
-
-// replace is go without an entry in the history.
-export const replace = to => location.replace(href(to));
-
-// leadsTo returns the attributes of a row that is a link as a whole.
-export const leadsTo = target => ({class: 'action', onclick: () => {
-  if (!getSelection().isCollapsed) return; // The user is copying from the row.
-  go(target);
-  scrollTo(0, 0);
-}});
-
-// parse keeps sequence numbers as text, because a JavaScript number is exact only up to 2^53.
+/**
+ * Parses JSON, but keeps sequence numbers as text, because a JavaScript number is exact only up to 2^53.
+ * @type {(text: string) => unknown}
+ */
 export const parse = text => JSON.parse(text.replace(/([_"]seq"|"never_recorded"):\s*(\d+)/g, '$1:"$2"'));
 
-let stream, timer;
+/** @type {EventSource | undefined} */
+let stream;
 
-// connect opens the event stream, unless the tab is hidden: a browser allows only six connections to a host.
+/** @type {number | undefined} It waits either for the next event, or for the next attempt to connect. */
+let timer;
+
+/** Opens the event stream. A hidden tab only closes it, because a browser allows only six connections to a host. */
 export function connect() {
   stream?.close();
   clearTimeout(timer);
-  node.live = false;
-  if (document.hidden) return redraw();
+  node.isCurrent = false;
+  if (document.hidden) {
+    redraw();
+    return;
+  }
   stream = new EventSource('events');
-  stream.onmessage = event => receive(parse(event.data), '');
-  stream.addEventListener('problem', event => receive(null, `The node cannot report its status: ${parse(event.data)}`));
+  stream.onmessage = event => receiveStatus(/** @type {api.Status} */ (parse(event.data)));
+  stream.addEventListener('problem', event => {
+    expectEvent();
+    showProblem(`The node cannot report its status: ${parse(event.data)}`);
+  });
   // A browser does not retry after an answer such as 503, so the page does.
-  stream.onerror = () => disconnect('The node has stopped, cannot be reached, or has too many viewers');
+  stream.onerror = () => reconnectLater('The node has stopped, cannot be reached, or has too many viewers');
   expectEvent();
 }
 
 function expectEvent() {
   clearTimeout(timer);
-  timer = setTimeout(disconnect, silenceLimit, 'The node has stopped sending its status');
+  timer = setTimeout(() => reconnectLater('The node has stopped sending its status'), silenceMillis);
 }
 
-function disconnect(problem) {
-  stream.close();
-  receive(null, problem);
+/** @param {string} problem */
+function reconnectLater(problem) {
+  stream?.close();
   clearTimeout(timer);
-  timer = setTimeout(connect, retryAfter);
+  timer = setTimeout(connect, retryMillis);
+  showProblem(problem);
 }
 
-function receive(status, problem) {
-  expectEvent();
-  if (status?.role === 'capture') noteRates(node.status, status);
-  Object.assign(node, {live: Boolean(status), problem}, status && {status, received: Date.now()});
+/** @param {string} problem */
+function showProblem(problem) {
+  node.isCurrent = false;
+  node.problem = problem;
   redraw();
 }
 
-function noteRates(before, status) {
-  const counters = s => new Map(s.channels.flatMap(c =>
-    [[c.channel, c.messages], ...c.lines.map(line => [`${c.channel} ${line.line}`, line.messages])]));
-  const seconds = (new Date(status.time) - new Date(before?.time)) / 1000;
-  if (before?.started !== status.started || seconds > silenceLimit / 1000) return node.rates.clear();
-  if (seconds <= 0) return;
-  const earlier = counters(before);
-  for (const [key, messages] of counters(status)) {
-    const rate = Math.max(0, messages - (earlier.get(key) ?? messages)) / seconds;
-    node.rates.set(key, [...node.rates.get(key) ?? [], rate].slice(-historyLength));
+/** @param {api.Status} status */
+function receiveStatus(status) {
+  expectEvent();
+  if (status.role === 'capture') updateRates(node.status, status);
+  node.status = status;
+  node.received = Date.now();
+  node.isCurrent = true;
+  node.problem = '';
+  redraw();
+}
+
+/**
+ * Adds the rates between two statuses. After a restart of the node or a long pause, the history begins again.
+ * @param {api.Status | null} before
+ * @param {api.CaptureStatus} status
+ */
+function updateRates(before, status) {
+  const isSameProcess = before?.role === 'capture' && before.started === status.started;
+  const elapsed = isSameProcess ? Date.parse(status.time) - Date.parse(before.time) : 0;
+  if (!isSameProcess || elapsed > silenceMillis) {
+    node.rates.clear();
+    return;
+  }
+  if (elapsed <= 0) return;
+  const earlier = messageCounts(before);
+  for (const [key, messages] of messageCounts(status)) {
+    const added = Math.max(0, messages - (earlier.get(key) ?? messages));
+    const history = node.rates.get(key) ?? [];
+    node.rates.set(key, [...history, added / (elapsed / 1000)].slice(-keptRates));
   }
 }
 
-// request returns the JSON of an answer. It throws the text of a refusal, with the HTTP status as its cause.
+/** @param {api.CaptureStatus} status */
+function messageCounts(status) {
+  /** @type {Map<string, number>} with the keys of node.rates */
+  const counts = new Map();
+  for (const {channel, messages, lines} of status.channels) {
+    counts.set(channel, messages);
+    for (const line of lines) counts.set(`${channel} ${line.line}`, line.messages);
+  }
+  return counts;
+}
+
+/**
+ * The result of a request has either data or an error. The HTTP status is missing if the node has not refused it,
+ * for example after a timeout.
+ * @template T
+ * @typedef {{data?: T, error?: string, httpStatus?: number}} Result
+ */
+
+/**
+ * Sends one request, and never throws. The caller states the type of the JSON; nothing checks it at run time.
+ * @template T
+ * @param {string} url
+ * @returns {Promise<Result<T>>}
+ */
 export async function request(url, method = 'GET') {
-  const answer = await fetch(url, {method, signal: AbortSignal.timeout(requestLimit)}), text = await answer.text();
-  if (answer.ok) return parse(text);
-  throw new Error(text.trim() || `the node has answered with status ${answer.status}`, {cause: answer.status});
+  try {
+    const answer = await fetch(url, {method, signal: AbortSignal.timeout(requestTimeoutMillis)});
+    const text = await answer.text();
+    if (answer.ok) return {data: /** @type {T} */ (parse(text))};
+    return {error: text.trim() || `the node has answered with status ${answer.status}`, httpStatus: answer.status};
+  } catch (error) {
+    return {error: error instanceof Error ? error.message : String(error)};
+  }
 }
 
-// loader returns a function for views. It returns the last answer at once, and requests a newer one if the
-// URL has changed or the answer is too old. Only one request is open at a time.
+/**
+ * The last result of a loader. It may belong to an earlier URL, so a view compares `url` with the one that it wants.
+ * @template T
+ * @typedef {Result<T> & {url?: string, reloadAt?: number}} Loaded
+ */
+
+/**
+ * @template T
+ * @typedef {(url: string, maxAgeMillis: number) => Loaded<T>} Loader
+ */
+
+/**
+ * A view cannot wait for an answer. So a loader returns its last result at once, and requests a newer one
+ * if the URL has changed or the result is too old. Only one of its requests is open at a time.
+ * @template T
+ * @returns {Loader<T>}
+ */
 export function loader() {
-  let last = {}, busy = false;
-  return (url, maxAge) => {
-    if (!busy && node.live && (url !== last.url || performance.now() - last.time > (last.error ? 2000 : maxAge))) {
-      const time = performance.now();
-      busy = true;
-      request(url).then(data => ({data}), error => ({error: error.message})).then(result => {
-        [last, busy] = [{...result, url, time}, false];
-        redraw();
-      });
+  /** @type {Loaded<T>} */
+  let last = {};
+  let requestedAt = 0;
+  let isLoading = false;
+
+  /** @param {string} url */
+  async function load(url) {
+    isLoading = true;
+    requestedAt = performance.now();
+    /** @type {Result<T>} */
+    const result = await request(url);
+    last = {...result, url};
+    isLoading = false;
+    redraw();
+  }
+
+  return (url, maxAgeMillis) => {
+    const isOld = performance.now() - requestedAt > (last.error ? reloadAfterErrorMillis : maxAgeMillis);
+    const isDue = url !== last.url || isOld;
+    if (isDue && !isLoading && node.isCurrent) load(url);
+    return last;
+  };
+}
+
+/**
+ * @template T
+ * @typedef {(url: string) => Loaded<T>} CostlyLoader
+ */
+
+/**
+ * Is like loader, for answers for which the node must read messages. It repeats a request only after `reloadAt`,
+ * a time of performance.now. It sets that time if the node was busy or unreachable, and a view may set it too.
+ * @template T
+ * @returns {CostlyLoader<T>}
+ */
+export function costlyLoader() {
+  /** @type {Loaded<T>} */
+  let last = {};
+  let isLoading = false;
+
+  /** @param {string} url */
+  async function load(url) {
+    isLoading = true;
+    /** @type {Result<T>} */
+    const {data, error, httpStatus} = await request(url);
+    last = {url, data, error: error?.replace(/; try again$/, '')};
+    const isTemporary = error && (httpStatus === 503 || !httpStatus);
+    if (isTemporary) {
+      last.reloadAt = performance.now() + retryMillis;
+      setTimeout(redraw, retryMillis + 1);
     }
-    return last;
-  };
-}
+    isLoading = false;
+    redraw();
+  }
 
-// lookLoader is like loader, but it repeats a request only if the node asks for that, because a look is costly.
-export function lookLoader() {
-  let last = {}, loading = false;
   return url => {
-    const isDue = last.url !== url || last.again < performance.now();
-    if (loading || !isDue) return last;
-    loading = true;
-    request(url).then(data => ({data}), ({message, cause: status}) => {
-      const again = status === 503 || !status ? performance.now() + retryAfter : undefined;
-      if (again) setTimeout(redraw, retryAfter + 1);
-      return {error: message.replace(/; try again$/, ''), again};
-    }).then(result => {
-      last = {...result, url};
-      loading = false;
-      redraw();
-    });
+    const isDue = url !== last.url || performance.now() > (last.reloadAt ?? Infinity);
+    if (isDue && !isLoading) load(url);
     return last;
   };
-}
-
-const loadArchive = loader();
-let archiveURL = 'recordings';
-export const archive = () => loadArchive(archiveURL, 1900);
-
-// listAll adds the pruned and the older recordings to all views.
-export function listAll() {
-  archiveURL = 'recordings?all';
-  redraw();
 }

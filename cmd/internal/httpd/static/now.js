@@ -1,167 +1,384 @@
-// The view Now shows the problems, a tile for each channel, and the clients of the node. A tile leads to the details.
-import {h, bytes, card, clock, count, dateTime, duration, empty, nameOf, note, number, percent, pill, range, sub, sum,
-  table, tile, tiles} from './dom.js';
-import {node, href} from './node.js';
-import {adviceOf, heading, holesOf, toneOf, verdictTone} from './health.js';
+// The view Now shows the problems of a node, its channels, and its clients. A few channels are shown with their details.
+// More of them get a tile each, which leads to the details of that channel; the URL then has it as "channel".
+
 import {sparkline} from './chart.js';
-import {newestFirst} from './day.js';
 import {command} from './commands.js';
+import {card, empty, h, note, pill, sub, table, tile, tiles} from './dom.js';
+import {bytes, count, duration, nameOf, number, percent, range, sum} from './format.js';
+import {adviceOf, heading, severityTone, verdictTone} from './health.js';
+import {node} from './node.js';
 import {paged} from './pages.js';
+import {href} from './place.js';
+import {newestFirst} from './recordings.js';
+import {clock, dateTime} from './time.js';
 
-const maxCases = 5, maxRows = 10;
-const maxDetailed = 3, maxLarge = 48; // channels
-const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests sent', '#Repaired', '#Lost',
-  '#On disk up to');
-const served = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#On disk up to', '#Holes', '#Last message');
-const clients = table('Client', 'Last request', '#Requests', '#Answered', '#Sent', 'Refused');
-const readers = table('Reader', 'Session', 'State', '#Next', '#Messages behind');
+/** @import * as api from '../api.d.ts' */
+/** @import {Attrs, Child, Tag, Tone} from './dom.js' */
+/** @import {Place} from './place.js' */
 
-const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
-const durable = s => BigInt(s.durable_seq) > BigInt(s.first_seq) ? String(BigInt(s.durable_seq) - 1n) : '–';
-const toned = (n, tone) => h('span', {class: n ? tone : 'zero'}, number(n));
-const dayLink = (name, text) => h('a', {href: href({view: 'day', recording: name})}, text);
-const counts = byName => Object.entries(byName ?? {}).filter(([, n]) => n).sort((a, b) => b[1] - a[1])
-  .map(([name, n]) => `${name.replaceAll('_', ' ')} ${number(n)}`).join(', ');
-const wide = (columns, content) => h('tr.wide', null, h('td', {colspan: columns}, content));
+/** @typedef {api.CapturedChannel & api.ChannelHealth} Captured */
 
-const channelLink = (channel, attrs, ...text) => h('a', {href: href({view: 'now', channel}), ...attrs}, text);
+const casesPerPage = 5;
+const maxClientRows = 10;
+const maxDetailedChannels = 3;
+const maxLargeTiles = 48;
 
+const capturedColumns = [
+  'Channel',
+  'State',
+  'Trend',
+  '#Messages/s',
+  '#Open gaps',
+  '#Requests sent',
+  '#Repaired',
+  '#Lost',
+  '#On disk up to',
+];
+const capturedTable = table(...capturedColumns);
+const servedTable = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#On disk up to', '#Holes', '#Last message');
+const clientTable = table('Client', 'Last request', '#Requests', '#Answered', '#Sent', 'Refused');
+const readerTable = table('Reader', 'Session', 'State', '#Next', '#Messages behind');
+
+/**
+ * @param {api.NodeStatus} status
+ * @param {Place} here
+ * @returns {Child}
+ */
 export function nowView(status, here) {
-  const {requests, streams, health} = status, captures = status.role === 'capture';
-  const figures = new Map(status.channels?.map(c => [c.channel, c]));
-  const all = health.channels.map(c => ({...figures.get(c.channel), ...c, tone: toneOf(c.severity)}));
-  const chosen = all.filter(c => c.channel === here.channel), details = captures ? capturedCard : servedCard;
-  if (chosen.length) {
-    const own = health.problems.map(g => ({...g, headline: g.title, cases: g.cases.filter(p => p.channel === here.channel)}));
-    return [channelLink('', {class: 'back'}, `← All ${count(all.length, 'channel')}`),
-      problemList(own.filter(g => g.cases.length), true), details(chosen, status)];
+  const {requests, streams, health} = status;
+  const chosen = health.channels.filter(c => c.channel === here.channel);
+  if (chosen.length > 0) {
+    const back = channelLink('', {class: 'back'}, `← All ${count(health.channels.length, 'channel')}`);
+    return [back, problemList(problemsOf(chosen[0].channel, health.problems), true), detailsCard(status, chosen)];
   }
-  const isDetailed = all.length <= maxDetailed, totals = captures ? captureTiles(all, status) : servedTiles(status);
+  const isDetailed = health.channels.length <= maxDetailedChannels;
+  const totals = status.role === 'capture' ? captureTiles(status) : servedTiles(status);
   return [
     problemList(health.problems, isDetailed),
-    isDetailed ? [totals, details(all, status)] : [plantCard(all, captures), totals],
-    requests && card('Clients', sub(`${number(requests.answered)} of ${count(requests.received, 'request')} answered`),
-      requests.top_clients.length ? clients.of(requests.top_clients.slice(0, maxRows).map(clientRow))
-        : empty('No request has been received yet.'), more(requests.clients, '--clients')),
-    streams?.readers > 0 && card('Readers of recovery streams', sub(counts(streams.states)),
-      readers.of(streams.list.slice(0, maxRows).map(r =>
-        readers.row({key: r.addr}, r.addr, r.session, r.state, r.next_seq, number(r.lag)))),
-      more(streams.readers, '--json')),
+    isDetailed ? [totals, detailsCard(status, health.channels)] : [channelTiles(status), totals],
+    requests && clientsCard(requests),
+    streams && streams.readers > 0 && readersCard(streams),
   ];
 }
 
-const more = (n, flag) => n > maxRows && empty(`These are ${maxRows} of ${number(n)}. See moldtape status ${flag}.`);
-
-function clientRow(c) {
-  return clients.row({key: c.client + c.server}, [c.client, !c.allowed && sub('is not in an allowed network')],
-    [c.session ? `${c.session} ${range(c)}` : '–', sub(dateTime(c.last))],
-    number(c.received), number(c.answered), bytes(c.bytes), counts(c.refused) || '–');
+/**
+ * Adds the figures of the status to the health of each channel.
+ * @template {{channel: string}} T
+ * @param {api.ChannelHealth[]} channels
+ * @param {T[] | null} figures
+ * @returns {(T & api.ChannelHealth)[]}
+ */
+function withFigures(channels, figures) {
+  const byName = new Map(figures?.map(c => [c.channel, c]));
+  return channels.flatMap(health => {
+    const found = byName.get(health.channel);
+    return found ? [{...found, ...health}] : [];
+  });
 }
 
+/**
+ * @param {api.NodeStatus} status
+ * @param {api.ChannelHealth[]} channels
+ */
+function detailsCard(status, channels) {
+  if (status.role === 'capture') return capturedCard(withFigures(channels, status.channels), status.health.problems);
+  return !status.relay && servedCard(withFigures(channels, status.channels), status.omitted?.older ?? 0);
+}
+
+/** @type {(channel: string, attrs: Attrs | null, ...text: Child[]) => Tag} */
+const channelLink = (channel, attrs, ...text) => h('a', {href: href({view: 'now', channel}), ...attrs}, text);
+
+/** @type {(recording: string, text: string) => Tag} */
+const dayLink = (recording, text) => h('a', {href: href({view: 'day', recording})}, text);
+
+/** @type {(n: number, tone?: Tone) => Tag} A zero is faint, and any other number has the tone. */
+const counter = (n, tone) => h('span', {class: n === 0 ? 'zero' : tone}, number(n));
+
+/** @type {(channel: api.CapturedChannel) => number} */
+const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
+
+/** @type {(recording: api.Session) => string} */
+const lastOnDisk = s => (BigInt(s.durable_seq) > BigInt(s.first_seq) ? String(BigInt(s.durable_seq) - 1n) : '–');
+
+/**
+ * Lists the counts that are not 0, the largest first: "too old 12, malformed 3".
+ * @param {api.Counts | null} counts
+ */
+function countsText(counts) {
+  return Object.entries(counts ?? {})
+    .filter(([, n]) => n > 0)
+    .sort(([, a], [, b]) => b - a)
+    .map(([name, n]) => `${name.replaceAll('_', ' ')} ${number(n)}`)
+    .join(', ');
+}
+
+/**
+ * Keeps the cases of one channel. The title replaces the headline, which speaks of all channels.
+ * @param {string} channel
+ * @param {api.ProblemGroup[]} groups
+ */
+function problemsOf(channel, groups) {
+  return groups
+    .map(group => ({...group, headline: group.title, cases: group.cases.filter(problem => problem.channel === channel)}))
+    .filter(group => group.cases.length > 0);
+}
+
+/**
+ * @param {api.ProblemGroup[]} groups
+ * @param {boolean} isOpen whether the cases are visible at first
+ */
 function problemList(groups, isOpen) {
-  const entry = g => h('details', {key: `${g.title} ${g.cases[0].cause}`, class: toneOf(g.severity), open: isOpen && g.severity !== 'notice' ? '' : null},
-    h('summary', null, pill(toneOf(g.severity), g.severity), h('strong', null, heading(g.headline)),
-      sub(channelsOf(g).length > 1 ? channelsOf(g).join(', ') : g.cases[0].text)),
-    paged(`cases ${g.title}`, g.cases, page => page.map(caseRow), maxCases),
-    h('p.advice', null, adviceOf(g)));
-  return groups.length > 0 && h('section.card.problems', {key: isOpen, 'aria-label': 'Problems'}, groups.map(entry));
+  const entries = groups.map(group => problemEntry(group, isOpen && group.severity !== 'notice'));
+  return entries.length > 0 && h('section.card.problems', {key: isOpen, 'aria-label': 'Problems'}, entries);
 }
 
-const channelsOf = g => [...new Set(g.cases.map(p => p.channel))];
-
-const caseRow = p => h('p', {key: `${p.channel} ${p.line}`}, p.channel && [channelLink(p.channel, null, p.channel), ': '], p.text,
-  p.since && h('span.zero', null, ` · since ${dateTime(p.since)}`),
-  p.recording && [' · ', dayLink(p.recording, 'Show the timeline'), sub(command('repair', p.recording, '--from', 'SOURCE'))]);
-
-// plantCard keeps the order of the channels, so that a tile stays in its place.
-function plantCard(all, captures) {
-  const isLarge = all.length <= maxLarge, hasLongNames = all.some(c => c.channel.length > 7);
-  const legend = [...new Map(all.map(c => [c.word, c.tone]))].sort().map(([word, tone]) =>
-    h('span.link', {class: tone}, `${word}: ${all.filter(c => c.word === word).length}`));
-  const tileOf = c => channelLink(c.channel, {key: c.channel, class: c.tone, title: `${c.channel}: ${c.word}`},
-    h('b', null, c.channel), isLarge && sub(captures && c.tone === 'good' ? `${number(rateOf(c))} messages/s` : c.word));
-  return card('Channels', legend, h('div.plant', {class: isLarge ? 'large' : hasLongNames && 'long'}, all.map(tileOf)));
+/**
+ * @param {api.ProblemGroup} group
+ * @param {boolean} isOpen
+ */
+function problemEntry(group, isOpen) {
+  const tone = severityTone(group.severity);
+  const channels = [...new Set(group.cases.map(problem => problem.channel))];
+  const [first] = group.cases;
+  const preview = channels.length > 1 ? channels.join(', ') : first.text;
+  return h(
+    'details',
+    {key: `${group.title} ${first.cause}`, class: tone, open: isOpen ? '' : null},
+    h('summary', null, pill(tone, group.severity), h('strong', null, heading(group.headline)), sub(preview)),
+    paged(`cases ${group.title}`, group.cases, page => page.map(caseRow), casesPerPage),
+    h('p.advice', null, adviceOf(group)),
+  );
 }
 
-function captureTiles(all, {disk, upload}) {
-  const gaps = sum(all, c => c.open?.gaps), lost = sum(all, c => c.lost);
+/** @param {api.Problem} problem */
+function caseRow({channel, line, text, since, recording}) {
+  return h(
+    'p',
+    {key: `${channel} ${line}`},
+    channel && [channelLink(channel, null, channel), ': '],
+    text,
+    since && h('span.zero', null, ` · since ${dateTime(since)}`),
+    recording && [' · ', dayLink(recording, 'Show the timeline'), sub(command('repair', recording, '--from', 'SOURCE'))],
+  );
+}
+
+/**
+ * Keeps the order of the channels, so that a tile stays in its place when its state changes.
+ * @param {api.NodeStatus} status
+ */
+function channelTiles(status) {
+  const {channels} = status.health;
+  const rates = new Map(status.role === 'capture' ? status.channels.map(c => [c.channel, rateOf(c)]) : []);
+  const isLarge = channels.length <= maxLargeTiles;
+  const hasLongNames = channels.some(c => c.channel.length > 7);
+
+  const toneByWord = new Map(channels.map(c => [c.word, severityTone(c.severity)]));
+  const legend = [...toneByWord].sort().map(([word, tone]) => {
+    const n = channels.filter(c => c.word === word).length;
+    return h('span.link', {class: tone}, `${word}: ${n}`);
+  });
+  const links = channels.map(({channel, severity, word}) => {
+    const tone = severityTone(severity);
+    const rate = rates.get(channel);
+    const detail = tone === 'good' && rate !== undefined ? `${number(rate)} messages/s` : word;
+    const attrs = {key: channel, class: tone, title: `${channel}: ${word}`};
+    return channelLink(channel, attrs, h('b', null, channel), isLarge && sub(detail));
+  });
+  return card('Channels', legend, h('div.plant', {class: isLarge ? 'large' : hasLongNames && 'long'}, links));
+}
+
+/** @param {api.CaptureStatus} status */
+function captureTiles({health, channels, disk, upload}) {
+  const byteRate = sum(channels, c => c.rate_per_second.bytes);
+  const stored = sum(channels, c => c.messages);
+  const gaps = sum(channels, c => c.open?.gaps);
+  const awaited = sum(channels, c => c.open?.messages);
+  const repaired = sum(channels, c => c.messages_repaired);
+  const lost = sum(health.channels, c => c.lost);
   return tiles(
-    tile('Messages/s', number(sum(all, rateOf)), `${bytes(sum(all, c => c.rate_per_second.bytes))}/s`),
-    tile('Stored', number(sum(all, c => c.messages)), 'messages since the start'),
-    tile('Open gaps', number(gaps), `${count(sum(all, c => c.open?.messages), 'message')} awaited`, gaps && 'warn'),
-    tile('Repaired', number(sum(all, c => c.messages_repaired)), 'messages since the start'),
-    tile('Lost', number(lost), 'messages in holes', lost && 'bad'),
+    tile('Messages/s', number(sum(channels, rateOf)), `${bytes(byteRate)}/s`),
+    tile('Stored', number(stored), 'messages since the start'),
+    tile('Open gaps', number(gaps), `${count(awaited, 'message')} awaited`, gaps > 0 && 'warn'),
+    tile('Repaired', number(repaired), 'messages since the start'),
+    tile('Lost', number(lost), 'messages in holes', lost > 0 && 'bad'),
     disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`),
-    upload && tile('To upload', bytes(upload.bytes), `${count(upload.segments, 'segment')} for ${upload.bucket}`));
+    upload && tile('To upload', bytes(upload.bytes), `${count(upload.segments, 'segment')} for ${upload.bucket}`),
+  );
 }
 
-const capturedCard = shown =>
-  card('Channels', sub('Requests, repairs and lines are counted since the start, or since a reload changed the channel.'),
-    captured.of(shown.map(channelRows), {class: 'channels'}));
-
-function channelRows(c) {
-  const s = c.sessions.findLast(s => s.state === 'live') ?? c.sessions.at(-1);
-  const live = c.sessions.filter(s => s.state === 'live').length;
-  const discarded = counts({dropped_by_the_kernel: c.kernel_dropped, dropped_from_a_full_queue: c.queue_dropped,
-    malformed: c.malformed, implausible: c.implausible, in_conflict: c.conflicts, of_another_session: c.wrong_session});
-  const remarks = [
-    c.open?.gaps && `The capture waits for ${c.open.ranges.map(range).join(', ')}${c.open.gaps > c.open.ranges.length ? ' and more' : ''}.`,
-    ...c.recovering.map(r => `The capture fetches ${r.session} ${range(r)} from ${r.peer}; ${number(r.messages)} so far.`),
-    discarded && `Discarded since the start: ${discarded}.`].filter(Boolean);
-  const rows = [
-    captured.row({class: 'channel'},
-      [h('strong', null, c.channel), sub(s && [dayLink(nameOf(s), live > 1 ? nameOf(s) : s.session), ' · '],
-        live > 1 && `${live - 1} more · `, c.feed.name)],
-      pill(c.tone, c.word), sparkline(node.rates.get(c.channel)), h('strong', null, number(rateOf(c))),
-      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_repaired), toned(c.lost ?? 0, 'bad'),
-      s ? [durable(s), sub(s.lag_seconds ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
-    c.lines.map(line => lineRow(c, line)),
-    remarks.length > 0 && wide(9, remarks.map(text => note('idle', text))),
-  ];
-  return rows.flat().filter(Boolean).map(row => ({...row, attrs: {...row.attrs, key: c.channel}}));
+/**
+ * @param {Captured[]} channels
+ * @param {api.ProblemGroup[]} problems
+ */
+function capturedCard(channels, problems) {
+  const rows = channels.map(c => [channelRow(c), c.lines.map(line => lineRow(c.channel, line, problems)), remarksRow(c)]);
+  return card(
+    'Channels',
+    sub('Requests, repairs and lines are counted since the start, or since a reload changed the channel.'),
+    capturedTable.of(rows, {class: 'channels'}),
+  );
 }
 
-// lineState has the colour of the line's most urgent problem.
-function lineState(c, line) {
-  const group = node.status.health.problems.find(g => g.cases.some(p => p.channel === c.channel && p.line === line.line));
-  return [group ? toneOf(group.severity) : line.state === 'live' ? 'good' : 'idle', line.state];
+/** @param {Captured} c */
+function channelRow(c) {
+  const live = c.sessions.filter(s => s.state === 'live');
+  const newest = live.at(-1) ?? c.sessions.at(-1);
+  const hasSeveral = live.length > 1;
+  const name = newest ? nameOf(newest.channel, newest) : '';
+  const link = newest && [dayLink(name, hasSeveral ? name : newest.session), ' · '];
+  const lag = newest?.lag_seconds ? `${duration(newest.lag_seconds)} behind` : 'up to date';
+  return capturedTable.row(
+    {key: c.channel, class: 'channel'},
+    [h('strong', null, c.channel), sub(link, hasSeveral && `${live.length - 1} more · `, c.feed.name)],
+    pill(severityTone(c.severity), c.word),
+    sparkline(node.rates.get(c.channel)),
+    h('strong', null, number(rateOf(c))),
+    counter(c.open?.gaps ?? 0, 'warn'),
+    counter(c.naks_sent),
+    counter(c.messages_repaired),
+    counter(c.lost ?? 0, 'bad'),
+    newest ? [lastOnDisk(newest), sub(lag)] : '–',
+  );
 }
 
-function lineRow(c, line) {
-  const rates = node.rates.get(`${c.channel} ${line.line}`);
-  const [tone, word] = lineState(c, line);
-  const facts = [
-    line.state !== 'live' && (line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet'),
-    `missed ${number(line.lost)}` +
-      (line.lost ? ` (${percent(line.lost / (line.messages - line.repeated + line.lost))})` : ''),
-    line.state === 'live' && line.compared && `first in ${percent(line.first / line.compared)}`,
-    line.state === 'live' && line.skew_seconds.count && `lag ${duration(line.skew_seconds.p50)}`];
-  return h('tr.line', null,
+/** @param {Captured} c */
+function remarksRow(c) {
+  const remarks = [];
+  if (c.open?.gaps) {
+    const more = c.open.gaps > c.open.ranges.length ? ' and more' : '';
+    remarks.push(`The capture waits for ${c.open.ranges.map(range).join(', ')}${more}.`);
+  }
+  for (const r of c.recovering) {
+    remarks.push(`The capture fetches ${r.session} ${range(r)} from ${r.peer}; ${number(r.messages)} so far.`);
+  }
+  const discarded = countsText({
+    dropped_by_the_kernel: c.kernel_dropped,
+    dropped_from_a_full_queue: c.queue_dropped,
+    malformed: c.malformed,
+    implausible: c.implausible,
+    in_conflict: c.conflicts,
+    of_another_session: c.wrong_session,
+  });
+  if (discarded) remarks.push(`Discarded since the start: ${discarded}.`);
+  const notes = remarks.map(text => note('idle', text));
+  return notes.length > 0 && h('tr.wide', {key: c.channel}, h('td', {colspan: capturedColumns.length}, notes));
+}
+
+/**
+ * @param {string} channel
+ * @param {api.CapturedLine} line
+ * @param {api.ProblemGroup[]} problems the most urgent first
+ */
+function lineRow(channel, line, problems) {
+  const rates = node.rates.get(`${channel} ${line.line}`);
+  const rate = rates?.at(-1);
+  const problem = problems.find(group => group.cases.some(p => p.channel === channel && p.line === line.line));
+  const toneWithoutProblem = line.state === 'live' ? 'good' : 'idle';
+  return h(
+    'tr.line',
+    {key: channel},
     h('td', null, h('b', null, `Line ${line.line} `), line.addr),
-    h('td', null, h('span.link', {class: tone}, word)),
-    h('td', null, sparkline(rates)), h('td.number', null, rates ? number(rates.at(-1)) : '–'),
-    h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
+    h('td', null, h('span.link', {class: problem ? severityTone(problem.severity) : toneWithoutProblem}, line.state)),
+    h('td', null, sparkline(rates)),
+    h('td.number', null, rate === undefined ? '–' : number(rate)),
+    h('td.facts', {colspan: 5}, lineFacts(line).join(' · ')),
+  );
 }
 
-const servedRow = s => served.row({key: s.name}, dayLink(s.name, s.name), s.state,
-  s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
-  number(s.messages), s.first_seq, durable(s), toned(holesOf(s), 'bad'), dateTime(s.last_time));
+/** @param {api.CapturedLine} line */
+function lineFacts(line) {
+  const expected = line.messages - line.repeated + line.lost;
+  const missed = line.lost > 0 ? `missed ${number(line.lost)} (${percent(line.lost / expected)})` : 'missed 0';
+  if (line.state !== 'live') return [line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet', missed];
+  const facts = [missed];
+  if (line.compared > 0) facts.push(`first in ${percent(line.first / line.compared)}`);
+  if (line.skew_seconds.count > 0) facts.push(`lag ${duration(line.skew_seconds.p50)}`);
+  return facts;
+}
 
+/** @param {api.RetransmitStatus} status */
 function servedTiles({requests, streams, live, relay}) {
-  const hasClients = Boolean(requests || streams || relay || live?.logins || live?.refused);
-  return hasClients && tiles(
-    requests && [
-      tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
-      tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
-      tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
+  const hasClients = requests || streams || relay || live?.logins || live?.refused;
+  if (!hasClients) return null;
+  const logins = live && `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`;
+  return tiles(
+    requests && requestTiles(requests),
     streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
-    live && tile('Book clients', number(live.clients),
-      `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`));
+    live && tile('Book clients', number(live.clients), logins),
+  );
 }
 
-function servedCard(shown, {relay, omitted}) {
-  const recordings = newestFirst(shown.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(s, c.channel)}))));
-  return !relay && card('Served recordings', omitted?.older > 0 && sub(`The view Archive lists ${count(omitted.older, 'older recording')}.`),
-    recordings.length ? paged('served', recordings, page => served.of(page.map(servedRow)))
-      : empty('The archive has no recording yet.'));
+/** @param {api.Requests} requests */
+function requestTiles(requests) {
+  const refused = sum(Object.values(requests.refused), n => n);
+  return [
+    tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
+    tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
+    tile('Refused', number(refused), countsText(requests.refused) || 'requests'),
+  ];
+}
+
+/**
+ * @param {api.ServedChannel[]} channels
+ * @param {number} omitted the older recordings, which the status does not list
+ */
+function servedCard(channels, omitted) {
+  const recordings = newestFirst(channels.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(c.channel, s)}))));
+  const list = paged('served', recordings, page => servedTable.of(page.map(servedRow)));
+  return card(
+    'Served recordings',
+    omitted > 0 && sub(`The view Archive lists ${count(omitted, 'older recording')}.`),
+    recordings.length > 0 ? list : empty('The archive has no recording yet.'),
+  );
+}
+
+/** @param {api.ServedSession & {name: string}} s */
+function servedRow(s) {
+  const holes = s.holes - (s.open_gaps ?? 0); // An open gap may still be filled.
+  return servedTable.row(
+    {key: s.name},
+    dayLink(s.name, s.name),
+    s.state,
+    s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
+    number(s.messages),
+    s.first_seq,
+    lastOnDisk(s),
+    counter(holes, 'bad'),
+    dateTime(s.last_time),
+  );
+}
+
+/** @type {(total: number, flag: string) => Child} */
+const moreRowsHint = (total, flag) =>
+  total > maxClientRows && empty(`These are ${maxClientRows} of ${number(total)}. See moldtape status ${flag}.`);
+
+/** @param {api.Requests} requests */
+function clientsCard(requests) {
+  const rows = requests.top_clients.slice(0, maxClientRows).map(clientRow);
+  return card(
+    'Clients',
+    sub(`${number(requests.answered)} of ${count(requests.received, 'request')} answered`),
+    rows.length > 0 ? clientTable.of(rows) : empty('No request has been received yet.'),
+    moreRowsHint(requests.clients, '--clients'),
+  );
+}
+
+/** @param {api.Client} c */
+function clientRow(c) {
+  return clientTable.row(
+    {key: c.client + c.server},
+    [c.client, !c.allowed && sub('is not in an allowed network')],
+    [c.session ? `${c.session} ${range(c)}` : '–', sub(dateTime(c.last))],
+    number(c.received),
+    number(c.answered),
+    bytes(c.bytes),
+    countsText(c.refused) || '–',
+  );
+}
+
+/** @param {api.Streams} streams */
+function readersCard({list, states, readers}) {
+  const shown = list.slice(0, maxClientRows);
+  const rows = shown.map(r => readerTable.row({key: r.addr}, r.addr, r.session, r.state, r.next_seq, number(r.lag)));
+  return card('Readers of recovery streams', sub(countsText(states)), readerTable.of(rows), moreRowsHint(readers, '--json'));
 }

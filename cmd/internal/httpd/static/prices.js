@@ -1,44 +1,107 @@
 // This module draws the bid, the ask and the trades of a symbol during the period of a moment.
-import {h, clock, millis, number} from './dom.js';
-import {band, frame, left, pointer, timeAxis} from './chart.js';
-import {dollars} from './book.js';
+// A point of the node may stand for many messages, so it has a lowest, a highest and a last price.
 
-const top = 10, plotHeight = 150, axisHeight = 24;
+import {band, frame, gridLine, imageAttrs, roundStep, timeAxis, top} from './chart.js';
+import {h} from './dom.js';
+import {dollars, number} from './format.js';
+import {clock, millis} from './time.js';
 
-export function pricesChart(moment, handlers) {
-  const period = {from: millis(moment.from), to: millis(moment.to)};
-  const points = moment.prices.map((p, i) => ({...p, from: millis(p.time), to: millis(moment.prices[i + 1]?.time ?? moment.to)}));
-  const prices = points.flatMap(p => [p.bid, p.ask, p.trades]).flatMap(r => [r.low, r.high]).filter(price => price != null);
-  if (!prices.length) return null;
-  const ticks = ticksOf(Math.min(...prices), Math.max(...prices));
-  const y = price => (top + plotHeight * (ticks.at(-1) - price) / (ticks.at(-1) - ticks[0])).toFixed(1);
-  const degraded = points.filter(p => p.degraded);
-  const draw = ({x, width}) => {
-    const extremes = (p, r) => r.high != null ? `M${x(p.from)},${y(r.low)}V${y(r.high)}` : '';
-    // An empty side of the book interrupts its curve.
-    const curve = side => points.map(({[side]: r, ...p}, i) => extremes(p, r) +
-      (r.last != null ? `M${x(p.from)},${y(points[i - 1]?.[side].last ?? r.last)}V${y(r.last)}H${x(p.to)}` : '')).join('');
-    return [timeAxis(period, {x, width}, top + plotHeight),
-      ticks.map(price => [h('path.grid', {d: `M${left},${y(price)}H${width}`}), h('text', {x: left - 8, y: y(price), dy: 4}, dollars(price))]),
-      degraded.length > 0 && band('late shade', [x(degraded[0].from), x(degraded.at(-1).to)], top, plotHeight),
-      h('path.quote.bid', {d: curve('bid')}), h('path.quote.ask', {d: curve('ask')}),
-      h('path.trade', {d: points.map(p => extremes(p, p.trades)).join('')})];
-  };
-  const caption = pointing => {
-    const p = pointing && points.findLast(p => p.from <= pointer.time), price = r => r.last != null ? ` ${dollars(r.last)}` : ' –';
-    return [h('strong', null, moment.symbol, p && ` since ${clock(p.time, 15)}`),
-      h('span.key.bid', null, 'Bid', p && price(p.bid)), h('span.key.ask', null, 'Ask', p && price(p.ask)),
-      h('span.key.trade', null, 'Trades', p && price(p.trades), p?.volume > 0 && `, size ${number(p.volume)}`),
-      degraded.length > 0 && h('span.key.warn', null, "In the shaded time, the prices may differ from the venue's")];
-  };
-  return frame(period, {...handlers, moment: millis(moment.at), height: top + plotHeight + axisHeight, plotHeight, draw, caption,
-    attrs: {tabindex: null, role: 'img', 'aria-label': `Bid, ask and trades of ${moment.symbol}`}});
+/** @import * as api from '../api.d.ts' */
+/** @import {Gestures, Period, Scale} from './chart.js' */
+
+/**
+ * A point lasts until the next one.
+ * @typedef {api.PricePoint & Period} Point
+ */
+
+const plotHeight = 150;
+const axisHeight = 24;
+
+/**
+ * @param {api.Moment} moment
+ * @param {Gestures} gestures
+ */
+export function pricesChart({symbol, prices = [], from, at, to}, gestures) {
+  const period = {from: millis(from), to: millis(to)};
+  const points = prices.map((point, i) => ({...point, from: millis(point.time), to: millis(prices.at(i + 1)?.time ?? to)}));
+  const ranges = points.flatMap(point => [point.bid, point.ask, point.trades]);
+  const extremes = ranges.flatMap(range => [range.low, range.high]).filter(price => price !== null);
+  if (extremes.length === 0) return null;
+  const ticks = ticksOf(Math.min(...extremes), Math.max(...extremes));
+  return frame(period, {
+    ...gestures,
+    moment: millis(at),
+    height: top + plotHeight + axisHeight,
+    plotHeight,
+    draw: scale => [timeAxis(period, scale, top + plotHeight), plot(points, ticks, scale)],
+    caption: time => caption(symbol, points, time),
+    attrs: imageAttrs(`Bid, ask and trades of ${symbol}`),
+  });
 }
 
-// ticksOf returns round prices that enclose a range.
+/**
+ * Returns round prices that enclose a range.
+ * @param {number} low
+ * @param {number} high
+ */
 function ticksOf(low, high) {
-  const least = Math.max((high - low) / 5, Math.min(Math.abs(high) / 1e4 || 0.01, 0.01)), power = 10 ** Math.floor(Math.log10(least));
-  const every = power * [1, 2, 5, 10].find(n => n * power >= least);
-  const first = Math.floor(low / every - 0.1), last = Math.ceil(high / every + 0.1);
-  return Array.from({length: last - first + 1}, (_, i) => (first + i) * every);
+  // The axis of a constant price needs a height too: a cent, or less for a small price.
+  const leastInterval = high === 0 ? 0.01 : Math.min(Math.abs(high) / 1e4, 0.01);
+  const interval = roundStep(Math.max((high - low) / 5, leastInterval));
+  const first = Math.floor(low / interval - 0.1);
+  const last = Math.ceil(high / interval + 0.1);
+  return Array.from({length: last - first + 1}, (_, i) => (first + i) * interval);
+}
+
+/**
+ * @param {Point[]} points
+ * @param {number[]} ticks
+ * @param {Scale} scale
+ */
+function plot(points, ticks, {x, width}) {
+  const lowest = ticks[0];
+  const highest = ticks[ticks.length - 1];
+  /** @type {(price: number) => string} */
+  const y = price => (top + (plotHeight * (highest - price)) / (highest - lowest)).toFixed(1);
+  /** @type {(point: Point, range: api.PriceRange) => string} a vertical line from the lowest price to the highest */
+  const stroke = (point, {low, high}) => (low === null || high === null ? '' : `M${x(point.from)},${y(low)}V${y(high)}`);
+  /** @param {'bid' | 'ask'} side */
+  const curve = side => {
+    const stairs = points.map((point, i) => {
+      const {last} = point[side];
+      if (last === null) return stroke(point, point[side]); // An empty side of the book interrupts its curve.
+      const previous = points[i - 1]?.[side].last ?? last;
+      return `${stroke(point, point[side])}M${x(point.from)},${y(previous)}V${y(last)}H${x(point.to)}`;
+    });
+    return stairs.join('');
+  };
+  const degraded = points.filter(point => point.degraded);
+  return [
+    ticks.map(price => gridLine(dollars(price), y(price), width)),
+    degraded.length > 0 && band('late shade', [x(degraded[0].from), x(degraded[degraded.length - 1].to)], top, plotHeight),
+    h('path.quote.bid', {d: curve('bid')}),
+    h('path.quote.ask', {d: curve('ask')}),
+    h('path.trade', {d: points.map(point => stroke(point, point.trades)).join('')}),
+  ];
+}
+
+/**
+ * Names the curves, and adds their prices at the pointer.
+ * @param {string | undefined} symbol
+ * @param {Point[]} points
+ * @param {number | null} time
+ */
+function caption(symbol, points, time) {
+  const pointed = time === null ? undefined : points.findLast(point => point.from <= time);
+  /** @type {(range: api.PriceRange) => string} */
+  const price = ({last}) => (last === null ? ' –' : ` ${dollars(last)}`);
+  const volume = pointed && pointed.volume > 0 && `, size ${number(pointed.volume)}`;
+  const isDegraded = points.some(point => point.degraded);
+  return [
+    h('strong', null, symbol, pointed && ` since ${clock(pointed.time, 'HH:MM:SS.nnnnnn'.length)}`),
+    h('span.key.bid', null, 'Bid', pointed && price(pointed.bid)),
+    h('span.key.ask', null, 'Ask', pointed && price(pointed.ask)),
+    h('span.key.trade', null, 'Trades', pointed && price(pointed.trades), volume),
+    isDegraded && h('span.key.warn', null, "In the shaded time, the prices may differ from the venue's"),
+  ];
 }

@@ -1,83 +1,201 @@
-// The view Replay shows and controls a replay.
-import {h, button, card, clamp, clock, count, date, dateTime, duration, hint, iso, note, number, percent, pill,
-  sentence, sub, table, tile, tiles} from './dom.js';
+// The view Replay shows the progress of a running replay, and lets the user pause it, step, seek and change its speed.
+// The URL has the recording whose timeline is shown.
+
+import {button, buttons, card, h, hint, keys, note, pill, sub, table, tile, tiles} from './dom.js';
+import {clamp, count, duration, number, percent, sentence} from './format.js';
 import {node, redraw, request} from './node.js';
-import {axisButton, loadTimeline, timeline} from './chart.js';
-import {keys, picker} from './day.js';
 import {paged} from './pages.js';
+import {picker} from './recordings.js';
+import {clock, date, dateTime, iso} from './time.js';
+import {axisButton, loadTimeline, timeline} from './timeline.js';
 
-const recordings = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
-const impairments = table('Line', 'Impairment', '#Packets', '#Dropped', '#Duplicated', '#Reordered', '#Delayed');
-let refusal = '';
+/** @import * as api from '../api.d.ts' */
+/** @import {Child} from './dom.js' */
+/** @import {Verdict} from './health.js' */
+/** @import {Result} from './node.js' */
+/** @import {Place} from './place.js' */
 
-const speedOf = s => ({max: 'maximum', rate: `${number(s.speed)}/s`})[s.pace] ?? `${Number(s.speed.toPrecision(4))}×`;
+/**
+ * These are recorded times, in milliseconds since 1970.
+ * @typedef {{start: number, end: number, position: number}} Progress
+ */
 
-export function replayVerdict(s) {
-  const what = s.sessions.length === 1 ? s.sessions[0].session : count(s.sessions.length, 'recording');
-  if (s.late) return ['warn', `The replay is ${duration(s.late_seconds)} late`, 'If this lasts, lower the speed.'];
-  if (s.state === 'waiting') return ['warn', 'The replay waits at a hole', 'It continues when the hole is repaired.'];
-  if (s.state === 'playing' && s.impaired) {
-    return ['good', `Playing ${what} with impairments`, `The replay disturbs ${count(s.impaired.length, 'line')} on purpose.`];
+const recordingTable = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
+const impairmentTable = table('Line', 'Impairment', '#Packets', '#Dropped', '#Duplicated', '#Reordered', '#Delayed');
+
+let commandError = '';
+
+/**
+ * @param {api.ReplayStatus} status
+ * @returns {Verdict}
+ */
+export function replayVerdict({state, sessions, impaired, late, late_seconds}) {
+  if (late)
+    return {tone: 'warn', title: `The replay is ${duration(late_seconds)} late`, detail: 'If this lasts, lower the speed.'};
+  switch (state) {
+    case 'waiting':
+      return {tone: 'warn', title: 'The replay waits at a hole', detail: 'It continues when the hole is repaired.'};
+    case 'playing': {
+      const title = `Playing ${sessions.length === 1 ? sessions[0].session : count(sessions.length, 'recording')}`;
+      if (!impaired) return {tone: 'good', title, detail: 'The packets are sent on schedule.'};
+      const detail = `The replay disturbs ${count(impaired.length, 'line')} on purpose.`;
+      return {tone: 'good', title: `${title} with impairments`, detail};
+    }
+    case 'paused':
+      return {tone: 'idle', title: 'The replay is paused', detail: 'No message is sent until you resume or step.'};
+    case 'ended':
+      return {tone: 'idle', title: 'The replay has ended', detail: 'No more messages are sent.'};
+    default:
+      return {tone: 'idle', title: `The replay is ${state}`, detail: null};
   }
-  if (s.state === 'playing') return ['good', `Playing ${what}`, 'The packets are sent on schedule.'];
-  const detail = {paused: 'No message is sent until you resume or step.', ended: 'No more messages are sent.'}[s.state];
-  return ['idle', s.state === 'ended' ? 'The replay has ended' : `The replay is ${s.state}`, detail];
 }
 
-async function command(path, query) {
-  try {
-    node.status = await request(`${path}?${new URLSearchParams(query)}`, 'POST');
-    refusal = '';
-  } catch (error) {
-    refusal = sentence(`The command has failed: ${error.message}`);
-  }
+/**
+ * Sends a command. Its answer is the new status, so the page need not wait for the next event.
+ * @param {string} command
+ * @param {Record<string, string>} [parameters]
+ */
+async function send(command, parameters) {
+  /** @type {Result<api.ReplayStatus>} */
+  const {data, error} = await request(`${command}?${new URLSearchParams(parameters)}`, 'POST');
+  if (data) node.status = data;
+  commandError = data ? '' : sentence(`The command has failed: ${error}`);
   redraw();
 }
 
-export function replayView(s, here) {
-  const start = Date.parse(s.start_time), end = Date.parse(s.end_time), paused = s.state === 'paused';
-  const position = clamp(Date.parse(s.position ?? s.start_time), start, end), stride = Math.max(1000, (end - start) / 100);
-  const over = s.state === 'ended';
-  const names = s.sessions.map(session => session.session);
-  const name = names.includes(here.recording) ? here.recording : names[0];
-  const {data, placeholder} = loadTimeline(name, {from: start, to: Math.max(end, start + 1000)});
-  const seek = time => command('seek', {time: iso(clamp(time, start, end))});
-  const toggle = () => command(paused ? 'resume' : 'pause'), step = () => command('step');
-  const faster = () => command('speed', {x: s.speed * 2}), slower = () => command('speed', {x: s.speed / 2});
-  const onkeydown = keys({' ': toggle, '.': step, '+': faster, '=': faster, '-': slower, Home: () => seek(start),
-    ArrowLeft: () => seek(position - stride), ArrowRight: () => seek(position + stride),
-    PageDown: () => seek(position - 10 * stride), PageUp: () => seek(position + 10 * stride)});
+/**
+ * @param {api.ReplayStatus} status
+ * @param {Place} here
+ * @returns {Child}
+ */
+export function replayView(status, here) {
+  const start = Date.parse(status.start_time);
+  const end = Date.parse(status.end_time);
+  const position = clamp(Date.parse(status.position ?? status.start_time), start, end);
+  const progress = {start, end, position};
   return [
-    tiles(
-      tile('Position', clock(position, 10), date(position)),
-      tile('Progress', `${s.percent.toFixed(1)}%`,
-        ['of the messages, ', s.loops > 1 && `loop ${s.loop} of ${s.loops}, `, `ends at ${clock(end)}`]),
-      tile('Speed', speedOf(s), {speed: 'of the recorded pace', rate: 'messages', max: 'without pacing'}[s.pace]),
-      tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, s.late && 'warn'),
-      tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
-    card('Timeline',
-      [names.length > 1 && picker({view: 'replay'}, names, name), axisButton(), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
-        button(paused ? 'Resume' : 'Pause', toggle, {class: 'primary'}), button('Step', step),
-        s.pace !== 'max' && [button('Slower', slower), button('Faster', faster)])],
-      h('div', {role: 'alert'}, refusal && note('bad', refusal)),
-      placeholder ?? timeline(data, {onpick: seek, position, attrs: {onkeydown, role: 'slider', 'aria-label': 'Position',
-        'aria-valuemin': start, 'aria-valuemax': end, 'aria-valuenow': position, 'aria-valuetext': dateTime(position),
-        'aria-describedby': 'keys'}}),
-      hint('Click to seek.', '← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.')),
-    s.impaired && card('Impairments', sub('The numbers count packets.'),
-      paged('impairments', s.impaired, page => impairments.of(page.map(impairmentRow)))),
-    card('Recordings', null, paged('replayed', s.sessions, page => recordings.of(page.map(x => recordingRow(s, x))))),
+    progressTiles(status, progress),
+    timelineCard(status, progress, here),
+    status.impaired && impairmentsCard(status.impaired),
+    recordingsCard(status),
   ];
 }
 
-function recordingRow(s, x) {
-  const state = x.state === 'playing' ? s.state : x.state; // All recordings wait or stop together.
-  return recordings.row(null, x.session, pill(state === 'playing' ? 'good' : 'idle', state), x.as_session,
-    x.lines.join(', '), x.first_seq, x.next_seq, String(BigInt(x.end_seq) - 1n));
+/**
+ * @param {api.ReplayStatus} status
+ * @param {Progress} progress
+ */
+function progressTiles(status, {position, end}) {
+  const loop = status.loops > 1 && `loop ${status.loop} of ${status.loops}, `;
+  return tiles(
+    tile('Position', clock(position, 'HH:MM:SS.n'.length), date(position)),
+    tile('Progress', `${status.percent.toFixed(1)}%`, ['of the messages, ', loop, `ends at ${clock(end)}`]),
+    speedTile(status),
+    tile('Lateness', duration(status.late_seconds), `at most ${duration(status.late_max_seconds)}`, status.late && 'warn'),
+    tile('Sent', number(status.messages), `messages in ${count(status.packets, 'packet')}`),
+  );
 }
 
+/** @param {api.ReplayStatus} status */
+function speedTile({pace, speed}) {
+  if (pace === 'max') return tile('Speed', 'maximum', 'without pacing');
+  if (pace === 'rate') return tile('Speed', `${number(speed)}/s`, 'messages');
+  return tile('Speed', `${Number(speed.toPrecision(4))}×`, 'of the recorded pace');
+}
+
+/**
+ * Returns the buttons, and the handlers for clicks and keys on the timeline.
+ * @param {api.ReplayStatus} status
+ * @param {Progress} progress
+ */
+function controls({state, pace, speed}, {start, end, position}) {
+  const isPaused = state === 'paused';
+  const stride = Math.max(1000, (end - start) / 100);
+  /** @param {number} time */
+  const seek = time => send('seek', {time: iso(clamp(time, start, end))});
+  const toggle = () => send(isPaused ? 'resume' : 'pause');
+  const step = () => send('step');
+  const faster = () => send('speed', {x: String(speed * 2)});
+  const slower = () => send('speed', {x: String(speed / 2)});
+  const onkeydown = keys({
+    ' ': toggle,
+    '.': step,
+    '+': faster,
+    '=': faster,
+    '-': slower,
+    Home: () => seek(start),
+    ArrowLeft: () => seek(position - stride),
+    ArrowRight: () => seek(position + stride),
+    PageDown: () => seek(position - 10 * stride),
+    PageUp: () => seek(position + 10 * stride),
+  });
+  const toolbar = buttons(
+    'Replay',
+    button(isPaused ? 'Resume' : 'Pause', toggle, {class: 'primary'}),
+    button('Step', step),
+    pace !== 'max' && [button('Slower', slower), button('Faster', faster)],
+  );
+  return {toolbar, seek, onkeydown};
+}
+
+/**
+ * @param {api.ReplayStatus} status
+ * @param {Progress} progress
+ * @param {Place} here
+ */
+function timelineCard(status, progress, here) {
+  const {start, end, position} = progress;
+  const names = status.sessions.map(s => s.session);
+  const shown = names.find(name => name === here.recording) ?? names[0];
+  const {data, placeholder} = loadTimeline(shown, {from: start, to: Math.max(end, start + 1000)});
+  const {toolbar, seek, onkeydown} = controls(status, progress);
+  const attrs = {
+    onkeydown,
+    role: 'slider',
+    'aria-label': 'Position',
+    'aria-valuemin': start,
+    'aria-valuemax': end,
+    'aria-valuenow': position,
+    'aria-valuetext': dateTime(position),
+    'aria-describedby': 'keys',
+  };
+  return card(
+    'Timeline',
+    [names.length > 1 && picker({view: 'replay'}, names, shown), axisButton(), status.state !== 'ended' && toolbar],
+    h('div', {role: 'alert'}, commandError && note('bad', commandError)),
+    data ? timeline(data, {onpick: seek, position, attrs}) : placeholder,
+    hint('Click to seek.', '← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.'),
+  );
+}
+
+/** @param {api.ReplayStatus} status */
+function recordingsCard(status) {
+  /** @param {api.ReplayedSession} s */
+  const row = s => {
+    const state = s.state === 'playing' ? status.state : s.state; // All recordings wait or stop together.
+    const statePill = pill(state === 'playing' ? 'good' : 'idle', state);
+    const last = String(BigInt(s.end_seq) - 1n);
+    return recordingTable.row(null, s.session, statePill, s.as_session, s.lines.join(', '), s.first_seq, s.next_seq, last);
+  };
+  const list = paged('replayed', status.sessions, page => recordingTable.of(page.map(row)));
+  return card('Recordings', null, list);
+}
+
+/** @param {api.ImpairedLine[]} lines */
+function impairmentsCard(lines) {
+  const list = paged('impairments', lines, page => impairmentTable.of(page.map(impairmentRow)));
+  return card('Impairments', sub('The numbers count packets.'), list);
+}
+
+/** @param {api.ImpairedLine} line */
 function impairmentRow(line) {
-  const affected = n => n ? [number(n), sub(percent(n / line.packets))] : h('span.zero', null, 0);
-  return impairments.row(null, [`Line ${line.line}`, sub(line.session)], h('code', null, line.impairment),
-    number(line.packets), ...[line.lost, line.duplicated, line.reordered, line.delayed].map(affected));
+  /** @type {(packets: number) => Child} */
+  const affected = packets => (packets > 0 ? [number(packets), sub(percent(packets / line.packets))] : h('span.zero', null, '0'));
+  return impairmentTable.row(
+    null,
+    [`Line ${line.line}`, sub(line.session)],
+    h('code', null, line.impairment),
+    number(line.packets),
+    ...[line.lost, line.duplicated, line.reordered, line.delayed].map(affected),
+  );
 }
