@@ -74,6 +74,17 @@ find_nginx() {
   MOLDTAPE_NGINX=$scratch/nginx/usr/sbin/nginx
 }
 
+# find_npm installs npm, with which .ci/console/check gets the linters of the console's JavaScript.
+find_npm() {
+  hash npm 2>/dev/null && return
+  if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
+    echo "This script needs Node.js and npm. Install them and run the script again." >&2
+    exit 1
+  fi
+  apt-get update -q >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends npm >/dev/null
+}
+
 # find_parquet_readers exports MOLDTAPE_PYTHON, a Python with the three readers of a long test. Debian lacks them.
 find_parquet_readers() {
   export MOLDTAPE_PYTHON=${MOLDTAPE_PYTHON:-python3}

@@ -5,7 +5,8 @@
 
 /**
  * The module of each view describes the parameters that it reads.
- * @typedef {'view' | 'recording' | 'channel' | 'from' | 'to' | 'until' | 'date' | 'at' | 'around' | 'symbol' | 'seq' | 'part'} Name
+ * @typedef {'view' | 'recording' | 'channel' | 'from' | 'to' | 'until' | 'date'
+ *   | 'at' | 'around' | 'symbol' | 'seq' | 'part'} Name
  * @typedef {Partial<Record<Name, string>>} Place
  */
 
