@@ -20,7 +20,8 @@ var (
 )
 
 func TestLinksInGuidesResolve(t *testing.T) {
-	for _, name := range repositoryFiles(t, ".md") {
+	hidden := []string{".github/CONTRIBUTING.md", ".github/SECURITY.md"}
+	for _, name := range append(repositoryFiles(t, ".md"), hidden...) {
 		for _, err := range brokenLinks(os.DirFS(repository), name) {
 			t.Errorf("%s: %v", name, err)
 		}
