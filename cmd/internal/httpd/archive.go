@@ -25,6 +25,10 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// This file answers the console's requests for /recordings and /audit, and finds the recording that a request names.
+// Each open page polls such URLs, while the same process may be capturing. So console.shared computes
+// one answer at a time, and all viewers reuse it for a while.
+
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
 // So a huge archive or recording is updated less often, and does not cost more.
 const (
@@ -32,10 +36,11 @@ const (
 	costFactor                 = 300
 )
 
+// An answer is an encoded response that all viewers share until it expires.
 type answer struct {
 	body    []byte
-	tag     string
-	cost    time.Duration
+	tag     string        // the ETag
+	cost    time.Duration // the CPU time that it took
 	expires time.Time
 }
 
@@ -54,7 +59,7 @@ func (c *console) shared(run query) http.HandlerFunc {
 		if err := c.reading.Acquire(r.Context(), 1); err != nil {
 			return // The client has left.
 		}
-		a, err := c.answer(r.URL, run)
+		a, err := c.cachedAnswer(r.URL, run)
 		if err != nil {
 			writeError(w, err)
 			return
@@ -65,8 +70,9 @@ func (c *console) shared(run query) http.HandlerFunc {
 	}
 }
 
-// answer releases c.reading, so that a slow viewer does not hold it.
-func (c *console) answer(u *url.URL, run query) (a answer, err error) {
+// cachedAnswer returns the last answer for the URL, or runs the query if that has expired. The caller holds c.reading.
+// It is released here, before the answer is sent, so that a slow viewer does not delay the others.
+func (c *console) cachedAnswer(u *url.URL, run query) (a answer, err error) {
 	defer c.reading.Release(1)
 	key := u.Path + "?" + u.Query().Encode()
 	last, _ := c.answers.Get(key)
@@ -109,6 +115,7 @@ func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 	return len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 }
 
+// recordings answers /recordings: the list, the disk and its forecast, and the chain of statements.
 func (c *console) recordings(query url.Values) (any, error) {
 	hidesChannels := len(c.Channels) > 0 // That needs the Views.
 	all, err := c.Archive.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) }})
@@ -151,7 +158,7 @@ func (c *console) archiveName() string {
 
 func (c *console) commander() moment.Commander { return term.Commander("--archive", c.archiveName()) }
 
-// newestOf shortens the list of the console.
+// newestOf keeps the newest recordings of each listClass, ordered by name, and counts the others in omitted.
 func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
 	const maxListed = 500 // of each listClass
 	slices.SortStableFunc(infos, func(a, b store.Info) int {
@@ -169,6 +176,7 @@ func storedClass(i store.Info) listClass {
 	return classOf(i.IsPruned(), i.Verdict, i.State)
 }
 
+// audit answers /audit with the newest entries of the audit log.
 func (c *console) audit(url.Values) (any, error) {
 	log, err := report.ReadBriefAudit(c.Archive)
 	if err != nil {
@@ -185,8 +193,8 @@ func (c *console) audit(url.Values) (any, error) {
 	return log.Recent(), nil
 }
 
-// spanOf returns what the parameter "recording" names. Of the takes of
-// CHANNEL/DATE, it chooses the last one that has begun at the parameter "at".
+// spanOf returns the messages that the parameter "recording" names. CHANNEL/DATE may name several recordings, for example
+// after the venue has restarted its numbers. Then it chooses the last one that has begun by the time in the parameter "at".
 func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	name := query.Get("recording")
 	ref, valid := store.ParseRef(name)

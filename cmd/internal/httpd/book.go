@@ -15,9 +15,14 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file serves /book: the order book of a symbol at a time of a recording, or the list of its symbols.
+// A book is rebuilt from the messages, starting at the nearest checkpoint. The first request for a long recording
+// may therefore need longer than a request may take. It then stores checkpoints, and answers "try again" with
+// its progress, and the next request continues from them.
+
 const (
 	defaultDepth = "10"
-	lookSlice    = 2 * time.Second // After this time a look gives way, if the next one can continue its work.
+	lookSlice    = 2 * time.Second // After this time a request stops, if the next one can continue its work.
 )
 
 // bookAnswer is the answer of /book. Without a symbol, it has no Look.
@@ -73,7 +78,8 @@ func (c *console) lookAtBooks(ctx context.Context, v *store.View, rec *books.Rec
 	return c.look(ctx, func(ctx context.Context) error { return boundedLook(ctx, v, rec, use) })
 }
 
-// listSymbols ranks the books at the end. After a whole day they are all empty, so it then uses the middle.
+// listSymbols ranks the books by their levels at the end of the recording. After a whole
+// trading day all books are empty, so it then ranks them at the middle.
 func (a *bookAnswer) listSymbols(ctx context.Context, rec *books.Recording) error {
 	looks, err := rec.Overview(ctx, 0)
 	if err != nil {
@@ -105,8 +111,9 @@ func hasLevels(ranked []books.Look) bool {
 	return len(ranked) > 0 && len(ranked[0].Bids)+len(ranked[0].Asks) > 0
 }
 
-// boundedLook runs within console.look. It gives way only after it has stored some of its work. Otherwise each
-// attempt would repeat the same work, and large books would never be finished.
+// boundedLook runs work on the books of rec, within console.look. After lookSlice it stops that work with errLater, so that
+// other requests get their turn. But it stops only after some of the work has been stored. Otherwise each attempt
+// would repeat the same work, and large books would never be finished.
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look func(context.Context) error) error {
 	ctx, giveWay := context.WithCancel(ctx)
 	defer giveWay()

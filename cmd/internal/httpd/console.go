@@ -26,7 +26,7 @@ import (
 const maxViewers = 24
 
 const (
-	// A large or expensive status is sent less often. The page waits longer than maxEventAge; see silenceLimit.
+	// A large or expensive status is sent less often. The page waits longer than maxEventAge; see silenceMillis in node.js.
 	eventBytesPerSecond = 40_000
 	maxEventAge         = 5 * time.Second
 
@@ -58,6 +58,9 @@ type ConsoleConfig struct {
 // A SchemaSource returns the schemas that may decode a recording, and notes those that it cannot use.
 type SchemaSource func(v *store.View, note func(string)) ([]*fields.Schema, error)
 
+// A console serves the web page, which is embedded from the folder static, and the JSON that the page requests.
+// api.d.ts lists the fields that the page reads. The process may be capturing, so viewers must cost it little:
+// their number is limited, they share their answers, and only one request at a time reads the archive.
 type console struct {
 	ConsoleConfig
 	ctx     context.Context

@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// This file serves /days, the console's grid of a week: for each channel and date, the last known verdict, and
+// the commands that an operator should run next. It verifies nothing, but reads the verdicts that were stored before.
+
 // daysAnswer is the answer of /days.
 type daysAnswer struct {
 	Cells    []gridCell               `json:"cells"`
@@ -55,7 +58,8 @@ var meanings = map[verify.State]meaning{
 	verify.State(verify.Closed):      {"no trading", "idle", "It is a weekend or a holiday.", nil},
 }
 
-// serveDays shares no answer that is older than the last verification, because a user waits for its result.
+// serveDays makes the time of the last stored verdict a part of the URL, which is the key of the shared answers.
+// So a user who has just run `verify` sees its result, and not an older answer.
 func (c *console) serveDays(w http.ResponseWriter, r *http.Request) {
 	r = r.Clone(r.Context())
 	r.URL.RawQuery += fmt.Sprintf("&stored=%d", cache.VerdictsModified(c.Archive))

@@ -20,7 +20,8 @@ const (
 	RoleRetransmit = "retransmit"
 )
 
-// Document is the answer of /status.
+// Document is the status of a node at one time. It is the answer of /status, the source of /metrics and
+// of the console's events, and what `moldtape status` decodes and prints.
 type Document struct {
 	State    string                   `json:"state"`           // the worst state of a channel
 	Error    string                   `json:"error,omitempty"` // why the archive cannot be read
@@ -44,11 +45,11 @@ type Document struct {
 
 	Problems []health.Problem `json:"-"` // see health.Node
 
-	found  findings
-	number uint64 // counts the documents of a server from 1
+	found  findings // of the last scan of the archive
+	number uint64   // counts the documents of a server from 1
 }
 
-// Judge sets Health. Captured channels keep the order of the configuration.
+// Judge sets Health, which lists the problems that the other fields show. Captured channels keep the order of the configuration.
 func (d *Document) Judge() {
 	n := health.Node{Now: d.Time, Problems: d.Problems, Unreadable: d.Error, Statements: d.found.brokenChain, Upload: d.Upload, Clock: d.Clock}
 	for _, c := range d.Served {

@@ -7,6 +7,9 @@ import (
 	"github.com/moldtape/moldtape/store/evidence"
 )
 
+// This file adds the evidence for auditors to the answer of /recordings. A statement is a signed list of stored messages,
+// and a timestamp authority may have stamped it. Each statement names the one before, so they form a chain.
+
 // statements describes the chain of signed statements in /recordings.
 type statements struct {
 	Statements int       `json:"statements"`
@@ -20,7 +23,11 @@ type statements struct {
 }
 
 func statementsOf(s evidence.Status) statements {
-	return statements{s.Statements, s.Signed.UTC(), s.Stamped.UTC(), s.Problem, s.Unchecked, evidence.IsOverdue(s.Signed, time.Now()), evidence.IsOverdue(s.Stamped, time.Now())}
+	return statements{
+		Statements: s.Statements, Signed: s.Signed.UTC(), Stamped: s.Stamped.UTC(), Problem: s.Problem, Unchecked: s.Unchecked,
+		IsSignedOverdue:  evidence.IsOverdue(s.Signed, time.Now()),
+		IsStampedOverdue: evidence.IsOverdue(s.Stamped, time.Now()),
+	}
 }
 
 // listing describes the last statement that lists messages of a recording.

@@ -17,20 +17,25 @@ import (
 
 const maxKnownLogins = 64
 
-// strangerKey is a key of the context of a request.
-type strangerKey struct{}
+// anonymousKey marks the context of a request for /healthz that has skipped the checks of its address and password.
+// A probe needs no login, but it then learns only whether the node works, and no name of a channel.
+type anonymousKey struct{}
 
-// isStranger reports whether a request may learn no more than the state of health.
-func isStranger(r *http.Request) bool { return r.Context().Value(strangerKey{}) != nil }
+// isAnonymous reports whether a request may learn no more than the state of health.
+func isAnonymous(r *http.Request) bool { return r.Context().Value(anonymousKey{}) != nil }
 
-// readerKey is a key of the context of a request. Its value is the result of guard.sharesMessages.
-type readerKey struct{}
+// messagesKey is a key of the context of a request. Its value is the result of guard.sharesMessages.
+type messagesKey struct{}
 
 // mayReadMessages reports whether a request may get messages, their books and pcaps.
-func mayReadMessages(r *http.Request) bool { return r.Context().Value(readerKey{}) == true }
+func mayReadMessages(r *http.Request) bool { return r.Context().Value(messagesKey{}) == true }
 
-// A guard checks the host name and the address of each request, and has the toolkit check
-// its password. It counts refusals and does not log them, so nobody can fill the log.
+// A guard decides whether a request reaches the handlers of a Port. It checks the host name and the client's
+// address, and then passes the request to Prometheus' exporter-toolkit, which checks the password:
+//
+//	ServeHTTP → logIn → checkPassword (the toolkit) → serveLoggedIn → next
+//
+// It counts refusals and does not log them, so that nobody can fill the log.
 type guard struct {
 	*Port
 	checkPassword http.Handler // It calls serveLoggedIn.
@@ -55,7 +60,8 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.Access().Enter(conn) { // A request for events or books may last all day.
+	// A request for events or books may last all day. It is registered, so that a new list of networks can end it.
+	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.Access().Enter(conn) {
 		defer g.Access().Leave(conn)
 	}
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address is in no network.
@@ -67,7 +73,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !g.isOwnName(host):
 		g.refuse(w, http.StatusForbidden, fmt.Sprintf("the host name %.64q may belong to another site; use an IP address, or add it to http_hosts", host))
 	case r.URL.Path == "/healthz" && !needsNoLogin:
-		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), strangerKey{}, true)))
+		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), anonymousKey{}, true)))
 	case !isAllowed:
 		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow or the key allow", client))
 	case g.Security.admitsNobody:
@@ -77,14 +83,15 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refuse also closes the connection, so that it does not keep its place.
+// refuse also closes the connection, so that a refused client does not occupy one of the limited connections.
 func (g *guard) refuse(w http.ResponseWriter, code int, reason string) {
 	g.refused.Add(1)
 	w.Header().Set("Connection", "close")
 	http.Error(w, reason, code)
 }
 
-// logIn lets a login wait for its turn, unless it has passed before.
+// logIn has the toolkit check the password. An unknown login costs a run of bcrypt, so these are limited to
+// newLoginRate. Logins that have passed before do not wait, so guessed passwords cannot lock their users out.
 func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
 	login, hasLogin := loginOf(r)
 	if hasLogin && !g.known.Contains(login) {
@@ -104,10 +111,11 @@ func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
 func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
 	login, _ := loginOf(r)
 	g.known.Add(login, struct{}{})
-	g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), readerKey{}, g.sharesMessages(r))))
+	g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), messagesKey{}, g.sharesMessages(r))))
 }
 
-// sharesMessages is stricter than the other checks, because the venue licenses its data.
+// sharesMessages reports whether an admitted request may also read market data. That needs more than
+// the status does, because the venue licenses its data.
 func (g *guard) sharesMessages(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	isFromOtherSite := site == "cross-site" || site == "same-site" // Another port of the host is the same site.

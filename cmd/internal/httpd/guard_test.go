@@ -45,7 +45,7 @@ func withPassword(t *testing.T) Security {
 	return s
 }
 
-func TestStrangersLearnOnlyTheStateOfHealth(t *testing.T) {
+func TestAnonymousClientsLearnOnlyTheStateOfHealth(t *testing.T) {
 	for code, port := range map[int]*Port{401: {Security: withPassword(t)}, 403: {Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}} {
 		url := serve(t, Config{Port: port, Pprof: true, Describe: always(Document{Error: "/private/path"})})
 		for _, path := range guardedPaths {

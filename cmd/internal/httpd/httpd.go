@@ -60,15 +60,16 @@ type Config struct {
 	Schemas SchemaSource
 	Opener  *books.Opener
 
-	// These say that the node is configured for statements and for their timestamps. The
-	// metrics then report that there is none yet.
+	// Signs is set if the node is configured to sign statements, and Stamps if it gets timestamps for them.
+	// The metrics then report even that there is none yet, so that an alert can notice it.
 	Signs, Stamps bool
 }
 
+// A server builds the Document from which /status, /metrics, /healthz and the events of the console are all answered.
 type server struct {
 	Config
-	disk   atomic.Pointer[store.Space]
-	survey survey
+	disk    atomic.Pointer[store.Space]
+	monitor archiveMonitor
 
 	// The holder of turn owns last and expires. Unlike with a mutex, a request can stop waiting.
 	turn    *semaphore.Weighted
@@ -80,7 +81,7 @@ type server struct {
 func Handler(ctx context.Context, cfg Config) http.Handler {
 	s := &server{Config: cfg, turn: semaphore.NewWeighted(1), last: new(Document)}
 	if cfg.Captures {
-		s.survey.days = new(verify.Monitor)
+		s.monitor.days = new(verify.Monitor)
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.statusPage())
@@ -88,7 +89,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	mux.HandleFunc("GET /healthz", s.healthz)
 	if cfg.Archive != nil {
 		go s.watchDisk(ctx)
-		go s.keepSurveyed(ctx)
+		go s.keepScanning(ctx)
 	}
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
@@ -96,7 +97,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	return ConsoleHandler(ctx, ConsoleConfig{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
-		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas, Opener: cfg.Opener,
+		Evidence: &s.monitor.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas, Opener: cfg.Opener,
 	}, mux)
 }
 
@@ -111,10 +112,11 @@ func (s *server) watchDisk(ctx context.Context) {
 	}
 }
 
-// keepSurveyed bounds the age of the result if a survey takes longer than a request waits.
-func (s *server) keepSurveyed(ctx context.Context) {
-	for mcast.Sleep(ctx, surveyEvery) == nil {
-		s.survey.latest(s.Archive, s.Channels)
+// keepScanning keeps the findings recent while nobody requests them. Otherwise, if a scan takes
+// longer than a request waits, the first request after a long pause would get old findings.
+func (s *server) keepScanning(ctx context.Context) {
+	for mcast.Sleep(ctx, scanEvery) == nil {
+		s.monitor.latest(s.Archive, s.Channels)
 	}
 }
 
@@ -129,7 +131,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	if time.Now().Before(s.expires) {
 		return s.last, nil
 	}
-	found := s.survey.latest(s.Archive, s.Channels)
+	found := s.monitor.latest(s.Archive, s.Channels)
 	d, err := s.Describe(ctx)
 	if err != nil {
 		return nil, err
@@ -148,7 +150,8 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	return s.last, nil
 }
 
-// event avoids Document.MarshalJSON, because the encoder would parse its result again.
+// event returns the status for the console's event stream. It avoids Document.MarshalJSON, because the
+// encoder would parse that result again.
 func (s *server) event(ctx context.Context) (any, error) {
 	d, err := s.document(ctx)
 	if err != nil {
@@ -171,8 +174,8 @@ type channelHealth struct {
 	Storage capture.Storage `json:"storage"`
 }
 
-// health ignores gaps, silent lines, damaged recordings and uploads, because a
-// restart does not fix them.
+// health decides the answer of /healthz, on which a supervisor may restart the process. So it ignores gaps,
+// silent lines, damaged recordings and uploads, which a restart does not fix.
 func (s *server) health(ctx context.Context) (h liveness, code int) {
 	ctx, cancel := context.WithTimeout(ctx, store.StallLimit)
 	defer cancel()
@@ -196,7 +199,7 @@ func (s *server) health(ctx context.Context) (h liveness, code int) {
 
 func (s *server) healthz(w http.ResponseWriter, r *http.Request) {
 	h, code := s.health(r.Context())
-	if isStranger(r) {
+	if isAnonymous(r) {
 		h = liveness{Status: h.Status}
 	}
 	WriteJSON(w, code, h)

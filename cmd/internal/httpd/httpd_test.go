@@ -237,7 +237,7 @@ func TestReferenceListsEveryMetric(t *testing.T) {
 	d.Disk = new(store.Space)
 	d.Captured[0].Trading = new(true)
 	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
-	found := findings{tallies: map[string]*channelTally{"x": {}}, statements: new(evidence.Status)}
+	found := findings{counts: map[string]*verdictCounts{"x": {}}, statements: new(evidence.Status)}
 	items := map[string]string{}
 	for _, d := range []Document{d, {Role: RoleRetransmit}} {
 		registry := prometheus.NewRegistry()

@@ -16,14 +16,16 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A look is the work of a request that reads messages: a book, a moment, a pcap or a short timeline.
+// A look is the work of a request that reads stored messages: a book, a moment, a pcap or a short timeline.
+// It can take seconds of CPU time, while the same process may be capturing. So looks run one at a time and at a low
+// priority, and these constants bound them. This file also turns the errors of all handlers into HTTP statuses.
 const (
 	maxLooks = 8         // One runs, and the others wait.
 	maxRead  = 5_000_000 // messages in the period of a look
 
 	// These two together stay below the write timeout of the server.
-	lookWait  = 4 * time.Second  // for its turn
-	lookLimit = 12 * time.Second // of its work
+	lookWait  = 4 * time.Second  // how long a look waits for its turn
+	lookLimit = 12 * time.Second // how long it may work
 )
 
 // errLater marks the errors after which the same request will succeed.

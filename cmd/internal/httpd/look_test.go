@@ -30,7 +30,7 @@ func noSchemas(*store.View, func(string)) ([]*fields.Schema, error) { return nil
 
 // permitted returns the context of a request that may read messages.
 func permitted(t *testing.T) context.Context {
-	return context.WithValue(t.Context(), readerKey{}, true)
+	return context.WithValue(t.Context(), messagesKey{}, true)
 }
 
 func consoleOf(t *testing.T, cfg ConsoleConfig) http.Handler {

@@ -23,6 +23,9 @@ import (
 	"github.com/moldtape/moldtape/store/evidence"
 )
 
+// This file serves /metrics for Prometheus. Nothing is counted here: each scrape turns the current Document
+// into constant metrics, so they always agree with /status. Alerts and dashboards depend on the names and labels.
+
 const (
 	nanosPerSecond = 1e9
 
@@ -76,8 +79,8 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	if d.Role == RoleCapture {
 		e.clock(d.Clock)
 	}
-	for channel, t := range d.found.tallies {
-		e.with("channel", channel).tally(t)
+	for channel, t := range d.found.counts {
+		e.with("channel", channel).verdicts(t)
 	}
 	if d.found.statements != nil {
 		e.evidence(d.found.statements, d.node)
@@ -146,7 +149,7 @@ func (e emitter) evidence(s *evidence.Status, node *Config) {
 	}
 }
 
-func (e emitter) tally(t *channelTally) {
+func (e emitter) verdicts(t *verdictCounts) {
 	e.gauge("missing_messages", "Messages in holes of the recordings of the last 7 days.", float64(t.missing))
 	for _, verdict := range store.Verdicts() {
 		const help = "Recordings of the last 7 days, and older ones with a fault, by verdict."

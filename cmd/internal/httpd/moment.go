@@ -16,6 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file serves /moment, which describes what happened around one time or sequence number of a recording.
+// Package moment does the work. A client that may not read market data gets the figures, but no messages and no books.
+
 const (
 	maxAround    = time.Hour
 	listedAround = 50  // messages on each side, so that most steps of the page need no request
@@ -62,7 +65,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, s span.Spa
 	return nil
 }
 
-// momentQuery returns the part of a query that needs no reading.
+// momentQuery parses the parameters. It leaves out Query.Schemas, because finding them may read the archive.
 func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, error) {
 	around, err := time.ParseDuration(cmp.Or(query.Get("around"), defaultAround))
 	if err != nil || around <= 0 || around > maxAround {

@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
+// This file serves the node's Document as a whole: as JSON for /status, and through server.page also for /metrics.
+
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
 const maxFullLists = 4
 

@@ -20,6 +20,8 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file serves /pcap, with which a user of the console downloads the packets of a short period.
+
 // A pcap is complete in memory before its first byte is sent. So an error is never taken for a
 // file, a cut download is shorter than its Content-Length, and a slow client delays no other look.
 const (

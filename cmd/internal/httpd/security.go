@@ -19,15 +19,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Security is a web configuration file of Prometheus, which the exporter-toolkit applies.
-// The zero value has neither TLS nor passwords.
+// Security is the file that the key http_config names: the TLS settings and passwords of the HTTP port, in the format of
+// Prometheus' web configuration. Prometheus' exporter-toolkit applies it. The zero value has neither TLS nor passwords.
+//
+// The rest of this file guards against two habits of that toolkit. It treats some empty or mistyped settings as "no protection",
+// where we must refuse the file or admit nobody. And its errors may quote the file, which has secrets.
 type Security struct {
 	HasTLS, HasPasswords bool
 
 	// admitsNobody is set if the file, or a list of clients in it, is empty. The toolkit would admit everybody.
 	admitsNobody bool
 
-	ignored string // see ignoredProtection
+	ignored string // describes a protection that the toolkit would not apply; ReadSecurity then fails
 
 	// The toolkit reads its file for each request, and a file that is being edited would
 	// admit everybody. So it gets this copy in memory, which never changes.
@@ -79,6 +82,7 @@ func DemandsTLS(name string) bool {
 	return s.HasTLS
 }
 
+// peekSecurity parses the file, but neither validates it nor opens the files that it names.
 func peekSecurity(name string) (_ Security, text []byte, err error) {
 	text, err = os.ReadFile(name)
 	if err != nil {
@@ -121,13 +125,16 @@ func ignoredProtection(text []byte, file toolkit.Config, keys map[string]any) st
 	return ""
 }
 
-// listsNobody tells an empty key from an absent one, which only the plain keys of the file show.
+// listsNobody reports whether the file is empty, or has an empty list of users or of certificate names.
+// The toolkit's type cannot tell an empty key from an absent one, so this also looks at the raw keys.
 func listsNobody(file toolkit.Config, keys map[string]any) bool {
 	ofTLS, _ := keys["tls_server_config"].(map[string]any)
 	_, listsUsers := keys["basic_auth_users"]
 	_, listsNames := ofTLS["client_allowed_sans"]
-	setsNothing := reflect.ValueOf(file).IsZero() && keys["http_server_config"] == nil // That may set only http2: false.
-	return setsNothing || listsUsers && len(file.Users) == 0 || listsNames && len(file.TLSConfig.ClientAllowedSans) == 0
+	setsNothing := reflect.ValueOf(file).IsZero() && keys["http_server_config"] == nil // "http2: false" leaves file zero.
+	hasNoUser := listsUsers && len(file.Users) == 0
+	hasNoName := listsNames && len(file.TLSConfig.ClientAllowedSans) == 0
+	return setsNothing || hasNoUser || hasNoName
 }
 
 // Warning returns what the operator must know about a valid file, or "".

@@ -38,7 +38,9 @@ const (
 	stopTimeout  = 500 * time.Millisecond
 )
 
-// A Port is the socket of --http with the rules for its clients.
+// A Port is the socket of --http with the rules for its clients. It often belongs to a process that also captures,
+// so it bounds everything that a client can cause: connections, handshakes, requests, memory and time.
+// Its guard checks each request.
 type Port struct {
 	Listener net.Listener // of TCP
 	Security Security
@@ -56,7 +58,8 @@ type Port struct {
 	once    sync.Once
 }
 
-// Access replaces Allow once the port serves. It knows the connections that have a running request.
+// Access returns the allowed networks, which start as Allow. To change them while the port serves, change the
+// result, and not Allow. It knows the connections that have a running request.
 func (p *Port) Access() *retransmit.Access {
 	p.once.Do(func() { p.access = retransmit.NewAccess(p.Allow, nil) })
 	return p.access

@@ -58,7 +58,7 @@ func TestRetransmitNodeReportsServedSessions(t *testing.T) {
 	}
 }
 
-func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
+func TestScanOfAChannelIncludesItsUnits(t *testing.T) {
 	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
 	if err != nil {
 		t.Fatal(err)
@@ -78,9 +78,9 @@ func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	var s survey
+	var s archiveMonitor
 	s.run(a, []string{"bzx"})
-	if got := s.published().tallies["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
+	if got := s.published().counts["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -141,7 +141,7 @@ func damageSegment(t *testing.T, dir string, ref store.Ref) {
 	}
 }
 
-// The finding is only in the memory of the server, so neither a refresh nor a survey may forget it.
+// The finding is only in the memory of the server, so neither a refresh nor a scan may forget it.
 func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 	for i, name := range []string{"an earlier take", "an old session", "a later session", "the newest session"} {
 		t.Run(name, func(t *testing.T) {
@@ -165,10 +165,10 @@ func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 				t.Fatal("a damaged message was read")
 			}
 			// A node that captures has only these figures.
-			var s survey
+			var s archiveMonitor
 			s.run(a, nil)
-			if got := s.published().tallies["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
-				t.Errorf("the survey has found %+v", got)
+			if got := s.published().counts["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
+				t.Errorf("the scan has found %+v", got)
 			}
 			if err := a.Resident().Update(); err != nil {
 				t.Fatal(err)

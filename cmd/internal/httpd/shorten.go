@@ -6,16 +6,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A listClass says why a list shows a recording.
+// A listClass says why a list shows a recording. An archive may have tens of thousands of recordings, so /status and
+// the console list only the newest ones. Among the newest n of all, sound recordings would soon hide an older
+// fault or hold. So a list keeps the newest n of each class.
 type listClass int
 
-// Each class has places of its own, so sound recordings hide no fault.
 const (
 	classOrdinary listClass = iota
 	classLive
 	classHeld
 	classFlawed
-	classPruned // It has no places.
+	classPruned // These are only counted.
 )
 
 func classOf(isPruned bool, verdict store.Verdict, state store.State) listClass {

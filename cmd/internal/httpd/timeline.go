@@ -19,6 +19,10 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// This file serves /timeline, the data of the console's charts: the messages, holes and repairs in each step of a window.
+// The archive has these counts for each second, so most windows are cheap. Only a short window
+// needs finer steps, for which the messages themselves are read.
+
 // timelineAnswer is the answer of /timeline.
 type timelineAnswer struct {
 	report.Timeline
@@ -36,7 +40,8 @@ func (c *console) timelineOf(s span.Span, w report.Window) timelineAnswer {
 	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander()), days}
 }
 
-// partOf selects a window by its times, so it reads no messages. The pcap is named after the middle, as that of a moment.
+// partOf describes a window for the commands that export or replay it. Their flags are times, because finding sequence
+// numbers would read messages. The pcap is named after the middle of the window, as the pcap of a moment is.
 func (c *console) partOf(v *store.View, w report.Window) moment.Part {
 	named := v.Activity().FirstTime.Time()
 	var flags []string
@@ -50,7 +55,7 @@ func (c *console) partOf(v *store.View, w report.Window) moment.Part {
 	return moment.Part{Ref: v.Ref(), Flags: flags, File: moment.PcapName(v.Ref(), named.In(c.Zone))}
 }
 
-// serveTimeline treats a short window as a look. The others read no messages, and are shared.
+// serveTimeline runs a short window within the limits of console.look. The others read no messages, so viewers share them.
 func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		window, err := parseWindow(r.URL.Query())
