@@ -27,8 +27,8 @@ type Archive struct {
 	writer  *writer    // nil unless the archive was opened with OpenWriter
 
 	resident  Resident
-	decisions decisions
-	schemas   schemaLines
+	decisions decisionCache
+	schemas   schemaCache
 	closeOnce sync.Once
 }
 
@@ -67,7 +67,7 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 		return nil, err
 	}
 	a.isCapture = !a.opts.Batch
-	a.writer = newWriter(a.local, a.holdWritten)
+	a.writer = newWriter(a.local, a.holdNewRecordings)
 	a.writer.start(root)
 	return a, nil
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// decisions follows the few entries of a directory's audit log that Decisions returns.
-type decisions struct {
+// decisionCache follows the few entries of a directory's audit log that Decisions returns.
+type decisionCache struct {
 	mu       sync.Mutex // held during I/O; guards the rest
 	follower history.Follower
 	entries  []AuditEntry

@@ -127,7 +127,7 @@ func (s holdSearch) mayReachBack(v *View) bool {
 	held := moldcast.SetOf(v.Coverage())
 	lowest := held.Bounds().First
 	isWitnessed := slices.ContainsFunc(v.Witnessed().Packets, func(p Observation) bool { return p.Seqs().Contains(lowest) })
-	if isWitnessed || v.firstOfLine.Load() == uint64(lowest) {
+	if isWitnessed || v.firstFromLine.Load() == uint64(lowest) {
 		return false
 	}
 	for f := range v.Files() {
@@ -139,7 +139,7 @@ func (s holdSearch) mayReachBack(v *View) bool {
 	if err != nil || first.Flags&moldcast.Repaired != 0 {
 		return true
 	}
-	v.firstOfLine.Store(uint64(lowest))
+	v.firstFromLine.Store(uint64(lowest))
 	return false
 }
 
@@ -232,8 +232,8 @@ func (s holdSearch) place(a *Archive, views []*View) error {
 	return failure
 }
 
-// holdWritten is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
-func (a *Archive) holdWritten(channel string) {
+// holdNewRecordings is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
+func (a *Archive) holdNewRecordings(channel string) {
 	views := slices.DeleteFunc(a.views.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
 	if err := (holdSearch{isUrgent: true}).place(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)

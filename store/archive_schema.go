@@ -41,7 +41,7 @@ func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 		return nil
 	}
 	entries, _ := a.schemaEntries() // What cannot be read is stored again.
-	entries = resolved(entries, feed)
+	entries = resolveHashes(entries, feed)
 	isOwn := func(e AuditEntry) bool { return e.Channel == channel }
 	own := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !isOwn(e) })
 	stored := decodeSchemas(own, feed)
@@ -71,7 +71,7 @@ func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 // An error says that some may be missing. The others are returned with it, and are intact.
 func (v *View) Schemas() ([]Schema, error) {
 	entries, err := v.Archive().schemaEntries()
-	entries = resolved(entries, v.Feed().Venue().Name)
+	entries = resolveHashes(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
 	return decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name), err
 }
@@ -100,16 +100,16 @@ func (a *Archive) schemaEntries() ([]AuditEntry, error) {
 	return entries, err
 }
 
-// schemaLines has the entries with a schema that were read so far. Each channel of a plant has its own
+// schemaCache has the entries with a schema that were read so far. Each channel of a plant has its own
 // line, and needs those of all others.
-type schemaLines struct {
+type schemaCache struct {
 	mu      sync.Mutex
 	offsets []int64
 	entries []AuditEntry
 }
 
 // read is indexedEntries for the schemas. It reads only the new lines.
-func (l *schemaLines) read(a *Archive) ([]AuditEntry, bool) {
+func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	added, ok := a.indexedEntries(func(x *index.Index) []int64 {
@@ -137,8 +137,8 @@ func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []
 	return entries, err == nil && !x.HasGaps
 }
 
-// resolved replaces each entry that has only a hash by the feed's last entry with that file. The channel stays.
-func resolved(entries []AuditEntry, feed string) []AuditEntry {
+// resolveHashes replaces each entry that has only a hash by the feed's last entry with that file. The channel stays.
+func resolveHashes(entries []AuditEntry, feed string) []AuditEntry {
 	files := map[[2]string]AuditEntry{}
 	for _, e := range entries {
 		files[[2]string{e.Feed, e.SHA256}] = e

@@ -56,9 +56,9 @@ func (a *Archive) TakeOver(ref Ref) (*Recording, error) {
 		return nil, err
 	}
 	defer wanted.Release()
-	for began := time.Now(); ; time.Sleep(takeEvery) {
+	for began := time.Now(); ; time.Sleep(pollEvery) {
 		r, err := a.Record(ref)
-		if !errors.Is(err, ErrLocked) || time.Since(began) > takeTimeout {
+		if !errors.Is(err, ErrLocked) || time.Since(began) > takeOverTimeout {
 			return r, err
 		}
 	}
@@ -67,7 +67,7 @@ func (a *Archive) TakeOver(ref Ref) (*Recording, error) {
 // AwaitRoom lets a job wait while the lines may need the write buffer. It does not wait for a failed disk.
 func (a *Archive) AwaitRoom(ctx context.Context) error {
 	for a.writer != nil && !a.Room() && a.Health().Err == nil && ctx.Err() == nil {
-		time.Sleep(takeEvery)
+		time.Sleep(pollEvery)
 	}
 	return ctx.Err()
 }

@@ -101,7 +101,7 @@ func (d *directory) Load(views []*View, check Check) (Shared, error) {
 		err = d.refresh(&d.refreshed, d.listAll)
 	default:
 		err = d.refresh(new(lastRefresh), d.listAll)
-		views = d.withLogged()
+		views = d.loadedAndLogged()
 	}
 	if err != nil || check == FilesOnly {
 		return Shared{}, err
@@ -138,7 +138,7 @@ func (d *directory) loadScanned(v *View) error {
 	err := v.readManifest()
 	v.recheck()
 	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
-	v.locked(func(h *viewState) { h.writtenElsewhere = claimed && h.writing == nil })
+	v.locked(func(st *viewState) { st.writtenElsewhere = claimed && st.writing == nil })
 	d.views.markLoaded(v)
 	return err
 }

@@ -22,7 +22,7 @@ type auditLog struct {
 
 	mu       sync.Mutex // held during I/O; guards the rest
 	follower history.Follower
-	sum      *inventory.Log
+	applied  *inventory.Log
 }
 
 // read applies the lines that were appended to the log.
@@ -32,16 +32,16 @@ func (l *auditLog) read(d disk.Dir) error { return l.with(d, func(*inventory.Log
 func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	restart := func() { l.sum = inventory.NewLog() }
-	err := l.follower.Read(d, restart, func(e AuditEntry, offset int64) { l.sum.Apply(e, offset) })
+	restart := func() { l.applied = inventory.NewLog() }
+	err := l.follower.Read(d, restart, func(e AuditEntry, offset int64) { l.applied.Apply(e, offset) })
 	l.isRead.Store(true)
-	l.holds.Store(new(maps.Clone(l.sum.Holds)))
-	use(l.sum, l.follower.Breaks())
+	l.holds.Store(new(maps.Clone(l.applied.Holds)))
+	use(l.applied, l.follower.Breaks())
 	return err
 }
 
-// withLogged returns the loaded recordings, and those that only the audit log has.
-func (d *directory) withLogged() []*View {
+// loadedAndLogged returns the loaded recordings, and those that only the audit log has.
+func (d *directory) loadedAndLogged() []*View {
 	views := d.views.Views()
 	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { // The comparison reports an error.
 		for ref := range log.Refs {
@@ -55,7 +55,7 @@ func (d *directory) withLogged() []*View {
 func (d *directory) compare(views []*View, check Check) (shared Shared, err error) {
 	// Once the whole log is read, following it is cheap, and it may know more than the index.
 	mayUseIndex := check == OwnLines && !d.audit.isRead.Load()
-	if mayUseIndex && d.agreeWithTheirLines(views) {
+	if mayUseIndex && d.agreeWithOwnLines(views) {
 		return Shared{}, nil
 	}
 	shared, err = d.compareOnce(views)
@@ -74,9 +74,9 @@ func (d *directory) compare(views []*View, check Check) (shared Shared, err erro
 	return shared, d.disk.CheckPresent()
 }
 
-// agreeWithTheirLines compares recordings with the lines of the audit log that the index finds.
+// agreeWithOwnLines compares recordings with the lines of the audit log that the index finds.
 // If it returns false, the whole log must decide. So a wrong index only costs time.
-func (d *directory) agreeWithTheirLines(views []*View) bool {
+func (d *directory) agreeWithOwnLines(views []*View) bool {
 	x, err := d.index()
 	if err != nil {
 		return false
@@ -86,9 +86,9 @@ func (d *directory) agreeWithTheirLines(views []*View) bool {
 	if !ok || err != nil {
 		return false
 	}
-	common := logged{settled: log.Settled, journals: journals, shared: d.sharedFaults()}
+	common := auditExcerpt{settled: log.Settled, journals: journals, shared: d.sharedFaults()}
 	for _, v := range views {
-		d.compareWith(v, common.of(v, log))
+		d.compareWith(v, common.forRecording(v, log))
 		s := v.Sealed()
 		hasSameHold := (s.Hold == nil) == (log.Holds[v.name] == nil)
 		if len(s.suspects) > 0 || !hasSameHold || s.Err != nil || !d.has(v.ref) {
@@ -107,12 +107,12 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 		return shared, err
 	}
 	shared = Shared{Faults: d.sharedFaults(), Notes: d.journalNotes()}
-	parts := make([]*logged, len(views))
+	parts := make([]*auditExcerpt, len(views))
 	logErr := d.audit.with(d.disk, func(log *inventory.Log, breaks []Break) {
 		last := max(id.LastJournal, log.LastJournal())
-		common := logged{settled: maps.Clone(log.Settled), gaps: log.Gaps(breaks), journals: journals, shared: shared.Faults}
+		common := auditExcerpt{settled: maps.Clone(log.Settled), gaps: log.Gaps(breaks), journals: journals, shared: shared.Faults}
 		for i, v := range views {
-			parts[i] = common.of(v, log)
+			parts[i] = common.forRecording(v, log)
 		}
 		for _, g := range common.gaps {
 			shared.AddUnassigned(g.Fault, log.Settled.Has(g.ID))
@@ -131,7 +131,7 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 	}
 	for i, v := range views {
 		if logErr != nil {
-			parts[i] = &logged{shared: shared.Faults}
+			parts[i] = &auditExcerpt{shared: shared.Faults}
 		}
 		d.compareWith(v, parts[i])
 		if newer := v.Sealed().Err; errors.Is(newer, compat.ErrNewer) {
@@ -141,8 +141,8 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 	return shared, err
 }
 
-// of completes what is common to all recordings.
-func (l logged) of(v *View, log *inventory.Log) *logged {
+// forRecording completes what is common to all recordings.
+func (l auditExcerpt) forRecording(v *View, log *inventory.Log) *auditExcerpt {
 	l.isRead = true
 	l.recorded = log.Of(v.name)
 	l.folder = log.FolderOf(v.name, l.journals)
@@ -150,8 +150,8 @@ func (l logged) of(v *View, log *inventory.Log) *logged {
 }
 
 // compareWith reads the manifest once more, because it may be older than the log, and replaces the value.
-func (d *directory) compareWith(v *View, log *logged) {
-	runs := v.contents().runs
+func (d *directory) compareWith(v *View, log *auditExcerpt) {
+	runs := v.fileSet().runs
 	log.folder.HasRuns = len(runs) > 0
 	log.folder.Captures = nil
 	for _, r := range runs {
@@ -159,11 +159,11 @@ func (d *directory) compareWith(v *View, log *logged) {
 	}
 	log.folder.IsDeleted = !log.folder.HasRuns && !d.has(v.ref)
 	v.replace(func(old Sealed) Sealed {
-		s := old.sources.refreshed(d.disk, v.ref)
-		log.folder.HasActions = s.manifest.Hold != nil || len(s.manifest.Snapshots) > 0
+		inputs := old.inputs.refreshed(d.disk, v.ref)
+		log.folder.HasActions = inputs.manifest.Hold != nil || len(inputs.manifest.Snapshots) > 0
 		log.suspects = old.suspects
-		s.logged = log
-		return s.compare(v.ref)
+		inputs.audit = log
+		return inputs.toSealed(v.ref)
 	})
 }
 
@@ -172,7 +172,7 @@ func (d *directory) noteDeleted(v *View) {
 	s := v.Sealed()
 	d.deleted.Delete(v.ref)
 	switch {
-	case !s.sources.logged.folder.IsDeleted:
+	case !s.inputs.audit.folder.IsDeleted:
 	case len(s.suspects) > 0:
 		d.deleted.Store(v.ref, true)
 		d.views.markLoaded(v)

@@ -116,46 +116,46 @@ func (c *infoCache) infosExcept(views []*View, needsView func(*CachedInfo) bool)
 type infoReader struct {
 	infoBasis
 	dir    *directory
-	common logged
+	common auditExcerpt
 }
 
 // newInfoReader also returns the recordings that the audit log has named since the last cc.
-func newInfoReader(d *directory) (o infoReader, named []Ref, err error) {
-	o.dir = d
+func newInfoReader(d *directory) (reader infoReader, named []Ref, err error) {
+	reader.dir = d
 	shared, err := d.compareOnce(nil)
 	if err != nil {
-		return o, nil, err
+		return reader, nil, err
 	}
-	o.faults = fmt.Sprint(shared.Faults, shared.Unassigned)
+	reader.faults = fmt.Sprint(shared.Faults, shared.Unassigned)
 	journals, err := d.disk.Numbers(disk.JournalDir, "")
 	if err != nil {
-		return o, nil, err
+		return reader, nil, err
 	}
 	err = d.audit.with(d.disk, func(log *inventory.Log, breaks []Break) {
-		o.log = log
-		o.common = logged{settled: maps.Clone(log.Settled), gaps: log.Gaps(breaks), journals: journals, shared: shared.Faults}
-		named = log.TakeNamed()
+		reader.log = log
+		reader.common = auditExcerpt{settled: maps.Clone(log.Settled), gaps: log.Gaps(breaks), journals: journals, shared: shared.Faults}
+		named = log.DrainMentioned()
 	})
-	return o, named, err
+	return reader, named, err
 }
 
 // sourcesOf changes with the manifest of a recording, the names of its files, and its lines in the audit log.
-func (o infoReader) sourcesOf(r Ref) string {
-	folder, manifest := o.dir.disk.Status(r.Dir()), o.dir.disk.Status(r.File(disk.ManifestFile))
-	o.dir.audit.mu.Lock()
-	defer o.dir.audit.mu.Unlock()
-	return fmt.Sprintf("%s %d %d %s", o.faults, folder, manifest, o.log.StateOf(r.String(), o.common.journals))
+func (reader infoReader) sourcesOf(r Ref) string {
+	folder, manifest := reader.dir.disk.Status(r.Dir()), reader.dir.disk.Status(r.File(disk.ManifestFile))
+	reader.dir.audit.mu.Lock()
+	defer reader.dir.audit.mu.Unlock()
+	return fmt.Sprintf("%s %d %d %s", reader.faults, folder, manifest, reader.log.StateOf(r.String(), reader.common.journals))
 }
 
 // read reads a recording, and leaves nothing loaded.
-func (o infoReader) read(r Ref, sources string) *CachedInfo {
-	d := o.dir
+func (reader infoReader) read(r Ref, sources string) *CachedInfo {
+	d := reader.dir
 	if d.disk.Claimed(r.Dir()) {
 		return new(CachedInfo)
 	}
 	v := newView(d.views.env, r)
 	d.audit.mu.Lock()
-	part := o.common.of(v, o.log)
+	part := reader.common.forRecording(v, reader.log)
 	d.audit.mu.Unlock()
 	d.compareWith(v, part)
 	return cachedInfoOf(v, sources)
@@ -164,12 +164,12 @@ func (o infoReader) read(r Ref, sources string) *CachedInfo {
 // update checks all infos at first. Later it checks those of the recordings that are loaded
 // or have new lines in the audit log, and a few others in turn. The caller holds mu.
 func (c *infoCache) update(d *directory) error {
-	o, due, err := newInfoReader(d)
+	reader, due, err := newInfoReader(d)
 	if err != nil {
 		return err
 	}
 	share := fewRecordings
-	if c.basis != o.infoBasis {
+	if c.basis != reader.infoBasis {
 		c.byRef = map[Ref]*CachedInfo{}
 		_ = index.ReadInfos(d.disk, &c.byRef) // After an error, all infos are computed again.
 		c.round = nil
@@ -181,12 +181,12 @@ func (c *infoCache) update(d *directory) error {
 	}
 	share = min(share, len(c.round))
 	due = append(due, c.movedByHand(d)...)
-	c.check(o, sortedRefs(slices.Concat(due, RefsOf(d.views.Views()), c.round[:share])))
+	c.check(reader, sortedRefs(slices.Concat(due, RefsOf(d.views.Views()), c.round[:share])))
 	c.round = c.round[share:]
 	if err != nil {
 		return err
 	}
-	c.basis = o.infoBasis
+	c.basis = reader.infoBasis
 	if c.unsaved > len(c.byRef)/100 { // So the bytes written for each change do not grow with the file.
 		c.unsaved = 0
 		_ = index.WriteInfos(d.disk, c.byRef) // Without the file, the next process is only slower.
@@ -217,16 +217,16 @@ func (c *infoCache) movedByHand(d *directory) (moved []Ref) {
 }
 
 // check replaces the infos of some recordings, if they are no longer valid.
-func (c *infoCache) check(o infoReader, refs []Ref) {
+func (c *infoCache) check(reader infoReader, refs []Ref) {
 	var mu sync.Mutex // guards renewed
 	renewed := map[Ref]*CachedInfo{}
 	var workers errgroup.Group
-	workers.SetLimit(o.dir.workers())
+	workers.SetLimit(reader.dir.workers())
 	for _, r := range refs {
 		workers.Go(func() error {
-			old, sources := c.byRef[r], o.sourcesOf(r)
+			old, sources := c.byRef[r], reader.sourcesOf(r)
 			if old == nil || old.Sources != sources {
-				x := o.read(r, sources)
+				x := reader.read(r, sources)
 				mu.Lock()
 				defer mu.Unlock()
 				renewed[r] = x

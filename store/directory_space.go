@@ -72,9 +72,9 @@ func (d *directory) makeRoom() {
 	}
 }
 
-// beforeCaches runs a write. If that finds the disk full, it deletes all cache files and tries again.
+// writeEvictingCaches runs a write. If that finds the disk full, it deletes all cache files and tries again.
 // It cannot measure how many must go, because the free space does not show a quota.
-func (d *directory) beforeCaches(write func() error) error {
+func (d *directory) writeEvictingCaches(write func() error) error {
 	if err := write(); !disk.IsFull(err) {
 		return err
 	}

@@ -14,18 +14,29 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// View reads one recording from memory, journals and segments. It shows what
-// this Archive appends at once, and what other processes do after a Refresh.
-// It is safe for concurrent use and valid until the Archive is closed. Only
-// methods that return an error use the disk.
+// A View reads one recording. [Archive.Load] returns it.
+//
+// The messages of a recording lie in up to three places, and move on while they are read:
+//
+//	Append ──▶ tail (memory) ── within 50 ms ──▶ journal ── seal ──▶ segment (local or uploaded)
+//
+// A View hides this. A message stays readable under its sequence number while it moves, because it enters the next place
+// before it leaves the previous one. A message whose last copy is damaged becomes a hole, and is never served.
+//
+// Use [View.Cursor] or [View.Scan] to read packets in order, [View.Append] to answer a request, and [View.Info] for the
+// description and the verdict. A View shows at once what this Archive appends, and shows the work of other processes after
+// [View.Refresh].
+//
+// It is safe for concurrent use, and valid until the Archive is closed. Most methods answer from memory. Those that may use
+// the disk return an error, or say so.
 type View struct {
-	env         *viewEnv
-	ref         Ref
-	name        string        // of ref
-	lastSegment atomic.Uint64 // the highest number of a segment of rank 0
-	lastJournal atomic.Uint64 // the highest number of a journal with a run
-	isUsed      atomic.Bool   // see UnloadIdle
-	firstOfLine atomic.Uint64 // the first message, once a holdSearch has read that a line has delivered it
+	env           *viewEnv
+	ref           Ref
+	name          string        // ref.String()
+	lastSegment   atomic.Uint64 // the highest number of a segment that this directory has sealed for it
+	lastJournal   atomic.Uint64 // the highest number of a journal that has had a part of it
+	isUsed        atomic.Bool   // set by each load, and cleared by Resident.UnloadIdle
+	firstFromLine atomic.Uint64 // the first message, if it is known to have come from a line; see mayReachBack
 
 	// Only methods of View take mu. It is on the path of a datagram, so it is never
 	// held during I/O.
@@ -44,18 +55,19 @@ func newPrivateView(env *viewEnv, r Ref, s Sealed) *View {
 	return v
 }
 
-// locked runs fn with the mutex held. The parts of a recording, such as its runs and its
-// Recording, reach the holdings only in this way.
+// locked runs fn with the mutex held. Other types, such as a run or a Recording, reach the state only in this way. The
+// function must not do I/O, or call a method that takes the mutex.
 func (v *View) locked(fn func(*viewState)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	fn(&v.state)
 }
 
-func (v *View) contents() files {
+// fileSet returns the segments and the runs that the recording has now. The caller may use the lists without the mutex.
+func (v *View) fileSet() fileSet {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return files{v.state.segments, v.state.runs}
+	return fileSet{v.state.segments, v.state.runs}
 }
 
 // Refresh reads what other processes have added to the recording or removed.
@@ -71,11 +83,12 @@ func (v *View) String() string { return v.name }
 // Ref names the recording.
 func (v *View) Ref() Ref { return v.ref }
 
-// Activity ranks recordings that have the same session name.
+// Activity says whether a recording is being written, and how recent it is. It is much cheaper than an Info. A server uses it
+// to choose among the recordings that have the same session name.
 type Activity struct {
 	Local      bool           // this Archive has an open Recording of it
 	Writing    bool           // this or another process has one, even if the session has ended
-	Superseded bool           // another take answers for its name; see Recording.SetCurrent
+	Superseded bool           // another take answers the requests for this session; see Recording.SetCurrent
 	FirstTime  moldcast.Stamp // time of the oldest message, or 0
 	LastTime   moldcast.Stamp // time of the newest message, or 0
 	Blank      bool           // nothing at all is stored yet, not even its feed
@@ -86,11 +99,11 @@ type Activity struct {
 func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	h := &v.state
+	st := &v.state
 	return Activity{
-		Local: h.writing != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
-		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.provenance(),
-		Blank: h.ledger.Revision == 0 && h.ledger.HighWaterMark() == 0,
+		Local: st.writing != nil, Writing: st.isWritten(), Superseded: st.ledger.NotCurrent,
+		FirstTime: st.ledger.Bounds.From, LastTime: st.ledger.Bounds.To, Provenance: st.provenance(),
+		Blank: st.ledger.Revision == 0 && st.ledger.HighWaterMark() == 0,
 	}
 }
 
@@ -110,7 +123,7 @@ func (v *View) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	return v.state.ledger.Covers(r)
 }
 
-// Coverage lists the ranges that are held, in order.
+// Coverage lists the ranges of the messages that can be read, in order.
 func (v *View) Coverage() []moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -130,9 +143,9 @@ func (v *View) Holes() []moldcast.Hole {
 func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	const holesPerLock = 256
 	n := 0
-	for h := range v.state.ledger.EachHole {
-		h.Awaited = v.state.ledger.IsUnexplained(h) && v.state.isWritten()
-		if !yield(h) {
+	for hole := range v.state.ledger.EachHole {
+		hole.Awaited = v.state.ledger.IsUnexplained(hole) && v.state.isWritten()
+		if !yield(hole) {
 			return
 		}
 		n++
@@ -144,14 +157,15 @@ func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	}
 }
 
-// Settled returns the first message that a writer still requests, or else the head of Bounds.
+// Settled returns the first missing message that a writer still requests, or else one past the highest stored message. Below
+// the result, each message is stored or given up, so a reader in order has nothing to wait for.
 func (v *View) Settled() moldcast.Seq {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	head := v.state.ledger.Head()
-	for h := range v.eachHole {
-		if h.Awaited {
-			return min(head, h.Range.First)
+	for hole := range v.eachHole {
+		if hole.Awaited {
+			return min(head, hole.Range.First)
 		}
 	}
 	return head
@@ -164,14 +178,15 @@ func (v *View) Pruned() []moldcast.Range {
 	return slices.Clone(v.state.ledger.Pruned.Ranges())
 }
 
-// Joinable returns the sequence after the highest pruned message, or 0.
+// Joinable returns the sequence after the highest pruned message, or 0 if none is pruned. A reader that begins there or later
+// meets no pruned range.
 func (v *View) Joinable() moldcast.Seq {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.state.ledger.Pruned.Bounds().Next
 }
 
-// Ended returns one past the last message if there is an End of Session.
+// Ended returns one past the last message of the session. ok is false until the sender's End of Session is recorded.
 func (v *View) Ended() (end moldcast.Seq, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -181,7 +196,7 @@ func (v *View) Ended() (end moldcast.Seq, ok bool) {
 	return v.state.ledger.End, true
 }
 
-// Feed says from which packets the messages came.
+// Feed returns the framing, which is the venue's format of the packets from which the messages came.
 func (v *View) Feed() moldcast.Feed {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -190,8 +205,8 @@ func (v *View) Feed() moldcast.Feed {
 	return f
 }
 
-// InChannel reports whether the recording belongs to the named channel, or to one
-// of its units. A copy of a line is not a unit.
+// InChannel reports whether the recording belongs to the named channel, or to one of its units. A unit is a part of a feed
+// with its own numbers, so "cboe.3" is in "cboe". A copy of a single line is not a unit.
 func (v *View) InChannel(name string) bool {
 	suffix, ok := strings.CutPrefix(v.ref.Channel, name)
 	if !ok || suffix == "" {
@@ -210,7 +225,7 @@ type Senders struct {
 	SeqRegressions []moldcast.SeqRegression // see Recording.AddSeqRegression
 }
 
-// Senders returns a copy of what was recorded about them.
+// Senders returns a copy of what was recorded about the senders of the recording.
 func (v *View) Senders() Senders {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -233,35 +248,37 @@ func (v *View) Extent() moldcast.Range {
 	return moldcast.Range{First: v.state.ledger.FirstRetained(), Next: v.state.ledger.HighWaterMark()}
 }
 
-// Held returns what a capture or repair continues from. It reads the disk only
-// for the times of the messages next to damaged ones.
+// Held returns what a capture or a repair must know to continue the recording, such as its head, its holes and the times
+// around them. It reads the disk only for times that the index does not have.
 func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
 	var head moldcast.Seq
 	var latest, began moldcast.Stamp
-	v.locked(func(h *viewState) {
-		held = h.ledger.Resume()
-		began = h.captureBegan()
-		head = h.ledger.Head()
-		latest = cmp.Or(h.ledger.Bounds.To, h.ledger.RefusedTime)
-		coverage = slices.Clone(h.ledger.Held.Ranges())
+	v.locked(func(st *viewState) {
+		held = st.ledger.Resume()
+		began = st.captureBegan()
+		head = st.ledger.Head()
+		latest = cmp.Or(st.ledger.Bounds.To, st.ledger.RefusedTime)
+		coverage = slices.Clone(st.ledger.Held.Ranges())
 	})
 	ledger.SetNeighbourTimes(&held, coverage, v.timeOf)
 	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
 		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began)
 	}
-	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
+	// The index has only the latest time of a range. If the clock of a switch has stepped back, that is not the time of the
+	// highest message, to which Skew belongs. So that message is read.
 	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
-		highest, _ := v.Cursor(head - 1).Next() // After an error, the index counts.
+		highest, _ := v.Cursor(head - 1).Next() // After an error, the time from the index remains.
 		held.HeadTime = cmp.Or(highest.Time, held.HeadTime)
 	}
 	return held
 }
 
-// DiscontinuitiesIn returns the bounds of the possible restarts that have a message in r, or the zero range.
-// A discontinuity counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
+// DiscontinuitiesIn returns the bounds of the discontinuities that have a message in r, or the zero range. A discontinuity is
+// a place where the sender may have restarted unseen. It counts until it is proved harmless, even if a user has accepted it.
+// Its range includes the neighbours of the messages in doubt.
 func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
-	v.locked(func(h *viewState) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
+	v.locked(func(st *viewState) { bounds = st.ledger.Doubts.DiscontinuitiesIn(r) })
 	return bounds
 }
 
@@ -270,7 +287,7 @@ func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 //
 // A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.
 func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
-	v.locked(func(h *viewState) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
+	v.locked(func(st *viewState) { part = st.ledger.Doubts.UpToDiscontinuity(r) })
 	return part
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// A Change alters what a recording consists of. It is valid only within View.Change.
+// A Change is the permission to alter what a recording consists of: to delete a segment, or to add a line to its manifest
+// (the list of its segments, holds and snapshots). [View.Change] grants it, and it is valid only during that call.
 type Change struct{ view *View }
 
 // Change runs fn with the current manifest and holds. Meanwhile no other goroutine, and
@@ -50,11 +51,12 @@ func (c *Change) Audit(e AuditEntry) error {
 	return c.view.env.owner.write(new(c.view.env.stamped(e)), nil, nil)
 }
 
-// Deletion is the reason for deleting a file of the recording on purpose. It holds unless the recording is protected.
+// Deletion returns the reason that disk.Dir demands before it deletes a file of the recording on purpose. That reason is
+// refused if the recording is protected.
 func (c *Change) Deletion() disk.Reason { return disk.Deleted(c.Protection().Err()) }
 
-// Remove deletes a segment and logs the entry, unless the recording is protected. The caller
-// has called Backend.Keeps before the Change.
+// Remove deletes a segment and appends e to the audit log, unless the recording is protected. The caller must first ask
+// Backend.Keeps whether the segment may go. It does that before the Change, because the answer may take long.
 func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
 	env := c.view.env
 	why := c.Deletion()
@@ -64,8 +66,8 @@ func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
 	return env.owner.remove(ctx, f, env.stamped(e), why)
 }
 
-// Leftovers lists the pruned segments that still have a file, because their removal
-// was interrupted. Only within a Change is that certain.
+// Leftovers lists the pruned segments that still have a file, because their removal was interrupted. Outside a Change, the
+// result may include a file that another process is just removing.
 func (v *View) Leftovers() (files []File, err error) {
 	if v.env.disk == nil {
 		return nil, nil

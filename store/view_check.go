@@ -11,20 +11,24 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
+// This file reads a whole file of a recording to find damage, for a verification. An ordinary read checks only the blocks
+// that it needs, and may be answered from a cache. A check avoids the caches, and then corrects the View in both directions:
+// damaged messages become holes, and those of a restored file become readable again.
+
 // Checked is what File.Check has found in a file.
 type Checked struct {
 	SHA256 string // of a segment as it is now
 	Size   int64
 	Lost   error // set if a segment is missing, or the disk cannot read all of it
-	Blocks int
+	Blocks int   // the number of blocks that were decoded, or tried
 
 	// Damaged lists the messages of a segment that no other file holds intact. Damage in
 	// a journal is shared by its recordings, so View.JournalFaults reports it.
 	Damaged         []moldcast.Range
-	DamagedControls uint64 // unsequenced packets
+	DamagedControls uint64 // the number of unsequenced packets that cannot be read
 }
 
-// Unreadable describes messages of a file that fail their checksum.
+// Unreadable returns the Fault for messages of a file that fail their checksum.
 func Unreadable(f File, r moldcast.Range, problem string) Fault {
 	fault := NewFault(f.View.ref, f.Name, r, problem)
 	fault.Unreadable = true
@@ -55,14 +59,14 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 		return c, err
 	}
 	s.view.env.tables.Remove(s) // The file may have been restored.
-	s.view.locked(func(h *viewState) {
+	s.view.locked(func(st *viewState) {
 		for _, intact := range decoded.Ranges() {
-			h.markIntact(s, intact)
+			st.markIntact(s, intact)
 		}
 		for _, t := range s.Ranges {
 			for _, damaged := range decoded.Missing(t.Seqs()) {
-				h.markDamaged(s, damaged)
-				c.Damaged = append(c.Damaged, h.ledger.Held.Missing(damaged)...)
+				st.markDamaged(s, damaged)
+				c.Damaged = append(c.Damaged, st.ledger.Held.Missing(damaged)...)
 			}
 		}
 	})
@@ -70,12 +74,14 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 	return c, nil
 }
 
+// hashAndDecode reads the file twice, for its SHA-256 and for its messages. It returns the messages that are intact. A
+// failure that may pass, such as that of a bucket, is an error and no damage.
 func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
-	s.forget() // A cache would hide what the uploaded copy holds now.
+	s.uncacheUpload() // A cache would hide what the uploaded copy holds now.
 	var hashing sync.WaitGroup
 	hash := func() {
 		c.SHA256, c.Size, c.Lost = disk.HashFile(ctx, s.open)
-		c.Lost = s.explain(c.Lost)
+		c.Lost = s.ruleOutFalseDamage(c.Lost)
 	}
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
 	if s.file().Upload == nil && s.view.env.workers() > 1 {
@@ -95,7 +101,7 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Meter) (decoded moldcast.Set, err error) {
 	unread := s.Size
 	t, err := segment.Open(s.open, s.Magic)
-	if err = s.explain(err); err != nil && !disk.LostForGood(err) {
+	if err = s.ruleOutFalseDamage(err); err != nil && !disk.LostForGood(err) {
 		return decoded, err
 	}
 	if t != nil {

@@ -9,29 +9,34 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
+// This file reads control packets: those that use no sequence number, such as heartbeats, the End of Session, and the
+// unsequenced packets of some venues. They are stored apart from the messages, in order of arrival, so they need their own
+// cursor. It visits the files of the recording one after another.
+
 // openControls returns the control packets that the run has now.
 func (r *run) openControls() *record.ControlReader {
-	m := &record.ControlReader{File: r.journal.File, AtEnd: r.view.damagedControlsOf(r.journal.Name(), &r.damagedControls)}
+	reader := &record.ControlReader{File: r.journal.File, AtEnd: r.view.damagedControlsOf(r.journal.Name(), &r.damagedControls)}
 	r.view.locked(func(*viewState) {
-		m.Unsequenced = r.totals.Controls.Unsequenced
+		reader.Unsequenced = r.totals.Controls.Unsequenced
 		for i := range r.index.ControlExtents {
-			m.Extents = append(m.Extents, r.index.ControlExtents[i].Clone())
+			reader.Extents = append(reader.Extents, r.index.ControlExtents[i].Clone())
 		}
 	})
-	return m
+	return reader
 }
 
 // openControls returns the control packets in a table of the segment. The table is nil if the file is lost.
 func (s *storedSegment) openControls(t *segment.Table) *record.ControlReader {
-	m := &record.ControlReader{Unsequenced: s.Controls.Unsequenced, AtEnd: s.view.damagedControlsOf(s.name, &s.damagedControls)}
+	reader := &record.ControlReader{Unsequenced: s.Controls.Unsequenced, AtEnd: s.view.damagedControlsOf(s.name, &s.damagedControls)}
 	if t != nil {
-		m.File = t.File
-		m.Extents = t.ControlExtents
+		reader.File = t.File
+		reader.Extents = t.ControlExtents
 	}
-	return m
+	return reader
 }
 
-// damagedControlsOf returns a function that sets the number of damaged unsequenced packets of a file.
+// damagedControlsOf returns the function that a reader calls at the end of a file, with the number of unsequenced packets
+// that it could not read. That function stores the number in count, and logs new damage.
 func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64) {
 	return func(damaged uint64) {
 		var changed bool
@@ -49,13 +54,14 @@ type ControlCursor struct {
 	view *View
 	from moldcast.Seq
 
-	files    []segment.ControlFile // that are left
-	done     int                   // control packets of files[0] that were read
-	skip     int                   // control packets to pass over, after the file was opened again
-	file     *record.ControlReader
-	controls []moldcast.ControlPacket
+	files    []segment.ControlFile    // the files that remain; the first one is being read
+	done     int                      // how many control packets of files[0] were read since it was opened
+	skip     int                      // how many of them were read before, if it had to be opened again
+	file     *record.ControlReader    // reads files[0]; nil until that is opened
+	controls []moldcast.ControlPacket // read from the file, and not returned yet
 
-	// Each further rank adds only the control packets after those of the ranks before.
+	// In a bucket, several nodes (ranks) may have recorded the same control packets. So each further node adds only
+	// those after since, which is the latest time that the nodes before it have reached.
 	rank          int
 	latest, since moldcast.Stamp
 }
@@ -64,7 +70,7 @@ type ControlCursor struct {
 // the disk. A process that has just called Recording.AddControl must call Flush first.
 func (v *View) Controls(from moldcast.Seq) *ControlCursor {
 	c := &ControlCursor{view: v, from: from}
-	stored := v.contents()
+	stored := v.fileSet()
 	for _, s := range stored.segments {
 		if s.LastControl >= from {
 			c.files = append(c.files, segment.ControlFile{Rank: s.rank, Number: s.Number, Seal: &s.Summary})
@@ -83,7 +89,7 @@ func (c *ControlCursor) Next() (moldcast.ControlPacket, error) {
 		var err error
 		switch {
 		case len(c.controls) > 0:
-			if m, wanted := c.take(); wanted {
+			if m, wanted := c.pop(); wanted {
 				return m, nil
 			}
 		case len(c.files) == 0:
@@ -111,7 +117,7 @@ func (c *ControlCursor) open() error {
 		return ErrClosed
 	}
 	id := fileID{c.files[0].Rank, c.files[0].Number}
-	for _, r := range c.view.contents().runs {
+	for _, r := range c.view.fileSet().runs {
 		if r.id() == id {
 			c.file = r.openControls()
 			return nil
@@ -133,8 +139,8 @@ func (c *ControlCursor) open() error {
 	return nil
 }
 
-// take removes the first control packet that was read ahead, and reports whether Next returns it.
-func (c *ControlCursor) take() (m moldcast.ControlPacket, wanted bool) {
+// pop removes the first control packet that was read ahead, and reports whether Next returns it.
+func (c *ControlCursor) pop() (m moldcast.ControlPacket, wanted bool) {
 	m = c.controls[0]
 	c.controls = c.controls[1:]
 	c.done++

@@ -13,11 +13,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Cursor reads the packets of a recording in sequence order. It belongs to one
-// goroutine, and decodes the following blocks on other cores.
+// A Cursor reads the packets of a recording in sequence order, wherever they are stored, and reports each hole on the way. It
+// keeps only a sequence number as its position, so a seal or a prune during the reading does not disturb it. To wait for the
+// messages of a running capture, pass it to [Follow].
+//
+// It belongs to one goroutine, and decodes the following blocks on other cores.
 type Cursor struct {
 	view   *View
-	seq    moldcast.Seq
+	seq    moldcast.Seq     // the next message to return
 	pieces []moldcast.Piece // the rest of the current block
 	reader segment.Reader
 }
@@ -56,7 +59,7 @@ func (c *Cursor) Next() (moldcast.Piece, error) {
 	if err := c.fill(); err != nil {
 		return moldcast.Piece{}, err
 	}
-	return c.take(1)[0], nil
+	return c.pop(1)[0], nil
 }
 
 // NextBlock is Next for one or more packets without a gap between them.
@@ -64,11 +67,12 @@ func (c *Cursor) NextBlock() ([]moldcast.Piece, error) {
 	if err := c.fill(); err != nil {
 		return nil, err
 	}
-	return c.take(record.Consecutive(c.pieces)), nil
+	return c.pop(record.Consecutive(c.pieces)), nil
 }
 
-// take removes up to n packets. A part of a packet comes alone, because blocks are shared.
-func (c *Cursor) take(n int) []moldcast.Piece {
+// pop removes and returns up to n packets of the current block. If the cursor stands in the middle of a packet, it returns
+// only a clipped copy of that packet, because the block may be shared with the cache and must not be changed.
+func (c *Cursor) pop(n int) []moldcast.Piece {
 	taken := c.pieces[:n:n]
 	if taken[0].First < c.seq {
 		taken = []moldcast.Piece{record.Clip(taken[0], ledger.Onward(c.seq))}
@@ -112,14 +116,14 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 // It never returns less than from.
 func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
-	h := &v.state
-	first := max(h.ledger.FirstRetained(), from)
-	segments := h.segments
-	start := h.ledger.Head()
-	if h.writing != nil {
-		start = ledger.FirstAbsent(&h.ledger.Synced, first) // The rest may be in no index yet.
+	st := &v.state
+	first := max(st.ledger.FirstRetained(), from)
+	segments := st.segments
+	start := st.ledger.Head()
+	if st.writing != nil {
+		start = ledger.FirstAbsent(&st.ledger.Synced, first) // The rest may be in no index yet.
 	}
-	for _, r := range h.runs {
+	for _, r := range st.runs {
 		start = min(start, r.index.FirstWithin(from, since, before))
 	}
 	v.mu.Unlock()
@@ -161,7 +165,8 @@ func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]m
 	}
 }
 
-// SampleAt returns the first stored packets from a sequence on that have so many messages, or all of them.
+// SampleAt returns stored packets from a sequence on, until they have the given number of messages or the recording ends. It
+// skips holes.
 func (v *View) SampleAt(from moldcast.Seq, messages int) (sample []moldcast.Piece, _ error) {
 	for c := v.Cursor(from); messages > 0; {
 		p, err := c.NextHeld()

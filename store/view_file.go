@@ -29,8 +29,11 @@ const (
 	Pruned                     // retention has deleted it
 )
 
-// File describes a segment, or the part of a journal that will become one. The jobs see
-// a recording as a list of these values. A File shows the moment when it was listed.
+// A File describes a segment, or the part of a journal that will become one. Jobs such as verification, upload and retention
+// see a recording as a list of these values; see [View.Files].
+//
+// A File is a copy from the moment when it was listed, and [File.Current] returns a newer one. Its methods that read may
+// return ErrStale if it was sealed or pruned since.
 type File struct {
 	View  *View
 	Name  string // relative to the archive
@@ -46,22 +49,23 @@ type File struct {
 	Spare bool
 
 	// These come from the comparison with the audit log.
-	Standing inventory.State
-	Unlisted bool   // its description is lost
-	Hash     string // the SHA-256 that it should have, or "" if that is unknown
+	Standing inventory.State // whether the file agrees with its description and with that log
+	Unlisted bool            // its description is lost
+	Hash     string          // the SHA-256 that it should have, or "" if that is unknown
 
-	Loaded time.Time       // monotonic; the segment is at least this old
+	Loaded time.Time       // when this process first saw the segment, which is at least that old
 	Upload *history.Upload // nil unless it was uploaded
 
 	// Info is shared, and must not be changed. A part of a journal has only the number,
 	// its magic, the totals, the notes and the size.
 	*segment.Info
 
-	run     *run
-	segment *storedSegment
+	run     *run           // set for the state InJournal
+	segment *storedSegment // set for the other states
 }
 
-// Spans returns the ranges of its messages. A journal has only one, which may include holes.
+// Spans returns the ranges of the file's messages, with their times. A part of a journal has only one range, which may
+// include holes.
 func (f File) Spans() []ledger.TimedRange {
 	if f.State == InJournal {
 		return []ledger.TimedRange{f.Bounds}
@@ -99,6 +103,7 @@ func (f File) preferredTo(o File) bool {
 	return f.Number > o.Number
 }
 
+// isRecorded reports whether the audit log vouches for the segment with a hash.
 func (f File) isRecorded() bool { return f.Standing != inventory.Unrecorded && f.Hash != "" }
 
 // Current returns the file in the state that its View knows now.
@@ -112,7 +117,8 @@ func (f File) Current() File {
 // Open opens the file of a segment, or else its uploaded copy.
 func (f File) Open() (vfs.File, error) { return f.segment.open() }
 
-// Occupied returns the bytes that a file takes in its archive. It must not be pruned.
+// Occupied returns the bytes that the file takes in its archive, which is 0 if only an uploaded copy is left. The file must
+// not be pruned.
 func (f File) Occupied() uint64 {
 	if f.State == Moved {
 		return 0
@@ -120,7 +126,7 @@ func (f File) Occupied() uint64 {
 	return uint64(f.Size)
 }
 
-// AwaitsUpload reports whether a segment has yet to be uploaded to a URL, which may be "".
+// AwaitsUpload reports whether a segment has yet to be uploaded to a URL. It is false if the URL is "".
 func (f File) AwaitsUpload(url string) bool {
 	if url == "" || f.Rank > 0 || f.IsLost() {
 		return false
@@ -132,7 +138,7 @@ func (f File) AwaitsUpload(url string) bool {
 // of journals. It does no I/O.
 func (v *View) Files() iter.Seq[File] {
 	var files []File
-	stored := v.contents()
+	stored := v.fileSet()
 	for _, s := range stored.segments {
 		files = append(files, s.file())
 	}
@@ -191,3 +197,26 @@ func (f File) Timings() Timings {
 	}
 	return Timings{{Source: ledger.FromFile}}
 }
+
+// FilesOf joins the results of View.Files for some recordings.
+func FilesOf(views []*View) (files []File) {
+	for _, v := range views {
+		files = slices.AppendSeq(files, v.Files())
+	}
+	return files
+}
+
+// FilesByNode groups the files of some recordings by File.Uploader.
+func FilesByNode(views ...*View) map[string][]File {
+	byNode := map[string][]File{}
+	for _, f := range FilesOf(views) {
+		byNode[f.Uploader()] = append(byNode[f.Uploader()], f)
+	}
+	return byNode
+}
+
+// IsCaptured reports whether a capture has written the file.
+func (f File) IsCaptured() bool { return len(f.Captures) > 0 || f.Clock != ledger.Clock{} }
+
+// IsOfLines reports whether a capture has stored the file while it received its lines, and not only for a repair.
+func (f File) IsOfLines() bool { return len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0 }

@@ -10,18 +10,24 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// Findings are the faults that were found by reading a recording. A reader keeps them in
-// memory. Only a verification stores them, and then every process shows them.
+// Findings are the faults that were found by reading a recording, such as a block with a wrong checksum. Nothing else shows
+// that damage, so each View remembers its findings and reports their messages as holes.
+//
+// An ordinary reader keeps them in memory. Only a verification stores them, and then every process shows them. A finding must
+// also end when somebody restores the file. So each segment remembers up to which time its damage is known (damageAsOf), and
+// a refresh hashes a damaged file again if it was written after that time.
 
-// SetFindings replaces the findings of this process.
+// SetFindings replaces the faults that this process has found by reading the recording. Messages that they call unreadable
+// become holes, and the holes of earlier findings end. A verification calls it after it has read all files.
 func (v *View) SetFindings(faults []Fault) {
-	v.locked(func(h *viewState) { h.setFindings(faults, v.env.now()) })
+	v.locked(func(st *viewState) { st.setFindings(faults, v.env.now()) })
 }
 
-// StoreFindings makes the findings of this process those of the archive, if that can be written.
+// StoreFindings writes the findings of this process to the archive, so that other processes show them too. If the archive
+// cannot be written, it only logs a warning.
 func (v *View) StoreFindings() {
 	var found []Fault
-	v.locked(func(h *viewState) { found = h.found })
+	v.locked(func(st *viewState) { found = st.findings })
 	if slices.Equal(found, v.Sealed().Found) {
 		return
 	}
@@ -32,16 +38,17 @@ func (v *View) StoreFindings() {
 
 // addFindings notes what a reader has found in a segment.
 func (s *storedSegment) addFindings(faults []Fault) {
-	s.view.locked(func(h *viewState) { h.found = asStored(slices.Concat(h.found, faults)) })
+	s.view.locked(func(st *viewState) { st.findings = asStored(slices.Concat(st.findings, faults)) })
 }
 
-// noteRead says that the damage of a segment is that of the file which it has now.
+// noteRead records that the known damage is that of the present file, so that recheck waits for a newer one.
 func (s *storedSegment) noteRead() {
-	placed := s.file().placed()
-	s.view.locked(func(*viewState) { s.knownUpTo = placed })
+	placed := s.file().writtenAt()
+	s.view.locked(func(*viewState) { s.damageAsOf = placed })
 }
 
-// asStored returns a list that is not too long, and has only what a line of findings has.
+// asStored returns faults as a line of the manifest would return them: merged, at most history.MaxFound, and without the
+// fields that are not stored. So findings in memory can be compared with stored ones.
 func asStored(faults []Fault) []Fault {
 	faults = verdict.Union(faults)
 	faults = faults[:min(len(faults), history.MaxFound)]
@@ -51,19 +58,20 @@ func asStored(faults []Fault) []Fault {
 	return faults
 }
 
-// setFindings makes the damage that was found at a time holes, and ends those of earlier findings.
-func (h *viewState) setFindings(faults []Fault, at moldcast.Stamp) {
+// setFindings replaces the findings by those that were made at a time. The holes of the old ones end, and the unreadable
+// messages of the new ones become holes.
+func (st *viewState) setFindings(faults []Fault, at moldcast.Stamp) {
 	faults = asStored(faults)
-	for _, s := range h.segments {
-		for _, r := range s.unreadableIn(h.found) {
-			h.markIntact(s, r)
+	for _, s := range st.segments {
+		for _, r := range s.unreadableIn(st.findings) {
+			st.markIntact(s, r)
 		}
 		for _, r := range s.unreadableIn(faults) {
-			h.markDamaged(s, r)
-			s.knownUpTo = at - 1 // A file of the same time may be newer, because times are coarse.
+			st.markDamaged(s, r)
+			s.damageAsOf = at - 1 // A file of the same time may be newer, because times are coarse.
 		}
 	}
-	h.found = faults
+	st.findings = faults
 }
 
 // unreadableIn returns the messages of a segment that some findings call unreadable. Those of a
@@ -80,39 +88,40 @@ func (s *storedSegment) unreadableIn(faults []Fault) (ranges []moldcast.Range) {
 // recheck forgets the damage of each segment whose file was replaced by an intact one.
 func (v *View) recheck() {
 	suspects := map[*storedSegment]moldcast.Stamp{}
-	v.locked(func(h *viewState) {
-		for _, s := range h.segments {
+	v.locked(func(st *viewState) {
+		for _, s := range st.segments {
 			if s.damaged.Len() > 0 && !s.IsLost() {
-				suspects[s] = s.knownUpTo
+				suspects[s] = s.damageAsOf
 			}
 		}
 	})
 	for s, knownUpTo := range suspects {
-		if placed := s.file().placed(); placed > knownUpTo {
+		if placed := s.file().writtenAt(); placed > knownUpTo {
 			s.recheck(placed)
 		}
 	}
 }
 
-// recheck reads a file that was placed at a time. It reads each such file only once.
+// recheck hashes a file that was written at a time, and ends its damage if it has the right hash again. It notes that time,
+// so the same file is not read at each refresh.
 func (s *storedSegment) recheck(placed moldcast.Stamp) {
-	s.forget()
+	s.uncacheUpload()
 	s.view.env.tables.Remove(s)
 	sum, _, err := disk.HashFile(context.Background(), s.open)
 	if err != nil && !disk.LostForGood(err) {
 		return // The next refresh tries again.
 	}
-	s.view.locked(func(h *viewState) {
-		s.knownUpTo = placed
-		if err == nil && sum == h.file(s.id()).Hash {
-			h.markIntact(s, s.Bounds.Seqs())
-			h.found = slices.DeleteFunc(slices.Clone(h.found), func(f Fault) bool { return f.File == s.name })
+	s.view.locked(func(st *viewState) {
+		s.damageAsOf = placed
+		if err == nil && sum == st.file(s.id()).Hash {
+			st.markIntact(s, s.Bounds.Seqs())
+			st.findings = slices.DeleteFunc(slices.Clone(st.findings), func(f Fault) bool { return f.File == s.name })
 		}
 	})
 }
 
-// placed returns when the file of a segment was last written, or 0 if that is not known.
-func (f File) placed() moldcast.Stamp {
+// writtenAt returns when the file of a segment was last written, or 0 if that is not known.
+func (f File) writtenAt() moldcast.Stamp {
 	if f.Rank > 0 {
 		return f.Upload.Stored
 	}

@@ -23,18 +23,21 @@ const (
 	SessionEnds
 )
 
-// A Follower reads a recording in order while another process writes it. The caller calls
-// NextBlock until that returns io.EOF, and then Wait. It belongs to one goroutine.
+// A Follower reads a recording in order while another process writes it, as `tail -f` does. The caller calls NextBlock until
+// that returns io.EOF, and then Wait. It belongs to one goroutine.
+//
+// A capture stores messages in any order, so a gap may be filled a moment later. A plain Cursor would report it as a hole and
+// pass it. A Follower waits at the gap until the capture has filled it, has given it up, or has stopped for good.
 type Follower struct {
 	cursor *Cursor
 	until  FollowUntil
 
-	mayGrow    bool
-	wasWritten bool // A gap of a recording that this Follower has never seen written is a hole.
+	mayGrow    bool // the recording was growing before or after the last refresh
+	wasWritten bool // a writer was seen; without one, nobody will fill a gap
 	isAtGap    bool
 }
 
-// Follow takes over a cursor.
+// Follow returns a Follower that continues at the position of a cursor. The caller must no longer read from that cursor.
 func Follow(c *Cursor, until FollowUntil) *Follower {
 	return &Follower{cursor: c, until: until, mayGrow: true, wasWritten: c.view.Activity().Writing}
 }
@@ -42,8 +45,7 @@ func Follow(c *Cursor, until FollowUntil) *Follower {
 // IsAtGap reports whether the last call of NextBlock has stopped at a gap.
 func (f *Follower) IsAtGap() bool { return f.isAtGap }
 
-// NextBlock is that of the Cursor. But at a gap that the capture may still repair, it
-// returns io.EOF and stays there.
+// NextBlock is like Cursor.NextBlock. But at a gap that the capture may still fill, it returns io.EOF and stays there.
 func (f *Follower) NextBlock() ([]moldcast.Piece, error) {
 	block, err := f.cursor.NextBlock()
 	missing, isHole := errors.AsType[*moldcast.HoleError](err)
@@ -55,9 +57,10 @@ func (f *Follower) NextBlock() ([]moldcast.Piece, error) {
 	return block, err
 }
 
+// awaits reports whether the messages of a hole may still arrive.
 func (f *Follower) awaits(hole moldcast.Hole) bool {
 	var isUnexplained bool
-	f.cursor.view.locked(func(h *viewState) { isUnexplained = h.ledger.IsUnexplained(hole) })
+	f.cursor.view.locked(func(st *viewState) { isUnexplained = st.ledger.IsUnexplained(hole) })
 	return isUnexplained && f.mayGrow && f.wasWritten
 }
 
@@ -69,7 +72,7 @@ func (f *Follower) Wait(ctx context.Context) error {
 	return Await(ctx, f)
 }
 
-// Await pauses, and refreshes the Views, which must be of one archive.
+// Await pauses for FollowEvery, and then refreshes the Views of several Followers together. They must be of one archive.
 func Await(ctx context.Context, followers ...*Follower) (err error) {
 	var views []*View
 	for _, f := range followers {

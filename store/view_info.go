@@ -11,7 +11,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// Summary says what the recording holds and lacks.
+// This file computes the Info of a recording: the description and the verdict that commands, metrics and the console show. No
+// verdict is stored with a recording. View.Info derives it at each call from what the View has in memory:
+//
+//   - The ledger, which tracks the sequence numbers, gives the holes (missing messages) and the doubts (such as a possible
+//     restart of the sender).
+//   - The segments and the runs (the recording's parts of the unsealed journals) give the sizes and the times.
+//   - The faults are the differences from the audit log, and the damage that readers have found.
+//
+// Package verdict has the rule that turns this evidence into a verdict. The types are in view_info_types.go.
+
+// Summary returns the Info of the recording, together with the holes that no writer is still trying to fill.
 func (v *View) Summary() Summary {
 	s := Summary{Info: v.Info(), HoleList: v.Holes()}
 	s.DropAwaited()
@@ -23,42 +33,81 @@ func (s *Summary) DropAwaited() {
 	s.HoleList = slices.DeleteFunc(s.HoleList, func(h moldcast.Hole) bool { return h.Awaited })
 }
 
-// Info describes the recording.
+// Info describes the recording as it is now, and computes its verdict. It does no I/O, so it knows only the damage that a
+// read or a verification has found, and the differences that the last comparison with the audit log has shown.
 func (v *View) Info() Info {
-	hold := v.Protection().Hold
+	hold := v.Protection().Hold // Protection takes the mutex itself.
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	h := &v.state
-	l := &h.ledger
+	st := &v.state
+	l := &st.ledger
 	i := Info{
-		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: h.state(),
-		Extent: Extent{
-			FirstSeq: l.FirstRetained(), NextSeq: l.FirstMissing(), DurableSeq: l.FirstUnsettled(), HeadSeq: l.Head(),
-			Messages: l.Held.Count(), NeverRecorded: uint64(max(l.Origin(), 1) - 1),
-		},
-		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
-		Assessment: Assessment{Doubts: l.RemainingDoubts(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.FirstUnsynced() < l.FirstMissing()},
-		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy,
-		LoopOf: l.Feed.LoopOf, Provenance: h.provenance(),
+		Channel:        v.ref.Channel,
+		Session:        v.ref.Session.String(),
+		Take:           v.ref.Take,
+		State:          st.recordingState(),
+		Extent:         st.extent(v.lastSegment.Load()),
+		Segments:       len(st.segments),
+		PrunedMessages: l.Pruned.Count(),
+		Hold:           hold,
+		SupersededBy:   l.SupersededBy,
+		Feed:           cmp.Or(l.Feed.Name, moldcast.DefaultFeed),
+		Unit:           l.Feed.Unit,
+		Spec:           l.Feed.Spec,
+		LineCopy:       l.Feed.LineCopy,
+		LoopOf:         l.Feed.LoopOf,
+		Provenance:     st.provenance(),
 	}
-	if h.writtenElsewhere && len(h.runs) > 0 {
-		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {
-			i.DurableSeq = max(i.FirstSeq, min(i.DurableSeq, newest.durable))
-		}
-	}
-	h.sumFiles(&i)
+	i.Doubts = l.RemainingDoubts(st.isWritten())
+	i.HasEnd = l.Ended()
+	i.Unsynced = l.FirstUnsynced() < l.FirstMissing()
+	messages, controls := st.sumFiles(&i)
+	st.setTimes(&i, messages, controls)
 	i.CountHoles(v.eachHole)
-	i.Faults = verdict.Union(h.Differences, h.found)
-	i.Fault = h.firstFault(&i)
-	i.Verdict = verdict.Of(verdict.Evidence{
-		HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Numbered: !i.IsRaw(), Pruned: i.PrunedMessages > 0,
-		Pending: i.Unsynced || h.IsPending || i.Awaited > 0,
-		Missing: i.Missing - i.Awaited + i.UnsequencedLost, Damaged: i.Fault != "", Doubts: i.Doubts,
-	})
+	i.Faults = verdict.Union(st.Differences, st.findings)
+	i.Fault = st.firstFault(&i)
+	i.Verdict = verdict.Of(st.evidence(&i))
 	return i
 }
 
-// CountHoles sets Holes, Missing and Awaited.
+// evidence collects what decides the verdict, from an Info that is otherwise complete.
+func (st *viewState) evidence(i *Info) verdict.Evidence {
+	lost := i.Missing - i.Awaited // A message that is still requested is not lost yet.
+	return verdict.Evidence{
+		HasStart: st.ledger.Origin() == 1,
+		HasEnd:   i.HasEnd,
+		Numbered: !i.IsRaw(),
+		Pruned:   i.PrunedMessages > 0,
+		Pending:  i.Unsynced || st.IsPending || i.Awaited > 0,
+		Missing:  lost + i.UnsequencedLost,
+		Damaged:  i.Fault != "",
+		Doubts:   i.Doubts,
+	}
+}
+
+// extent returns the positions of the recording, without the counts of its holes. lastSegment is View.lastSegment.
+func (st *viewState) extent(lastSegment uint64) Extent {
+	l := &st.ledger
+	e := Extent{
+		FirstSeq:      l.FirstRetained(),
+		NextSeq:       l.FirstMissing(),
+		DurableSeq:    l.FirstUnsettled(),
+		HeadSeq:       l.Head(),
+		Messages:      l.Held.Count(),
+		NeverRecorded: uint64(max(l.Origin(), 1) - 1),
+	}
+	// We can read what another process has written before that process has synced it. Only the header of
+	// its current journal says how much is durable.
+	if st.writtenElsewhere && len(st.runs) > 0 {
+		if newest := st.runs[len(st.runs)-1]; newest.journal.Number > lastSegment {
+			e.DurableSeq = max(e.FirstSeq, min(e.DurableSeq, newest.durable))
+		}
+	}
+	return e
+}
+
+// CountHoles sets Holes, Missing and Awaited from a list of holes. A caller that describes only a part of a recording, such
+// as one day, passes the holes of that part.
 func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
 	i.Holes = 0
 	i.Missing = 0
@@ -72,11 +121,12 @@ func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
 	}
 }
 
-func (h *viewState) isWritten() bool { return h.writing != nil || h.writtenElsewhere }
+// isWritten reports whether this process or another one has the recording open for writing.
+func (st *viewState) isWritten() bool { return st.writing != nil || st.writtenElsewhere }
 
-// firstFault returns the text of Info.Fault.
-func (h *viewState) firstFault(i *Info) string {
-	for _, r := range h.runs {
+// firstFault returns the text of Info.Fault, or "" if nothing is wrong. It needs i.Faults and i.Unsynced.
+func (st *viewState) firstFault(i *Info) string {
+	for _, r := range st.runs {
 		if err := r.journal.scanErr.Load(); err != nil {
 			return (*err).Error()
 		}
@@ -85,123 +135,62 @@ func (h *viewState) firstFault(i *Info) string {
 		}
 	}
 	switch {
-	case h.Err != nil:
-		return h.Err.Error()
+	case st.Err != nil:
+		return st.Err.Error()
 	case len(i.Faults) > 0:
 		return i.Faults[0].String()
-	case i.Unsynced && !h.isWritten():
+	case i.Unsynced && !st.isWritten():
 		return "some messages could not be written"
 	}
 	return ""
 }
 
-// provenance lets a deletion count only when no file is left. Until then the messages need their
-// verdict. A bucket may also join the recording with the copy of another node.
-func (h *viewState) provenance() moldcast.Provenance {
-	p := h.ledger.Provenance
-	p.Deleted = p.Deleted && len(h.segments)+len(h.runs) == 0
+// provenance returns the stored provenance, except that Deleted is set only when no file is left. As long as messages remain,
+// they need their verdict. In a bucket, they may also come from another node, which has not deleted its copy.
+func (st *viewState) provenance() moldcast.Provenance {
+	p := st.ledger.Provenance
+	p.Deleted = p.Deleted && len(st.segments)+len(st.runs) == 0
 	return p
 }
 
-func (h *viewState) state() State {
+// recordingState returns Info.State. A session that has ended is Ended even while a writer still has it open.
+func (st *viewState) recordingState() State {
 	switch {
-	case h.provenance().Deleted:
+	case st.provenance().Deleted:
 		return Deleted
-	case h.ledger.Ended() || h.ledger.SupersededBy != "":
+	case st.ledger.Ended() || st.ledger.SupersededBy != "":
 		return Ended
-	case h.isWritten():
+	case st.isWritten():
 		return Live
 	}
 	return Stopped
 }
 
-// sumFiles adds the totals of the runs and segments to i.
-func (h *viewState) sumFiles(i *Info) {
-	var bounds ledger.TimedRange
-	var controls record.ControlTotals
-	if l := &h.ledger; h.writing != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
-		bounds = l.Bounds // This includes the messages that are not written yet.
+// sumFiles adds the bytes and the unsequenced packets of all runs and segments to i. It returns the bounds of
+// their messages, and the totals of their control packets.
+func (st *viewState) sumFiles(i *Info) (messages ledger.TimedRange, controls record.ControlTotals) {
+	// Only the ledger has the bounds of the messages that are still in memory. But its bounds never shrink,
+	// so they are of no use once a message is pruned or damaged.
+	if l := &st.ledger; st.writing != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
+		messages = l.Bounds
 	}
-	add := func(t *record.Totals, size int64, lost, damaged uint64) {
-		bounds.Include(t.Bounds)
+	add := func(t *record.Totals, size int64, lostControls, damagedControls uint64) {
+		messages.Include(t.Bounds)
 		controls.Include(t.Controls)
 		i.BytesRaw += t.Raw
 		i.BytesDisk += uint64(size)
-		i.Unsequenced += t.Controls.Unsequenced - damaged
-		i.UnsequencedLost += lost + damaged
+		i.Unsequenced += t.Controls.Unsequenced - damagedControls
+		i.UnsequencedLost += lostControls + damagedControls
 	}
-	for _, r := range h.runs {
+	for _, r := range st.runs {
 		add(&r.totals, r.size, r.notes.LostControls, r.damagedControls)
 	}
-	for _, s := range h.segments {
-		if h.file(s.id()).Spare {
+	for _, s := range st.segments {
+		if st.file(s.id()).Spare { // Another node has recorded the same packets, and they count only once.
 			add(&record.Totals{Bounds: s.Bounds}, s.Size, 0, 0)
 		} else {
 			add(&s.Totals, s.Size, s.LostControls, s.damagedControls)
 		}
 	}
-	if h.ledger.Bounds.Next == 0 { // It has never had a message.
-		bounds.From, bounds.To = controls.From, controls.To
-	}
-	i.FirstTime, i.LastTime = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()
-	if l := &h.ledger; l.Pruned.Len() > 0 && l.Bounds.From != 0 {
-		bounds = l.Bounds
-	}
-	controls.Include(h.prunedControls)
-	all := h.ledger.LossTimes(controls.Announced)
-	all.Add(bounds.From, bounds.To)
-	all.Include(controls.UnsequencedTimes)
-	all.Include(h.LostTimes)
-	all.From = moldcast.MinNonZero(all.From, h.firstRefusal())
-	messages, packets := h.witnessedTimes()
-	all.Include(messages)
-	if all.From == 0 { // A copy of a recording with only heartbeats has no other time. Its hole would then fail all dates.
-		all = packets
-	}
-	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
-}
-
-// firstRefusal returns when a capture has opened the recording, if a full disk may have refused its first messages. Otherwise it returns 0.
-// Nothing else shows on which date that hole begins: a disk may be full from Monday to Friday, while a peer supplies only Wednesday onwards.
-func (h *viewState) firstRefusal() moldcast.Stamp {
-	if h.ledger.Refused == 0 || !h.ledger.LacksBeginning() {
-		return 0
-	}
-	return h.captureBegan()
-}
-
-func (h *viewState) captureBegan() (began moldcast.Stamp) {
-	add := func(captures []CaptureInfo) {
-		for _, c := range captures {
-			began = moldcast.MinNonZero(began, moldcast.StampOf(c.Began))
-		}
-	}
-	for _, s := range h.segments {
-		add(s.Captures)
-	}
-	for _, r := range h.runs {
-		add(r.notes.Captures)
-	}
-	return began
-}
-
-// witnessedTimes returns when other sites have received the messages, and any packets. Our own times of those may be only estimates.
-func (h *viewState) witnessedTimes() (messages, packets Times) {
-	add := func(witnesses []Witness) {
-		for _, w := range witnesses {
-			for _, p := range w.Packets {
-				packets.Add(p.Time)
-				if !p.Seqs().Empty() {
-					messages.Add(p.Time)
-				}
-			}
-		}
-	}
-	for _, s := range h.segments {
-		add(s.Witnesses)
-	}
-	for _, r := range h.runs {
-		add(r.notes.Witnesses)
-	}
-	return messages, packets
+	return messages, controls
 }

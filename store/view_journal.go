@@ -47,19 +47,29 @@ func (j *journalFile) faults() (faults []Fault) {
 	return faults
 }
 
-// A run is everything that one journal holds of one recording.
+// A run is everything that one journal holds of one recording. A process writes all its recordings into one journal, so their
+// records are interleaved, and the run indexes those of its own recording:
+//
+//	journal 7:  | itch 1..40 | cboe 1..9 | itch 60..80 | cboe 10..30 | itch 41..59 |
+//	run of itch:  1..40                    60..80                      41..59
+//
+// A run is filled through Enter: by the writer after each write if the journal is our own, and otherwise by a scan. The seal
+// turns it into the segment with the number of the journal, which then replaces it in the View.
+//
+// A damaged record does not say what it held. But the slot (the header of the journal) counts the synced messages of each
+// run, so reconcile can tell what is lost.
 type run struct {
 	view    *View
 	journal *journalFile
-	counts  *traffic.Growing
+	counts  *traffic.Growing // the traffic of each second and line; it has its own lock
 
 	// The mutex of the View guards the rest.
-	index  record.Index
+	index  record.Index // finds the records that have a message
 	totals record.Totals
-	notes  ledger.Notes
-	held   moldcast.Set
-	size   int64 // of its records
-	sealed bool  // a segment has replaced it
+	notes  ledger.Notes // all that it stores besides packets, merged
+	held   moldcast.Set // the messages that can be read from it
+	size   int64        // of its records
+	sealed bool         // a segment has replaced it, or its journal was deleted
 
 	// factsAt is the offset of the last intact record with facts.
 	factsAt int64
@@ -69,27 +79,28 @@ type run struct {
 	damagedControls uint64
 }
 
-// attach begins the run of a recording in a journal.
+// attach creates the empty run of a recording in a journal, and adds it to the View.
 func attach(v *View, j *journalFile) *run {
 	r := &run{view: v, journal: j, counts: traffic.NewGrowing(), index: record.NewIndex(), durable: ledger.MaxSeq}
-	v.locked(func(h *viewState) {
-		h.runs = append(slices.Clip(h.runs), r)
+	v.locked(func(st *viewState) {
+		st.runs = append(slices.Clip(st.runs), r)
 		v.lastJournal.Store(max(v.lastJournal.Load(), j.Number))
 	})
 	return r
 }
 
-// attachScanned is attach for a run that may have been sealed already.
+// attachScanned is attach for the journal of another process. That process may have sealed the run already, and not yet
+// removed the journal. The run is then detached at once, so that its messages do not count twice.
 func attachScanned(v *View, j *journalFile) *run {
 	r := attach(v, j)
 	_ = v.readManifest() // The next load reports an error.
 	if s := v.segment(r.id()); s != nil && s.replaces(r) {
-		v.locked(func(h *viewState) { h.detach(r) })
+		v.locked(func(st *viewState) { st.detach(r) })
 	}
 	return r
 }
 
-// id is also that of the segment that will replace the run.
+// id returns the ID of the run, which is also that of the segment that will replace it.
 func (r *run) id() fileID { return fileID{number: r.journal.Number} }
 
 // abandon ends the use of a run whose journal was removed. If no segment has
@@ -102,35 +113,36 @@ func (r *run) abandon() {
 		}
 	})
 	r.markDamaged(lost)
-	r.view.locked(func(h *viewState) { h.detach(r) })
+	r.view.locked(func(st *viewState) { st.detach(r) })
 }
 
-// Enter makes a record at an offset of the journal readable.
+// Enter adds a record that lies at an offset of the journal to the index, and thereby makes it readable. It ignores an
+// invalid record.
 func (r *run) Enter(at int64, rec record.Record) {
 	notes, ok := journal.Check(rec)
 	if !ok {
 		return
 	}
 	controls := rec.ControlTotals()
-	isNew := false // It is not if a seal has counted it, or the damaged messages that it replaces.
-	r.view.locked(func(h *viewState) {
+	isNew := false // The traffic counts skip a record that a seal has counted, itself or as a damaged copy.
+	r.view.locked(func(st *viewState) {
 		if r.sealed {
 			return
 		}
 		switch rec.Kind {
 		case record.KindPackets:
-			r.addPackets(h, rec)
+			r.addPackets(st, rec)
 		case record.KindControls:
 			r.totals.Controls.Include(controls)
 		case record.KindNotes:
-			r.addNotes(h, at, notes)
+			r.addNotes(st, at, notes)
 		}
-		if w := h.writing; w != nil && r.journal.own {
+		if w := st.writing; w != nil && r.journal.own {
 			w.unenteredControls -= min(w.unenteredControls, controls.Unsequenced+notes.LostControls)
 		}
 		r.size += rec.Size()
 		r.index.Add(rec.Kind, rec.TimedRange, record.Span{At: at, End: at + rec.Size()})
-		isNew = rec.Kind != record.KindPackets || len(h.places.Near(rec.Seqs())) == 0
+		isNew = rec.Kind != record.KindPackets || len(st.places.Near(rec.Seqs())) == 0
 	})
 	if isNew {
 		r.counts.AddRecord(rec)
@@ -138,29 +150,30 @@ func (r *run) Enter(at int64, rec record.Record) {
 	}
 }
 
-func (r *run) addPackets(h *viewState, rec record.Record) {
+func (r *run) addPackets(st *viewState, rec record.Record) {
 	for again := range r.held.Parts(rec.Seqs(), true) {
 		r.index.Remove(again) // The writer found the first copy damaged.
 	}
 	r.held.Add(rec.Seqs())
 	r.totals.Count(rec.TimedRange, uint64(rec.Raw))
-	h.ledger.AddHeld(rec.TimedRange)
+	st.ledger.AddHeld(rec.TimedRange)
 	if !r.journal.own {
-		h.ledger.AddSynced(rec.Seqs())
+		st.ledger.AddSynced(rec.Seqs())
 	}
 }
 
-func (r *run) addNotes(h *viewState, at int64, n ledger.Notes) {
+func (r *run) addNotes(st *viewState, at int64, n ledger.Notes) {
 	if n.Facts != nil {
 		r.factsAt = at
 	}
 	r.notes.Merge(n)
 	if !r.journal.own {
-		h.ledger.AddNotes(n)
+		st.ledger.AddNotes(n)
 	}
 }
 
-// extentAt returns the extent that contains q, or else the next one.
+// extentAt returns the extent that contains the message q, or else the next one. An extent is a group of records with
+// consecutive messages, which is read at once.
 func (r *run) extentAt(q moldcast.Seq) (e record.Extent, ok bool) {
 	r.view.locked(func(*viewState) {
 		if found := r.index.Seek(q); found != nil {
@@ -229,11 +242,11 @@ func (r *run) markDamaged(ranges []moldcast.Range) {
 	for _, damaged := range ranges {
 		v.logDamage(r.journal.Name(), damaged)
 		note := ledger.HoleNote{First: damaged.First, Next: damaged.Next, Reason: moldcast.Damaged, Time: v.env.now()}
-		v.locked(func(h *viewState) {
+		v.locked(func(st *viewState) {
 			r.index.Remove(damaged)
 			r.held.Remove(damaged)
 			r.notes.Holes = append(r.notes.Holes, note)
-			h.loseCopy(damaged)
+			st.loseCopy(damaged)
 		})
 	}
 }
@@ -253,30 +266,32 @@ func (r *run) setDurable(synced journal.SlotRun, growing bool) {
 	})
 }
 
-// reconcile compares a run with its entry in the slot, because records are damaged or were
-// not written. What they may have held is restored from there, or counts as lost.
-func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync journal.Count) {
+// reconcile finds out what a run has lost, if its journal has damaged records or a full disk has refused some. It compares
+// the records that were found with synced, the run's entry in the slot. Facts are restored from that entry, and missing
+// messages become holes. beyondSync counts the records that were found after the synced length, which the entry does not
+// include.
+func (r *run) reconcile(header journal.Header, synced journal.SlotRun, beyondSync journal.Count) {
 	var damaged []moldcast.Range
-	r.view.locked(func(now *viewState) {
+	r.view.locked(func(st *viewState) {
 		if r.sealed {
 			return
 		}
-		if r.isNewest(now) {
-			synced.Restore(&now.ledger, r.factsAt < h.Length)
-			r.notes.Facts = new(now.ledger.Facts)
+		if r.isNewest(st) {
+			synced.Restore(&st.ledger, r.factsAt < header.Length)
+			r.notes.Facts = new(st.ledger.Facts)
 		}
 		if len(r.journal.scanner.Damage) > 0 { // A damaged record may have noted a worse clock.
 			r.notes.Clock.Include(Clock{State: ClockUnknown})
 		}
 		found := r.count()
-		mayYetBeWritten := h.Growing && synced.Refused != 0
+		mayYetBeWritten := header.Growing && synced.Refused != 0
 		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced && !mayYetBeWritten {
 			r.totals.Controls.Unsequenced += synced.Unsequenced - unsequenced
 			r.damagedControls += synced.Unsequenced - unsequenced
 		}
 		// If no synced message is missing, the open gaps are not damage.
 		if found.Messages-beyondSync.Messages < synced.Messages {
-			damaged = now.ledger.Settled.Missing(synced.Stored)
+			damaged = st.ledger.Settled.Missing(synced.Stored)
 		}
 	})
 	r.markDamaged(damaged)
@@ -284,9 +299,9 @@ func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync jou
 
 // isNewest reports whether no later writer or file knows the recording better than
 // the slot of this run.
-func (r *run) isNewest(h *viewState) bool {
+func (r *run) isNewest(st *viewState) bool {
 	hasLaterFacts := func(o *run) bool { return o.journal.Number > r.journal.Number && o.notes.Facts != nil }
-	return h.writing == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(h.runs, hasLaterFacts)
+	return st.writing == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(st.runs, hasLaterFacts)
 }
 
 // file describes the run as it is now.

@@ -14,32 +14,39 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// This file makes the Sealed value of a recording in a directory.
+// This file computes the Sealed value of a recording in a directory. Three sources say which segments it should have: its
+// manifest (a file with one line for each seal, upload, prune or hold), the files in its folder, and the audit log of the
+// archive. Any of them may be damaged or deleted, so all three are passed to package inventory, which names the differences.
+//
+// A refresh is frequent, and usually nothing has changed. So the inputs are kept with the value, only the new lines of the
+// manifest are read, and the value is computed again only if an input differs.
 
-// sources are what such a value was made of. They are comparable, and are never changed.
-type sources struct {
+// sealedInputs are the three sources from which a Sealed value was computed. What they point to is never changed, so == tells
+// whether anything is new.
+type sealedInputs struct {
 	manifest *history.Manifest
-	files    *segmentFiles
-	logged   *logged
-	err      error // of the last read
+	files    *segmentFiles // nil until the folder is listed
+	audit    *auditExcerpt // nil until directory.compare has run
+	err      error         // of the last read
 }
 
 // segmentFiles says how the files of a recording differ from its manifest.
 type segmentFiles struct {
-	absent   map[uint64]bool
+	absent   map[uint64]bool          // the numbers of the segments that have a line, but no file
 	unlisted map[uint64]*segment.Info // the seal of each file without a line, or nil if it has none of this recording
 }
 
-// logged is what the audit log had of a recording when they were last compared.
-type logged struct {
-	recorded inventory.Recorded
-	folder   inventory.Folder
-	settled  inventory.Settled
-	gaps     []inventory.Gap
-	journals []uint64           // that existed
-	shared   []Fault            // see Shared.Faults
-	suspects inventory.Suspects // of the value before that
-	isRead   bool
+// An auditExcerpt is what the audit log said about one recording when the two were last compared. It is a copy, so a refresh
+// can use it again without reading or locking that log.
+type auditExcerpt struct {
+	recorded inventory.Recorded // the segments that were sealed and pruned
+	folder   inventory.Folder   // what concerns the recording as a whole, such as its deleted journals
+	settled  inventory.Settled  // the faults that were repaired or accepted
+	gaps     []inventory.Gap    // where the log itself has lost lines
+	journals []uint64           // the numbers of the journals that existed
+	shared   []Fault            // the faults that concern every recording
+	suspects inventory.Suspects // the differences that the comparison before this one has seen
+	isRead   bool               // false if the log was not read, so that it proves nothing
 }
 
 // readManifest reads the lines that were appended to the manifest. In a bucket it does nothing.
@@ -48,14 +55,14 @@ func (v *View) readManifest() error {
 	if d == nil {
 		return nil
 	}
-	old := v.Sealed().sources
+	old := v.Sealed().inputs
 	next := old.refreshed(*d, v.ref)
 	if next != old {
 		v.replace(func(s Sealed) Sealed {
-			if s.sources != old { // Another goroutine has read the file too, perhaps later.
-				next = s.sources.refreshed(*d, v.ref)
+			if s.inputs != old { // Another goroutine has read the file too, perhaps later.
+				next = s.inputs.refreshed(*d, v.ref)
 			}
-			return next.compare(v.ref)
+			return next.toSealed(v.ref)
 		})
 	}
 	return next.err
@@ -64,47 +71,49 @@ func (v *View) readManifest() error {
 // appendLine adds a line to the manifest, durably, and applies it. It sets the time.
 func (v *View) appendLine(e history.Entry) error { return v.env.owner.write(nil, v, &e) }
 
-// refreshed reads the new lines of the manifest. It lists the files at first, and if lines may be lost.
-func (s sources) refreshed(d disk.Dir, ref Ref) sources {
-	if s.manifest == nil {
-		s.manifest = &history.Manifest{}
+// refreshed returns the inputs with the new lines of the manifest. It lists the folder only at the first call, and when the
+// manifest may have lost lines.
+func (inputs sealedInputs) refreshed(d disk.Dir, ref Ref) sealedInputs {
+	if inputs.manifest == nil {
+		inputs.manifest = &history.Manifest{}
 	}
-	earlier := s.manifest
-	s.manifest, s.err = earlier.Continue(d, ref.File(disk.ManifestFile))
-	if s.manifest.MayHaveLostLines(earlier) {
-		s.files = nil
+	earlier := inputs.manifest
+	inputs.manifest, inputs.err = earlier.Continue(d, ref.File(disk.ManifestFile))
+	if inputs.manifest.MayHaveLostLines(earlier) {
+		inputs.files = nil
 	}
-	if s.err == nil && s.files == nil {
-		s.err = s.listFiles(d, ref)
+	if inputs.err == nil && inputs.files == nil {
+		inputs.err = inputs.listFiles(d, ref)
 	}
-	return s
+	return inputs
 }
 
 // listFiles compares the files with the manifest, and reads the seals of those without a line.
-func (s *sources) listFiles(d disk.Dir, ref Ref) error {
+func (inputs *sealedInputs) listFiles(d disk.Dir, ref Ref) error {
 	numbers, err := d.PresentNumbers(ref.Dir(), disk.SegmentSuffix)
 	if err != nil {
 		return err
 	}
 	files := &segmentFiles{absent: map[uint64]bool{}, unlisted: map[uint64]*segment.Info{}}
-	for number := range s.manifest.Segments {
+	for number := range inputs.manifest.Segments {
 		if _, found := slices.BinarySearch(numbers, number); !found {
 			files.absent[number] = true
 		}
 	}
 	for _, number := range numbers {
 		// While its journal exists, a segment without a line is an unfinished seal.
-		if s.manifest.Segments[number] == nil && d.Missing(disk.JournalName(number)) {
+		if inputs.manifest.Segments[number] == nil && d.Missing(disk.JournalName(number)) {
 			files.unlisted[number] = sealOf(d, ref, number)
 		}
 	}
-	s.files = files
+	inputs.files = files
 	// A seal or a removal may have finished since the manifest was read.
-	s.manifest, err = s.manifest.Continue(d, ref.File(disk.ManifestFile))
+	inputs.manifest, err = inputs.manifest.Continue(d, ref.File(disk.ManifestFile))
 	return err
 }
 
-// sealOf returns nil unless a file has the seal that its name promises.
+// sealOf reads the description that a segment has of itself. It returns nil if that cannot be read, or if it is of another
+// recording or number than the name of the file says.
 func sealOf(d disk.Dir, ref Ref, number uint64) *segment.Info {
 	name := ref.File(disk.SegmentName(number))
 	seal, err := segment.ReadSeal(d.Opener(name))
@@ -115,8 +124,8 @@ func sealOf(d disk.Dir, ref Ref, number uint64) *segment.Info {
 }
 
 // evidence lists each segment that the manifest, the directory or the audit log has.
-func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
-	m, files := s.manifest, s.files
+func (inputs sealedInputs) evidence(ref Ref, log *auditExcerpt) (list []inventory.Evidence) {
+	m, files := inputs.manifest, inputs.files
 	if files == nil { // They could not be listed.
 		files = &segmentFiles{}
 	}
@@ -140,14 +149,14 @@ func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
 	return list
 }
 
-// compare returns the value for these sources. It does no I/O.
-func (s sources) compare(ref Ref) Sealed {
-	m, log := s.manifest, s.logged
+// toSealed compares the inputs with each other, and returns the resulting value. It does no I/O.
+func (inputs sealedInputs) toSealed(ref Ref) Sealed {
+	m, log := inputs.manifest, inputs.audit
 	if log == nil { // The audit log is not read yet.
-		log = &logged{}
+		log = &auditExcerpt{}
 	}
 	in := inventory.Input{
-		Ref: ref, Terms: inventory.Files, Evidence: s.evidence(ref, log),
+		Ref: ref, Terms: inventory.Files, Evidence: inputs.evidence(ref, log),
 		Recorded: log.recorded, Settled: log.settled, Suspects: log.suspects,
 	}
 	c := inventory.Compare(in)
@@ -155,7 +164,7 @@ func (s sources) compare(ref Ref) Sealed {
 	sealed := Sealed{
 		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
 		Settled: log.settled, LostTimes: c.LostTimes, ManifestSize: m.Size(),
-		sources: s, suspects: c.Suspects, isUnsure: c.IsUnsure,
+		inputs: inputs, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}
 	for _, g := range log.gaps {
 		if g.Concerns(&log.recorded, c.Segments) && !log.settled.HasFor(g.ID, ref.String()) {
@@ -176,8 +185,8 @@ func (s sources) compare(ref Ref) Sealed {
 	if lacksLine || m.IsBroken() {
 		sealed.Err = fmt.Errorf("%s is damaged or incomplete", disk.ManifestFile)
 	}
-	if s.err != nil {
-		sealed.Err = s.err
+	if inputs.err != nil {
+		sealed.Err = inputs.err
 	}
 	return sealed
 }
@@ -194,7 +203,7 @@ func (v *View) ManifestBreaks() ([]Break, error) {
 
 // JournalFaults lists the damage that was found in the journals of the recording.
 func (v *View) JournalFaults() (faults []Fault) {
-	for _, r := range v.contents().runs {
+	for _, r := range v.fileSet().runs {
 		for _, f := range r.journal.faults() {
 			if f.Session == "" || f.Session == v.name {
 				faults = append(faults, f)

@@ -8,9 +8,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// Protection says why nothing of a recording may be removed.
+// Protection says whether a recording must be kept, and why. [View.Protection] returns it, and each deletion asks it first.
+// It fails closed: a recording whose manifest is damaged is protected too, because the damaged line may have been a legal
+// hold.
 type Protection struct {
-	Hold *Hold
+	Hold *Hold // nil unless the manifest or the audit log has a hold
 
 	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
 	Unlogged bool
@@ -19,7 +21,7 @@ type Protection struct {
 	// messages. It stops protecting this one when the two are proved to differ.
 	Borrowed bool
 
-	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
+	// Damaged is set if the manifest is damaged, or if the View is out of date for good.
 	Damaged error
 
 	// LostEntries is set if the audit log may have lost entries about the recording, such as a

@@ -11,6 +11,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
+// This file reads messages by their sequence number, for servers and for the Cursor. A read tries the tail (the newest
+// packets in memory), then the cache of decoded blocks, and then a journal or a segment on disk.
+//
+// A server must not let one slow read delay other requests. So it first asks with cold set to false, which never touches the
+// disk. If the answer is ErrCold, it queues the request, and repeats it with cold set to true.
+
 // Block identifies the messages that one read fetches from disk. It is comparable.
 type Block struct {
 	view *View
@@ -18,8 +24,8 @@ type Block struct {
 	seqs moldcast.Range
 }
 
-// blockAt names the read for q without I/O. For a segment that is not open, the
-// name stands for the whole segment.
+// blockAt returns the Block that has the message q, without I/O. If the segment is not open, its index is unknown, and the
+// result stands for the whole segment.
 func (v *View) blockAt(at location, q moldcast.Seq) Block {
 	if at.run != nil {
 		return Block{v, at.run.id(), at.within.Seqs()}
@@ -55,9 +61,10 @@ func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
 	return v.pieces(q, new(segment.Reader))
 }
 
-// pieces is Pieces. Without a reader, it does not use the disk.
+// pieces implements Pieces. If reader is nil, it does not use the disk. The mutex is not held during a read, so the file may
+// be sealed or pruned meanwhile, or prove to be damaged. The message is then looked up again.
 func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece, error) {
-	// Each repetition follows a change: a copy was damaged, sealed or removed.
+	// The limit is only a safeguard, because each repetition follows a change of the files.
 	for range 100 {
 		if v.env.closed.Load() {
 			return nil, ErrClosed
@@ -175,10 +182,10 @@ func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 // I/O, and interpolates between the ends of the stored range around it.
 func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
-	h := &v.state
-	at, isOnDisk := h.locate(q)
-	isHeld := h.ledger.Held.Contains(q)
-	newest := h.ledger.Bounds.To
+	st := &v.state
+	at, isOnDisk := st.locate(q)
+	isHeld := st.ledger.Held.Contains(q)
+	newest := st.ledger.Bounds.To
 	v.mu.Unlock()
 	switch {
 	case !isHeld:

@@ -116,7 +116,7 @@ func (r *Registry) markLoaded(v *View) {
 
 // drop forgets a recording, unless this process writes it or a journal still holds a part of it.
 func (r *Registry) drop(v *View) {
-	stored := v.contents()
+	stored := v.fileSet()
 	if v.Activity().Local || len(stored.runs) > 0 {
 		return
 	}

@@ -1,9 +1,7 @@
 package store
 
 import (
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -12,37 +10,44 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Sealed is all that a Backend has found of one recording, except for its journals. The value
-// of a View is never changed. A refresh replaces it, so its readers need no lock.
+// Sealed is what a Backend has found of one recording, except for its journals: the segments, the hold, the snapshots, and
+// the differences from the audit log. Jobs read it with [View.Sealed], and only a Backend builds it.
+//
+// Building it needs I/O, and comparing thousands of segments takes time, while a capture needs the mutex of the same View for
+// each packet. So a Sealed value is never changed. A refresh builds the next one without that mutex, and takes the mutex only
+// to swap the two. Whoever still has the old value has a consistent picture, and needs no lock.
+//
+// A later value has every segment of an earlier one, and a pruned segment stays pruned. So a file that vanishes becomes a
+// fault, and is not simply forgotten.
 type Sealed struct {
 	Files     []File                             // the segments with the pruned ones, by rank and number
 	Facts     *ledger.Facts                      // of all nodes together; nil if the segments have rank 0
-	Snapshots map[moldcast.Seq]*history.Snapshot // the last line of each; nil if it was removed
+	Snapshots map[moldcast.Seq]*history.Snapshot // the application's snapshots by sequence; nil for a removed one
 
-	Hold           *Hold
-	HoldIsBorrowed bool // see Protection
+	Hold           *Hold // as the manifest or the bucket has it; View.Protection adds the audit log
+	HoldIsBorrowed bool  // see Protection
 
-	Found   []Fault // what a verification has stored
-	FoundAt moldcast.Stamp
+	Found   []Fault        // the damage that the last verification has stored
+	FoundAt moldcast.Stamp // when it has stored that
 
 	// These come from the last comparison with the audit log.
-	Differences []Fault
-	Settled     inventory.Settled
-	LostTimes   ledger.Times // see inventory.Comparison
-	IsPending   bool         // further segments exist, so the recording is not complete
+	Differences []Fault           // such as a segment that is missing or was replaced
+	Settled     inventory.Settled // the faults that a repair has ended, or a person has accepted
+	LostTimes   ledger.Times      // when the recording was written to journals that were then deleted
+	IsPending   bool              // further segments are not uploaded yet, so the recording is not complete
 
 	Err        error // set if the manifest is damaged or cannot be read
 	IsReplaced bool  // another View has this name now, so this one gets no more updates
 
 	// Only a directory sets these.
-	ManifestSize int64 // the bytes of the manifest that this value describes
-	sources      sources
-	suspects     inventory.Suspects
-	isUnsure     bool
-	lastNumber   uint64 // the highest one that a segment has had
+	ManifestSize int64              // the bytes of the manifest that this value describes
+	inputs       sealedInputs       // from which this value was computed
+	suspects     inventory.Suspects // the differences that this comparison has seen
+	isUnsure     bool               // a difference is new, so directory.compare must look again
+	lastNumber   uint64             // the highest one that a segment has had
 
-	segments []*storedSegment // those of Files that are not pruned
-	places   ledger.Places[*storedSegment]
+	segments []*storedSegment              // those of Files that are not pruned
+	places   ledger.Places[*storedSegment] // finds the segments that have a message
 }
 
 // Sealed returns what the last refresh has found. The caller must not change it.
@@ -60,7 +65,7 @@ func (v *View) Sealed() *Sealed {
 func (v *View) replace(build func(Sealed) Sealed) {
 	old := v.Sealed()
 	next := build(*old)
-	changes := next.succeed(old, v) // This takes time, so it runs without the mutex that Append needs.
+	changes := next.completeAfter(old, v) // This takes time, so it runs without the mutex that Append needs.
 	if !v.swap(old, &next, changes) {
 		v.replace(build)
 		return
@@ -80,15 +85,17 @@ func (v *View) swap(old, next *Sealed, changes segmentChanges) bool {
 	return true
 }
 
-// segmentChanges lead from one Sealed value to the next.
+// segmentChanges says how the segments of a Sealed value differ from those of the value before it. The View enters these
+// changes in its ledger, and closes the files that they make obsolete.
 type segmentChanges struct {
 	added, pruned, missing []*storedSegment
 	replaced               []*storedSegment // another file has their place
 	moved                  []*storedSegment // they are read from another place now
 }
 
-// succeed completes a new value, and returns its changes.
-func (s *Sealed) succeed(old *Sealed, v *View) (changes segmentChanges) {
+// completeAfter prepares a new value to follow old, and returns the changes. It adds the segments that only old has, sorts
+// all of them, and computes the private lists. If both values have a segment, the stable sort keeps the new description.
+func (s *Sealed) completeAfter(old *Sealed, v *View) (changes segmentChanges) {
 	s.Files = slices.Concat(s.Files, old.Files)
 	slices.SortStableFunc(s.Files, func(a, b File) int { return a.id().compare(b.id()) })
 	s.Files = slices.Clone(slices.CompactFunc(s.Files, func(a, b File) bool { return a.id() == b.id() }))
@@ -147,7 +154,8 @@ func (f File) upload() history.Upload {
 	return *f.Upload
 }
 
-// isSameFile is false after a repair has restored a file, because it describes that anew.
+// isSameFile reports whether two descriptions are of the same content. It compares pointers, because a repair that restores a
+// file also describes it anew.
 func (f File) isSameFile(o *File) bool {
 	return f.Info == o.Info || f.Info != nil && f.IsLost() && o.IsLost()
 }
@@ -172,43 +180,11 @@ func (env *viewEnv) evict(c segmentChanges) {
 	}
 }
 
-// NotePruned shows that a segment was deleted on purpose, before a refresh does.
+// NotePruned makes the View show at once that the segment was deleted on purpose, without waiting for a refresh.
 func (f File) NotePruned() {
 	f.State = Pruned
 	f.View.replace(func(s Sealed) Sealed {
 		s.Files = []File{f}
 		return s
 	})
-}
-
-// A Part is what one node has uploaded of a recording.
-type Part struct {
-	View *View  // a private one
-	Node string // its folder in the bucket
-	Dir  string // of its segments
-	URL  string // that shows only this node
-}
-
-// Uploader returns the node in whose folder of a bucket the file lies. It is "" for a file of this directory.
-func (f File) Uploader() string {
-	if f.Rank == 0 {
-		return ""
-	}
-	node, _, _ := strings.Cut(f.Name, "/")
-	return node
-}
-
-// Parts returns the parts of a recording by rank. One that a directory has recorded has none.
-func (v *View) Parts() (parts []Part) {
-	byRank := map[int][]File{}
-	sealed := v.Sealed()
-	for _, f := range sealed.Files {
-		byRank[f.Rank] = append(byRank[f.Rank], f)
-	}
-	for rank := 1; byRank[rank] != nil; rank++ {
-		f := byRank[rank][0]
-		private := newPrivateView(v.env, v.ref, Sealed{Files: byRank[rank], Facts: sealed.Facts})
-		parts = append(parts, Part{View: private, Node: f.Uploader(), Dir: path.Dir(f.Name), URL: f.Upload.URL + "/" + f.Uploader()})
-	}
-	return parts
 }

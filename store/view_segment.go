@@ -25,19 +25,23 @@ func (id fileID) compare(o fileID) int {
 	return cmp.Or(cmp.Compare(id.rank, o.rank), cmp.Compare(id.number, o.number))
 }
 
-// storedSegment is the file of a segment. It stays the same while the Sealed values of its View
-// change, so it is the key of the caches, and knows which of its messages are damaged.
+// A storedSegment reads the file of one segment, or its uploaded copy, and remembers which of its messages are damaged. Each
+// refresh may replace the File values of a View. The storedSegment stays the same, so it is the key of the caches.
+//
+// A failed read is not always damage. Another process may have pruned the segment, the bucket may be unreachable, or the
+// whole archive may be unmounted. Only a failure that lasts may turn messages into a hole, so the reads rule those causes out
+// first.
 type storedSegment struct {
 	*segment.Info
 	view   *View
 	rank   int
-	name   string
+	name   string // of the file, relative to the archive
 	loaded time.Time
 
 	// The mutex of the View guards the rest.
-	damaged         moldcast.Set
+	damaged         moldcast.Set   // the messages that cannot be read from this file
 	damagedControls uint64         // the part of Controls.Unsequenced that cannot be read
-	knownUpTo       moldcast.Stamp // a file that was placed after this time may have other damage
+	damageAsOf      moldcast.Stamp // a file that was written after this time may have other damage
 }
 
 func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }
@@ -50,6 +54,8 @@ func (s *storedSegment) file() File { return s.view.Sealed().file(s.id()) }
 
 func (s *storedSegment) isPruned() bool { return s.file().State == Pruned }
 
+// replaces reports whether the segment is the sealed form of a run. The number alone is not enough, because a segment of
+// another archive may have the same one. The magic number of a journal is random.
 func (s *storedSegment) replaces(r *run) bool {
 	return s.id() == r.id() && s.Journal == r.journal.Magic
 }
@@ -71,8 +77,8 @@ func (s *storedSegment) open() (vfs.File, error) {
 	return env.opts.Remote.Open(*f.Upload)
 }
 
-// forget removes the uploaded copy from all caches.
-func (s *storedSegment) forget() {
+// uncacheUpload removes the uploaded copy from all caches.
+func (s *storedSegment) uncacheUpload() {
 	if u := s.file().Upload; u != nil {
 		s.view.env.opts.Remote.Forget(*u)
 	}
@@ -86,7 +92,7 @@ func (s *storedSegment) table() (*segment.Table, error) {
 	}
 	t, err := segment.Open(s.open, s.Magic)
 	if err != nil {
-		return nil, s.explain(err)
+		return nil, s.ruleOutFalseDamage(err)
 	}
 	if other, ok, _ := env.tables.PeekOrAdd(s, t); ok {
 		t.Close()
@@ -98,9 +104,9 @@ func (s *storedSegment) table() (*segment.Table, error) {
 	return t, nil
 }
 
-// explain keeps an error from counting as damage if the segment was pruned, or if the
-// whole archive is missing. For a pruned segment it returns ErrStale.
-func (s *storedSegment) explain(err error) error {
+// ruleOutFalseDamage looks for a harmless cause of a failed read. It returns ErrStale if the segment was pruned, and another
+// error if the whole archive is missing. Otherwise it returns err, which may then count as damage.
+func (s *storedSegment) ruleOutFalseDamage(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -133,7 +139,8 @@ func (s *storedSegment) noteRemotePrune() error {
 	return err
 }
 
-// read fetches the block that contains q, or marks it as damaged.
+// read fetches the block that contains the message q. If that block is damaged or missing, it marks its messages, and returns
+// neither packets nor an error. The caller then looks for another copy.
 func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, error) {
 	var pieces []moldcast.Piece
 	suspect := ledger.Onward(0)
@@ -153,9 +160,9 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 		}
 		return pieces, nil
 	}
-	s.forget() // The copy may be restored, and the cache would outlive this process.
+	s.uncacheUpload() // The copy may be restored, and the cache would outlive this process.
 	var lost []moldcast.Range
-	s.view.locked(func(h *viewState) { lost = h.markDamaged(s, suspect) })
+	s.view.locked(func(st *viewState) { lost = st.markDamaged(s, suspect) })
 	var faults []Fault
 	for _, r := range lost {
 		s.view.logDamage(s.name, r)
@@ -178,7 +185,7 @@ func (s *storedSegment) readBlock(reader *segment.Reader, t *segment.Table, q mo
 	}
 	pieces, err := reader.Pieces(t, e)
 	if disk.NotExist(err) { // An uploaded copy can vanish while it is open.
-		err = s.explain(err)
+		err = s.ruleOutFalseDamage(err)
 	}
 	return pieces, e.Seqs(), err
 }

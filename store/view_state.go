@@ -9,101 +9,112 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// viewState are what a View knows of its recording. They do no I/O and take no lock.
-// The mutex of the View guards them.
+// viewState is all that a View knows of its recording. The mutex of the View guards it, so its methods do no I/O and take no
+// lock.
+//
+// A message may have several copies: a repair stores a damaged message again, and in a bucket several nodes upload the same
+// session. The methods of this file keep one invariant while files appear, are pruned, or prove to be damaged: ledger.Held
+// has a stored message exactly as long as one copy of it is not known to be damaged. For example:
+//
+//	segment 7 is sealed with 1..1000            Held is 1..1000
+//	a read finds 400..499 damaged there         Held is 1..399 and 500..1000; the rest is a hole
+//	a repair stores 400..499 in journal 9       Held is 1..1000, and locate prefers the new copy
+//
+// So whoever loses a copy calls recount, which looks for the others.
 type viewState struct {
 	*Sealed
-	runs             []*run // that are not sealed; the slice is replaced and never changed
-	ledger           ledger.Ledger
-	tail             journal.Tail
-	writing          *writerState // nil unless this Archive writes the recording
-	writtenElsewhere bool
-	prunedControls   record.ControlTotals
-	found            []Fault // see view_findings.go
+	runs             []*run               // its parts of the unsealed journals; the slice is replaced and never changed
+	ledger           ledger.Ledger        // which messages are held, synced, missing, pruned or in doubt
+	tail             journal.Tail         // the newest packets in memory; empty unless this Archive writes the recording
+	writing          *writerState         // nil unless this Archive writes the recording
+	writtenElsewhere bool                 // another process had the lock of the recording at the last refresh
+	prunedControls   record.ControlTotals // of the pruned segments, whose times still date the recording
+	findings         []Fault              // the damage that was found by reading; see view_findings.go
 }
 
-// files are the places where a recording is stored at one moment.
-type files struct {
+// A fileSet lists the places on disk where a recording is stored at one moment.
+type fileSet struct {
 	segments []*storedSegment // in the order of their IDs, without pruned ones
 	runs     []*run
 }
 
 // adopt replaces the Sealed value, and enters its changes in the ledger.
-func (h *viewState) adopt(next *Sealed, changes segmentChanges) {
-	hasNewFindings := !slices.Equal(next.Found, h.Found)
-	h.Sealed = next
+func (st *viewState) adopt(next *Sealed, changes segmentChanges) {
+	hasNewFindings := !slices.Equal(next.Found, st.Found)
+	st.Sealed = next
 	if next.Facts != nil {
-		h.ledger.Facts = *next.Facts
+		st.ledger.Facts = *next.Facts
 	}
 	for _, s := range changes.replaced {
-		h.recount(s.Bounds.Seqs())
+		st.recount(s.Bounds.Seqs())
 	}
 	for _, s := range changes.added {
-		h.enterSegment(s)
+		st.enterSegment(s)
 	}
 	for _, s := range changes.pruned {
-		h.pruneSegment(s)
+		st.pruneSegment(s)
 	}
 	for _, s := range changes.missing {
-		h.markDamaged(s, s.Bounds.Seqs())
+		st.markDamaged(s, s.Bounds.Seqs())
 	}
 	if hasNewFindings {
-		h.setFindings(next.Found, next.FoundAt)
+		st.setFindings(next.Found, next.FoundAt)
 	}
 }
 
-// detach ends the use of a run.
-func (h *viewState) detach(r *run) {
+// detach removes a run from the recording, because a segment has replaced it or its journal was deleted.
+func (st *viewState) detach(r *run) {
 	r.sealed = true
-	h.runs = slices.DeleteFunc(slices.Clone(h.runs), func(o *run) bool { return o == r })
+	st.runs = slices.DeleteFunc(slices.Clone(st.runs), func(o *run) bool { return o == r })
 }
 
-// enterSegment adds a segment, which may replace a run.
-func (h *viewState) enterSegment(s *storedSegment) {
-	if i := slices.IndexFunc(h.runs, s.replaces); i >= 0 {
-		r := h.runs[i]
-		h.detach(r)
+// enterSegment adds the messages and notes of a new segment to the ledger. If the segment is the sealed form of a run, it
+// replaces that run in the same step, so a reader always finds one of the two.
+func (st *viewState) enterSegment(s *storedSegment) {
+	if i := slices.IndexFunc(st.runs, s.replaces); i >= 0 {
+		r := st.runs[i]
+		st.detach(r)
 		if r.journal.own {
-			return // The ledger has all of it.
+			return // This process has written the run, so the ledger has its messages and notes already.
 		}
 	}
-	h.ledger.AddSealed(s.Ranges)
+	st.ledger.AddSealed(s.Ranges)
 	notes := s.Notes
 	if s.rank > 0 {
 		notes.Facts = nil // Each node has its own revisions, so Sealed.Facts has joined them.
 	}
-	h.ledger.AddNotes(notes)
+	st.ledger.AddNotes(notes)
 	for _, hole := range s.Holes {
 		if hole.Reason == moldcast.Damaged {
-			h.loseCopy(hole.Seqs())
+			st.loseCopy(hole.Seqs())
 		}
 	}
 }
 
 // pruneSegment notes that a segment was removed, together with its damage.
-func (h *viewState) pruneSegment(s *storedSegment) {
-	h.prunedControls.Include(s.Controls)
+func (st *viewState) pruneSegment(s *storedSegment) {
+	st.prunedControls.Include(s.Controls)
 	for _, t := range s.Ranges {
-		h.pruneCopy(t.Seqs())
+		st.pruneCopy(t.Seqs())
 	}
 	for _, hole := range s.Holes {
 		if hole.Reason == moldcast.Damaged {
-			h.pruneCopy(hole.Seqs())
+			st.pruneCopy(hole.Seqs())
 		}
 	}
 }
 
 // recount finds out which messages of r are still held after one copy was
 // damaged or removed.
-func (h *viewState) recount(r moldcast.Range) {
-	held := &h.ledger.Held
+func (st *viewState) recount(r moldcast.Range) {
+	held := &st.ledger.Held
 	held.Remove(r)
-	for _, p := range h.places.Near(r) {
+	for _, p := range st.places.Near(r) {
 		for part := range p.File.damaged.Parts(p.Seqs().Intersect(r), false) {
 			held.Add(part)
 		}
 	}
-	for _, run := range h.runs {
+	for _, run := range st.runs {
 		for part := range run.held.Parts(r, true) {
 			held.Add(part)
 		}
@@ -111,19 +122,19 @@ func (h *viewState) recount(r moldcast.Range) {
 }
 
 // loseCopy notes that one copy of r is damaged.
-func (h *viewState) loseCopy(r moldcast.Range) {
-	l := &h.ledger
+func (st *viewState) loseCopy(r moldcast.Range) {
+	l := &st.ledger
 	l.AddDamaged(r)
-	h.recount(r)
+	st.recount(r)
 	for part := range l.Held.Parts(r, false) {
 		l.Synced.Remove(part)
 	}
 }
 
 // pruneCopy notes that one copy of r was removed.
-func (h *viewState) pruneCopy(r moldcast.Range) {
-	l := &h.ledger
-	h.recount(r)
+func (st *viewState) pruneCopy(r moldcast.Range) {
+	l := &st.ledger
+	st.recount(r)
 	for part := range l.Held.Parts(r, false) {
 		l.Pruned.Add(part)
 		l.Damaged.Remove(part)
@@ -132,26 +143,26 @@ func (h *viewState) pruneCopy(r moldcast.Range) {
 }
 
 // markDamaged stops the use of a segment within a range. It returns the messages that thereby become holes.
-func (h *viewState) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
-	for _, p := range h.places.Near(within) {
+func (st *viewState) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
+	for _, p := range st.places.Near(within) {
 		if p.File != s {
 			continue
 		}
 		for part := range s.damaged.Parts(p.Seqs().Intersect(within), false) {
 			s.damaged.Add(part)
-			h.loseCopy(part)
-			lost = append(lost, h.ledger.Held.Missing(part)...)
+			st.loseCopy(part)
+			lost = append(lost, st.ledger.Held.Missing(part)...)
 		}
 	}
 	return lost
 }
 
 // markIntact resumes the use of a segment within a range.
-func (h *viewState) markIntact(s *storedSegment, within moldcast.Range) {
+func (st *viewState) markIntact(s *storedSegment, within moldcast.Range) {
 	for part := range s.damaged.Parts(within, true) {
 		s.damaged.Remove(part)
-		h.recount(part)
-		h.ledger.AddSynced(part)
+		st.recount(part)
+		st.ledger.AddSynced(part)
 	}
 }
 
@@ -162,23 +173,23 @@ type location struct {
 	within  ledger.TimedRange // consecutive messages around it in the same file
 }
 
-// locate finds an intact copy of q on disk.
-func (h *viewState) locate(q moldcast.Seq) (at location, ok bool) {
-	for _, r := range h.runs {
+// locate finds an intact copy of the message q on disk. A run comes first, and File.preferredTo chooses among segments.
+func (st *viewState) locate(q moldcast.Seq) (at location, ok bool) {
+	for _, r := range st.runs {
 		if r.held.Contains(q) {
 			return location{run: r, within: r.index.Seek(q).TimedRange}, true
 		}
 	}
-	for _, p := range h.places.Near(moldcast.Range{First: q, Next: q + 1}) {
+	for _, p := range st.places.Near(moldcast.Range{First: q, Next: q + 1}) {
 		hasIntactCopy := q < p.Next && !p.File.damaged.Contains(q)
-		if hasIntactCopy && (at.segment == nil || h.file(p.File.id()).preferredTo(h.file(at.segment.id()))) {
+		if hasIntactCopy && (at.segment == nil || st.file(p.File.id()).preferredTo(st.file(at.segment.id()))) {
 			at = location{segment: p.File, within: p.TimedRange}
 		}
 	}
 	return at, at.segment != nil
 }
 
-// edgeTime returns the time of q if the index has it.
+// edgeTime returns the time of q if it is the first or the last message of at.within. The index stores only those two times.
 func (at location) edgeTime(q moldcast.Seq) (t moldcast.Stamp, ok bool) {
 	switch q {
 	case at.within.First:

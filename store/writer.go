@@ -47,7 +47,7 @@ type writer struct {
 	requests chan flushRequest
 	stopping chan struct{} // makes the loop write the rest, and end
 	stopped  chan struct{} // closed when the loop has ended
-	watching sync.WaitGroup
+	helpers  sync.WaitGroup
 
 	mu        sync.Mutex
 	queue     []*Recording
@@ -78,10 +78,10 @@ func (w *writer) start(root *disk.Anchor) {
 	w.prepareSpare()
 	w.checkSpace()
 	go newWriteLoop(w).run()
-	w.watching.Go(w.logJournals)
-	w.watching.Go(func() { w.repeat(lookEvery, w.giveWay) })
-	w.watching.Go(func() { w.repeat(watchEvery, w.dir.makeRoom) })
-	w.watching.Go(func() {
+	w.helpers.Go(w.logJournals)
+	w.helpers.Go(func() { w.repeat(giveWayEvery, w.giveWay) })
+	w.helpers.Go(func() { w.repeat(watchEvery, w.dir.makeRoom) })
+	w.helpers.Go(func() {
 		defer root.Close()
 		w.watch(root)
 	})
@@ -111,7 +111,7 @@ func (w *writer) stop() {
 	}
 	close(w.stopping)
 	<-w.stopped
-	w.watching.Wait()
+	w.helpers.Wait()
 	w.gate.Refuse(ErrClosed)
 	for _, r := range w.recordings() {
 		r.release()

@@ -54,7 +54,7 @@ func (w *writer) prepareSpare() {
 }
 
 // beginJournal creates a journal whose number is higher than above.
-func (w *writer) beginJournal(above uint64) (p *appender, err error) {
+func (w *writer) beginJournal(above uint64) (a *appender, err error) {
 	w.sealer.throttle()
 	d := w.dir
 	err = d.identity.With(func(id identity.Identity) error {
@@ -62,7 +62,7 @@ func (w *writer) beginJournal(above uint64) (p *appender, err error) {
 		if err != nil {
 			return err
 		}
-		p, err = newAppender(d, number)
+		a, err = newAppender(d, number)
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (w *writer) beginJournal(above uint64) (p *appender, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return p, nil
+	return a, nil
 }
 
 // nextJournal returns a number that is higher than above, and than all that were used.
@@ -107,44 +107,44 @@ func newAppender(d *directory, number uint64) (*appender, error) {
 	return &appender{journal: j, file: file, began: time.Now(), ids: map[*View]uint16{}, changed: map[uint16]bool{}}, nil
 }
 
-func (p *appender) hasRun(v *View) bool {
-	_, ok := p.ids[v]
+func (a *appender) hasRun(v *View) bool {
+	_, ok := a.ids[v]
 	return ok
 }
 
 // accepts reports whether the journal can take records of a recording. The newest facts of
 // a recording must lie in its highest file, also if another process has written in between.
 // And a segment gets the number of its journal, so that number must still be free.
-func (p *appender) accepts(v *View) bool {
-	number := p.journal.Number
+func (a *appender) accepts(v *View) bool {
+	number := a.journal.Number
 	if number <= v.lastSegment.Load() || number < v.lastJournal.Load() {
 		return false
 	}
-	return p.hasRun(v) || !p.file.Slot.Holds(v.ref) && len(p.runs) < journal.MaxRuns
+	return a.hasRun(v) || !a.file.Slot.Holds(v.ref) && len(a.runs) < journal.MaxRuns
 }
 
 // addRun begins a run. The caller then writes the slot.
-func (p *appender) addRun(v *View) {
-	r := attach(v, &p.journal.journalFile)
-	p.journal.scanMu.Lock()
-	p.journal.runs = append(p.journal.runs, r)
-	p.journal.scanMu.Unlock()
-	p.ids[v] = uint16(len(p.runs))
-	p.changed[p.ids[v]] = true
-	p.runs = append(p.runs, writtenRun{run: r, timing: impliedTiming})
-	p.file.Slot.Runs = append(p.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
+func (a *appender) addRun(v *View) {
+	r := attach(v, &a.journal.journalFile)
+	a.journal.scanMu.Lock()
+	a.journal.runs = append(a.journal.runs, r)
+	a.journal.scanMu.Unlock()
+	a.ids[v] = uint16(len(a.runs))
+	a.changed[a.ids[v]] = true
+	a.runs = append(a.runs, writtenRun{run: r, timing: impliedTiming})
+	a.file.Slot.Runs = append(a.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
 }
 
 // write appends encoded records to the file and makes them readable. It can be
 // repeated after an error.
-func (p *appender) write(data []byte, records []record.Record) error {
-	at := p.file.Size()
-	if err := p.file.Write(data); err != nil {
+func (a *appender) write(data []byte, records []record.Record) error {
+	at := a.file.Size()
+	if err := a.file.Write(data); err != nil {
 		return err
 	}
 	for _, rec := range records {
-		w := &p.runs[rec.Run]
-		p.changed[rec.Run] = true
+		w := &a.runs[rec.Run]
+		a.changed[rec.Run] = true
 		w.run.Enter(at, rec)
 		at += rec.Size()
 		switch rec.Kind {
@@ -152,77 +152,77 @@ func (p *appender) write(data []byte, records []record.Record) error {
 			w.stored = append(w.stored, rec.Seqs())
 		case record.KindNotes:
 			w.lost = append(w.lost, rec.Seqs())
-			p.notes += rec.Size()
+			a.notes += rec.Size()
 		}
 	}
-	p.records += len(records)
+	a.records += len(records)
 	return nil
 }
 
 // sync makes the file durable and prepares the other slot with what it covers.
 // The caller then writes the slot and calls confirm.
-func (p *appender) sync() error {
-	if err := p.file.Sync(); err != nil {
+func (a *appender) sync() error {
+	if err := a.file.Sync(); err != nil {
 		return err
 	}
-	p.describeRuns(false)
+	a.describeRuns(false)
 	return nil
 }
 
 // confirm moves the durable watermarks over what the last sync covered.
-func (p *appender) confirm() {
-	for i := range p.changed {
-		w := &p.runs[i]
+func (a *appender) confirm() {
+	for i := range a.changed {
+		w := &a.runs[i]
 		w.run.confirm(w.stored, w.lost)
 		w.stored, w.lost = w.stored[:0], w.lost[:0]
 	}
-	p.describeRuns(false)
-	clear(p.changed)
+	a.describeRuns(false)
+	clear(a.changed)
 }
 
-func (p *appender) describeRuns(unwritten bool) {
-	for i := range p.changed {
-		p.file.Slot.Runs[i] = p.runs[i].run.describe(unwritten)
+func (a *appender) describeRuns(unwritten bool) {
+	for i := range a.changed {
+		a.file.Slot.Runs[i] = a.runs[i].run.describe(unwritten)
 	}
 }
 
 // noteUnwritten makes a slot durable that says what the recordings have received. All
 // written records must be synced.
-func (p *appender) noteUnwritten(open []*Recording) error {
-	before := slices.Clone(p.file.Slot.Runs)
+func (a *appender) noteUnwritten(open []*Recording) error {
+	before := slices.Clone(a.file.Slot.Runs)
 	for _, r := range open {
-		if !p.hasRun(r.view) && p.accepts(r.view) {
-			p.addRun(r.view)
+		if !a.hasRun(r.view) && a.accepts(r.view) {
+			a.addRun(r.view)
 		}
 	}
-	for _, id := range p.ids {
-		p.changed[id] = true
+	for _, id := range a.ids {
+		a.changed[id] = true
 	}
-	p.describeRuns(true)
-	if slices.Equal(before, p.file.Slot.Runs) {
+	a.describeRuns(true)
+	if slices.Equal(before, a.file.Slot.Runs) {
 		return nil
 	}
-	err := p.file.WriteSlot()
+	err := a.file.WriteSlot()
 	if disk.IsFull(err) {
 		return nil // A file system that copies on write has no room even for that.
 	}
 	if err != nil {
 		return err
 	}
-	return p.file.Sync()
+	return a.file.Sync()
 }
 
 // confirm notes that messages, and notes of lost ones, are durable.
 func (r *run) confirm(stored, lost []moldcast.Range) {
-	r.view.locked(func(h *viewState) {
+	r.view.locked(func(st *viewState) {
 		for _, part := range stored {
-			h.ledger.AddSynced(part)
+			st.ledger.AddSynced(part)
 		}
 		for _, part := range lost {
-			h.ledger.Settled.Add(part)
+			st.ledger.Settled.Add(part)
 		}
-		if h.writing != nil {
-			background.Signal(h.writing.onSync)
+		if st.writing != nil {
+			background.Signal(st.writing.onSync)
 		}
 	})
 }
@@ -230,14 +230,14 @@ func (r *run) confirm(stored, lost []moldcast.Range) {
 // describe returns the entry for the slot. With unwritten, that also covers what the
 // recording has received and could not write.
 func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
-	r.view.locked(func(h *viewState) {
-		l := &h.ledger
+	r.view.locked(func(st *viewState) {
+		l := &st.ledger
 		count := r.count()
 		entry = journal.SlotRun{
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
 			Origin: l.Origin(), Durable: l.FirstUnsettled(), AnnouncedNext: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
-		if rec := h.writing; unwritten && rec != nil {
+		if rec := st.writing; unwritten && rec != nil {
 			entry.Origin = moldcast.MinNonZero(entry.Origin, rec.refused.First)
 			entry.Refused = max(l.HighWaterMark(), rec.refused.Next, 1)
 			entry.Unsequenced += rec.unenteredControls

@@ -59,10 +59,10 @@ func (j *openJournal) logRuns() error {
 // isNeeded is false for a run that adds only heartbeats and statistics to a sealed
 // recording. If the journal is lost, that recording keeps its verdict.
 func (r *run) isNeeded() (needed bool) {
-	r.view.locked(func(h *viewState) {
-		l := &h.ledger
+	r.view.locked(func(st *viewState) {
+		l := &st.ledger
 		mayKnowOfLoss := l.HighWaterMark() > l.Head() || l.Doubts.Unproved() > 0
-		needed = r.count() != journal.Count{} || len(h.segments) == 0 || mayKnowOfLoss
+		needed = r.count() != journal.Count{} || len(st.segments) == 0 || mayKnowOfLoss
 	})
 	return needed
 }

@@ -19,27 +19,27 @@ const (
 	maxClockPause = 2 * clockEvery
 )
 
-// readings are the recent states of the host's clock.
-type readings struct {
+// clockReadings are the recent states of the host's clock.
+type clockReadings struct {
 	at      time.Time    // of the latest
 	latest  ledger.Clock // zero without Options.HostClock
 	writing ledger.Clock // covers the records of the queue that is being written
 	waiting ledger.Clock // covers the records of the next one
 }
 
-func (r *readings) beginQueue() {
+func (r *clockReadings) beginQueue() {
 	r.writing = r.waiting
 	r.waiting = r.latest
 }
 
 // readClock takes a reading, and notes it in the runs that have got messages since the last one.
-func (s *writeLoop) readClock() {
-	if s.opts.HostClock == nil {
+func (loop *writeLoop) readClock() {
+	if loop.opts.HostClock == nil {
 		return
 	}
-	r := &s.readings
-	r.latest = s.opts.HostClock().OrUnknown()
-	s.clock.Store(new(r.latest))
+	r := &loop.readings
+	r.latest = loop.opts.HostClock().OrUnknown()
+	loop.clock.Store(new(r.latest))
 	closing := r.latest
 	if time.Since(r.at) > maxClockPause {
 		closing.Include(ledger.Clock{State: ledger.ClockUnknown})
@@ -47,31 +47,31 @@ func (s *writeLoop) readClock() {
 	r.at = time.Now()
 	r.writing.Include(closing)
 	r.waiting.Include(closing)
-	if s.journal == nil {
+	if loop.journal == nil {
 		return
 	}
-	for id := range s.journal.runs {
-		if w := &s.journal.runs[id]; w.awaitsReading {
+	for id := range loop.journal.runs {
+		if w := &loop.journal.runs[id]; w.awaitsReading {
 			w.awaitsReading = false
-			s.noteClock(uint16(id), closing)
+			loop.noteClock(uint16(id), closing)
 		}
 	}
 }
 
 // coverRecord notes the clock and the source of times before a record with messages or unsequenced packets.
-func (s *writeLoop) coverRecord(run uint16, rec record.Record) {
+func (loop *writeLoop) coverRecord(run uint16, rec record.Record) {
 	if rec.Kind == record.KindPackets || rec.ControlTotals().Unsequenced > 0 {
-		s.journal.runs[run].awaitsReading = true
-		s.noteClock(run, s.readings.writing)
-		s.noteTiming(run, rec)
+		loop.journal.runs[run].awaitsReading = true
+		loop.noteClock(run, loop.readings.writing)
+		loop.noteTiming(run, rec)
 	}
 }
 
-func (s *writeLoop) noteClock(run uint16, c ledger.Clock) {
-	w := &s.journal.runs[run]
+func (loop *writeLoop) noteClock(run uint16, c ledger.Clock) {
+	w := &loop.journal.runs[run]
 	before := w.clock
 	w.clock.Include(c)
 	if w.clock != before {
-		s.encode(run, record.OfNotes(ledger.Notes{Clock: w.clock}))
+		loop.encode(run, record.OfNotes(ledger.Notes{Clock: w.clock}))
 	}
 }

@@ -19,7 +19,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 			d.Range = l.AtHighWaterMark()
 			r.mayHaveLoss = true
 		}
-		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headShownAt > d.Time)
+		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headSeenAt > d.Time)
 		return !isExplained && l.SetDoubts(l.Doubts.With(d))
 	})
 }
@@ -31,10 +31,10 @@ func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 
-// showHead notes that a packet has named the head at a time of the host. What was lost before is a
+// noteHeadSeen notes that a packet has named the head at a time of the host. What was lost before is a
 // hole now. The times of a batch job prove nothing, because a file may have none.
-func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
-	r.headShownAt = at
+func (r *Recording) noteHeadSeen(l *ledger.Ledger, at moldcast.Stamp) {
+	r.headSeenAt = at
 	if !r.mayHaveLoss || r.writer.opts.Batch {
 		return
 	}

@@ -101,7 +101,7 @@ func (w *writer) checkPresent(root *disk.Anchor) error {
 		if dir.Missing(r.Ref().Dir()) && r.view.Activity().Local {
 			return dir.RemovedError(r.Ref().Dir())
 		}
-		for _, run := range r.view.contents().runs {
+		for _, run := range r.view.fileSet().runs {
 			// The sealer removes only journals that it has claimed before.
 			if j := run.journal; j.own && dir.Missing(j.Name()) && !j.Claimed() {
 				return dir.RemovedError(j.Name())

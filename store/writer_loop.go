@@ -49,9 +49,9 @@ type writeLoop struct {
 	synced   time.Time      // when the last sync began
 	endDue   time.Time      // when the end of a session finishes the journal, or zero
 	lastEnd  time.Time
-	readings readings
+	readings clockReadings
 
-	taken   []*Recording    // the queue of this step
+	batch   []*Recording    // the queue of this step
 	records []record.Record // of one recording
 	pending []record.Record // encoded in data, and not written yet
 	data    []byte
@@ -60,298 +60,300 @@ type writeLoop struct {
 }
 
 func newWriteLoop(w *writer) *writeLoop {
-	s := &writeLoop{writer: w, synced: time.Now(), readings: readings{at: time.Now()}}
-	s.readClock()
-	return s
+	loop := &writeLoop{writer: w, synced: time.Now(), readings: clockReadings{at: time.Now()}}
+	loop.readClock()
+	return loop
 }
 
 // run writes until the writer stops, or until the gate fails. It reports an error to the gate.
-func (s *writeLoop) run() {
-	defer close(s.stopped)
-	if err := s.repeatSteps(); err != nil {
-		s.gate.Fail(fmt.Errorf("the journal cannot be written: %w; correct that, and start again", err))
+func (loop *writeLoop) run() {
+	defer close(loop.stopped)
+	if err := loop.repeatSteps(); err != nil {
+		loop.gate.Fail(fmt.Errorf("the journal cannot be written: %w; correct that, and start again", err))
 	}
 }
 
-func (s *writeLoop) repeatSteps() error {
+func (loop *writeLoop) repeatSteps() error {
 	timer := time.NewTimer(idleEvery)
 	defer timer.Stop()
-	for wake := s.queued; ; {
+	for wake := loop.queued; ; {
 		select {
 		case <-wake:
 		case <-timer.C:
-		case request := <-s.requests:
-			s.flushes = append(s.flushes, request)
-		case <-s.gate.Failed():
+		case request := <-loop.requests:
+			loop.flushes = append(loop.flushes, request)
+		case <-loop.gate.Failed():
 			return nil
-		case <-s.stopping:
-			s.flushes = append(s.flushes, flushRequest{true, make(chan error, 1)})
-			return s.step()
+		case <-loop.stopping:
+			loop.flushes = append(loop.flushes, flushRequest{true, make(chan error, 1)})
+			return loop.step()
 		}
-		if err := s.step(); err != nil {
+		if err := loop.step(); err != nil {
 			return err
 		}
 		// Until the next sync is due, packets are collected into larger records.
-		if untilSync := s.tuned.Load().Sync - time.Since(s.synced); s.journal != nil && (s.journal.file.Unsynced() || len(s.taken) > 0) {
-			pause := max(minWritePause, time.Duration(len(s.taken))*pausePerRecording)
-			wake = s.urgent
+		isBusy := loop.journal != nil && (loop.journal.file.Unsynced() || len(loop.batch) > 0)
+		if isBusy {
+			untilSync := loop.tuned.Load().Sync - time.Since(loop.synced)
+			pause := max(minWritePause, time.Duration(len(loop.batch))*pausePerRecording)
+			wake = loop.urgent
 			timer.Reset(min(pause, maxWritePause, untilSync))
 		} else {
-			wake = s.queued
+			wake = loop.queued
 			timer.Reset(idleEvery)
 		}
 	}
 }
 
 // step writes what waits, and syncs or finishes the journal if that is due.
-func (s *writeLoop) step() error {
-	s.progress.setBusy(time.Now())
-	defer s.progress.setBusy(time.Time{})
+func (loop *writeLoop) step() error {
+	loop.progress.setBusy(time.Now())
+	defer loop.progress.setBusy(time.Time{})
 	// Sealing frees most of the space of a journal.
-	finish := s.checkSpace()
-	s.collectFlushes()
-	if time.Since(s.readings.at) >= clockEvery {
-		s.readClock()
+	finish := loop.checkSpace()
+	loop.collectFlushes()
+	if time.Since(loop.readings.at) >= clockEvery {
+		loop.readClock()
 	}
-	err := s.writeQueue()
-	finish = s.endIsDue() || finish || slices.ContainsFunc(s.flushes, func(r flushRequest) bool { return r.finish })
-	switch j, elapsed := s.journal, time.Since(s.synced); {
+	err := loop.writeQueue()
+	finish = loop.endIsDue() || finish || slices.ContainsFunc(loop.flushes, func(r flushRequest) bool { return r.finish })
+	switch j, elapsed := loop.journal, time.Since(loop.synced); {
 	case err != nil || j == nil:
-	case finish || s.journalIsFull() || time.Since(j.began) >= s.tuned.Load().SegmentTime:
-		err = s.finishJournal()
-	case j.file.Unsynced() && (elapsed >= s.tuned.Load().Sync || len(s.flushes) > 0):
-		err = s.sync()
-	case j.file.SlotUnsynced() && elapsed >= max(s.tuned.Load().Sync, idleEvery):
-		err = s.sync()
+	case finish || loop.journalIsFull() || time.Since(j.began) >= loop.tuned.Load().SegmentTime:
+		err = loop.finishJournal()
+	case j.file.Unsynced() && (elapsed >= loop.tuned.Load().Sync || len(loop.flushes) > 0):
+		err = loop.sync()
+	case j.file.SlotUnsynced() && elapsed >= max(loop.tuned.Load().Sync, idleEvery):
+		err = loop.sync()
 	}
 	if err != nil {
 		return err
 	}
-	s.answerFlushes(nil)
+	loop.answerFlushes(nil)
 	return nil
 }
 
 // collectFlushes accepts the waiting requests, so that they share one sync.
-func (s *writeLoop) collectFlushes() {
-	for range len(s.requests) {
-		s.flushes = append(s.flushes, <-s.requests)
+func (loop *writeLoop) collectFlushes() {
+	for range len(loop.requests) {
+		loop.flushes = append(loop.flushes, <-loop.requests)
 	}
 }
 
-func (s *writeLoop) answerFlushes(err error) {
-	for _, request := range s.flushes {
+func (loop *writeLoop) answerFlushes(err error) {
+	for _, request := range loop.flushes {
 		request.result <- err
 	}
-	s.flushes = s.flushes[:0]
+	loop.flushes = loop.flushes[:0]
 }
 
 // endIsDue reports whether the end of a session finishes the journal now.
-func (s *writeLoop) endIsDue() bool {
+func (loop *writeLoop) endIsDue() bool {
 	now := time.Now()
-	if s.sessionEnded.Swap(false) && s.endDue.IsZero() {
-		s.endDue = now.Add(max(endDelay, endEvery-now.Sub(s.lastEnd)))
+	if loop.sessionEnded.Swap(false) && loop.endDue.IsZero() {
+		loop.endDue = now.Add(max(endDelay, endEvery-now.Sub(loop.lastEnd)))
 	}
-	if s.endDue.IsZero() || now.Before(s.endDue) {
+	if loop.endDue.IsZero() || now.Before(loop.endDue) {
 		return false
 	}
-	s.endDue = time.Time{}
-	s.lastEnd = now
+	loop.endDue = time.Time{}
+	loop.lastEnd = now
 	return true
 }
 
 // journalIsFull reports whether the journal reaches a limit with the pending records.
-func (s *writeLoop) journalIsFull() bool {
-	size := s.journal.file.Size() - journal.FirstRecord + int64(len(s.data))
-	return size >= s.journalSize() || s.journal.records >= maxRecords || s.journal.notes >= maxNoteBytes
+func (loop *writeLoop) journalIsFull() bool {
+	size := loop.journal.file.Size() - journal.FirstRecord + int64(len(loop.data))
+	return size >= loop.journalSize() || loop.journal.records >= maxRecords || loop.journal.notes >= maxNoteBytes
 }
 
 // journalSize leaves room for the segments of a journal while the next one grows.
-func (s *writeLoop) journalSize() int64 {
-	return min(s.tuned.Load().SegmentSize, max(s.dir.free.Load()/4, writeSize))
+func (loop *writeLoop) journalSize() int64 {
+	return min(loop.tuned.Load().SegmentSize, max(loop.dir.free.Load()/4, writeSize))
 }
 
 // writeQueue writes what the recordings have appended.
-func (s *writeLoop) writeQueue() error {
-	s.readings.beginQueue()
-	s.mu.Lock()
-	s.taken, s.queue = s.queue, s.taken[:0]
-	abandoned := s.abandoned
-	s.abandoned = nil
-	tailSize := min(tailOfOne, tailOfAll/max(1, len(s.open)))
-	s.mu.Unlock()
+func (loop *writeLoop) writeQueue() error {
+	loop.readings.beginQueue()
+	loop.mu.Lock()
+	loop.batch, loop.queue = loop.queue, loop.batch[:0]
+	abandoned := loop.abandoned
+	loop.abandoned = nil
+	tailSize := min(tailOfOne, tailOfAll/max(1, len(loop.open)))
+	loop.mu.Unlock()
 
 	var size int64
-	for _, r := range s.taken {
-		size += s.take(r)
-		for _, rec := range s.records {
-			if err := s.add(r.view, rec); err != nil {
+	for _, r := range loop.batch {
+		size += loop.collect(r)
+		for _, rec := range loop.records {
+			if err := loop.add(r.view, rec); err != nil {
 				return err
 			}
 		}
-		clear(s.records)
+		clear(loop.records)
 	}
-	if err := s.writePending(); err != nil {
+	if err := loop.writePending(); err != nil {
 		return err
 	}
-	for _, r := range s.taken {
-		r.view.locked(func(h *viewState) { h.tail.Release(tailSize) })
+	for _, r := range loop.batch {
+		r.view.locked(func(st *viewState) { st.tail.Release(tailSize) })
 	}
-	s.gate.Written(size)
+	loop.gate.Written(size)
 	for _, r := range abandoned {
 		r.release()
 	}
 	return nil
 }
 
-// take moves what a recording has appended to s.records, and returns its size. The facts come
+// collect moves what a recording has appended to s.records, and returns its size. The facts come
 // first, because they say how to read the rest.
-func (s *writeLoop) take(r *Recording) int64 {
+func (loop *writeLoop) collect(r *Recording) int64 {
 	var taken unwritten
-	r.view.locked(func(h *viewState) {
-		s.records = h.tail.Take(s.records[:0])
+	r.view.locked(func(st *viewState) {
+		loop.records = st.tail.Take(loop.records[:0])
 		taken = r.takeUnwritten()
-		s.timestamps = r.timestamps
+		loop.timestamps = r.timestamps
 	})
-	s.records = record.AppendControlRecords(s.records, taken.controls)
+	loop.records = record.AppendControlRecords(loop.records, taken.controls)
 	if taken.factsChanged {
-		s.records = slices.Insert(s.records, 0, r.view.factsRecord())
+		loop.records = slices.Insert(loop.records, 0, r.view.factsRecord())
 	}
 	for _, n := range taken.notes {
-		s.records = append(s.records, record.OfNotes(n))
+		loop.records = append(loop.records, record.OfNotes(n))
 	}
 	return taken.size
 }
 
 func (v *View) factsRecord() record.Record {
 	var current ledger.Facts
-	v.locked(func(h *viewState) { current = h.ledger.Facts })
+	v.locked(func(st *viewState) { current = st.ledger.Facts })
 	return record.OfNotes(ledger.Notes{Facts: &current})
 }
 
 // add encodes a record. It begins a journal and a run where necessary.
-func (s *writeLoop) add(v *View, rec record.Record) error {
-	if err := s.prepareJournal(v); err != nil {
+func (loop *writeLoop) add(v *View, rec record.Record) error {
+	if err := loop.prepareJournal(v); err != nil {
 		return err
 	}
-	j := s.journal
+	j := loop.journal
 	if !j.hasRun(v) {
 		j.addRun(v)
-		if err := s.whenRoom(j.file.WriteSlot); err != nil {
+		if err := loop.retryWhileFull(j.file.WriteSlot); err != nil {
 			return err
 		}
 	}
 	id := j.ids[v]
 	if !j.runs[id].hasFacts {
 		j.runs[id].hasFacts = true
-		s.encode(id, v.factsRecord())
+		loop.encode(id, v.factsRecord())
 	}
-	s.coverRecord(id, rec)
-	s.encode(id, rec)
-	if len(s.data) >= writeSize {
-		return s.writePending()
+	loop.coverRecord(id, rec)
+	loop.encode(id, rec)
+	if len(loop.data) >= writeSize {
+		return loop.writePending()
 	}
 	return nil
 }
 
 // prepareJournal makes sure that there is a journal that takes a record of v.
-func (s *writeLoop) prepareJournal(v *View) error {
-	if s.journal != nil {
-		if !s.journalIsFull() && s.journal.accepts(v) {
+func (loop *writeLoop) prepareJournal(v *View) error {
+	if loop.journal != nil {
+		if !loop.journalIsFull() && loop.journal.accepts(v) {
 			return nil
 		}
-		if err := s.finishJournal(); err != nil {
+		if err := loop.finishJournal(); err != nil {
 			return err
 		}
 	}
-	return s.whenRoom(func() (err error) {
-		s.journal, err = s.beginJournal(max(v.lastSegment.Load(), v.lastJournal.Load()))
+	return loop.retryWhileFull(func() (err error) {
+		loop.journal, err = loop.beginJournal(max(v.lastSegment.Load(), v.lastJournal.Load()))
 		return err
 	})
 }
 
-func (s *writeLoop) encode(run uint16, rec record.Record) {
+func (loop *writeLoop) encode(run uint16, rec record.Record) {
 	rec.Run = run
-	s.data = rec.AppendTo(s.data, s.journal.file.Slot.Magic)
-	s.pending = append(s.pending, rec)
+	loop.data = rec.AppendTo(loop.data, loop.journal.file.Slot.Magic)
+	loop.pending = append(loop.pending, rec)
 }
 
-func (s *writeLoop) writePending() error {
-	if len(s.pending) == 0 {
+func (loop *writeLoop) writePending() error {
+	if len(loop.pending) == 0 {
 		return nil
 	}
-	err := s.journal.write(s.data, s.pending)
+	err := loop.journal.write(loop.data, loop.pending)
 	if disk.IsFull(err) {
 		// The earlier records become durable before the wait for room.
-		if err = s.sync(); err == nil {
-			err = s.whenRoom(s.writeOrNoteLoss)
+		if err = loop.sync(); err == nil {
+			err = loop.retryWhileFull(loop.writeOrNoteLoss)
 		}
 	}
-	s.progress.countWrite()
-	clear(s.pending)
-	s.data, s.pending = s.data[:0], s.pending[:0]
+	loop.progress.countWrite()
+	clear(loop.pending)
+	loop.data, loop.pending = loop.data[:0], loop.pending[:0]
 	return err
 }
 
 // writeOrNoteLoss writes the pending records. If the disk is full, it notes in the slot
 // what the recordings have received.
-func (s *writeLoop) writeOrNoteLoss() error {
-	writeErr := s.journal.write(s.data, s.pending)
+func (loop *writeLoop) writeOrNoteLoss() error {
+	writeErr := loop.journal.write(loop.data, loop.pending)
 	if !disk.IsFull(writeErr) {
 		return writeErr
 	}
-	if err := s.journal.noteUnwritten(s.recordings()); err != nil {
+	if err := loop.journal.noteUnwritten(loop.recordings()); err != nil {
 		return fmt.Errorf("%v", err) // A failed sync is never retried, so it must not pass for a full disk.
 	}
 	return writeErr
 }
 
 // sync is never retried, because the kernel may have dropped the unwritten pages.
-func (s *writeLoop) sync() error {
-	s.synced = time.Now()
-	if err := s.journal.sync(); err != nil {
+func (loop *writeLoop) sync() error {
+	loop.synced = time.Now()
+	if err := loop.journal.sync(); err != nil {
 		return err
 	}
 	// The slot covers the messages before anybody learns that they are durable.
 	// Then it is written again, with the new watermarks for other processes.
-	if err := s.whenRoom(s.journal.file.WriteSlot); err != nil {
+	if err := loop.retryWhileFull(loop.journal.file.WriteSlot); err != nil {
 		return err
 	}
-	s.journal.confirm()
-	s.progress.setBusy(time.Now())
-	s.progress.countWrite()
-	return s.whenRoom(s.journal.file.WriteSlot)
+	loop.journal.confirm()
+	loop.progress.setBusy(time.Now())
+	loop.progress.countWrite()
+	return loop.retryWhileFull(loop.journal.file.WriteSlot)
 }
 
 // finishJournal makes the journal durable and passes it on.
-func (s *writeLoop) finishJournal() error {
-	s.readClock()
-	err := s.writePending()
-	for err == nil && (s.journal.file.Unsynced() || s.journal.file.SlotUnsynced()) {
-		err = s.sync()
+func (loop *writeLoop) finishJournal() error {
+	loop.readClock()
+	err := loop.writePending()
+	for err == nil && (loop.journal.file.Unsynced() || loop.journal.file.SlotUnsynced()) {
+		err = loop.sync()
 	}
 	if err != nil {
 		return err
 	}
-	s.journal.file.Finish()
-	s.sealer.Wake()
-	s.journal = nil
+	loop.journal.file.Finish()
+	loop.sealer.Wake()
+	loop.journal = nil
 	return nil
 }
 
-// whenRoom repeats a write while the disk is full. Another program can fill the
+// retryWhileFull repeats a write while the disk is full. Another program can fill the
 // disk faster than checkSpace notices it.
-func (s *writeLoop) whenRoom(write func() error) error {
-	err := s.dir.beforeCaches(write)
+func (loop *writeLoop) retryWhileFull(write func() error) error {
+	err := loop.dir.writeEvictingCaches(write)
 	for lastTry := false; disk.IsFull(err); err = write() {
 		err = fmt.Errorf("%w: %w", ErrDiskFull, err)
 		if lastTry {
 			return err
 		}
-		s.gate.Refuse(err)
-		s.collectFlushes()
-		s.answerFlushes(err)
+		loop.gate.Refuse(err)
+		loop.collectFlushes()
+		loop.answerFlushes(err)
 		select {
-		case <-s.stopping:
+		case <-loop.stopping:
 			lastTry = true
 		case <-time.After(idleEvery):
 		}

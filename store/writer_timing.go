@@ -30,15 +30,15 @@ func (r *Recording) noteSkew(l *ledger.Ledger, skew moldcast.Stamp) {
 }
 
 // noteTiming notes the source of times before a record, so that no crash separates them.
-func (s *writeLoop) noteTiming(run uint16, rec record.Record) {
-	note := Timing{Source: s.timestamps.Source, Offset: s.timestamps.Offset, Inexact: uint64(rec.Inexact)}
-	if s.timestamps.IsHost() {
+func (loop *writeLoop) noteTiming(run uint16, rec record.Record) {
+	note := Timing{Source: loop.timestamps.Source, Offset: loop.timestamps.Offset, Inexact: uint64(rec.Inexact)}
+	if loop.timestamps.IsHost() {
 		note = impliedTiming
-		note.Offset = s.timestamps.Offset
+		note.Offset = loop.timestamps.Offset
 	}
-	w := &s.journal.runs[run]
+	w := &loop.journal.runs[run]
 	if note != w.timing {
-		s.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
+		loop.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}
 	w.timing = note.WithoutCount()
 }

@@ -21,7 +21,7 @@ var statusWords = []struct {
 	numbered           []string // the words of constants that are numbers
 }{
 	{"Verdicts", "store/internal/verdict/verdict.go", "Complete", nil},
-	{"States of a recording", "store/view_description.go", "Live", nil},
+	{"States of a recording", "store/view_info_types.go", "Live", nil},
 	{"Reasons of a hole", "moldcast/hole.go", "NotCaptured", nil},
 	{"Reasons of a possible restart", "moldcast/doubt.go", "Skipped", nil},
 	{"Reasons of a loss of unknown size", "moldcast/doubt.go", "Dropped", nil},

@@ -206,8 +206,8 @@ func (l *Log) Refs(yield func(disk.Ref, *Recorded) bool) {
 	}
 }
 
-// TakeNamed returns the recordings that entries have named since its last call.
-func (l *Log) TakeNamed() []disk.Ref {
+// DrainMentioned returns the recordings that entries have named since its last call.
+func (l *Log) DrainMentioned() []disk.Ref {
 	named := l.mentioned
 	l.mentioned = map[disk.Ref]bool{}
 	return slices.DeleteFunc(slices.Collect(maps.Keys(named)), func(r disk.Ref) bool { return !named[r] })

@@ -10,6 +10,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// This file has the values that describe a recording to users and to jobs. View.Info computes them (view_info.go). Their JSON
+// is the output of the commands, so its keys must not change.
+
 // State says whether a recording still grows.
 type State string
 
@@ -21,22 +24,23 @@ const (
 	Deleted State = "deleted" // A user has deleted all of it.
 )
 
-// Info describes a recording. It is an element of `sessions --json`.
+// Info describes one recording at one moment: its name, which messages it has, its size, and its verdict. [View.Info] returns
+// it, and `moldtape sessions --json` prints one for each recording.
 type Info struct {
 	Channel string `json:"channel"`
-	Session string `json:"session"` // printed form
-	Take    int    `json:"take"`
+	Session string `json:"session"` // as it is printed; Ref returns the parsed name
+	Take    int    `json:"take"`    // counted from 1
 	State   State  `json:"state"`
 	Extent
 	BytesRaw       uint64        `json:"bytes_raw"`  // messages with their length fields
 	BytesDisk      uint64        `json:"bytes_disk"` // segments and journal records; `sessions` and `show` add checkpoints
 	FirstTime      *time.Time    `json:"first_time"` // of the messages, or else of the venue's other packets, or nil
 	LastTime       *time.Time    `json:"last_time"`
-	Segments       int           `json:"segments"` // sealed ones
+	Segments       int           `json:"segments"` // the number of segments that are not pruned
 	PrunedMessages uint64        `json:"pruned_messages"`
-	Hold           *history.Hold `json:"hold"`
-	SupersededBy   string        `json:"superseded_by,omitempty"`
-	Fault          string        `json:"fault,omitempty"` // the first fault, or why the description may be incomplete
+	Hold           *history.Hold `json:"hold"`                    // nil unless a legal hold forbids deletion
+	SupersededBy   string        `json:"superseded_by,omitempty"` // the recording as which the sender has continued
+	Fault          string        `json:"fault,omitempty"`         // the first fault, or why the description may be incomplete
 
 	Assessment
 
@@ -45,11 +49,11 @@ type Info struct {
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 
-	Feed     string `json:"feed"`           // the name of the framing
-	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
-	Spec     string `json:"row,omitempty"`
-	LineCopy bool   `json:"line_copy,omitempty"`
-	LoopOf   string `json:"loop_of,omitempty"`
+	Feed     string `json:"feed"`                // the name of the framing
+	Unit     uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
+	Spec     string `json:"row,omitempty"`       // the description of a framing that has no code of its own
+	LineCopy bool   `json:"line_copy,omitempty"` // it records a single line, beside the merged recording
+	LoopOf   string `json:"loop_of,omitempty"`   // see moldcast.Feed
 	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for
@@ -60,12 +64,12 @@ type Info struct {
 
 // Extent says which messages a recording has, and which it lacks.
 type Extent struct {
-	FirstSeq      moldcast.Seq `json:"first_seq"`
-	NextSeq       moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
-	DurableSeq    moldcast.Seq `json:"durable_seq"`
-	HeadSeq       moldcast.Seq `json:"head_seq"`
-	Messages      uint64       `json:"messages"`
-	Missing       uint64       `json:"missing"` // messages in holes
+	FirstSeq      moldcast.Seq `json:"first_seq"`   // the first message that is not pruned; it may be missing
+	NextSeq       moldcast.Seq `json:"next_seq"`    // the first missing message, or else HeadSeq
+	DurableSeq    moldcast.Seq `json:"durable_seq"` // each lower message is on disk, or its loss is
+	HeadSeq       moldcast.Seq `json:"head_seq"`    // one past the highest stored message
+	Messages      uint64       `json:"messages"`    // how many messages can be read
+	Missing       uint64       `json:"missing"`     // messages in holes
 	Holes         int          `json:"holes"`
 	NeverRecorded uint64       `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
 }
@@ -87,7 +91,7 @@ func (i Info) Ref() Ref {
 	return Ref{Channel: i.Channel, Session: session, Take: i.Take}
 }
 
-// Properties describes the feed. Of an unknown feed it has only the name.
+// Properties describes the feed of the recording. If this version does not know the feed, the result has only its name.
 func (i Info) Properties() feed.Properties {
 	framing, err := feed.Of(moldcast.Feed{Name: i.Feed, Spec: i.Spec})
 	if err != nil {
@@ -131,7 +135,7 @@ type Summary struct {
 	HoleList []moldcast.Hole `json:"hole_list"`
 }
 
-// WorstOf returns the verdict of several recordings. Nothing at all is not complete.
+// WorstOf returns the worst verdict of several recordings. For an empty list that is Intact, because nothing is proved.
 func WorstOf(list []Summary) verdict.Verdict {
 	var verdicts []verdict.Verdict
 	for _, s := range list {

@@ -10,9 +10,9 @@ import (
 // Each other writer looks for that lock, and then closes the recording.
 
 const (
-	lookEvery   = 50 * time.Millisecond
-	takeEvery   = 5 * time.Millisecond
-	takeTimeout = 500 * time.Millisecond // A stop of the capture waits for it.
+	giveWayEvery    = 50 * time.Millisecond
+	pollEvery       = 5 * time.Millisecond
+	takeOverTimeout = 500 * time.Millisecond // A stop of the capture waits for it.
 )
 
 func wantedName(ref Ref) string { return ref.Dir() + " (wanted)" }

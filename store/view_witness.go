@@ -1,0 +1,94 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"iter"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// This file collects the evidence of when the packets of a recording were on the wire. Our own times are not enough: a
+// message that was fetched later may have only an estimated time. So a repair also copies what the other site has observed,
+// as a Witness, and the verdict of a date uses both. Package listing offers our own observations to other sites in the same
+// way.
+
+// ThisSite is the Witness.Site of our own times.
+const ThisSite = ledger.ThisSite
+
+// Witnesses yields the witnesses that are stored in some recordings, each with the node that has stored it (File.Uploader).
+// It does no I/O.
+func Witnesses(views ...*View) iter.Seq2[string, Witness] {
+	return func(yield func(string, Witness) bool) {
+		for _, f := range FilesOf(views) {
+			for _, w := range f.Witnesses {
+				if !yield(f.Uploader(), w) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Witnessed merges all that other sites have observed of the recording. The times of the result may come from several clocks.
+func (v *View) Witnessed() (all Witness) {
+	for _, w := range Witnesses(v) {
+		all.Include(w)
+	}
+	return all
+}
+
+// PacketTimes returns the times of the first and the last packet of a recording, at any site. It does no I/O.
+func (v *View) PacketTimes() (t Times) {
+	activity := v.Activity()
+	t.Add(activity.FirstTime, activity.LastTime)
+	for f := range v.Files() {
+		t.Add(f.Controls.Announced.Since, f.Controls.Last)
+	}
+	for _, s := range v.Witnessed().Packets {
+		t.Add(s.Time)
+	}
+	return t
+}
+
+// CaptureBegan returns when a capture has first written to a recording, or 0. It dates a recording
+// that has no packet, because a full disk has refused them or retention has deleted them.
+func (v *View) CaptureBegan() (began moldcast.Stamp) {
+	v.locked(func(st *viewState) { began = st.captureBegan() })
+	return began
+}
+
+// Quiet returns the longest time that the feed of the recording stays silent when it is idle, which is its heartbeat
+// interval. It returns 0 if that is unknown.
+func (v *View) Quiet() time.Duration {
+	var stored time.Duration
+	v.locked(func(st *viewState) { stored = st.ledger.Quiet })
+	return cmp.Or(stored, v.Info().Properties().Quiet)
+}
+
+// ReadObservations calls use for each stored heartbeat and End of Session that has a sequence number and was received on a
+// line. It returns the periods in which the lines kept announcing the number end, for Witness.Repeated.
+func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
+	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
+	pause := moldcast.Stamp(intervals * max(v.Quiet(), time.Second))
+	for c := v.Controls(0); ctx.Err() == nil; {
+		m, err := c.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return repeated, err
+		}
+		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // A fetched end may have an estimated time.
+			continue
+		}
+		use(Observation{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: c.files[0].Number})
+		if m.Next == end {
+			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
+		}
+	}
+	return repeated, ctx.Err()
+}

@@ -1,0 +1,109 @@
+package store
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Start records that the session begins at first, unless something lower is
+// known. Messages from there on that are not stored are holes.
+func (r *Recording) Start(first moldcast.Seq) {
+	r.update(func(l *ledger.Ledger) bool {
+		isLower := l.Origin() == 0 || first < l.Origin()
+		return first != 0 && isLower && set(&l.WantedFrom, first)
+	})
+}
+
+// JoinAt records that the messages below first precede a late join, so they are no hole. Stored messages stay.
+func (r *Recording) JoinAt(first moldcast.Seq) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.WantedFrom, first) })
+}
+
+// Expect records that the messages below next exist. Those that are not stored
+// are holes, but not lost ones: the durable watermark waits for them.
+func (r *Recording) Expect(next moldcast.Seq) {
+	r.update(func(l *ledger.Ledger) bool {
+		return l.Origin() != 0 && next > l.HighWaterMark() && !l.Ended() && set(&l.AnnouncedNext, next)
+	})
+}
+
+// Withdraw cancels the End of Session, because the sender did not send it.
+func (r *Recording) Withdraw() {
+	r.update(func(l *ledger.Ledger) bool {
+		changed := l.End != 0 || l.AnnouncedNext != 0
+		l.End, l.AnnouncedNext = 0, 0
+		l.Settled.Remove(ledger.Onward(l.Head()))
+		return changed
+	})
+}
+
+// Supersede records that the sender continued as another recording without an
+// End of Session. A message beyond the head, or an End of Session, cancels it.
+func (r *Recording) Supersede(by string) {
+	r.update(func(l *ledger.Ledger) bool { return !l.Ended() && set(&l.SupersededBy, by) })
+}
+
+// SetLines records the multicast groups of the lines, in order.
+func (r *Recording) SetLines(groups []string) {
+	r.update(func(l *ledger.Ledger) bool {
+		changed := !slices.Equal(l.Groups, groups)
+		l.Groups = slices.Clone(groups)
+		return changed
+	})
+}
+
+// SetFeed records from which packets the messages come. Only the first call for a
+// recording counts, so that converted messages can fill its holes.
+func (r *Recording) SetFeed(f moldcast.Feed) {
+	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
+}
+
+// SetCopyOf records of which recording a repair has created this copy.
+func (r *Recording) SetCopyOf(origin string) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.CopyOf, origin) })
+}
+
+// SetQuiet records the heartbeat interval of a framing without code. Call it after SetFeed.
+func (r *Recording) SetQuiet(quiet time.Duration) {
+	r.update(func(l *ledger.Ledger) bool { return l.Feed.Spec != "" && set(&l.Quiet, quiet) })
+}
+
+// SetCurrent records whether this take answers for its session name. A new take does.
+func (r *Recording) SetCurrent(current bool) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
+}
+
+// AddStaleSender records a stale sender, so that a later capture or import ignores it too. Only the first 16 are kept.
+func (r *Recording) AddStaleSender(site moldcast.StaleSender) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddStaleSender(site) })
+}
+
+// AddSeqRegression records a sequence regression, so that a later capture or import asks for a proof too.
+func (r *Recording) AddSeqRegression(d moldcast.SeqRegression) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddSeqRegression(d) })
+}
+
+// AddSender records an address that has sent messages. Only the first 16 are kept.
+func (r *Recording) AddSender(addr netip.Addr) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })
+}
+
+// MarkDeleted records that a user deletes the recording. That counts when all its segments are pruned.
+func (r *Recording) MarkDeleted() {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Deleted, true) })
+}
+
+// MarkRedundant records that the recording mixes or repeats takes, and that other recordings hold all its messages.
+// From Close on, its hold covers those too; see DueHolds.
+func (r *Recording) MarkRedundant() {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Redundant, true) })
+}
+
+// SetProvenance writes what version 1.0 wrote, so that tests can build its recordings.
+func (r *Recording) SetProvenance(p moldcast.Provenance) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance, p) })
+}

@@ -1,0 +1,113 @@
+package store
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+// addNote stores a note. Notes may exceed the write buffer, because holes are
+// recorded exactly when it is full. The caller holds the mutex.
+func (r *Recording) addNote(n ledger.Notes, size int) {
+	if r.writer.gate.Waiting() > r.writer.tuned.Load().QueueBytes+DefaultQueueBytes {
+		r.writer.dropped.Add(1)
+		return
+	}
+	r.unwritten.notes = append(r.unwritten.notes, n)
+	r.enqueue(noteCost + int64(size))
+}
+
+// AddHole records that a range is lost, and why. Its messages can still be
+// appended later. A time of 0 means now.
+func (r *Recording) AddHole(h moldcast.Hole) {
+	note := ledger.HoleNote{First: h.Range.First, Next: h.Range.Next, Reason: h.Reason, Time: h.Time}
+	if note.Time == 0 {
+		note.Time = r.writer.now()
+	}
+	r.update(func(l *ledger.Ledger) bool {
+		if h.Range.Empty() || l.Origin() == 0 {
+			return false
+		}
+		l.AddReason(note)
+		r.addNote(ledger.Notes{Holes: []ledger.HoleNote{note}}, 0)
+		return note.Next > max(l.Head(), l.AnnouncedNext) && set(&l.AnnouncedNext, note.Next)
+	})
+}
+
+// AddLostUnsequenced adds packets to Info.UnsequencedLost. A recording that replaces another one takes over its loss.
+func (r *Recording) AddLostUnsequenced(packets uint64) {
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{LostControls: packets}, 0)
+		return false
+	})
+}
+
+// AddFill records from where a repair or an import has obtained messages. It sets the node,
+// and a time that is zero. A later call for an import with the same source and time replaces it.
+func (r *Recording) AddFill(f Fill) {
+	f.Node = r.writer.opts.Node
+	if f.Time.IsZero() {
+		f.Time = r.writer.now().Time()
+	}
+	note := ledger.Notes{Fills: []Fill{f}}
+	if f.Imported > 0 {
+		note = ledger.Notes{Imports: []Fill{f}}
+	}
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(note, len(f.Source))
+		return false
+	})
+}
+
+// AddControlImport records that the file of an import has supplied control packets; see ledger.ControlImport.
+func (r *Recording) AddControlImport(of Fill, packets Times) {
+	note := ledger.ControlImport{Source: of.Source, Time: of.Time, FileBegan: of.FileBegan, Packets: packets}
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{ControlImports: []ledger.ControlImport{note}}, len(of.Source))
+		return false
+	})
+}
+
+// AddWitness records what another site has seen of the take.
+func (r *Recording) AddWitness(w Witness) {
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{Witnesses: []Witness{w}}, noteCost*(len(w.Packets)+len(w.Restarts)))
+		return false
+	})
+}
+
+// AddCaptureStats records the counters of a capture as a JSON document of at most
+// 64 KiB. A later call with the same beginning replaces them. The start of the process may be 0.
+func (r *Recording) AddCaptureStats(started, began, until moldcast.Stamp, stats []byte) {
+	r.AddCapture(CaptureInfo{Started: moldcast.TimeOrZero(started.TimeOrNil()), Began: began.Time(), Until: until.Time(), Stats: stats})
+}
+
+// AddCapture is AddCaptureStats for a process that may continue. It sets the node.
+func (r *Recording) AddCapture(c CaptureInfo) {
+	if len(c.Stats) > maxStats || !json.Valid(c.Stats) {
+		r.writer.dropped.Add(1)
+		return
+	}
+	c.Node = r.writer.opts.Node
+	c.Stats = slices.Clone(c.Stats)
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(c.Stats))
+		return false
+	})
+}
+
+// AddLineStats records the quality of the lines in one second. It records nothing while Append would fail.
+func (r *Recording) AddLineStats(s measure.Second) {
+	if err := r.writer.gate.Admit(); err != nil {
+		return
+	}
+	packed := traffic.PackSecond(s)
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{LineSeconds: packed}, len(packed))
+		return false
+	})
+}
