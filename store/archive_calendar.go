@@ -15,14 +15,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/index"
 )
 
+// This file says which dates and trading hours a channel has. A verdict about a date needs them, because silence is a loss
+// only while the venue trades. It also says which units a channel must have on a date. A unit is a part of a feed with its
+// own numbers and its own recordings, such as "cboe.3", so a missing unit leaves no hole in any other one.
+
 // Calendars give each channel its dates and trading hours. Channels are named without a unit.
 //
 // The audit log stores the hours; see package calendar. So they also exist for a channel that has never
 // received a packet, they reach the bucket and the auditor, and each change has its time.
 type Calendars struct {
-	Now    time.Time // in the zone of the dates without hours
-	Given  Hours
-	Stored map[string][]hours.Change
+	Now    time.Time                 // its zone is that of the dates without hours
+	Given  Hours                     // the configured hours, for the dates that have no stored ones
+	Stored map[string][]hours.Change // the changes in the audit log, by channel
 }
 
 // Calendars reads the stored hours, and adds those of Options.Hours. With any check
@@ -65,12 +69,13 @@ func (cs Calendars) Add(channel string, c hours.Change) {
 	cs.Stored[channel] = h.Changes
 }
 
-// Of returns the history of a channel.
+// Of returns the hours of a channel with all their changes.
 func (cs Calendars) Of(channel string) hours.History {
 	return hours.History{Changes: cs.Stored[channel], Given: cs.Given.Of(channel), Zone: cs.Now.Location()}
 }
 
-// Channels returns the stored or configured channels in order. A name selects one of them, also by a unit. "" selects all.
+// Channels returns the channels that have stored or configured hours, in order. A name selects only that channel, and may
+// also be one of its units. "" selects all.
 func (cs Calendars) Channels(name string) []string {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(cs.Stored)), maps.Keys(cs.Given.Channels))
 	slices.Sort(all)

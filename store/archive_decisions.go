@@ -7,7 +7,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// decisionCache follows the few entries of a directory's audit log that Decisions returns.
+// Retention must know every hold and every limit before each deletion, but these are only a few lines in an audit log of
+// years. This file filters them out once, and then follows the new lines of the log.
+
+// A decisionCache has the result of Archive.Decisions for a directory, and knows how far the audit log was read.
 type decisionCache struct {
 	mu       sync.Mutex // held during I/O; guards the rest
 	follower history.Follower

@@ -11,46 +11,59 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// This file lets a hold cover recordings that did not exist when it was placed:
+// A legal hold forbids deleting a recording. This file extends holds to recordings that did not exist when they were placed:
 //
-//   - The hold of a date covers each recording with a part of that date, and the next one if its beginning may be of that date.
-//   - The hold of a redundant recording covers the recordings that replace it.
+//   - The hold of a date covers each recording with a part of that date. It also covers the next one, if that may begin with
+//     messages of the date.
+//   - The hold of a redundant recording covers the recordings that replace it. A recording is redundant if it has mixed or
+//     repeated takes, and others now have all its messages.
 //
-// A covered recording is due for an ordinary hold, which is all that other code and version 1.2 know.
-// It gets that before its first segment, and retention looks again before it deletes. A later release
-// by its name ends the cover only for the same reason, so one case cannot release what another needs.
+// A covered recording is "due" for an ordinary hold, which is the only kind that other code and version 1.2 know. The writer
+// places that hold before it seals the first segment, and retention searches again before it deletes.
+//
+// Releasing a recording ends its cover only by holds with the same reason, so one legal case cannot release what another
+// needs.
 
-// A DateHold is the hold of a date.
+// A DateHold is a legal hold of a whole date. It also protects the recordings that the date gains later, such as by an
+// import.
 type DateHold struct {
 	Channel string // empty for all channels
-	Date    string
+	Date    string // such as 2026-12-23
 	Reason  string
 
 	entry    AuditEntry
-	position int // among the Decisions
+	position int // the index of entry in the result of Decisions
 }
 
 // Name returns DATE or CHANNEL/DATE, which selects the hold for a release.
 func (h DateHold) Name() string { return path.Join(h.Channel, h.Date) }
 
-// holdLog is what the audit log says about holds.
+// holdLog is what the audit log says about holds. A position is an index in the result of Decisions, so it shows whether a
+// release came after a hold.
 type holdLog struct {
-	dates     []DateHold
+	dates     []DateHold      // the dates that are on hold now
 	placed    map[string]int  // the position of the last hold of each recording
-	released  map[heldFor]int // the position of the last release
+	released  map[heldFor]int // the position of the last release of each recording, for each reason
 	calendars Calendars
 }
 
-// A holdSearch finds the holds that are due.
+// A holdSearch is one search for the recordings that are due for a hold. It first collects all that may cover a recording,
+// and then tests each one with dueHold. For example:
+//
+//	Monday     a user holds the date Monday, for the reason "case 17"
+//	Tuesday    an import creates a recording with messages of Monday
+//	           before its first seal, a search finds it due, and places a hold for "case 17"
+//	Friday     a user releases that recording; the release is later than the hold of the date, so it is not due again
 type holdSearch struct {
 	holdLog
-	successors []map[string]Info // of each date
-	redundant  []Info            // on hold
+	successors []map[string]Info // for each element of dates, the result of DateHold.successors
+	redundant  []Info            // the redundant recordings that are on hold
 
 	// isUrgent is set for a writer, which must not wait for the bucket. Retention searches again without it.
 	isUrgent bool
 }
 
+// heldFor names a recording together with the reason of one of its holds.
 type heldFor struct{ recording, reason string }
 
 func (a *Archive) readHoldLog() (holdLog, error) {
@@ -74,17 +87,20 @@ func (a *Archive) readHoldLog() (holdLog, error) {
 	return l, err
 }
 
-// endsWith lets a node end only its own hold. A release on the bucket has a File, and ends those of all nodes.
+// endsWith reports whether an entry releases the hold. A node can end only its own hold. A release that was made on the
+// bucket has a File, and ends those of all nodes.
 func (h DateHold) endsWith(release AuditEntry) bool {
 	mayEnd := release.Log == h.entry.Log || release.File != ""
 	return mayEnd && release.Channel == h.Channel && release.FirstDate == h.Date
 }
 
+// concerns reports whether a recording is of the channel of the hold.
 func (h DateHold) concerns(i Info) bool {
 	return slices.Contains([]string{"", i.BaseChannel(), i.Channel}, h.Channel)
 }
 
-// covers selects what Select does for the date. Without hours, the zone is that of the user who has placed the hold.
+// covers reports whether a recording has a part of the date or of its trading hours, as package span selects it. Without
+// hours, the date is a day in the zone of the user who has placed the hold.
 func (h DateHold) covers(i Info, cs Calendars) bool {
 	if !h.concerns(i) {
 		return false
@@ -120,9 +136,10 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 	return next
 }
 
-// mayReachBack reports whether no site has received the first message of a recording on a line. For example, a capture is down from
-// Monday noon, and joins the same session on Tuesday. A request server then supplies Monday's afternoon, which gets the time of that join.
-// It is true if that message cannot be read, because protection fails closed.
+// mayReachBack reports whether a recording may begin with messages that are older than their times. That is so if no site has
+// received its first message on a line. For example, a capture is down from Monday noon, and joins the same session on
+// Tuesday. A request server then supplies Monday's afternoon, which gets the time of that join. The result is also true if
+// the first message cannot be read, because protection fails closed.
 func (s holdSearch) mayReachBack(v *View) bool {
 	held := moldcast.SetOf(v.Coverage())
 	lowest := held.Bounds().First
@@ -155,7 +172,7 @@ func mayReplace(i, redundant Info) bool {
 	return i.Overlaps(redundant.Earliest.Add(-margin), redundant.Latest.Add(margin))
 }
 
-// dueHold returns the hold that covers a recording, or nis.
+// dueHold returns the hold that covers a recording, or nil.
 func (s holdSearch) dueHold(v *View) *Hold {
 	i := v.Info()
 	for n, h := range s.dates {
@@ -188,7 +205,8 @@ func (a *Archive) heldRedundant() ([]Info, error) {
 	return slices.DeleteFunc(infosOf(views), func(i Info) bool { return i.Hold == nil }), err
 }
 
-// DueHolds returns the hold that covers each of some loaded recordings, if it has none of its own yet.
+// DueHolds finds out which of some loaded recordings are covered by the hold of a date, or by that of a redundant recording
+// which they replace, and have no hold of their own yet. It returns the hold that each of them is due for.
 func (a *Archive) DueHolds(views []*View) (map[*View]*Hold, error) {
 	return holdSearch{}.find(a, views)
 }
@@ -232,7 +250,8 @@ func (s holdSearch) place(a *Archive, views []*View) error {
 	return failure
 }
 
-// holdNewRecordings is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
+// holdNewRecordings is PlaceDueHolds for a writer, which must go on after a failure. The name of the channel includes its
+// unit, and "" means all channels.
 func (a *Archive) holdNewRecordings(channel string) {
 	views := slices.DeleteFunc(a.views.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
 	if err := (holdSearch{isUrgent: true}).place(a, views); err != nil {

@@ -9,6 +9,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/index"
 )
 
+// This file finds recordings by their names, such as "itch/DAY1@2", and lists them. It returns only Refs; Archive.Load then
+// reads the recordings. Names that mean a time, such as "itch/yesterday", are resolved by package span.
+
 // Find resolves CHANNEL/SESSION or SESSION. Both may end in @TAKE; the default
 // is take 1. Errors wrap ErrNotFound or ErrAmbiguous and list the candidates.
 func (a *Archive) Find(name string) (Ref, error) {

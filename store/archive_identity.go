@@ -9,13 +9,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/identity"
 )
 
-// Identity identifies an archive in acknowledgements to a publisher.
+// Each directory has a random ID in its file archive.json. It distinguishes the archive from all others: in the
+// acknowledgements to a publisher, and in a bucket to which several nodes upload. A bucket itself has no ID.
+
+// Identity tells a publisher which archive has acknowledged its messages, and whether that archive has restarted since.
 type Identity struct {
 	ID     [identity.IDSize]byte // random
 	Starts uint64                // calls of Identify so far, including this one
 }
 
-// Identify counts one more start, durably, and returns the identity.
+// Identify counts one more start, durably, and returns the identity. A capture calls it once, before it acknowledges
+// anything.
 func (a *Archive) Identify() (Identity, error) {
 	if a.local == nil {
 		return Identity{}, ErrInBucket

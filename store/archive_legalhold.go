@@ -7,6 +7,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
+// This file places and releases the legal hold of one recording. A hold forbids every deletion, whatever the limits of
+// retention say. It is written to both the audit log and the manifest, and counts if either has it, so one damaged line
+// releases nothing. View.Protection reads it, and archive_dueholds.go extends holds to later recordings.
+
 // Hold protects a recording from removal until Release. The argument by names
 // the user. A hold that is unlogged or borrowed may be placed again. Errors wrap
 // ErrNotFound, ErrOnHold or ErrReason.
@@ -39,6 +43,8 @@ func checkReason(reason string) error {
 	return nil
 }
 
+// changeHold stores an entry that places or releases a hold. It does so within View.Change, so that no deletion runs
+// meanwhile.
 func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 	if err := checkReason(e.Reason); err != nil {
 		return err

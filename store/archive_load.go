@@ -221,18 +221,20 @@ func (a *Archive) loadIndexed(find func(*index.Index) []Ref) error {
 
 func (a *Archive) isLarge() bool { return a.local != nil && a.local.isLarge() }
 
-// Near returns the recordings on which a verdict about a period may depend. Those reach into it, or have no times.
-// Each channel adds the neighbours of the period, and its first recording, which shows that it existed.
+// Near selects the recordings on which a verdict about a period may depend, given the times of all recordings. Those are the
+// ones that reach into the period or have no times. Each channel adds its neighbours before and after the period, and its
+// first recording, which shows that the channel existed. The selected recordings have the value true.
 func Near(times map[Ref]Times, period Times) map[Ref]bool {
 	refs := slices.SortedFunc(maps.Keys(times), func(a, b Ref) int { return cmp.Compare(times[a].From, times[b].From) })
 	near := map[Ref]bool{}
-	previous := map[string]Ref{}         // in each channel
-	first := map[string]moldcast.Stamp{} // likewise
+	previous := map[string]Ref{}         // the last recording of each channel so far
+	first := map[string]moldcast.Stamp{} // the earliest time of each channel
 	for _, r := range refs {
 		before := times[previous[r.Channel]]
 		first[r.Channel] = moldcast.MinNonZero(first[r.Channel], times[r].From)
-		near[r] = before.From <= period.To
+		near[r] = before.From <= period.To // This includes the first recording after the period.
 		if max(before.To, times[r].From) < period.From {
+			// r is closer to the period, so the previous one is needed only if it is undated or the first of its channel.
 			near[previous[r.Channel]] = before.From <= first[r.Channel]
 		}
 		previous[r.Channel] = r

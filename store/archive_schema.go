@@ -17,10 +17,12 @@ import (
 // MaxSchema is the largest size of a schema, in bytes.
 const MaxSchema = 4 << 20
 
-// A Schema is a file in which a venue describes its messages. The archive does not interpret it.
+// A Schema is a file in which a venue describes its messages, such as an SBE template. Without it, the messages of such a
+// feed cannot be decoded years later, so the archive keeps it. The archive does not interpret it.
 //
-// The audit log stores it, as it stores Calendars. So it outlasts each prune, it reaches the
-// bucket and the auditor, and the checks and repairs of that log cover it.
+// The audit log stores it, as it stores Calendars. So it outlasts each prune, it reaches the bucket and the auditor, and the
+// checks and repairs of that log cover it. The content is stored once for each feed, and the line of a further channel has
+// only its hash.
 type Schema struct {
 	Name    string `json:"name"` // of the file, without its folder
 	SHA256  string `json:"sha256"`
@@ -100,15 +102,15 @@ func (a *Archive) schemaEntries() ([]AuditEntry, error) {
 	return entries, err
 }
 
-// schemaCache has the entries with a schema that were read so far. Each channel of a plant has its own
-// line, and needs those of all others.
+// A schemaCache has the entries with a schema that were read from the audit log so far. Each channel has its own line and
+// needs those of all others, so without the cache a capture of many channels would read them again for each one.
 type schemaCache struct {
 	mu      sync.Mutex
-	offsets []int64
+	offsets []int64 // of the lines in the log, as the index has listed them last
 	entries []AuditEntry
 }
 
-// read is indexedEntries for the schemas. It reads only the new lines.
+// read returns all entries with a schema, and reads only the lines that are new. The second result is that of indexedEntries.
 func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,7 +126,8 @@ func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 	return slices.Clone(l.entries), ok
 }
 
-// indexedEntries reads the lines of the audit log that the index lists. It is false if that may not find all.
+// indexedEntries reads the lines of the audit log whose offsets the index has. If ok is false, the result may be incomplete,
+// and the caller must read the whole log.
 func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []AuditEntry, ok bool) {
 	if a.local == nil {
 		return nil, false
@@ -137,7 +140,8 @@ func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []
 	return entries, err == nil && !x.HasGaps
 }
 
-// resolveHashes replaces each entry that has only a hash by the feed's last entry with that file. The channel stays.
+// resolveHashes replaces each entry that has only the hash of a schema by the feed's last entry with the content. It keeps
+// the channel of the entry.
 func resolveHashes(entries []AuditEntry, feed string) []AuditEntry {
 	files := map[[2]string]AuditEntry{}
 	for _, e := range entries {

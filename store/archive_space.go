@@ -4,6 +4,9 @@ import (
 	"fmt"
 )
 
+// Messages have the first claim to the disk, because a lost packet cannot be computed again. These methods let other jobs ask
+// whether there is room for their files, and tell retention how much it must free. directory_space.go measures the disk.
+
 // Space measures the disk. It returns nil if that fails, or if the archive has none.
 func (a *Archive) Space() *Space {
 	if a.local == nil {

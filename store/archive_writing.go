@@ -12,6 +12,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file has the methods of an Archive that concern recording: opening a Recording, reserving a channel, waiting for the
+// disk, and asking how the writer fares. Most of them need an Archive from OpenWriter. The writer_ files do the work.
+//
+// The write buffer is the memory in which appended messages wait for the disk (Options.QueueBytes). Live packets go first:
+// jobs pause when it is three quarters full (AwaitRoom), and the lines only at seven eighths (IsCongested).
+
 // Record opens a recording for writing and creates it if necessary. It waits for
 // the scan of left-behind journals that hold this recording. Errors wrap
 // ErrLocked if it is open already.

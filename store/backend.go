@@ -65,13 +65,13 @@ const (
 	FilesOnly
 )
 
-// Shared is what a comparison finds outside of the recordings.
+// Shared has the results of a comparison with the audit log that belong to no single recording, such as damage to that log.
 type Shared struct {
-	Faults     []Fault // these concern every recording
-	Unassigned []Fault // these concern the archive as a whole, and only the recordings that show them
-	Notes      []Fault // these are no faults
-	IsPending  bool    // further segments exist, so the archive as a whole is not complete
-	Awaited    []Awaited
+	Faults     []Fault      // these may hide a loss of any recording, so each View has them too
+	Unassigned []Fault      // these concern the archive as a whole, and only the recordings that show them
+	Notes      []Fault      // irregularities that are harmless, or were repaired or accepted
+	IsPending  bool         // further segments exist, so the archive as a whole is not complete
+	Awaited    []Awaited    // only a bucket has these
 	Hidden     map[Ref]bool // the names, with the take 0, that are not loaded because the caller does not need them
 }
 

@@ -17,23 +17,33 @@ import (
 // the archive or deleted by hand.
 const fullRefreshEvery = 10 * time.Second
 
-// A directory is the Backend of an archive on a file system. Only it has journals.
+// A directory is the Backend of an archive on a file system. Only this Backend has journals, so only it can be recorded into.
+//
+// Any number of processes read and write the same files, and they do not talk to each other. So a load must cope with a seal
+// that happens meanwhile. It reads in the order in which messages move:
+//
+//  1. It lists the journals, and scans their new records (directory_journals.go).
+//  2. It reads the new lines of each recording's manifest, which lists the segments (view_manifest.go).
+//  3. Unless the check is FilesOnly, it compares the result with the audit log (directory_compare.go).
+//
+// A seal adds the segment to the manifest before it removes the journal. So if step 1 misses a journal, step 2 finds its
+// segments, and no message falls between the two.
 type directory struct {
 	*settings
 	views    *Registry
 	disk     disk.Dir
 	journals journalSet
-	free     atomic.Int64 // bytes on the disk at the last checkFree
+	free     atomic.Int64 // the free bytes on the disk at the last checkFree
 	evictor  evictor
 
-	identity identity.Keeper
-	channels disk.Locks
-	appendMu sync.Mutex // orders the goroutines that append to manifests and the audit log
+	identity identity.Keeper // archive.json, with the ID and the number of the last journal
+	channels disk.Locks      // the locks of Archive.LockChannel
+	appendMu sync.Mutex      // orders the goroutines that append to manifests and the audit log
 
 	audit     auditLog
 	cache     indexCache
-	deleted   sync.Map    // its keys are the Refs of which only the audit log knows
-	refreshed lastRefresh // of all recordings
+	deleted   sync.Map    // its keys are the Refs of deleted recordings that still have a fault; see noteDeleted
+	refreshed lastRefresh // when Load has last listed all recordings
 }
 
 func newDirectory(views *Registry, root string) *directory {
@@ -63,6 +73,7 @@ func (d *directory) existing(refs []Ref) []Ref {
 	return slices.DeleteFunc(sortedRefs(refs), func(r Ref) bool { return !d.has(r) })
 }
 
+// List implements Backend.
 func (d *directory) List(s disk.Selection) ([]Ref, error) {
 	others, err := d.withoutDirectory()
 	if err != nil {
@@ -72,7 +83,8 @@ func (d *directory) List(s disk.Selection) ([]Ref, error) {
 	return append(refs, slices.DeleteFunc(others, func(r Ref) bool { return !s.Has(r) })...), err
 }
 
-// withoutDirectory lists the recordings that exist even if their directory does not.
+// withoutDirectory lists the recordings that exist even if they have no folder: those in journals, and the deleted ones that
+// the audit log still expects.
 func (d *directory) withoutDirectory() ([]Ref, error) {
 	journals, err := d.journals.list()
 	refs := refsIn(journals) // A crash may have lost their directories.
@@ -143,16 +155,19 @@ func (d *directory) loadScanned(v *View) error {
 	return err
 }
 
-// lastRefresh is nil before the first full refresh.
+// lastRefresh remembers when a caller of directory.refresh has last listed its recordings. It holds nil before the first
+// time. Each caller has its own, because they list different recordings.
 type lastRefresh = atomic.Pointer[refreshState]
 
+// refreshState is the fingerprint of the archive at a time. While the fingerprint stays the same, a listing can be skipped.
 type refreshState struct {
 	fingerprint identity.Fingerprint
 	at          time.Time
 }
 
-// refresh updates the recordings in journals. If anything else may have changed since the last
-// time, it also updates those that list returns, and forgets the loaded ones that it lacks.
+// refresh is the cheap load that a process repeats many times a second. It always updates the recordings in journals. Only if
+// the fingerprint of the archive has changed, or after fullRefreshEvery, does it call list. It then also updates the listed
+// recordings, and forgets the loaded ones that are not listed.
 func (d *directory) refresh(last *lastRefresh, list func() ([]Ref, error)) error {
 	now := refreshState{identity.FingerprintOf(d.disk), time.Now()}
 	before := last.Load()
@@ -194,15 +209,17 @@ func (d *directory) dropDeleted(list func() ([]Ref, error)) ([]Ref, error) {
 	return refs, nil
 }
 
+// AuditLog implements Backend.
 func (d *directory) AuditLog(shorten func([]byte) []byte) ([]AuditEntry, []Break, error) {
 	c := history.Chain{Shorten: shorten}
 	entries, err := history.Read[AuditEntry](d.disk, disk.AuditFile, &c)
 	return entries, c.BreaksOf(entries), err
 }
 
+// Statements implements Backend.
 func (d *directory) Statements() (disk.Reader, error) { return d.disk, nil }
 
-// Write appends to the audit log first, so that nothing changes without an entry.
+// Write implements Backend. It appends to the audit log first, so that nothing changes without an entry.
 func (d *directory) Write(e *AuditEntry, v *View, line *history.Entry) error {
 	if e != nil {
 		if err := d.appendEntry(e); err != nil {

@@ -15,20 +15,34 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// auditLog follows the whole audit log of a directory.
-type auditLog struct {
-	holds  atomic.Pointer[history.Holds] // a map is never changed
-	isRead atomic.Bool
+// This file compares recordings with the audit log. A checksum cannot show that a segment was deleted together with its line
+// in the manifest, or that a whole journal was. But the audit log has recorded both, so the comparison turns such a loss into
+// a fault. It is the last step of a load. Package inventory has the rules.
+//
+// The log and the files cannot be read at the same instant, and other processes go on working:
+//
+//	we          read the audit log                  read the manifest              read both again
+//	retention                        prunes 8
+//	result                                          8 is removed without an entry  they agree
+//
+// So a new difference is only a suspect. It becomes a fault if a second comparison finds it again.
 
-	mu       sync.Mutex // held during I/O; guards the rest
-	follower history.Follower
-	applied  *inventory.Log
+// An auditLog keeps the content of a directory's whole audit log in memory. The log only grows, so the first read takes all
+// lines, and later reads take the new ones. If the file was replaced, it starts again.
+type auditLog struct {
+	holds  atomic.Pointer[history.Holds] // as of the last read; the map is never changed, so readers need no lock
+	isRead atomic.Bool                   // set by the first read, or by Archive.KeepLogInMemory
+
+	mu       sync.Mutex       // held during I/O; guards the rest
+	follower history.Follower // knows how far the file was read
+	applied  *inventory.Log   // the result of all lines so far
 }
 
 // read applies the lines that were appended to the log.
 func (l *auditLog) read(d disk.Dir) error { return l.with(d, func(*inventory.Log, []Break) {}) }
 
-// with reads the new lines, and passes the log to use. After an error, that log is incomplete.
+// with reads the new lines, and calls use with the content of the log and the breaks of its hash chain. It holds the mutex
+// meanwhile. It calls use after an error too, and the content is then incomplete.
 func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +65,8 @@ func (d *directory) loadedAndLogged() []*View {
 	return sortedViews(views)
 }
 
-// compare compares some recordings with the audit log.
+// compare compares some loaded recordings with the audit log, and gives each View its differences. It returns the faults that
+// belong to no single recording.
 func (d *directory) compare(views []*View, check Check) (shared Shared, err error) {
 	// Once the whole log is read, following it is cheap, and it may know more than the index.
 	mayUseIndex := check == OwnLines && !d.audit.isRead.Load()
@@ -59,7 +74,7 @@ func (d *directory) compare(views []*View, check Check) (shared Shared, err erro
 		return Shared{}, nil
 	}
 	shared, err = d.compareOnce(views)
-	// Only a difference that lasts is a fault.
+	// A new difference may come from work of another process, so those recordings are read and compared again.
 	unsure := slices.DeleteFunc(slices.Clone(views), func(v *View) bool { return !v.Sealed().isUnsure })
 	if err == nil && len(unsure) > 0 {
 		_ = d.load(unsure) // An error is in Info.Fault.
@@ -74,8 +89,8 @@ func (d *directory) compare(views []*View, check Check) (shared Shared, err erro
 	return shared, d.disk.CheckPresent()
 }
 
-// agreeWithOwnLines compares recordings with the lines of the audit log that the index finds.
-// If it returns false, the whole log must decide. So a wrong index only costs time.
+// agreeWithOwnLines is the fast path of compare. It reads only the lines of the audit log that the index lists for the
+// recordings, and reports whether nothing differs. Otherwise the whole log must decide, so a wrong index only costs time.
 func (d *directory) agreeWithOwnLines(views []*View) bool {
 	x, err := d.index()
 	if err != nil {
@@ -141,7 +156,7 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 	return shared, err
 }
 
-// forRecording completes what is common to all recordings.
+// forRecording takes an excerpt with only the fields that all recordings share, and returns a copy with the part of v added.
 func (l auditExcerpt) forRecording(v *View, log *inventory.Log) *auditExcerpt {
 	l.isRead = true
 	l.recorded = log.Of(v.name)
@@ -149,7 +164,8 @@ func (l auditExcerpt) forRecording(v *View, log *inventory.Log) *auditExcerpt {
 	return &l
 }
 
-// compareWith reads the manifest once more, because it may be older than the log, and replaces the value.
+// compareWith gives a View a new Sealed value that includes an excerpt of the audit log. It reads the manifest once more,
+// because the copy in memory may be older than the excerpt.
 func (d *directory) compareWith(v *View, log *auditExcerpt) {
 	runs := v.fileSet().runs
 	log.folder.HasRuns = len(runs) > 0
@@ -167,7 +183,8 @@ func (d *directory) compareWith(v *View, log *auditExcerpt) {
 	})
 }
 
-// noteDeleted lets a recording without files be found as long as it has a fault of its own.
+// noteDeleted decides whether a recording without any file stays listed. It does while it differs from the audit log, because
+// a recording that was deleted by hand must show as a fault, and not just disappear.
 func (d *directory) noteDeleted(v *View) {
 	s := v.Sealed()
 	d.deleted.Delete(v.ref)
@@ -194,6 +211,8 @@ func (d *directory) sharedFaults() (faults []Fault) {
 	return faults
 }
 
+// journalNotes describes the journals that have lost one of their two headers. That is no fault, because the other one is
+// enough.
 func (d *directory) journalNotes() (notes []Fault) {
 	for _, j := range d.journals.all() {
 		if h := j.Header(); h.IntactSlots == 1 && !h.Growing { // A power failure can cause this.

@@ -9,8 +9,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
-// newIdentity writes an identity with a new ID, whose journal numbers continue
-// after all that the archive has used.
+// The file archive.json has the ID of an archive, and the highest number that a journal has had. This file creates it for a
+// new archive, and replaces it if it is damaged or missing. Package identity calls newIdentity in both cases.
+
+// newIdentity writes an identity with a new ID. A segment gets the number of its journal, so no number may be used twice. The
+// last number is therefore recovered from the journals, the segments and the audit log. Unless the archive is new, the loss
+// of the old file is logged as damage.
 func (d *directory) newIdentity() (identity.Identity, error) {
 	id := identity.New()
 	if _, err := d.Load(nil, FilesOnly); err != nil {

@@ -16,6 +16,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
+// This file lets a job concern all recordings of a large directory without opening each one. Retention, for example, must
+// know the size and age of every recording, but deletes from only a few. It gets a CachedInfo of the others.
+//
+// The infos are kept in the file "index" for the next process. They are only a cache: each one names the state of the files
+// from which it was computed, and is computed again when that state differs.
+
 // A CachedInfo describes a recording that is not loaded; see Query.NeedsView. It must not be changed.
 //
 // It includes a verdict, so it must never be out of date. It is used only while the recording's manifest, its list of
@@ -25,11 +31,11 @@ type CachedInfo struct {
 	Sealed  int            // the number of its segments, including the pruned ones
 	Seals   []Seal         // the first seal of each day
 	Oldest  moldcast.Stamp // the earliest seal of a segment that is not pruned, or Forever
-	OnDisk  LocalFiles
-	Sources string // the state of the files from which it was computed; see infoReader.sourcesOf
+	OnDisk  LocalFiles     // the segments that have a local file
+	Sources string         // the state of the files from which it was computed; see infoReader.sourcesOf
 
-	// IsPlain is false if the recording must be loaded in any case. It has a writer, a fault,
-	// a hold, or other files than its manifest and its segments.
+	// IsPlain says that this description may stand for the recording. It is false for one that must be loaded in any case,
+	// because it has a writer, a fault, a hold, or other files than its manifest and its segments.
 	IsPlain bool
 }
 
@@ -37,7 +43,7 @@ func (x *CachedInfo) isEnoughFor(needsView func(*CachedInfo) bool) bool {
 	return x.IsPlain && !needsView(x)
 }
 
-// A Seal is the number and the time of a segment.
+// A Seal says when the segment with a number was sealed.
 type Seal struct {
 	Number uint64
 	Time   time.Time
@@ -119,7 +125,8 @@ type infoReader struct {
 	common auditExcerpt
 }
 
-// newInfoReader also returns the recordings that the audit log has named since the last cc.
+// newInfoReader reads the new lines of the audit log. It also returns the recordings that these lines name, whose infos may
+// be out of date.
 func newInfoReader(d *directory) (reader infoReader, named []Ref, err error) {
 	reader.dir = d
 	shared, err := d.compareOnce(nil)
@@ -139,7 +146,8 @@ func newInfoReader(d *directory) (reader infoReader, named []Ref, err error) {
 	return reader, named, err
 }
 
-// sourcesOf changes with the manifest of a recording, the names of its files, and its lines in the audit log.
+// sourcesOf returns a text that changes whenever the info of a recording may change: with its manifest, the names of its
+// files, its lines in the audit log, or the faults of the whole archive.
 func (reader infoReader) sourcesOf(r Ref) string {
 	folder, manifest := reader.dir.disk.Status(r.Dir()), reader.dir.disk.Status(r.File(disk.ManifestFile))
 	reader.dir.audit.mu.Lock()
@@ -147,7 +155,8 @@ func (reader infoReader) sourcesOf(r Ref) string {
 	return fmt.Sprintf("%s %d %d %s", reader.faults, folder, manifest, reader.log.StateOf(r.String(), reader.common.journals))
 }
 
-// read reads a recording, and leaves nothing loaded.
+// read computes the info of a recording with a temporary View, so it leaves nothing loaded. A recording that is being written
+// gets the zero info, which is not plain.
 func (reader infoReader) read(r Ref, sources string) *CachedInfo {
 	d := reader.dir
 	if d.disk.Claimed(r.Dir()) {
@@ -236,6 +245,6 @@ func (c *infoCache) check(reader infoReader, refs []Ref) {
 	}
 	_ = workers.Wait()
 	maps.Copy(c.byRef, renewed)
-	maps.DeleteFunc(renewed, func(_ Ref, x *CachedInfo) bool { return !x.IsPlain }) // These save no time.
+	maps.DeleteFunc(renewed, func(_ Ref, x *CachedInfo) bool { return !x.IsPlain }) // These are loaded anyway, so storing them saves no time.
 	c.unsaved += len(renewed)
 }

@@ -14,6 +14,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
+// This file follows the journals of a directory. A journal is the file to which one process appends all that it records,
+// until the journal is sealed into segments and removed. A reader in another process learns of all this only from the files.
+// At each refresh it
+//
+//   - opens the new journals, and rereads the headers (slots) of the known ones;
+//   - scans the new records, and enters each in its run, which is the journal's part of one recording;
+//   - retires a journal whose file was removed, after it has read the manifests that list the new segments.
+//
+// A journal of our own process needs no scan, because the writer enters each record itself.
+
 // journalSet holds the open journals of a directory.
 type journalSet struct {
 	dir    *directory
@@ -55,9 +65,9 @@ func (s *journalSet) unsealed() (n int) {
 	return n
 }
 
-// list opens new journals, closes removed ones, and reads the slots of those that
-// other processes write. A reader lists the journals before it reads a manifest, so
-// that it finds a message that is being sealed in one of them.
+// list opens new journals, closes removed ones, and reads the slots of those that other processes write. It returns the open
+// journals by number. A reader lists the journals before it reads a manifest, so that it finds a message that is being sealed
+// in one of them.
 func (s *journalSet) list() ([]*openJournal, error) {
 	s.listMu.Lock()
 	defer s.listMu.Unlock()

@@ -9,11 +9,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
+// This file deletes segments from a directory, for retention and prune. Two things must not happen. The only intact copy must
+// not be deleted while the archive relies on an upload, which Keeps checks first. And a deletion on purpose must not look
+// like a loss afterwards, so Remove records it before the file goes.
+
 // uploads implements Archive.Uploads.
 func (d *directory) uploads() bool {
 	return d.opts.Remote.Target() != "" || !d.disk.Missing(disk.UploadDir)
 }
 
+// Keeps implements Backend. If the archive uploads, a local segment is kept until its uploaded copy is proved intact.
 func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error) {
 	o := d.opts
 	switch {
@@ -35,8 +40,9 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 	return NotUploaded, nil
 }
 
-// Remove writes the audit log first, because only that explains a missing file. The removal
-// takes effect in the manifest. For a pruned segment, it finishes an interrupted removal.
+// Remove implements Backend. It writes the audit log first, because only that explains a missing file. Then it writes the
+// line of the manifest, with which the segment counts as pruned, and then it deletes the file. For a segment that is pruned
+// already, it finishes an interrupted removal.
 func (d *directory) Remove(_ context.Context, f File, e AuditEntry, why disk.Reason) error {
 	s := f.segment
 	if err := d.logRemoval(s, why, func() error { return d.Write(&e, nil, nil) }); err != nil {

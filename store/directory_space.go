@@ -9,20 +9,27 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
+// This file measures the free space of a directory, and makes sure that cache files (package cache) use only space that no
+// message needs. They can be computed again, so they are deleted before a capture has to refuse a message.
+
 // This file lets the files of package cache use only the space that no message needs.
 // The limits are in the unit of disk.Space.Headroom. Between them nothing is stored or deleted.
+// Cache files are deleted below the first limit, and may be stored above the second. The unit is that of Space.Headroom.
+// Between the two nothing is stored or deleted, so the same files are not computed and deleted in turn.
 const (
 	evictBelow = 1
 	cacheAbove = 2
 )
 
-// An evictor deletes cache files.
+// An evictor has the state of directory.makeRoom, which deletes cache files. It remembers that none are left, so that a disk
+// that stays full is not searched again and again.
 type evictor struct {
 	mu          sync.Mutex  // held during I/O
 	isExhausted atomic.Bool // all are deleted, and the disk has had no room for others since
 }
 
-// observe takes a measurement of the disk. While that has room, any process may store files.
+// observe takes a measurement of the disk. If the disk has room again, any process may store new cache files, so the next
+// shortage needs a new search.
 func (e *evictor) observe(space *Space) {
 	e.isExhausted.CompareAndSwap(true, space.Headroom(0) < cacheAbove)
 }

@@ -37,6 +37,12 @@
 //
 // A server must answer from memory, so it has a second entrance: [Archive.Resident].
 //
+// # Writing
+//
+// [OpenWriter] opens or creates a directory, and [Archive.Record] opens one recording in it. [Recording.Append] stores a
+// packet without waiting for the disk, and [Archive.Flush] waits until all of them are durable. Sealing needs no call. A
+// process that is killed leaves its journal behind; readers use it as it is, and the next writer seals it.
+//
 // # Words
 //
 // A channel is one feed, under the name that the user has given it. The sender numbers the messages of a session from 1.
@@ -47,6 +53,15 @@
 // although it has no hole, for example because the sender may have restarted unseen. A fault is damage to a file.
 // A hold forbids any deletion. The manifest of a recording lists its segments, and the archive's one audit log lists them
 // again, so that the loss of either shows.
+//
+// A line is one of the redundant network paths on which a feed arrives. A unit is a part of a feed with its own numbers, and
+// is recorded as its own channel, such as "cboe.3". A control packet uses no sequence number: it is a heartbeat, an End of
+// Session, or an unsequenced packet, whose messages have no numbers. The head is one past the highest stored message.
+//
+// Each writing process appends to one journal, for all its recordings. A run is the part of a journal that belongs to one
+// recording, and the two slots are the journal's header. To seal is to rewrite each run as a segment. To prune is to delete a
+// segment on purpose. The tail has the newest packets of a recording in memory, and the ledger tracks which of its sequence
+// numbers are stored, durable or missing.
 //
 // # Files
 //
@@ -118,13 +133,10 @@
 //
 // # From the files to a verdict
 //
-// Only disk.Dir.Drop removes or replaces a journal, a segment or a snapshot. It needs one of two reasons: the
-// file is deleted on purpose and has no hold, or all that is readable in it has a verified copy.
-//
-// A [Backend] lists, reads, writes and deletes. It collects what the audit log, the descriptions
-// and the files say about each segment, and passes that to inventory.Compare. The result is a
-// [Sealed] value, which replaces the one of the View. A job sees it as a list of [File] values,
-// and alters a recording only within [View.Change].
+// A [Backend] lists, reads, writes and deletes. It collects what the audit log, the manifest (or its
+// counterpart in a bucket) and the files say about each segment, and passes that to inventory.Compare.
+// The result is a [Sealed] value, which replaces the one of the View. A job sees it as a list of
+// [File] values, and alters a recording only within [View.Change].
 //
 // A directory loads only the recordings that a query needs (directory_index.go). Its index finds
 // them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
@@ -137,7 +149,7 @@
 //     Options.Sync. Then the durable watermark moves (writer_loop.go, writer_append.go).
 //  3. The sealer writes one segment for each recording of a finished journal. It reads the
 //     segment back, compares it with the journal, renames it, and adds it to the manifest
-//     and the audit log. Then it removes the journal (writer_seal.go).
+//     and the audit log. Then it removes the journal (writer_sealer.go, writer_seal.go).
 //  4. A reader looks in the tail, the journals and the segments (view_read.go). In another
 //     process it scans the journal and follows its growth (directory_journals.go, view_journal.go).
 //     A Cursor decodes the blocks of a segment ahead, on [Archive.Workers] cores.
@@ -150,6 +162,9 @@
 //
 // [View.Info] computes the verdict from holes, doubts, findings and the differences from the
 // audit log. A reader keeps its findings in memory, and only a verification stores them.
+//
+// Only disk.Dir.Drop removes or replaces a journal, a segment or a snapshot. It needs one of two reasons: the
+// file is deleted on purpose and has no hold, or all that is readable in it has a verified copy.
 //
 // # Locks
 //

@@ -12,12 +12,12 @@ import (
 // Errors that callers test with errors.Is. A range that cannot be read is
 // reported as a *moldcast.HoleError, whose reason says why.
 var (
-	ErrNotArchive = disk.ErrWrongRoot
-	ErrLocked     = disk.ErrLocked
+	ErrNotArchive = disk.ErrWrongRoot // the directory is no archive, or is no longer the one that was opened
+	ErrLocked     = disk.ErrLocked    // another writer has the recording or the channel
 	ErrNotFound   = errors.New("no such recording")
 	ErrAmbiguous  = errors.New("the name is ambiguous")
 	ErrInBucket   = errors.New("this needs an archive in a directory, not a bucket")
-	ErrClosed     = journal.ErrClosed
+	ErrClosed     = journal.ErrClosed // the Archive or the Recording was closed
 
 	// ErrUnavailable means that a bucket did not answer, or refused. That is never damage.
 	ErrUnavailable = disk.ErrUnavailable
@@ -26,13 +26,13 @@ var (
 	ErrStale = record.ErrStale
 
 	// Errors of Recording.Append. The messages can be appended again later.
-	ErrBusy     = journal.ErrBusy
-	ErrDiskFull = journal.ErrDiskFull
+	ErrBusy     = journal.ErrBusy     // the write buffer is full
+	ErrDiskFull = journal.ErrDiskFull // the free space is below Options.MinFree, or a write has found no room
 
 	// Errors of View.Append.
 	ErrCold   = errors.New("the message is not in memory")
-	ErrBeyond = ledger.ErrBeyond
-	ErrBelow  = ledger.ErrBelow
+	ErrBeyond = ledger.ErrBeyond // the message lies after all that are known
+	ErrBelow  = ledger.ErrBelow  // the message lies before the beginning of the recording
 
 	// Errors of legal holds.
 	ErrOnHold    = errors.New("the recording is on hold")

@@ -12,13 +12,13 @@ var (
 	escapeOrLetter   = regexp.MustCompile(`%..|[A-Za-z]`)
 )
 
-// FileNames turns the printed names of channels and sessions into names for one folder that a user
-// hands over. They are legal on Windows, and differ by more than their case. It maps each result in
-// lower case to its original.
+// FileNames turns the printed names of channels and sessions into file names for one folder that a user hands over, such as
+// an export. The results are legal on Windows, and differ by more than their case, so no file overwrites another there. Begin
+// each folder with an empty FileNames{}. The map leads from each result, in lower case, to its original.
 type FileNames map[string]string
 
-// Of writes each character that is in the way as %XX, as a printed session does. So the original
-// can be read back. The same name always gets the same result.
+// Of returns the file name for a name. It writes each character that is in the way as %XX, as a printed session does, so the
+// original can be read back: "a:b" becomes "a%3Ab". The same name always gets the same result.
 func (taken FileNames) Of(name string) string {
 	legal := illegalOnWindows.ReplaceAllStringFunc(name, escape)
 	owner, isTaken := taken[strings.ToLower(legal)]
@@ -29,7 +29,7 @@ func (taken FileNames) Of(name string) string {
 	return legal
 }
 
-// escape leaves an earlier %XX as it is.
+// escape returns %XX for one character. It leaves an earlier %XX as it is.
 func escape(character string) string {
 	if len(character) > 1 {
 		return character

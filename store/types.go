@@ -11,61 +11,82 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// These types belong to internal packages, and callers need them too.
+// These types are defined in the packages below store/internal, and callers need them too. Each comment names
+// the main fields. For all fields and methods, run for example `go doc ./store/internal/ledger Witness`.
 type (
-	// Ref names a recording: one take, counted from 1, of a session on a channel.
+	// A Ref names a recording by its fields Channel (the user's name of the feed), Session (the sender's name of the
+	// numbering) and Take (counted from 1). Its String method returns "itch/DAY1", or "itch/DAY1@2" for the second take.
 	Ref = disk.Ref
 
-	// Fill records from where a repair or an import obtained messages. Both ends are inclusive.
+	// A Fill records that a repair or an import has obtained the messages FirstSeq to LastSeq, both inclusive, from Source.
+	// Time, Node and By say when, on which machine, and for which user. For an import, Imported counts the messages that were
+	// new.
 	Fill = ledger.Fill
 
-	// CaptureInfo holds the counters of one capture process for a recording.
+	// A CaptureInfo has the counters of one capture process for a recording, as JSON in Stats. They cover the time from Began
+	// to Until. Started is the start of the process, and Node its machine. IsRunning says that later counters should follow,
+	// so it remains set if the process was killed.
 	CaptureInfo = ledger.CaptureInfo
 
-	// A Witness is what another site has seen of a take, besides its messages.
+	// A Witness is what another site has observed of a take, besides its messages. A repair copies it, so that a date can be
+	// proved although our own capture was down. Packets has the Observations, Watched the periods in which that site's
+	// capture was running, and Restarts its restarts. Site names the archive whose clock has measured all these times.
 	Witness = ledger.Witness
 
-	// A Restart is the change from one capture process of a site to its next one.
+	// A Restart is the change from one capture process of a site to the next one. The first has stored nothing after Stopped,
+	// and the next began at Started, with the file number FirstFile.
 	Restart = ledger.Restart
 
-	// An Observation is a packet with a measured time.
+	// An Observation says that a packet with the messages from First up to Next was received at Time, which was measured and
+	// not estimated. For a heartbeat or an End of Session (IsEnd), First equals Next.
 	Observation = ledger.Observation
 
-	// Times are the earliest and the latest of some times.
+	// Times is the period between its fields From and To, often the times of a first and a last packet. Both are 0 if there
+	// is none. Its methods Add and Include widen it.
 	Times = ledger.Times
 
-	// A TimeSet is a set of instants.
+	// A TimeSet is a union of periods, each without its To. The zero value is empty. See TimeSetOf and Watched.
 	TimeSet = ledger.TimeSet
 
-	// Clock is the state and the maximum error of the host's clock. The zero value is unknown.
+	// A Clock says how far the host's clock could be trusted: State is Synchronized, ClockUnknown or Unsynchronized, and
+	// MaxError is the kernel's bound of its error in seconds. The zero value stands for no reading.
 	Clock = ledger.Clock
 
-	// A Timing says where the times of some packets were taken.
+	// A Timing says which clock has stamped some packets. Source is the host, a network card, a switch, an imported file or a
+	// repair. Offset was added to its times. Inexact counts the packets for which a card or a switch gave no usable time.
 	Timing = ledger.Timing
 
-	// Timings has one entry for each source and offset.
+	// Timings is a list with one Timing for each source and offset, in the order of their first use.
 	Timings = ledger.Timings
 
-	// Hold says why nothing of a recording may be removed.
+	// A Hold is a legal hold, which forbids removing anything of a recording. It has the Reason, the user who has placed it
+	// (By), and the Time of that.
 	Hold = history.Hold
 
-	// AuditEntry is one line of the audit log.
+	// An AuditEntry is one line of the audit log, which records what was done to an archive. Event says what has happened,
+	// and decides which other fields are set, such as Session (the name of a recording), File, By and Reason. Archive.Audit
+	// sets Time, Node and Prev, which is the hash of the line before. cmd/manual/15-format.md lists the events and their
+	// fields.
 	AuditEntry = history.AuditEntry
 
-	// Break is a line of the audit log or of a manifest that was changed, or that
-	// does not follow the line before it.
+	// A Break is a line of the audit log or of a manifest that was changed, or that does not follow the line before it. Line
+	// counts from 1, Problem says what is wrong, and Acknowledged says that a later repair has noted it.
 	Break = history.Break
 
-	// Verdict says whether a recording is complete.
+	// A Verdict says whether a recording is complete. It is one of the strings Complete, Intact, Unverified and Incomplete.
+	// Its method Sound is true for the first two.
 	Verdict = verdict.Verdict
 
-	// Fault is damage in one file, or a difference from the inventory.
+	// A Fault is damage in one file, or a difference between the files and the audit log. File is relative to the archive,
+	// and Problem is a text for people. Session names the recording, or is empty for a shared file. FirstSeq and LastSeq are
+	// the affected messages, both inclusive, or 0. A fault makes its recording incomplete until it is repaired or accepted.
 	Fault = verdict.Fault
 
-	// Space describes the file system of an archive.
+	// Space is a measurement of the disk of an archive, with FreeBytes, SizeBytes and ReserveBytes. Nothing is stored while
+	// less than the reserve is free; see Options.MinFree.
 	Space = disk.Space
 
-	// Progress says how many bytes of a long job are done.
+	// Progress says that a long job has finished Done of Total bytes.
 	Progress = background.Progress
 )
 
@@ -97,18 +118,18 @@ const (
 	Unsynchronized = ledger.Unsynchronized
 )
 
-// The verdicts, from the best to the worst. Package verdict defines them.
+// The verdicts, from the best to the worst.
 const (
-	Complete   = verdict.Complete
-	Intact     = verdict.Intact
-	Unverified = verdict.Unverified
-	Incomplete = verdict.Incomplete
+	Complete   = verdict.Complete   // Every message from the first to the end is stored and unchanged.
+	Intact     = verdict.Intact     // Nothing is known to be missing or wrong, but that is no proof.
+	Unverified = verdict.Unverified // The sender may have restarted, or a time within the trading hours is not proved.
+	Incomplete = verdict.Incomplete // There is a hole, a loss of unknown size, or a fault.
 )
 
 // Verdicts lists all verdicts from the best to the worst.
 func Verdicts() []Verdict { return slices.Clone(verdict.All) }
 
-// Worst returns the verdict of several parts. Nothing at all is not complete.
+// Worst returns the worst of several verdicts. Without any, it returns Intact, because nothing is proved.
 func Worst(verdicts ...Verdict) Verdict { return verdict.Worst(verdicts...) }
 
 // NewFault describes a problem with a file of a recording. The range may be zero.

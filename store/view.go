@@ -18,7 +18,7 @@ import (
 //
 // The messages of a recording lie in up to three places, and move on while they are read:
 //
-//	Append ──▶ tail (memory) ── within 50 ms ──▶ journal ── seal ──▶ segment (local or uploaded)
+//	Recording.Append ──▶ tail (memory) ── within 50 ms ──▶ journal ── seal ──▶ segment (local or uploaded)
 //
 // A View hides this. A message stays readable under its sequence number while it moves, because it enters the next place
 // before it leaves the previous one. A message whose last copy is damaged becomes a hole, and is never served.

@@ -43,8 +43,8 @@ func (s *storedSegment) addFindings(faults []Fault) {
 
 // noteRead records that the known damage is that of the present file, so that recheck waits for a newer one.
 func (s *storedSegment) noteRead() {
-	placed := s.file().writtenAt()
-	s.view.locked(func(*viewState) { s.damageAsOf = placed })
+	written := s.file().writtenAt()
+	s.view.locked(func(*viewState) { s.damageAsOf = written })
 }
 
 // asStored returns faults as a line of the manifest would return them: merged, at most history.MaxFound, and without the
@@ -95,16 +95,16 @@ func (v *View) recheck() {
 			}
 		}
 	})
-	for s, knownUpTo := range suspects {
-		if placed := s.file().writtenAt(); placed > knownUpTo {
-			s.recheck(placed)
+	for s, damageAsOf := range suspects {
+		if written := s.file().writtenAt(); written > damageAsOf {
+			s.recheck(written)
 		}
 	}
 }
 
 // recheck hashes a file that was written at a time, and ends its damage if it has the right hash again. It notes that time,
 // so the same file is not read at each refresh.
-func (s *storedSegment) recheck(placed moldcast.Stamp) {
+func (s *storedSegment) recheck(written moldcast.Stamp) {
 	s.uncacheUpload()
 	s.view.env.tables.Remove(s)
 	sum, _, err := disk.HashFile(context.Background(), s.open)
@@ -112,7 +112,7 @@ func (s *storedSegment) recheck(placed moldcast.Stamp) {
 		return // The next refresh tries again.
 	}
 	s.view.locked(func(st *viewState) {
-		s.damageAsOf = placed
+		s.damageAsOf = written
 		if err == nil && sum == st.file(s.id()).Hash {
 			st.markIntact(s, s.Bounds.Seqs())
 			st.findings = slices.DeleteFunc(slices.Clone(st.findings), func(f Fault) bool { return f.File == s.name })

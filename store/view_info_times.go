@@ -34,7 +34,7 @@ func (st *viewState) widestTimes(stored Times, controls record.ControlTotals) Ti
 		stored = Times{From: l.Bounds.From, To: l.Bounds.To} // The ledger remembers the pruned messages.
 	}
 	controls.Include(st.prunedControls)
-	all := l.LossTimes(controls.Announced) // Holes before the first message and after the last one begin the result.
+	all := l.LossTimes(controls.Announced) // These date the holes before the first message and after the last one.
 	all.Add(stored.From, stored.To)
 	all.Include(controls.UnsequencedTimes)
 	all.Include(st.LostTimes) // The audit log shows that journals of these times were deleted.

@@ -52,8 +52,8 @@ type Info struct {
 	Feed     string `json:"feed"`                // the name of the framing
 	Unit     uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
 	Spec     string `json:"row,omitempty"`       // the description of a framing that has no code of its own
-	LineCopy bool   `json:"line_copy,omitempty"` // it records a single line, beside the merged recording
-	LoopOf   string `json:"loop_of,omitempty"`   // see moldcast.Feed
+	LineCopy bool   `json:"line_copy,omitempty"` // it is a raw recording of one line, beside the merged recording
+	LoopOf   string `json:"loop_of,omitempty"`   // for a recording of a snapshot loop, the name of the venue's feed
 	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for

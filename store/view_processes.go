@@ -96,7 +96,8 @@ func Watched(views ...*View) *TimeSet {
 	return &watched
 }
 
-// An importedFile identifies a capture file in the notes of several recordings. Its name is not enough, because a script may reuse that.
+// An importedFile identifies a capture file in the notes of several recordings. Its name is not enough, because a script may
+// reuse that name.
 type importedFile struct {
 	name string
 	time moldcast.Stamp

@@ -24,8 +24,17 @@ const (
 	sharedFlushes = 1024 // so many calls of Flush can share one sync
 )
 
-// The writer collects what all recordings of a process have appended, for its writeLoop.
-// Its mutex is taken after that of a View, never before.
+// A writer stores what the Recordings of one process append. An Archive from OpenWriter has one.
+//
+// The goroutine that receives datagrams must never wait for the disk. So Recording.Append only copies a packet into memory,
+// and puts its recording into the writer's queue. Other goroutines do the rest:
+//
+//   - The writeLoop empties the queue into one journal, and syncs it (writer_loop.go).
+//   - The sealer turns finished journals into segments (writer_sealer.go).
+//   - Helpers update the audit log, make repairs give way, delete caches when space is short, and watch for deleted files.
+//
+// The gate bounds the memory in between. If the disk is too slow or full, Append refuses messages, and their loss is
+// recorded. The mutex of the writer is taken after that of a View, never before.
 type writer struct {
 	*settings
 	dir    *directory
@@ -34,25 +43,25 @@ type writer struct {
 	// placeHolds extends existing holds to the new recordings of a channel, or of all channels for "".
 	placeHolds func(channel string)
 
-	gate *journal.Gate
+	gate *journal.Gate // counts the waiting bytes, and decides whether Append may add more
 
-	dropped      atomic.Uint64
-	sessionEnded atomic.Bool
-	clock        atomic.Pointer[Clock] // the latest reading
+	dropped      atomic.Uint64         // control packets and notes that were refused
+	sessionEnded atomic.Bool           // set by noteEnd, and cleared by the loop
+	clock        atomic.Pointer[Clock] // the latest reading of Options.HostClock
 	progress     writeProgress
 	givingWay    sync.Map // from *Recording to its argument of GiveWay
 
-	queued   chan struct{} // something waits
-	urgent   chan struct{} // much waits
+	queued   chan struct{} // wakes an idle loop when a recording has joined the queue
+	urgent   chan struct{} // ends the loop's pause when many bytes wait
 	requests chan flushRequest
-	stopping chan struct{} // makes the loop write the rest, and end
-	stopped  chan struct{} // closed when the loop has ended
-	helpers  sync.WaitGroup
+	stopping chan struct{}  // makes the loop write the rest, and end
+	stopped  chan struct{}  // closed when the loop has ended
+	helpers  sync.WaitGroup // the goroutines besides the loop and the sealer
 
 	mu        sync.Mutex
-	queue     []*Recording
+	queue     []*Recording // those with something to write, each one once
 	open      map[*Recording]bool
-	abandoned []*Recording // their Close failed
+	abandoned []*Recording // their Close has failed, so the loop releases them after its next write
 }
 
 func newWriter(d *directory, placeHolds func(channel string)) *writer {
@@ -148,13 +157,15 @@ func (w *writer) enqueue(r *Recording) {
 	background.Signal(w.queued)
 }
 
+// addWaiting counts appended bytes, and wakes the loop if they should be written at once.
 func (w *writer) addWaiting(size int64) {
 	if w.gate.Add(size) >= min(writeSize, w.tuned.Load().QueueBytes/2) {
 		background.Signal(w.urgent)
 	}
 }
 
-// noteEnd lets the journal be sealed soon. A batch job seals when it is done.
+// noteEnd reports that a session has ended or a recording was closed, so that the journal is sealed soon. A batch job does
+// not need that, because it seals when it is done.
 func (w *writer) noteEnd() {
 	if !w.opts.Batch {
 		w.sessionEnded.Store(true)
@@ -164,6 +175,7 @@ func (w *writer) noteEnd() {
 // flush returns when everything that was appended before is durable. With finish, it also finishes the journal.
 func (w *writer) flush(ctx context.Context, finish bool) error {
 	request := flushRequest{finish, make(chan error, 1)}
+	// After the request is sent, the nil channel disables that case, and the loop waits for the result.
 	for requests := w.requests; ; requests = nil {
 		select {
 		case requests <- request:

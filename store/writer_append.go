@@ -22,27 +22,37 @@ const maxRecords = 2_000_000
 // other half of the line is room for the ranges of maxRecords records.
 const maxNoteBytes = history.MaxLine / 2
 
-// An appender is the journal that is being written.
+// An appender is the journal that the writeLoop is writing. Only that goroutine uses it.
+//
+// A message must not count as durable before a crash would really leave it behind. So it passes these steps in order:
+//
+//	write      appends the records to the file; they can be read from there, but a power failure may lose them
+//	sync       makes the file durable, and describes what it holds in the next slot
+//	WriteSlot  writes that slot, which is one of the two headers of the journal
+//	confirm    moves the durable watermarks, and so lets a capture acknowledge the messages
+//
+// The slot has an entry for each run, which is the journal's part of one recording. That entry tells a later reader what is
+// lost if records are damaged, or if a full disk has refused them.
 type appender struct {
 	journal *openJournal
 	file    *journal.Writer
 	began   time.Time
-	records int
-	notes   int64 // their bytes
-	ids     map[*View]uint16
-	runs    []writtenRun    // as in the slot
-	changed map[uint16]bool // the runs that the next sync must describe
+	records int              // how many were written
+	notes   int64            // the bytes of the records with notes
+	ids     map[*View]uint16 // the position of each recording in runs, by which its records name it
+	runs    []writtenRun     // in the order of the slot
+	changed map[uint16]bool  // the runs that the next sync must describe
 }
 
 // writtenRun is a run with what its next sync will make durable.
 type writtenRun struct {
 	run          *run
-	hasFacts     bool
-	stored, lost []moldcast.Range
+	hasFacts     bool             // the run has a copy of the recording's facts, which is its first record
+	stored, lost []moldcast.Range // messages, and notes of lost ones, that were written since the last confirm
 
-	clock         ledger.Clock // the worst that was noted
+	clock         ledger.Clock // the worst state of the clock that the run has noted; see writer_clock.go
 	awaitsReading bool         // it has got messages since the latest reading of the clock
-	timing        Timing       // as noted last, without the count
+	timing        Timing       // the source of times that the run has noted last, without the count
 }
 
 // prepareSpare keeps room for a journal that can say what a full disk has cost. A batch
@@ -71,7 +81,7 @@ func (w *writer) beginJournal(above uint64) (a *appender, err error) {
 		if err := identity.Write(d.disk, id); !disk.IsFull(err) {
 			return err
 		}
-		return nil // The seal counts it.
+		return nil // The disk is full. The seal stores the number later.
 	})
 	w.prepareSpare()
 	if err != nil {
@@ -186,8 +196,9 @@ func (a *appender) describeRuns(unwritten bool) {
 	}
 }
 
-// noteUnwritten makes a slot durable that says what the recordings have received. All
-// written records must be synced.
+// noteUnwritten is for a full disk. It stores in the slot what the open recordings have received and could not write, so that
+// a reader sees the loss even if this process is killed. A slot is overwritten in place, and needs no new space. All written
+// records must be synced.
 func (a *appender) noteUnwritten(open []*Recording) error {
 	before := slices.Clone(a.file.Slot.Runs)
 	for _, r := range open {

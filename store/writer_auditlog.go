@@ -12,7 +12,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
-// logEvery is the time between two looks for runs that the audit log lacks.
+// This file records the journals of a writer in the audit log. Until it is sealed, a journal has the only copy of its
+// messages, and nothing in the folder of a recording shows that it exists. If somebody deleted it, the recording would just
+// seem shorter.
+//
+// So the log gets an entry "opened" that names the recordings in the journal, and later an entry "sealed" with their
+// segments. A journal that is opened, not sealed and absent is then a fault of exactly those recordings.
+
+// logEvery is how often the writer checks for runs (the parts of recordings in a journal) that the audit log lacks.
 const logEvery = 100 * time.Millisecond
 
 // logJournals keeps the audit log up to date with the journals of this process. It has its
@@ -28,7 +35,8 @@ func (w *writer) logJournals() {
 	})
 }
 
-// logRuns notes in the audit log which recordings would lose something with an own journal.
+// logRuns appends an entry "opened" with the recordings that would lose something if this journal were deleted, unless
+// earlier entries name them. The first entry is written even if it names none. Journals of other processes are skipped.
 func (j *openJournal) logRuns() error {
 	if !j.own || !j.isPublished.Load() {
 		return nil

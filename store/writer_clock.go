@@ -7,9 +7,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// This file notes the state of the host's clock in the runs. A message is covered by the
-// reading before it and by the one after it. The first is written before the message, so
-// no crash separates them. A note is written only if it makes the clock of its run worse.
+// This file records how far the times of captured messages can be trusted. The write loop reads the state of the host's clock
+// once a minute, and notes it in each run (a recording's part of the journal) that has received messages.
+//
+// A message is covered by the reading before it and by the one after it, and the worse one counts:
+//
+//	10:00 synchronized     10:00:30 a message     10:01 unsynchronized     the run is noted as unsynchronized
+//
+// The earlier reading is written before the message, so no crash separates them. A note is written only if it makes the state
+// of its run worse.
 
 const (
 	clockEvery = time.Minute
@@ -19,14 +25,16 @@ const (
 	maxClockPause = 2 * clockEvery
 )
 
-// clockReadings are the recent states of the host's clock.
+// clockReadings are the recent states of the host's clock. A record waits in memory before it is written, so it needs the
+// worst reading of that whole time, and not just the latest one.
 type clockReadings struct {
-	at      time.Time    // of the latest
+	at      time.Time    // when the latest reading was taken
 	latest  ledger.Clock // zero without Options.HostClock
-	writing ledger.Clock // covers the records of the queue that is being written
-	waiting ledger.Clock // covers the records of the next one
+	writing ledger.Clock // the worst state for the records that are being written
+	waiting ledger.Clock // the worst state for those that are appended meanwhile
 }
 
+// beginQueue is called when the loop takes the waiting records to write them.
 func (r *clockReadings) beginQueue() {
 	r.writing = r.waiting
 	r.waiting = r.latest

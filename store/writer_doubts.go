@@ -7,9 +7,18 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// AddDoubt records an open or provisional doubt, before the messages that are appended
-// after it. A time of 0 means now. A loss lies at the head, so it needs no range. An open
-// loss ends with a packet that has arrived after its time and shows the head.
+// This file stores the doubts of a recording. A doubt says that the recording may be wrong although no hole shows it. There
+// are two kinds:
+//
+//   - A discontinuity is a range in which the sender may have restarted unseen.
+//   - A loss of unknown size means that packets after the last known message may be lost, for example because the kernel has
+//     dropped some. The next packet that shows the sender's position ends this doubt, because what is missing is then a hole.
+//
+// Doubts are part of the stored facts, so they outlast the process and count in the verdict.
+
+// AddDoubt records an open or provisional doubt. It is stored before the messages that are appended after it. A time of 0
+// means now. A loss of unknown size lies at the head, so it needs no range. If it is open, it ends with a packet that has
+// arrived after its time and shows the head.
 func (r *Recording) AddDoubt(d moldcast.Doubt) {
 	if d.Time == 0 {
 		d.Time = r.writer.now()
@@ -31,8 +40,9 @@ func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 
-// noteHeadSeen notes that a packet has named the head at a time of the host. What was lost before is a
-// hole now. The times of a batch job prove nothing, because a file may have none.
+// noteHeadSeen notes that a packet has shown the sender's highest number, at a time of the host. Whatever was lost before
+// that time is a hole now, so the earlier losses of unknown size end. The times of a batch job prove nothing, because an
+// imported file may have none.
 func (r *Recording) noteHeadSeen(l *ledger.Ledger, at moldcast.Stamp) {
 	r.headSeenAt = at
 	if !r.mayHaveLoss || r.writer.opts.Batch {

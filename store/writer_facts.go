@@ -9,6 +9,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
+// This file has the methods with which a writer changes the facts of a recording (ledger.Facts). A fact is something that the
+// messages cannot show, such as where the session began, which feed it has, or who has sent it.
+//
+// Each method changes the fact in memory through Recording.update. If the value differs, the write loop stores all facts
+// again with a higher revision. So a call that changes nothing writes nothing, and a call after Close is ignored.
+
 // Start records that the session begins at first, unless something lower is
 // known. Messages from there on that are not stored are holes.
 func (r *Recording) Start(first moldcast.Seq) {
@@ -31,7 +37,8 @@ func (r *Recording) Expect(next moldcast.Seq) {
 	})
 }
 
-// Withdraw cancels the End of Session, because the sender did not send it.
+// Withdraw cancels the End of Session, because the sender did not send it. Messages beyond the head that were only announced
+// no longer count as missing.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger.Ledger) bool {
 		changed := l.End != 0 || l.AnnouncedNext != 0
@@ -67,22 +74,26 @@ func (r *Recording) SetCopyOf(origin string) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.CopyOf, origin) })
 }
 
-// SetQuiet records the heartbeat interval of a framing without code. Call it after SetFeed.
+// SetQuiet records the heartbeat interval of a feed that a specification describes (Feed.Spec). Other feeds have a known
+// interval, so it then does nothing. Call it after SetFeed.
 func (r *Recording) SetQuiet(quiet time.Duration) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Spec != "" && set(&l.Quiet, quiet) })
 }
 
-// SetCurrent records whether this take answers for its session name. A new take does.
+// SetCurrent records whether this take answers the requests for its session. A request names no take, so a server must choose
+// one. A new take is current.
 func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
-// AddStaleSender records a stale sender, so that a later capture or import ignores it too. Only the first 16 are kept.
+// AddStaleSender records a sender that the feed has left, so that a later capture or import ignores it too. Only the first 16
+// are kept.
 func (r *Recording) AddStaleSender(site moldcast.StaleSender) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddStaleSender(site) })
 }
 
-// AddSeqRegression records a sequence regression, so that a later capture or import asks for a proof too.
+// AddSeqRegression records that a sender has announced less than is stored, so that a later capture or import demands a proof
+// from it too.
 func (r *Recording) AddSeqRegression(d moldcast.SeqRegression) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSeqRegression(d) })
 }

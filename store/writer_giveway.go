@@ -6,19 +6,23 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// This file lets the lines go first. A capture holds a second lock while it waits for a recording.
-// Each other writer looks for that lock, and then closes the recording.
+// A recording has one writer at a time. If a repair or an import has it open when its session appears on the lines, the
+// capture must get it quickly, because live packets do not wait. The two may be different processes, so they use locks:
+//
+//	capture (Archive.TakeOver)   takes the lock "wanted" ... retries the recording's lock ........ gets it
+//	repair (Recording.GiveWay)                     sees "wanted", and closes its Recording
 
 const (
 	giveWayEvery    = 50 * time.Millisecond
 	pollEvery       = 5 * time.Millisecond
-	takeOverTimeout = 500 * time.Millisecond // A stop of the capture waits for it.
+	takeOverTimeout = 500 * time.Millisecond // of one call of TakeOver; short, because a stop of the capture waits for it
 )
 
+// wantedName names the lock that a capture holds while it waits for a recording.
 func wantedName(ref Ref) string { return ref.Dir() + " (wanted)" }
 
-// GiveWay closes r as soon as a capture wants it. It first calls notify, on another goroutine.
-// Later changes are not stored, as after a crash.
+// GiveWay makes r close itself as soon as a capture wants the recording; see Archive.TakeOver. Repairs and imports call it.
+// Before r closes, notify is called on another goroutine. Later changes are not stored, as after a crash.
 func (r *Recording) GiveWay(notify func()) {
 	r.update(func(*ledger.Ledger) bool {
 		r.writer.givingWay.Store(r, notify)

@@ -7,7 +7,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// Health describes the writing side of an archive.
+// This file notices when a writer cannot do its work: the disk is full, a write hangs, or somebody has deleted its files. The
+// goroutine that appends never touches the disk, so it would see none of that by itself. A capture polls Archive.Health for
+// its status and its alerts.
+
+// Health says whether a writer stores and seals its messages. [Archive.Health] returns it.
 type Health struct {
 	// Err says why messages are refused. It wraps ErrDiskFull, which passes
 	// when there is room again, or it is the final error of Archive.Err.
@@ -86,7 +90,7 @@ func (w *writer) watch(root *disk.Anchor) {
 			return
 		}
 		for _, r := range w.recordings() {
-			_ = r.view.readManifest() // It may have a new floor. An error is in Info.Fault.
+			_ = r.view.readManifest() // Another process may have pruned segments. An error is in Info.Fault.
 		}
 	})
 }

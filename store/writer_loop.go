@@ -41,22 +41,36 @@ type flushRequest struct {
 	result chan error
 }
 
-// writeLoop is the part of a writer that only its goroutine uses.
+// A writeLoop is the goroutine that appends the records of all recordings of a process to one journal. It decides when to
+// write, when to sync, and when to begin the next journal. Only that goroutine uses the fields that it adds to the writer.
+//
+// A write or a sync for each packet would be far too slow, so the loop works in steps. With the default options:
+//
+//	0 ms    a packet wakes the idle loop, which writes it at once, and syncs if the last sync is 50 ms ago
+//	10 ms   it writes what has arrived meanwhile, as a few large records; likewise at 20, 30 and 40 ms
+//	50 ms   it syncs again (Options.Sync), and the durable watermarks move
+//
+// A flush, or 512 KiB of waiting bytes, ends a pause early. The journal is finished and passed to the sealer when it is large
+// or old enough, when a session has ended, or when the disk has just become full.
+//
+// While the disk is full, no record can be written. The loop then keeps the slots (the headers of the journal) up to date,
+// which needs no new space. So a reader learns which messages are lost, even if the process is killed. Any other error of a
+// write or a sync ends the loop for good.
 type writeLoop struct {
 	*writer
 	journal  *appender      // nil until there is something to write
-	flushes  []flushRequest // wait for the end of this step
+	flushes  []flushRequest // the requests that are answered at the end of this step
 	synced   time.Time      // when the last sync began
 	endDue   time.Time      // when the end of a session finishes the journal, or zero
-	lastEnd  time.Time
+	lastEnd  time.Time      // when the end of a session has last finished a journal
 	readings clockReadings
 
-	batch   []*Recording    // the queue of this step
-	records []record.Record // of one recording
+	batch   []*Recording    // the recordings that this step has taken from the queue
+	records []record.Record // what collect has returned for one of them
 	pending []record.Record // encoded in data, and not written yet
 	data    []byte
 
-	timestamps moldcast.Timestamps // of records
+	timestamps moldcast.Timestamps // the source of the times in records
 }
 
 func newWriteLoop(w *writer) *writeLoop {
@@ -109,7 +123,7 @@ func (loop *writeLoop) repeatSteps() error {
 func (loop *writeLoop) step() error {
 	loop.progress.setBusy(time.Now())
 	defer loop.progress.setBusy(time.Time{})
-	// Sealing frees most of the space of a journal.
+	// If the disk has just become full, the journal is finished, because sealing frees most of its space.
 	finish := loop.checkSpace()
 	loop.collectFlushes()
 	if time.Since(loop.readings.at) >= clockEvery {
@@ -167,7 +181,8 @@ func (loop *writeLoop) journalIsFull() bool {
 	return size >= loop.journalSize() || loop.journal.records >= maxRecords || loop.journal.notes >= maxNoteBytes
 }
 
-// journalSize leaves room for the segments of a journal while the next one grows.
+// journalSize returns the size at which a journal is finished. It is at most a quarter of the free space, which leaves room
+// for the segments of the journal while the next one grows.
 func (loop *writeLoop) journalSize() int64 {
 	return min(loop.tuned.Load().SegmentSize, max(loop.dir.free.Load()/4, writeSize))
 }
@@ -224,6 +239,7 @@ func (loop *writeLoop) collect(r *Recording) int64 {
 	return taken.size
 }
 
+// factsRecord returns a record with the present facts of the recording, such as its feed, its end and its doubts.
 func (v *View) factsRecord() record.Record {
 	var current ledger.Facts
 	v.locked(func(st *viewState) { current = st.ledger.Facts })
@@ -307,7 +323,8 @@ func (loop *writeLoop) writeOrNoteLoss() error {
 	return writeErr
 }
 
-// sync is never retried, because the kernel may have dropped the unwritten pages.
+// sync makes the written records durable, and moves the watermarks. A failed sync is never retried, because the kernel may
+// have dropped the unwritten pages, and a second one would then report success.
 func (loop *writeLoop) sync() error {
 	loop.synced = time.Now()
 	if err := loop.journal.sync(); err != nil {
@@ -324,7 +341,7 @@ func (loop *writeLoop) sync() error {
 	return loop.retryWhileFull(loop.journal.file.WriteSlot)
 }
 
-// finishJournal makes the journal durable and passes it on.
+// finishJournal makes the journal durable, and passes it to the sealer. The next record begins a new journal.
 func (loop *writeLoop) finishJournal() error {
 	loop.readClock()
 	err := loop.writePending()

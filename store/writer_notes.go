@@ -10,8 +10,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-// addNote stores a note. Notes may exceed the write buffer, because holes are
-// recorded exactly when it is full. The caller holds the mutex.
+// This file has the methods with which a writer adds notes to a recording (ledger.Notes). A note says why messages are
+// missing, where they came from, or how the capture has fared. Verdicts and reports read them later.
+//
+// A note waits in memory until the write loop appends it to the journal, and the seal copies it into the segment. No method
+// waits for that, and a call after Close is ignored.
+
+// addNote queues a note for the write loop; size is about that of its variable part. Notes may exceed the write buffer by
+// DefaultQueueBytes, because holes are recorded exactly when it is full. The caller holds the mutex of the View.
 func (r *Recording) addNote(n ledger.Notes, size int) {
 	if r.writer.gate.Waiting() > r.writer.tuned.Load().QueueBytes+DefaultQueueBytes {
 		r.writer.dropped.Add(1)

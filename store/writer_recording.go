@@ -22,24 +22,36 @@ const (
 	maxStats = 64 << 10 // keeps a record of notes below record.MaxSize
 )
 
-// Recording writes one recording. What it stores can be read at once through
-// its View, and is durable after the next sync. It is safe for concurrent use.
-// Only Held and Close wait for the disk, unless Options.Batch is set.
+// A Recording is the handle with which one writer adds to a recording. [Archive.Record] opens it, and it holds the
+// recording's lock until Close. It is safe for concurrent use.
+//
+// It is on the path of each datagram, so its methods only change memory, and the write loop stores the changes later. Only
+// Held and Close wait for the disk, unless Options.Batch is set. A message passes these states:
+//
+//	Append returns    it can be read through the View, but a kill of the process loses it
+//	within 50 ms      it is in the journal, and other processes can read it
+//	the next sync     it is durable; see Durable and NotifySynced
+//
+// Messages may be appended in any order, and a stored message never changes. If the disk is too slow or full, Append refuses
+// messages. It still records that they exist, so they become a hole, and the recording cannot pass for complete.
+//
+// Besides messages, a Recording stores control packets (AddControl), facts about the whole recording (such as SetFeed and
+// AddDoubt), and notes (such as AddHole and AddFill). After Close, those methods do nothing.
 type Recording struct {
 	view   *View
 	writer *writer
 
 	// The mutex of the View guards the rest.
 	writerState
-	lock            *disk.Lock // of the directory; nil after it was released
+	lock            *disk.Lock // of the recording's folder; nil after it was released
 	closed          bool
 	unwritten       unwritten
-	spareControls   []byte    // the writer's until its next take; then the two buffers change places
-	refusedControls uint64    // unsequenced packets, likewise
+	spareControls   []byte    // the loop reads this buffer while unwritten.controls fills; then the two swap
+	refusedControls uint64    // refused unsequenced packets that no note counts yet
 	refusedAt       time.Time // when refused messages were last recorded
 
-	headSeenAt  moldcast.Stamp // see showHead
-	mayHaveLoss bool           // otherwise a packet need not look at the doubts
+	headSeenAt  moldcast.Stamp // when a packet has last shown the sender's highest number
+	mayHaveLoss bool           // false if no loss of unknown size is open, so a packet need not search the doubts
 
 	timestamps moldcast.Timestamps // see SetTimestamps
 }
@@ -47,12 +59,13 @@ type Recording struct {
 // unwritten is what the writer has not taken yet, besides the packets in the tail.
 type unwritten struct {
 	queued       bool  // the recording is in the queue of the writer
-	size         int64 // its part of what waits, with those packets
+	size         int64 // the bytes that it counts at the gate, including those packets
 	factsChanged bool
 	controls     []byte // encoded
 	notes        []ledger.Notes
 }
 
+// open reads what the archive has of the recording, and makes r its writer. The caller holds the lock of its folder.
 func (r *Recording) open() (err error) {
 	v := r.view
 	if err := v.Refresh(); err != nil {
@@ -242,7 +255,7 @@ func (r *Recording) takeUnwritten() unwritten {
 	return taken
 }
 
-// reviseFacts stores the changed facts.
+// reviseFacts makes the write loop store the facts again, with a higher revision. The caller holds the mutex.
 func (r *Recording) reviseFacts(l *ledger.Ledger) {
 	l.Revision++
 	r.unwritten.factsChanged = true
@@ -345,5 +358,5 @@ func (r *Recording) Floor() (floor moldcast.Seq) {
 	return floor
 }
 
-// Held is View.Held.
+// Held returns what a capture or a repair must know to continue the recording; see View.Held.
 func (r *Recording) Held() moldcast.Held { return r.view.Held() }

@@ -16,6 +16,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
+// This file seals one finished journal: it rewrites each run (the journal's part of one recording) as a compressed segment,
+// and then removes the journal. The sealer calls it (writer_sealer.go).
+//
+// The journal is removed last, after every segment was compared with it, is listed in its manifest, and is in the audit log.
+// So a crash at any point loses nothing, and any later writer repeats the seal.
+
 // claim takes the lock of a journal that was left behind, and scans it. It
 // returns ErrLocked if a process still writes or seals the journal.
 func (j *openJournal) claim() error {
@@ -167,6 +173,7 @@ func (r runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
 	return dir.Sync(r.view.ref.File(disk.ManifestFile))
 }
 
+// writeTable writes the messages, the control packets and the notes of the run into a new file, and returns its description.
 func (r runSeal) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
 	v, d := r.view, r.dir
 	if err := d.disk.Mkdir(v.ref.Dir()); err != nil {
@@ -217,8 +224,8 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 	return w.Seal.Summary, err
 }
 
-// firstCopies removes the packets that replace damaged ones of a segment, because
-// the seal of that segment has counted them.
+// firstCopies returns the packets that the traffic counts of the new segment include. It leaves out those that replace
+// damaged ones of an earlier segment, because the seal of that segment has counted them.
 func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
 	r.view.locked(func(st *viewState) { sealed = st.places })

@@ -17,27 +17,33 @@ const (
 	sealEvery    = time.Second
 	maxSealDelay = time.Minute
 
-	indexEvery = time.Hour // The file grows with the archive. A reader adds the lines of an hour quickly.
+	indexEvery = time.Hour // Writing the index costs more as the archive grows, and a reader adds an hour quickly.
 
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.
 	maxUnsealed = 4
 )
 
-// The sealer turns finished journals into segments, one journal at a time.
+// A sealer is the goroutine of a writer that turns finished journals into segments, one journal at a time; writer_seal.go has
+// the steps. It also seals the journals that killed processes have left behind, so no separate recovery is needed.
+//
+// A failed seal loses nothing. The journal stays readable, Health reports the error, and the sealer tries again later. Beside
+// a capture it runs at a low priority, because compression must not cost packets. A batch job instead waits for the sealer if
+// that falls behind.
 type sealer struct {
 	*background.Worker
 	writer      *writer
-	sealed      chan struct{} // makes throttle look again
+	sealed      chan struct{} // wakes throttle after each journal
 	lastFailure background.LastFailure
-	indexing    rate.Sometimes
+	indexing    rate.Sometimes // limits how often the file "index" is updated
 }
 
 func newSealer(w *writer) *sealer {
 	return &sealer{Worker: background.NewWorker(), writer: w, sealed: make(chan struct{}, 1), indexing: rate.Sometimes{Interval: indexEvery}}
 }
 
-// pass seals what is finished, and answers one call of Seal.
+// pass is one round of the worker. It seals what is finished, and passes the result to answer, which reports whether a call
+// of Archive.Seal has received it. It logs a failure that nobody else reports.
 func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	failure, unreadable := s.sealAll()
 	if answer(failure) {
@@ -65,7 +71,8 @@ func (s *sealer) throttle() {
 	}
 }
 
-// workers leaves one core to the job that appends, as long as no second journal waits.
+// workers returns the number of cores that may compress. It leaves one to the job that appends, as long as no second journal
+// waits.
 func (s *sealer) workers() int {
 	if s.writer.dir.journals.unsealed() <= 1 && len(s.writer.recordings()) > 0 {
 		return max(1, s.writer.workers()-1)

@@ -8,10 +8,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
+// This file records which clock has stamped the packets of a recording: that of the host, of a network card, or of a switch.
+// An auditor needs to know the source, and a later capture must be able to compare such times with those of its host. The
+// skew is the difference: a packet's time minus the host's time of its arrival.
+
 // skewStep is the least change of Facts.Skew that is stored.
 const skewStep = 10 * time.Millisecond
 
-// impliedTiming needs no note. It stands for the host too, because only an import may add an offset to such times.
+// impliedTiming is the Timing of a run that has no note about it: the unchanged times of an imported file or of the host. One
+// value serves for both, because only an import may add an offset to such times.
 var impliedTiming = Timing{Source: ledger.FromFile}
 
 // SetTimestamps records where the times of the appended packets are taken. Call it before the first
@@ -29,7 +34,8 @@ func (r *Recording) noteSkew(l *ledger.Ledger, skew moldcast.Stamp) {
 	}
 }
 
-// noteTiming notes the source of times before a record, so that no crash separates them.
+// noteTiming notes the source of a record's times, if it has changed or the record has inexact times. The note precedes the
+// record, so that no crash separates them.
 func (loop *writeLoop) noteTiming(run uint16, rec record.Record) {
 	note := Timing{Source: loop.timestamps.Source, Offset: loop.timestamps.Offset, Inexact: uint64(rec.Inexact)}
 	if loop.timestamps.IsHost() {

@@ -23,7 +23,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// An Index is never changed. The zero value has read nothing.
+// An Index lists every recording of a directory with its times, and with the offsets of its lines in the audit log. It is
+// never changed, so it is safe for concurrent use; Update returns a new one. The zero value has read nothing.
 type Index struct {
 	header
 	entries []entry // in the order of their keys
@@ -32,10 +33,10 @@ type Index struct {
 
 // header says what an Index was made of.
 type header struct {
-	Position history.Position // in the audit log
+	Position history.Position // up to which the audit log was read
 	Size     int64            // of that log
-	Modified moldcast.Stamp   // when it was last written
-	HasGaps  bool             // it has unreadable or missing lines
+	Modified moldcast.Stamp   // when that log was last written
+	HasGaps  bool             // that log has unreadable or missing lines, so single lines prove nothing
 
 	Hours   []int64 // the offsets of the lines with a calendar
 	Schemas []int64 // the offsets of the lines with a schema
@@ -55,14 +56,15 @@ type key struct {
 // An entry describes one recording. It is small and has no pointers, because each command reads all entries.
 type entry struct {
 	key
-	linesAt uint32       // in Index.lines; they reach up to those of the next entry
+	linesAt uint32       // where its offsets begin in Index.lines; they end at those of the next entry
 	times   ledger.Times // of its messages and unsequenced packets, or else of its control packets
 
-	// These are the highest numbers of some of its segments, or 0.
+	// These are the highest numbers of its segments: of all, of those with messages, of those with
+	// unsequenced packets, and of the pruned ones. Each is 0 if there is no such segment.
 	lastSealed, lastMessages, lastUnsequenced, lastPruned uint32
 }
 
-// hasMessages also counts pruned ones.
+// hasMessages reports whether the recording has ever had a sealed message, even a pruned one.
 func (e *entry) hasMessages() bool { return e.lastMessages > 0 }
 
 // compareEntry sorts by session first, because requests name only that.
@@ -71,7 +73,7 @@ func compareEntry(e entry, k key) int {
 	return cmp.Or(bySession, cmp.Compare(e.channel, k.channel), cmp.Compare(e.take, k.take))
 }
 
-// keyOf has no entry if the channel is unknown.
+// keyOf returns the key of a recording. If the channel is unknown, no entry has that key.
 func (x *Index) keyOf(r disk.Ref) key {
 	return key{r.Session, uint32(slices.Index(x.Channels, r.Channel)), uint32(r.Take)}
 }
@@ -157,7 +159,9 @@ func (x *Index) Newest(channel string, upTo moldcast.Stamp) []disk.Ref {
 	return x.find(channel, func(number uint32) ledger.Times { return ledger.Times{From: last[number].times.From, To: upTo} })
 }
 
-// weight is highest for a recording with data, and lowest for one whose messages are pruned.
+// weight ranks the candidates for the newest recording of a channel: 2 if it still has messages or unsequenced packets, 1 if
+// it has only heartbeats, and 0 if its messages are pruned or nothing is sealed. Otherwise the heartbeats of a night would
+// hide the session of the day before.
 func (e *entry) weight() int {
 	switch {
 	case e.lastMessages > e.lastPruned:

@@ -14,6 +14,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
+// This file brings an Index up to date. Its cost should depend on what has happened since, and not on the age of the archive.
+// So it reads only the new lines of the audit log, and lists only the folders of channels that have changed.
+//
+// Other goroutines may be using the old Index, so that is never changed. The entries that change are collected as drafts, and
+// finish merges them with the others into a new Index.
+
 // Update returns the index with what has happened since, or x itself if that is nothing.
 func (x *Index) Update(d disk.Dir) (*Index, error) {
 	u := update{Index: *x, disk: d, drafts: map[key]*draft{}}
@@ -56,6 +62,8 @@ func (u *update) draftOf(r disk.Ref) *draft {
 	return u.drafts[k]
 }
 
+// readLog applies the new lines of the audit log. It starts again from an empty index if the log was replaced, or was edited
+// without a change of its size.
 func (u *update) readLog() error {
 	status := u.disk.Status(disk.AuditFile)
 	wasEdited := status.Size == u.Size && status.Modified != u.Modified
@@ -89,6 +97,7 @@ func (u *update) readLog() error {
 	return err
 }
 
+// addRecorded adds what the new lines of the audit log say about the recording.
 func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 	for number, s := range r.Segments {
 		e.addSegment(number, s.Listed)
@@ -132,8 +141,8 @@ func (e *entry) addSegment(number uint64, s history.Listed) {
 	e.times.Add(s.Bounds.From, s.Bounds.To)
 }
 
-// CoarseClock exceeds the steps in the times of a file system. Within it, a directory may change
-// again and keep its time.
+// CoarseClock is longer than one tick of the clock with which a file system stamps its files. Within that time, a folder may
+// change again and keep its time, so a younger time does not prove that a listing is still valid.
 const CoarseClock = 50 * time.Millisecond
 
 // listChannels finds the recordings that the log does not name, because they were copied by hand.

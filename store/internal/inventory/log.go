@@ -42,7 +42,7 @@ type Log struct {
 	// MayLackJournals says that journals may have existed of which the log does not know.
 	MayLackJournals bool
 
-	mentioned  map[disk.Ref]bool // the names since the last TakeNamed; false for an invalid one
+	mentioned  map[disk.Ref]bool // the names since the last DrainMentioned; false for an invalid one
 	prev       string            // AuditEntry.Prev of the last entry; that hash stands for all lines before it
 	lastHashOf map[string]string // for each recording, prev of the last entry that names it
 
