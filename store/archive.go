@@ -110,10 +110,12 @@ func (a *Archive) Options() Options { return *a.tuned.Load() }
 // Now returns the time of Options.Clock. Only this time may be compared with stored ones.
 func (a *Archive) Now() time.Time { return a.opts.Clock() }
 
-// Backend returns the place of the archive, for the jobs.
+// Backend returns the directory or the bucket in which the archive lies. It is for the jobs below package store, such as
+// retention.
 func (a *Archive) Backend() Backend { return a.backend }
 
-// Disk returns the directory of the archive, for the jobs, or ErrInBucket.
+// Disk returns the files of the archive, for the jobs below package store. It returns ErrInBucket if the archive is no
+// directory.
 func (a *Archive) Disk() (disk.Dir, error) {
 	if a.local == nil {
 		return disk.Dir{}, ErrInBucket

@@ -62,7 +62,7 @@ func (a *Archive) hoursEntries(check Check) ([]AuditEntry, error) {
 	return entries, err
 }
 
-// Add adds a change in memory; see hours.History.Add.
+// Add adds a change of a channel's hours to this value, and does not store it; see hours.History.Add.
 func (cs Calendars) Add(channel string, c hours.Change) {
 	h := cs.Of(channel)
 	h.Add(c)

@@ -24,7 +24,7 @@ type Resident struct {
 	followed map[moldcast.Session]Ref // one recording of each session name for which HasAll is true
 }
 
-// Resident returns the one set of this archive.
+// Resident returns the recordings that this Archive keeps in memory, for a server. Each call returns the same set.
 func (a *Archive) Resident() *Resident { return &a.resident }
 
 // Views lists the recordings in memory by channel, session and take. It does not read the disk.

@@ -43,7 +43,7 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	return r, nil
 }
 
-// RecordNew creates the next take of a session.
+// RecordNew is like Record, but creates a new recording: take 1 of the session, or the take after the highest one.
 func (a *Archive) RecordNew(channel string, s moldcast.Session) (*Recording, error) {
 	last, err := a.lastTake(channel, s)
 	if err != nil {
@@ -109,7 +109,7 @@ func (a *Archive) IsCaptured(channel string) bool {
 	return a.local.disk.Claimed(disk.RecordingsDir + "/" + channel)
 }
 
-// HasCapture reports whether a process has called Archive.LockChannel.
+// HasCapture reports whether a capture is running on any channel of the archive, in this process or another; see LockChannel.
 func (a *Archive) HasCapture() bool {
 	d, err := a.Disk()
 	if err != nil {

@@ -12,8 +12,6 @@ import (
 // This file measures the free space of a directory, and makes sure that cache files (package cache) use only space that no
 // message needs. They can be computed again, so they are deleted before a capture has to refuse a message.
 
-// This file lets the files of package cache use only the space that no message needs.
-// The limits are in the unit of disk.Space.Headroom. Between them nothing is stored or deleted.
 // Cache files are deleted below the first limit, and may be stored above the second. The unit is that of Space.Headroom.
 // Between the two nothing is stored or deleted, so the same files are not computed and deleted in turn.
 const (

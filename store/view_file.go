@@ -148,7 +148,7 @@ func (v *View) Files() iter.Seq[File] {
 	return slices.Values(files)
 }
 
-// Segments lists all segments by rank and number, including the pruned ones.
+// Segments lists all segments, including the pruned ones, by File.Rank and number.
 func (v *View) Segments() []File { return slices.Clone(v.Sealed().Files) }
 
 // AddCounts adds the counts of each second, line and gap of a file to sum. It reads the

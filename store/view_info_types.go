@@ -45,7 +45,7 @@ type Info struct {
 	Assessment
 
 	// Earliest and Latest are FirstTime and LastTime with the pruned messages, the unsequenced
-	// packets, and the losses at both ends. They decide to which days it belongs.
+	// packets, and the losses at both ends. They decide to which days the recording belongs.
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 
@@ -53,7 +53,7 @@ type Info struct {
 	Unit     uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
 	Spec     string `json:"row,omitempty"`       // the description of a framing that has no code of its own
 	LineCopy bool   `json:"line_copy,omitempty"` // it is a raw recording of one line, beside the merged recording
-	LoopOf   string `json:"loop_of,omitempty"`   // for a recording of a snapshot loop, the name of the venue's feed
+	LoopOf   string `json:"loop_of,omitempty"`   // the venue's feed, if this records its repeated snapshots or definitions
 	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for
@@ -76,7 +76,7 @@ type Extent struct {
 
 // Assessment is the verdict of a recording with its reasons.
 type Assessment struct {
-	// Verdict knows only the damage that was found, and the inventory that was last taken.
+	// Verdict knows only the damage that was found so far, and the last comparison with the audit log.
 	Verdict  verdict.Verdict  `json:"verdict"`
 	Awaited  uint64           `json:"awaited"` // the part of Missing that a writer still requests
 	Doubts   []moldcast.Doubt `json:"doubts"`  // the open and the accepted ones
@@ -110,7 +110,7 @@ func (i Info) BaseChannel() string {
 // In reports whether the recording is of a channel, or of one of its units or lines.
 func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseChannel() == channel }
 
-// Overlaps reports whether the recording reaches into the period [from, to), if only with a pruned or lost part.
+// Overlaps reports whether the recording reaches into the period [from, to). Its pruned and lost parts count too.
 func (i Info) Overlaps(from, to time.Time) bool {
 	return i.Earliest != nil && i.Earliest.Before(to) && !i.Latest.Before(from)
 }
@@ -121,8 +121,8 @@ func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals
 // IsIdle reports whether the recording has never had a message, but only heartbeats.
 func (i Info) IsIdle() bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
 
-// IsPruned reports whether a user has deleted the recording, or retention all its messages while
-// nothing needs attention. Lists show such a recording only on request.
+// IsPruned reports whether nothing is left of the recording: a user has deleted it, or retention has deleted all its messages
+// and nothing needs attention. Lists show such a recording only on request.
 func (i Info) IsPruned() bool {
 	isEmpty := i.PrunedMessages > 0 && i.Messages == 0 && i.Segments == 0
 	return i.Deleted || isEmpty && i.State != Live && i.Hold == nil && i.Verdict.Sound()

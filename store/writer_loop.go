@@ -12,13 +12,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// The write loop appends the records of all recordings of a process to one journal. It
-// decides when to write, when to sync, and when to begin the next journal.
-//
-// While the disk is full, no record can be written. The loop then keeps the slots of the
-// journal up to date, which needs no new space. So a reader learns which messages are lost,
-// even if the process is killed.
-
 const (
 	writeSize = 512 << 10 // from this number of waiting bytes, a write begins at once
 

@@ -86,13 +86,14 @@ func (r *Recording) AddWitness(w Witness) {
 	})
 }
 
-// AddCaptureStats records the counters of a capture as a JSON document of at most
-// 64 KiB. A later call with the same beginning replaces them. The start of the process may be 0.
+// AddCaptureStats records the final counters of a capture, as a JSON document of at most 64 KiB. They cover the time from
+// began to until, and started is the start of the process, or 0. A later call with the same began replaces them.
 func (r *Recording) AddCaptureStats(started, began, until moldcast.Stamp, stats []byte) {
 	r.AddCapture(CaptureInfo{Started: moldcast.TimeOrZero(started.TimeOrNil()), Began: began.Time(), Until: until.Time(), Stats: stats})
 }
 
-// AddCapture is AddCaptureStats for a process that may continue. It sets the node.
+// AddCapture is like AddCaptureStats, but can also record the counters of a process that continues (c.IsRunning). It sets
+// c.Node. Counters that are too large or no JSON are dropped, and count in Health.Dropped.
 func (r *Recording) AddCapture(c CaptureInfo) {
 	if len(c.Stats) > maxStats || !json.Valid(c.Stats) {
 		r.writer.dropped.Add(1)
