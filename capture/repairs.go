@@ -74,6 +74,7 @@ func (r *repairConn) withTake(use func(t *merge.Take)) error {
 func (r *repairConn) Open(ref store.Ref, isSilent *bool) error {
 	r.awaitTurn()
 	r.ref = ref
+	r.view = nil
 	err := r.withTake(func(t *merge.Take) {
 		r.view = recordingOf(t).View()
 		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silenceLimit()
@@ -141,6 +142,9 @@ func (r *repairConn) Append(encoded []remote.Piece, _ *nothing) error {
 }
 
 func (r *repairConn) Compare(e remote.Piece, c *compare.Comparison) (err error) {
+	if r.view == nil {
+		return remote.ErrNotOpen
+	}
 	*c, err = compare.Messages(r.view, e.First, e.Decode().Msgs, true)
 	return err
 }

@@ -171,7 +171,7 @@ func (a *Archive) BasePatchOn(v *View) {
 	a.views.Show(v.ref, Sealed{Files: v.Segments(), Facts: v.Sealed().Facts})
 }
 
-// Archive returns the archive of the recording, for a job that was given only the View. The View itself never uses it.
+// Archive returns the archive of the recording, for a job that was given only the View. The view layer itself never uses it.
 func (v *View) Archive() *Archive { return v.env.owner.(*Archive) }
 
 // The following methods implement viewOwner.

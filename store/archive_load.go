@@ -12,7 +12,7 @@ import (
 )
 
 // A Query says which recordings [Archive.Load] returns, and how far it checks them. The zero Query selects all
-// recordings and checks most. Set Refs, or Channel and the period, or NeedsView; do not combine these three.
+// recordings and checks most. Set either Refs, or Channel and the period, or OnlyUnsealed, or NeedsView.
 type Query struct {
 	// Refs selects recordings by name. An empty list selects all.
 	Refs []Ref
@@ -30,12 +30,16 @@ type Query struct {
 	// without times. The result may then have further recordings of the channel.
 	WithNeighbours bool
 
+	// OnlyUnsealed selects the recordings that have a part in a journal. It implies the check OwnLines.
+	OnlyUnsealed bool
+
 	// NeedsView is for a job that concerns all recordings but has work in only a few, such as retention.
 	// Of a directory with more than 200 recordings, Load then reads only those for which NeedsView returns true,
 	// and those with a writer, a fault or a hold. The others are in Recordings.Cached. After the first such
 	// query of a process, the I/O does not depend on their number. NeedsView must not call the Archive.
 	NeedsView func(*CachedInfo) bool
 
+	// Check is the least that Load checks. For a channel or a period, FilesOnly has the effect and the cost of OwnLines.
 	Check Check
 }
 
@@ -144,9 +148,12 @@ func (a *Archive) Load(q Query) (Recordings, error) {
 	switch {
 	case len(q.Refs) > 0:
 		return a.loadRefs(q.Refs, q.Check)
+	case q.OnlyUnsealed:
+		err := a.loadIndexed(func(*index.Index) []Ref { return nil }) // That always loads the recordings in journals.
+		return Recordings{Views: a.loadedWhere(func(v *View) bool { return len(v.fileSet().runs) > 0 })}, err
 	case q.hasChannelOrPeriod():
-		err := a.loadPeriod(q)
-		return Recordings{Views: slices.DeleteFunc(a.views.Views(), func(v *View) bool { return !q.selects(v.Info()) })}, err
+		shared, err := a.loadPeriod(q)
+		return Recordings{Views: a.loadedWhere(func(v *View) bool { return q.selects(v.Info()) }), Shared: shared}, err
 	case q.NeedsView != nil && a.isLarge():
 		shared, err := a.local.loadNeeded(new(lastRefresh), q.NeedsView, q.Check)
 		views := a.views.Views()
@@ -180,30 +187,43 @@ func (a *Archive) loadRefs(refs []Ref, check Check) (all Recordings, err error) 
 	return all, err
 }
 
+// loadedWhere returns the recordings in memory that a query selects. The others are there because of earlier queries.
+func (a *Archive) loadedWhere(isSelected func(*View) bool) []*View {
+	return slices.DeleteFunc(a.views.Views(), func(v *View) bool { return !isSelected(v) })
+}
+
 // loadPeriod loads at least the recordings that a query selects by channel and period.
-func (a *Archive) loadPeriod(q Query) error {
+func (a *Archive) loadPeriod(q Query) (Shared, error) {
 	switch {
 	case q.Check == WholeLog: // A verdict must not depend on the times in the index, which are never compared with the files.
-		_, err := a.Load(Query{NeedsView: func(x *CachedInfo) bool { return q.selects(x.Info) }})
-		return err
+		all, err := a.Load(Query{NeedsView: func(x *CachedInfo) bool { return q.selects(x.Info) }})
+		return all.Shared, err
 	case q.WithNeighbours:
-		return a.loadWithNeighbours(q.Channel, q.period())
+		return Shared{}, a.loadWithNeighbours(q.Channel, q.period())
 	}
-	return a.loadIndexed(func(x *index.Index) []Ref { return x.During(q.Channel, q.period()) })
+	return Shared{}, a.loadIndexed(func(x *index.Index) []Ref { return x.During(q.Channel, q.period()) })
 }
 
 // loadWithNeighbours adds a margin to a period, because the index has the times of packets, and not those of losses.
 func (a *Archive) loadWithNeighbours(channel string, period Times) error {
+	if err := a.loadNewest(channel); err != nil {
+		return err
+	}
 	const day = moldcast.Stamp(24 * time.Hour)
 	withMargin := Times{From: period.From - day, To: min(period.To, Forever-day) + day}
-	err := a.loadIndexed(func(x *index.Index) []Ref {
+	return a.loadIndexed(func(x *index.Index) []Ref {
 		undated := x.During(channel, Times{})
-		return slices.Concat(x.During(channel, withMargin), x.Newest(channel, period.From), x.Newest(channel, Forever), undated)
+		return slices.Concat(x.During(channel, withMargin), x.Newest(channel, period.From), undated)
 	})
-	// The index may take one of these for the newest recording of its channel. The true one is then unknown.
-	isUnfit := func(i Info) bool { return i.UnknownSender || i.Fault != "" && i.Messages == 0 }
-	if slices.ContainsFunc(infosOf(a.views.Views()), isUnfit) {
-		return a.loadPeriod(Query{Channel: channel, Check: OwnLines})
+}
+
+// loadNewest loads at least the newest recording of a channel, and of each of its units.
+func (a *Archive) loadNewest(channel string) error {
+	err := a.loadIndexed(func(x *index.Index) []Ref { return x.Newest(channel, Forever) })
+	// Such a recording does not count as the newest one, but the index cannot know that. So the true one may be any other.
+	doesNotCount := func(i Info) bool { return i.UnknownSender || i.Fault != "" && i.Messages == 0 }
+	if slices.ContainsFunc(infosOf(a.views.Views()), doesNotCount) {
+		return a.loadIndexed(func(x *index.Index) []Ref { return x.During(channel, Times{To: Forever}) })
 	}
 	return err
 }

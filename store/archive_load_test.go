@@ -85,6 +85,7 @@ func TestOneQueryIsEnoughToNoticeADeletedSegment(t *testing.T) {
 		"in the lost part":     {From: Stamp(15), To: Stamp(15) + moldcast.Stamp(time.Hour)},
 		"by name, own lines":   {Refs: []store.Ref{Day1}, Check: store.OwnLines},
 		"lost part, own lines": {From: Stamp(15), Check: store.OwnLines},
+		"with neighbours":      {From: Stamp(15), WithNeighbours: true, Check: store.OwnLines},
 		"without views":        {NeedsView: store.NeedsNoView},
 	} {
 		a := d.Reader()
@@ -94,4 +95,29 @@ func TestOneQueryIsEnoughToNoticeADeletedSegment(t *testing.T) {
 		Equal(t, name+": missing", infos[0].Missing, 10)
 		Check(a.Close())
 	}
+}
+
+func TestAQueryForUnsealedRecordingsIncludesThoseOfAStoppedCapture(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	AddSegment(a, Day1, 1, 11)
+	Fill(Must(a.Record(Day2)), 1, 11)
+	Check(a.Close())
+	a = d.Reader()
+	defer a.Close()
+	Must(a.Load(store.Query{}))
+	Equal(t, "recordings", store.RefsOf(Must(a.Load(store.Query{OnlyUnsealed: true})).Views), []store.Ref{Day2})
+}
+
+func TestAQueryForAChannelReportsTheFaultsOfTheWholeArchive(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	AddSegment(a, Day1, 1, 11)
+	Check(a.Close())
+	d.Flip(disk.AuditFile, 80)
+	a = d.Reader()
+	defer a.Close()
+	want := Must(a.Load(store.Query{})).Shared
+	Equal(t, "has a fault", len(want.Unassigned)+len(want.Faults)+len(want.Notes) > 0, true)
+	Equal(t, "shared", Must(a.Load(store.Query{Channel: Day1.Channel})).Shared, want)
 }

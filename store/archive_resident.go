@@ -10,7 +10,8 @@ import (
 )
 
 // Resident is the set of recordings that an archive has in memory. It is for a server or another process that follows the
-// archive for months, and that must answer without touching the disk. Every other job calls [Archive.Load].
+// archive for months, and that must answer without touching the disk. Other jobs call [Archive.Load], and use
+// this set only to see what their own loads and repairs have read so far.
 //
 // The set has what Update has loaded, and what any Load of this process has added. So it is not a list of the archive:
 // a large archive has further recordings, and LoadNamed adds them when a client names them. It is safe for concurrent use.

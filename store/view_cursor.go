@@ -34,7 +34,7 @@ func (v *View) Cursor(from moldcast.Seq) *Cursor {
 	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.env.workers()}}
 }
 
-// Scan returns a Cursor for long reads. It reuses its memory, so a packet is valid only
+// Scan returns a Cursor for long reads; from is as for View.Cursor, so 0 reads all. It reuses its memory, so a packet is valid only
 // until the next call.
 func (v *View) Scan(from moldcast.Seq) *Cursor {
 	c := v.Cursor(from)

@@ -91,7 +91,7 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 	}
 	for _, ref := range slices.SortedFunc(maps.Keys(s.Results), store.Ref.Compare) {
 		r := t.result
-		r.describe(s.Views[ref])
+		r.describe(s.Results[ref].View)
 		r.Messages = s.Results[ref].Messages
 		r.Duplicates += t.result.Messages - min(r.Messages, t.result.Messages)
 		im.report.add(r)

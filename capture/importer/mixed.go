@@ -110,7 +110,7 @@ func (r *Report) addSync(s *repair.Sync) {
 			i = len(r.Sessions)
 			r.add(Result{})
 		}
-		r.Sessions[i].describe(s.Views[ref])
+		r.Sessions[i].describe(s.Results[ref].View)
 		r.Sessions[i].Messages += s.Results[ref].Messages
 	}
 	for _, ref := range s.Redundant {

@@ -40,6 +40,8 @@ type Result struct {
 	Remaining     moldcast.HoleList `json:"hole_list"`
 	NeverRecorded uint64            `json:"never_recorded"` // the messages 1..NeverRecorded precede the recording
 
+	View *store.View `json:"-"` // the repaired recording; only a Sync sets it
+
 	failures []error // of sources
 }
 

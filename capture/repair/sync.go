@@ -56,15 +56,14 @@ type Sync struct {
 	HasOnlyPeers bool
 
 	// These collect the results.
-	Results    map[store.Ref]Result      // of each recording that a source holds too
-	Views      map[store.Ref]*store.View // of the recordings in Results
-	Redundant  []store.Ref               // the recordings that were retired
-	HasReached bool                      // Days has received the list of a site
+	Results    map[store.Ref]Result // of each recording that a source holds too
+	Redundant  []store.Ref          // the recordings that were retired
+	HasReached bool                 // Days has received the list of a site
 }
 
 // NewSync returns a Sync for an archive that is opened for writing.
 func NewSync(a *store.Archive, by string, log *slog.Logger) *Sync {
-	return &Sync{Archive: a, Dial: remote.DialerOf(a), By: by, Log: log, Results: map[store.Ref]Result{}, Views: map[store.Ref]*store.View{}}
+	return &Sync{Archive: a, Dial: remote.DialerOf(a), By: by, Log: log, Results: map[store.Ref]Result{}}
 }
 
 // A Beginning says how a capture wants the messages before its late join. With the zero value, they are fetched if a source has them.
@@ -334,7 +333,8 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	f.beginning = s.Beginning
 	f.hasOnlyPeers = s.HasOnlyPeers
 	err := f.runOn(ctx, s.Dial, v, sources)
-	s.Views[v.Ref()] = v
-	s.Results[v.Ref()] = f.Result.after(s.Results[v.Ref()])
+	result := f.Result.after(s.Results[v.Ref()])
+	result.View = v
+	s.Results[v.Ref()] = result
 	return errors.Join(append(f.failures, err)...)
 }

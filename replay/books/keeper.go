@@ -93,7 +93,10 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 	earlier := k.jobs
 	k.jobs = map[*store.View]*job{}
 	for _, i := range infos {
-		v, _ := k.archive.LoadOne(i.Ref(), store.FilesOnly) // The update reports a recording that cannot be read.
+		v := all.View(i.Ref())
+		if v == nil {
+			v, _ = k.archive.LoadOne(i.Ref(), store.FilesOnly) // The update reports a recording that cannot be read.
+		}
 		if v == nil {
 			continue // It was deleted meanwhile.
 		}

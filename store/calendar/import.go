@@ -33,11 +33,11 @@ func BeforeImport(a *store.Archive, source string) (*Import, error) {
 	if err != nil {
 		return nil, err
 	}
-	newest, err := a.Load(store.Query{From: store.Forever, WithNeighbours: true, Check: store.OwnLines})
+	unsealed, err := a.Load(store.Query{OnlyUnsealed: true})
 	if err != nil {
 		return nil, err
 	}
-	im.unsealed = newest.Infos()
+	im.unsealed = unsealed.Infos()
 	im.sealed, err = index.Open(d)
 	return im, err
 }

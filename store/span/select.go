@@ -18,7 +18,8 @@ type Request struct {
 	//	2026-12-23  each recording with a part of that day or of its trading hours, also a pruned or
 	//	            lost part, and those whose times a fault or a loss hides
 	//	today       those of the date of Now, unless a session has that name
-	//	yesterday   those of the last day before today on which a channel has traded
+	//	yesterday   those of the last day before today on which a channel has traded, which may be
+	//	            long ago. Without hours, an older session that ends before 06:00 counts for the day before.
 	//
 	// A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
 	// only recording, unless a session has that name.
@@ -93,7 +94,7 @@ func (s Selection) MayGrow(a *store.Archive) bool {
 // Select resolves the names that a user types, such as "itch/yesterday", and loads their recordings.
 //
 // The recordings of a day are in the order of their channels and times. Errors wrap store.ErrNotFound or
-// store.ErrAmbiguous. After ErrNotFound, Selection.Days still has the day without recordings.
+// store.ErrAmbiguous. After ErrNotFound, the Selection still has the earlier names, and the day without recordings.
 func Select(a *store.Archive, q Request) (Selection, error) {
 	calendars, err := a.Calendars(q.Now, q.Check)
 	if err != nil && slices.ContainsFunc(q.Names, store.MeansTime) {
@@ -107,6 +108,7 @@ func Select(a *store.Archive, q Request) (Selection, error) {
 			resolve = s.byTime
 		}
 		if err := resolve(name); err != nil {
+			_ = s.loadSelected() // The first error counts.
 			return s.result, err
 		}
 	}

@@ -7,6 +7,19 @@
 //
 // A date selects that day of each channel, even if the day has several recordings, or if one session lasts a week. Any other
 // name selects whole recordings. [SeqsOfDay] has the rule for the border of two dates.
+//
+// This job reads the messages of one date. The name "itch/yesterday" would mean the last trading day, however long ago that was.
+//
+//	date := time.Now().AddDate(0, 0, -1).Format(time.DateOnly)
+//	spans, err := span.Named(a, span.Request{Names: []string{"itch/" + date}, Now: time.Now()})
+//	... // The error wraps store.ErrNotFound if the date has no recording.
+//	for _, s := range spans {
+//		part := verify.OfRange(s.View, s.Held()) // View.Info would describe all days of the recording.
+//		fmt.Println(s, part.Verdict, part.HoleList)
+//		for packets, err := range s.View.Scan(s.Held().First).HeldBelow(ctx, s.Held().Next) {
+//			...
+//		}
+//	}
 package span
 
 import (

@@ -268,7 +268,9 @@ func (p *plan) judge(ctx context.Context, r *Report) error {
 		return nil
 	}
 	all := &p.selection.Considered
-	all.Add(r.views()...) // In a bucket, the verification may have found further uploads.
+	// Each recording of a channel shows when its capture was running, so all that were read count. A bucket reads
+	// the other takes of a session with the named one, and the verification may have found further uploads.
+	all.Add(p.archive.Resident().Views()...)
 	reader := newFactReader(p.archive, *all, r.Recordings)
 	faults := r.Faults
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool { return !slices.Contains(p.whole, x.Ref()) })

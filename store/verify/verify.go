@@ -74,13 +74,6 @@ type Recording struct {
 // View returns the recording that was verified.
 func (r Recording) View() *store.View { return r.view }
 
-func (r Report) views() (views []*store.View) {
-	for _, recording := range r.Recordings {
-		views = append(views, recording.view)
-	}
-	return views
-}
-
 // PeriodOrZero returns the zero Period if the whole recording was judged.
 func (r Recording) PeriodOrZero() Period {
 	if r.Period == nil {

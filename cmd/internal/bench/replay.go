@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store"
 )
 
 // replay is the part "replay" of the benchmark. It replays the feed over the loopback interface twice: at Options.Rate, to
@@ -18,6 +19,10 @@ func (r *run) replay(ctx context.Context) error {
 		return err
 	}
 	defer a.Close()
+	v, err := a.LoadOne(store.Ref{Channel: "bench", Session: Session, Take: 1}, store.FilesOnly)
+	if err != nil {
+		return err
+	}
 	// This socket receives nothing. It reserves a port that no other receiver uses.
 	reserved, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
 	if err != nil {
@@ -35,7 +40,7 @@ func (r *run) replay(ctx context.Context) error {
 		messages := int((2 + packetRate*r.Time.Seconds()) * r.Feed.messagesPerPacket())
 		within := moldcast.Range{First: 1, Next: moldcast.Seq(1 + min(messages, stored))}
 		player, err := replay.New(replay.Config{
-			Streams: []replay.Stream{{Session: Session, Sender: out, View: a.Resident().Views()[0], Range: within}},
+			Streams: []replay.Stream{{Session: Session, Sender: out, View: v, Range: within}},
 			Pace:    pacing, Loop: max(1, messages/stored), Log: r.Log,
 		})
 		if err != nil {

@@ -137,8 +137,10 @@ func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
 	if err != nil {
 		return compare.Site{Archive: a.Archive, All: a.all}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
+	all := store.Recordings{Views: a.all}
+	all.Add(selection.Considered.Views...) // A take may have begun since the archive was loaded.
 	spans, err := span.Of(selection, span.Limits{}, span.Apart)
-	return compare.Site{Archive: a.Archive, All: a.all, Selected: selection.Views, Spans: spans, IsNamed: isNamed}, err
+	return compare.Site{Archive: a.Archive, All: all.Views, Selected: selection.Views, Spans: spans, IsNamed: isNamed}, err
 }
 
 // print writes a paragraph for each pair. The last line begins with the outcome of all.

@@ -56,14 +56,11 @@ func Distrust(d disk.Dir) {
 	}
 }
 
-// ErrNoInfos means that the file has no infos, or those of another version of the program.
-var ErrNoInfos = errors.New("the index has no infos of this version")
-
 // ReadInfos decodes what WriteInfos has stored into a pointer. After an error, it has decoded nothing.
 func ReadInfos(d disk.Dir, infos any) error {
 	encoded, isOurs := bytes.CutPrefix(readInfos(d), []byte(program+"\n"))
 	if !isOurs {
-		return ErrNoInfos
+		return errors.New("the index has no infos of this version")
 	}
 	return disk.DecodeValue(encoded, infos)
 }
