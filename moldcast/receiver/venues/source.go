@@ -21,15 +21,16 @@ import (
 
 const (
 	workers   = 16   // the most requests for gaps that are open at one time
-	maxQueued = 2048 // It has room for the outstanding requests of 255 units.
-	maxChecks = 256
-	readBatch = 16
+	maxQueued = 2048 // room for the open requests of 255 units, which are the series of numbers in a channel
+	maxChecks = 256  // queued requests for messages that are only compared with stored ones
+	readBatch = 16   // datagrams
 
 	// After maxUnanswered requests in a row without an answer, packet loss is an unlikely cause, and the source pauses.
 	maxUnanswered = 2 * gap.MaxTries
 
-	// maxInRepair replaces maxUnanswered in a repair, once the server has answered. A repair ends with a series of vain tries
-	// for all ranges that the server lacks, which is no fault. The value is less than half of the rejects that NYSE allows.
+	// maxInRepair replaces maxUnanswered while an earlier recording is repaired, once the server has answered. Such a repair
+	// ends with a series of vain tries for all ranges that the server lacks, which is no fault. The value is less than half
+	// of the rejects that NYSE allows.
 	maxInRepair = 12 * gap.MaxTries
 )
 
@@ -38,16 +39,20 @@ const (
 // Request only queues a request, so the receiver never waits. A worker sends it in the venue's protocol, collects the
 // packets of the answer in an exchange, and delivers them together. Other goroutines read the multicast groups on which
 // the answers arrive. Each request is sent once, because package gap decides about retries.
+//
+// The server first sends a response, which accepts or refuses a request, and then the answer with the messages. s.link is
+// the TCP connection, which the channels of one login share along with the venue's quota. It is nil for a protocol on UDP,
+// which has no quota. A spare request is one that is not urgent, and may use only a part of the quota.
 type source struct {
 	*Server
-	shared  bool           // The answers to other customers are delivered too.
+	shared  bool           // The answers to the venue's other customers are delivered too. It is false in a repair.
 	groups  []mcast.Socket // the multicast groups of the answers
 	running sync.WaitGroup
 	closing sync.Once
 
 	gaps, checks chan fill.Request // queue the requests for missing messages, and those for comparisons
-	pending      pending
-	backoff      backoff // for failures of this channel alone; the link has its own
+	pending      pending           // the exchanges that wait for their answers
+	backoff      backoff           // pauses the requests after failures of this channel alone; the link has its own
 	learned      atomic.Pointer[learnedField]
 
 	requests, refused, malformed atomic.Uint64
@@ -120,15 +125,16 @@ func (s *source) Run(ctx context.Context, to receiver.Answers) {
 		s.running.Go(func() { s.read(ctx, socket, func(packets []fill.Answer) { s.distribute(packets, to) }) })
 	}
 	if s.link != nil {
-		s.link.load()
+		s.link.load() // the quota that earlier processes have spent
 	}
-	if s.protocol.hasFreeLogins { // So a wrong password shows before the first gap.
-		_ = s.link.request(ctx, false, nil)
+	if s.protocol.hasFreeLogins { // A login costs no quota, so an early one can show a wrong password before the first gap.
+		const isSpare = false
+		_ = s.link.request(ctx, isSpare, nil) // With nothing to send, it only logs in.
 	}
 	for range workers {
 		s.running.Go(func() { s.work(ctx, s.gaps, to) })
 	}
-	s.work(ctx, s.checks, to) // A comparison needs its answers in order.
+	s.work(ctx, s.checks, to) // A single worker, because a comparison needs its answers in order.
 	s.running.Wait()
 }
 
@@ -146,18 +152,20 @@ func (s *source) work(ctx context.Context, queue <-chan fill.Request, to receive
 	}
 }
 
-// fetch sends a request once. The outcome is that of the messages that are not in the answers.
+// fetch sends a request once, and returns the packets of its answer. The outcome applies only to the requested messages that
+// these packets lack, so it is Failed after a complete answer, too.
 func (s *source) fetch(ctx context.Context, req fill.Request) ([]fill.Answer, gap.Outcome) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	e := newExchange(req, s.protocol.framing.Properties().RollsOver)
 	s.pending.begin(e) // The answer may overtake the response.
 	defer s.pending.end(e)
-	for _, lap := range e.laps {
+	for _, lap := range e.laps { // A range is requested in parts if the venue's 32-bit numbers roll over within it.
 		q := query{Request: req, exchange: e}
 		q.Range = lap.wire
 		if err := s.send(ctx, &q); err != nil {
-			// The answers to others may cover the range. Only an acceptance shows that they are of one take.
+			// Answers to other customers may have covered the range. They are discarded, because only an accepted request
+			// shows that they belong to the same run of the sender's numbers.
 			return nil, outcomeOf(err)
 		}
 	}
@@ -171,7 +179,8 @@ func (s *source) fetch(ctx context.Context, req fill.Request) ([]fill.Answer, ga
 	return answers, gap.Failed
 }
 
-// adaptAnswerWait lets the wait for an answer follow a slow server. Without an answer, answeredAt is zero.
+// adaptAnswerWait lets the wait for an answer follow a slow server. The wait doubles if no answer came, which a zero
+// answeredAt means. Otherwise it shrinks slowly, down to twice the time that the answer took.
 func (s *source) adaptAnswerWait(waited time.Duration, began, answeredAt time.Time) {
 	const mostTimesLonger = 8
 	next := 2 * waited
@@ -181,6 +190,8 @@ func (s *source) adaptAnswerWait(waited time.Duration, began, answeredAt time.Ti
 	s.answerWait.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
 }
 
+// send sends a request and waits for the response. It counts refusals, and pauses or stops the source if they show a wrong
+// setting.
 func (s *source) send(ctx context.Context, req *query) error {
 	if s.backoff.isPaused() {
 		return errUnsent
@@ -195,7 +206,8 @@ func (s *source) send(ctx context.Context, req *query) error {
 		if r.about == aboutChannel {
 			s.backoff.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and reload or restart", r))
 		}
-		// Old messages may be refused with good reason. CME refuses a wrong channel like a wrong range.
+		// CME refuses a wrong channel like a wrong range, so many refused ranges in a row pause the source. Spare requests
+		// do not count, because old messages may be refused with good reason.
 		if r.about == aboutRange && !req.Spare && s.countUnanswered() {
 			s.backoff.fail(fmt.Errorf("it refuses each request (%w); check its address and options", r), freeBackoff)
 		}
@@ -207,9 +219,9 @@ func outcomeOf(err error) gap.Outcome {
 	r, isRefusal := errors.AsType[*refusal](err)
 	switch {
 	case isRefusal && r.about == aboutRange:
-		return gap.NotYet
+		return gap.NotYet // The server may still receive the range.
 	case isRefusal || err == errUnsent:
-		return gap.Deferred
+		return gap.Deferred // The server has not handled the request, so it counts as no try.
 	}
 	return gap.Failed
 }
@@ -230,8 +242,8 @@ func (s *source) noteAnswered(answered bool) {
 		s.unanswered.Store(0)
 		s.hasAnswered.Store(true)
 		s.backoff.succeed()
-	case !s.countUnanswered():
-	case s.link == nil:
+	case !s.countUnanswered(): // So few may be packet loss.
+	case s.link == nil: // On UDP a try costs no quota, so the pause is short.
 		s.backoff.fail(errors.New("it does not answer; check its address, and that it serves this session"), freeBackoff)
 	default:
 		s.backoff.fail(errors.New("it accepts requests, but no answer arrives; check answers= and interface="), usualBackoff)
@@ -260,7 +272,7 @@ func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]fi
 	}
 }
 
-// distribute passes the packets of a group to the requests that wait for them. It delivers the others.
+// distribute passes the packets of a group to the requests that wait for them. The others are delivered only if s.shared is set.
 func (s *source) distribute(packets []fill.Answer, to receiver.Answers) {
 	others := slices.DeleteFunc(packets, func(p fill.Answer) bool { return s.pending.collect(&p) })
 	if len(others) > 0 && s.shared {
@@ -274,18 +286,18 @@ func (s *source) parse(d *mcast.Datagram, p *fill.Answer) bool {
 		s.malformed.Add(1)
 		return false
 	}
-	if p.Unavailable {
+	if p.Unavailable { // The venue declares that it cannot resend some ranges.
 		s.noteUnavailable(d)
 	}
 	p.Sender = d.Src
 	p.Stamp = d.Stamp
-	isOfGroup := s.protocol.marksAnswers && !p.Resent
-	return p.Kind == moldcast.Data && !isOfGroup
+	isUnmarked := s.protocol.marksAnswers && !p.Resent // such as the reset of NYSE's group itself, which is no answer
+	return p.Kind == moldcast.Data && !isUnmarked
 }
 
 // A learnedField is a value that a request must contain and that was read from a stored packet, such as NYSE's channel.
 type learnedField struct {
-	from  fill.Sampler
+	from  fill.Sampler // the recording from which it was read
 	value any
 }
 
@@ -309,8 +321,8 @@ func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (v
 	return value, ok
 }
 
-// spentText describes a spent quota for the status. The limits are sorted by their period, so the last spent one is a
-// daily limit.
+// spentText describes a spent quota for the status. It names the last limit that is spent. The limits are sorted by their
+// period, so that one lasts longest.
 func spentText(limits []quota.Left) string {
 	spent := "its quota for the day"
 	for _, l := range limits {
@@ -330,11 +342,12 @@ func (s *source) Status() receiver.VenueStatus {
 		st.LastRefusal = r.text
 	}
 	access := gap.Granted
-	final, err := s.backoff.lastError()
+	final, err := s.backoff.lastError() // A final failure does not end by itself.
 	if s.link != nil {
 		account := s.link.gate.current()
 		st.Quota = account.Left(now())
-		access = s.link.quotaAccess(false)
+		const isSpare = false
+		access = s.link.quotaAccess(isSpare)
 		if linkFinal, linkErr := s.link.backoff.lastError(); linkErr != nil && !final {
 			final, err = linkFinal, linkErr
 		}

@@ -41,12 +41,13 @@ type Config struct {
 	Addr      mcast.Remote
 	Options   recovery.Options
 	Login     func() (recovery.Login, error) // is called before each login, so a password may change
-	Interface string                         // of the groups; empty lets the system choose
-	Window    uint64                         // replaces the venue's window, unless it is 0
+	Interface string                         // on which the answers arrive; empty lets the system choose
+	Window    uint64                         // how many of the newest messages the server holds; 0 selects the published number
 	Percent   int                            // of the venue's limits, 1 to 100; default DefaultPercent
 }
 
-// A query is a request with the numbers on the wire. It does not cross a roll-over.
+// A query is a request, or a part of one, with its sequence numbers as the venue sends them. Those of some venues roll over
+// after 32 bits, and a query never crosses that point.
 type query struct {
 	fill.Request
 	exchange *exchange // collects the answer
@@ -55,12 +56,12 @@ type query struct {
 // A protocol is what differs between the venues.
 type protocol struct {
 	framing     feed.Framing
-	outstanding int           // the most open requests of one take
+	outstanding int           // the most open requests for one recording
 	quiet       time.Duration // An answer is over after this time without a packet.
 	ownLimits   quota.Limits  // if the venue publishes none
 
 	hasFreeLogins bool // Logins count against no quota.
-	marksAnswers  bool // Only packets that are marked as resent are answers. NYSE's group also has a reset.
+	marksAnswers  bool // Only packets marked as resent are answers, since NYSE's group also sends its own reset.
 
 	// request sends a query, and waits for its response.
 	request func(context.Context, *source, *query) error
@@ -86,10 +87,10 @@ type Pool struct {
 	Dial   func(context.Context, mcast.Remote) (net.Conn, error)
 	Listen func(mcast.ListenConfig) (mcast.Socket, error)
 
-	Now func() time.Time // is the clock of the lines, and gives an answer on TCP its time of arrival; the default is time.Now
+	Now func() time.Time // stamps an answer on TCP with the same clock as the live packets; the default is time.Now
 
 	logins  map[*link]recovery.Login // the links of this pool, with the login that was read for it
-	earlier []*link                  // see Next
+	earlier []*link                  // the links of earlier configurations, which linkOf may reuse
 }
 
 // Next returns the pool of a new configuration. Its servers share the unchanged links of p that are in use,
@@ -97,7 +98,7 @@ type Pool struct {
 func (p *Pool) Next() Pool {
 	next := Pool{Dir: p.Dir, Dial: p.Dial, Listen: p.Listen, Now: p.Now}
 	for _, l := range append(slices.Collect(maps.Keys(p.logins)), p.earlier...) {
-		isRefused, _ := l.backoff.lastError()
+		isRefused, _ := l.backoff.lastError() // whether the last failure is final
 		if l.sources.Load() > 0 && !isRefused && !slices.Contains(next.earlier, l) {
 			next.earlier = append(next.earlier, l)
 		}
@@ -135,6 +136,7 @@ func (p *Pool) Server(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.link = p.linkOf(s, login)
+	// The link may come from another channel, whose settings must then agree with these.
 	if p.logins[s.link] != login || s.link.gate.current().Limits != s.limits() {
 		return nil, fmt.Errorf("%v: this login is also named with another password or quota=; use the same everywhere", cfg.Addr)
 	}
@@ -167,15 +169,16 @@ func (p *Pool) linkOf(s *Server, login recovery.Login) *link {
 	sum := sha256.Sum256([]byte(login.SubID + ":" + login.User))
 	g := &gate{path: filepath.Join(p.Dir, fmt.Sprintf("%s-%x", s.cfg.Feed, sum[:8])), account: quota.Account{Limits: s.limits()}}
 	for l := range p.logins {
-		if l.gate.path != g.path {
+		if l.gate.path != g.path { // another login
 			continue
 		}
 		if l.addr.String() == s.cfg.Addr.String() {
 			return l
 		}
-		g = l.gate
+		g = l.gate // The same login at another address needs its own link, but has the same quota.
 	}
 	l := &link{addr: s.cfg.Addr, login: login, readLogin: s.cfg.Login, gate: g, dial: p.Dial, logIn: s.protocol.logIn, turn: make(chan struct{}, 1)}
+	// A link of an earlier configuration with the same settings is reused, so that its connection survives a reload.
 	l.settings = fmt.Sprintln(g.path, s.cfg.Addr, s.cfg.Options.LoginFile, g.current().Limits)
 	if i := slices.IndexFunc(p.earlier, func(old *link) bool { return old.settings == l.settings }); i >= 0 {
 		l = p.earlier[i]
@@ -184,6 +187,7 @@ func (p *Pool) linkOf(s *Server, login recovery.Login) *link {
 	return l
 }
 
+// limits returns the configured share of the venue's limits.
 func (s *Server) limits() quota.Limits {
 	published := quota.Limits{
 		PerSecond: s.published.PerSecond, PerMinute: s.published.PerMinute, PerDay: s.published.PerDay,

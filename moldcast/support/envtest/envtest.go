@@ -31,7 +31,8 @@ func init() {
 	if err := flag.Set("rapid.seed", strconv.FormatUint(offset+Seed(), 10)); err != nil {
 		log.Fatal(err)
 	}
-	// The long tests try rapid's default of 100 cases. With the race detector, -short selects a fifth.
+	// Ordinary tests try 25 cases. The long tests keep rapid's default of 100. So does the race detector, because it runs
+	// with -short, for which rapid tries only a fifth.
 	if !Long() && !Race {
 		_ = flag.Set("rapid.checks", "25") // The value is valid.
 	}

@@ -19,7 +19,7 @@ func RepeatFinding(t testing.TB, seed uint64, subtest string) {
 		return
 	}
 	name := path.Join(t.Name(), strings.ReplaceAll(subtest, " ", "_"))
-	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$"
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$" // -test.run matches each level of the name separately.
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func InNamespace(t *testing.T) (ok bool) {
 		t.Fatal(err)
 	}
 	var out []byte
-	// Root may be refused a user namespace, and needs none.
+	// The second attempt has no user namespace, because root may be refused one, and needs none.
 	for _, flags := range []uintptr{unix.CLONE_NEWUSER | unix.CLONE_NEWNET, unix.CLONE_NEWNET} {
 		c := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v")
 		c.Env = append(os.Environ(), nested+"=1")
@@ -41,7 +41,7 @@ func InNamespace(t *testing.T) (ok bool) {
 		}
 		out, err = c.CombinedOutput()
 		if exit := (*exec.ExitError)(nil); err == nil || errors.As(err, &exit) {
-			break
+			break // The child has run, whether it passed or failed.
 		}
 	}
 	switch exit := (*exec.ExitError)(nil); {

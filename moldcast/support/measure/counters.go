@@ -1,11 +1,11 @@
-// Package measure has histograms, the quality of the lines of a take, and functions for
+// Package measure has histograms, the quality of the redundant lines (A, B, …) of a recording, and functions for
 // structs of counters. It decides nothing, and cmd/internal/httpd makes the metrics.
 //
 // In a struct of counters, each counter is declared once. An unsigned field is a total, which
 // only grows. A signed field is a level, which may also fall. These tags describe a field:
 //
 //	json     its name in /status; "-" keeps it out of all lists
-//	total    its name in the totals of a stopped node, if that is not its name in /status
+//	total    its name in the result of Totals, which a stopped node reports, if that is not its name in /status
 //
 // [Add] and [Totals] use reflection. Do not call them for each datagram.
 package measure

@@ -21,13 +21,14 @@ func bucket(v int64) int {
 	return shift<<subBits + int(v>>shift)
 }
 
-// top returns the highest value of bucket i.
+// top returns the highest value of bucket i. It is the inverse of bucket.
 func top(i int) int64 {
 	if i == buckets-1 {
 		return math.MaxInt64
 	}
 	shift := max(0, i>>subBits-1)
-	return int64(i-shift<<subBits+1)<<shift - 1
+	leadingBits := i - shift<<subBits // v>>shift for each value v of the bucket
+	return int64(leadingBits+1)<<shift - 1
 }
 
 // Histogram counts values in 9 KB of memory, and does not allocate. Its buckets are log-linear,

@@ -7,9 +7,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file measures how far each line lags behind the fastest one. The first packet that reaches a sequence number, on
-// any line, is the leader for that number. Its arrival time is remembered. When another line delivers the same number, the
-// difference is the lag of that line.
+// This file measures how far each line (a redundant copy of a feed) lags behind the fastest one. The first packet that reaches
+// a sequence number, on any line, is the leader for that number. Its arrival time is remembered. When another line delivers
+// the same number, the difference is the lag of that line.
+//
+// Lags are reported for each second. A second stays open for slow lines for up to maxWait seconds, and is then closed.
 
 const (
 	maxLeaders = 1 << 14                     // the most leaders in one ring
@@ -24,7 +26,7 @@ type firstArrivals struct {
 
 // A leader is the first packet that has reached a sequence.
 type leader struct {
-	next  moldcast.Seq
+	next  moldcast.Seq // one past its last message
 	stamp moldcast.Stamp
 	line  int
 }
@@ -32,13 +34,13 @@ type leader struct {
 // leaders is a ring of the newest leaders, in the order of their sequences. Its length is a power of two.
 type leaders struct {
 	ring []leader
-	n    uint
+	n    uint // counts all leaders ever pushed; the newest is at(n-1)
 }
 
 func (l *leaders) at(i uint) *leader { return &l.ring[i&uint(len(l.ring)-1)] }
 
-// push adds a leader in place of the oldest. If the oldest is still needed, because it lies above closed (the end of the
-// reported seconds), the ring grows instead, up to maxLeaders.
+// push adds a leader in place of the oldest. If the oldest is still needed, because it lies above closed (the sequence at
+// which the closed seconds end), the ring grows instead, up to maxLeaders.
 func (l *leaders) push(lead leader, closed moldcast.Seq) {
 	if l.n == 0 {
 		l.ring = make([]leader, 1)
@@ -57,12 +59,15 @@ func (l *leaders) push(lead leader, closed moldcast.Seq) {
 // find returns the first leader that has reached next. The newest leader must have reached it. isSure is false if the
 // result is the oldest in a full ring, because an earlier one may have been overwritten.
 func (l *leaders) find(next moldcast.Seq) (lead *leader, isSure bool) {
-	behind := l.at(l.n-1).next - next // Each leader has at least one message.
+	// Each leader adds at least one message, so the result is at most this many places before the newest.
+	behind := l.at(l.n-1).next - next
 	candidates := int(min(behind+1, moldcast.Seq(len(l.ring))))
+	// The search goes backwards from the newest leader, and counts those that have reached next.
 	reached := sort.Search(candidates, func(i int) bool { return l.at(l.n-1-uint(i)).next < next })
 	return l.at(l.n - uint(reached)), reached < maxLeaders
 }
 
+// add remembers a new leader. In millis, it only extends the newest entry if that is less than a millisecond away.
 func (r *firstArrivals) add(lead leader, closed moldcast.Seq) {
 	r.packets.push(lead, closed)
 	if m := &r.millis; m.n > 0 && time.Duration(lead.stamp-m.at(m.n-1).stamp).Abs() < time.Millisecond {
@@ -82,8 +87,9 @@ func (r *firstArrivals) find(next moldcast.Seq) (lead *leader, resolution time.D
 	return lead, time.Millisecond
 }
 
-// compare compares the arrival of p with that of its last message on the fastest line, and counts
-// the lag for a second. It uses arrival times, because sockets are read in batches.
+// compare compares the arrival of p with that of the leader for its last message, and counts the lag for the open second
+// with the given number. It uses arrival times, because sockets are read in batches. So p may turn out to have arrived
+// before its leader, which was only read first.
 func (ls *Lines) compare(p *Arrival, second uint) {
 	lead, resolution := ls.firstArrivals.find(p.Range.Next)
 	first, later := &ls.lines[lead.line], &ls.lines[p.Line]
@@ -91,21 +97,23 @@ func (ls *Lines) compare(p *Arrival, second uint) {
 	switch {
 	case skew.Abs() > maxSkew:
 		return
-	case skew >= 0:
-	case resolution > time.Nanosecond: // The packets of this line were held back, but had arrived earlier.
+	case skew >= 0: // The usual case: p arrived after its leader.
+	case resolution > time.Nanosecond: // p arrived earlier, but was read so late that only millis has its leader.
 		first, later = later, first
-	case lead.next == p.Range.Next:
+	case lead.next == p.Range.Next: // p arrived earlier with the same last message, so it becomes the leader.
 		first, later = later, first
 		*lead = leader{lead.next, p.Stamp, p.Line}
 	default:
-		return // The leader has further messages, which it may still have delivered first.
+		return // p arrived earlier, but the leader has further messages, with which it may still be first.
 	}
 	later.counts[second%maxOpen].lag.add(skew.Abs())
 	if first == later {
 		return // The line has delivered its packets out of order.
 	}
 	if skew == 0 {
-		first.counts[second%maxOpen].lag.add(0) // Otherwise the order of reading would decide a tie.
+		// A packet with a counted lag is not first in its second. So a tie counts for neither line, whichever was read
+		// first.
+		first.counts[second%maxOpen].lag.add(0)
 	}
 	first.Compared++
 	first.First++

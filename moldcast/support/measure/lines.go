@@ -39,8 +39,8 @@ func (c LineCounters) LossShare(earlier LineCounters) float64 {
 type LineStats struct {
 	LineCounters
 	Skew     Histogram // how much later than on another line packets arrived, in ns
-	Disorder Histogram // how far below its highest message late packets began
-	Latency  Spread    // of the newest closed second
+	Disorder Histogram // for each late packet: by how many messages the line was already past it
+	Latency  Spread    // arrival minus send time, in the last reported second
 }
 
 // Add adds the measurements of the same line in a later take.
@@ -64,7 +64,7 @@ type Arrival struct {
 // LinesConfig configures Lines.
 type LinesConfig struct {
 	Expected    int  // The number of lines that must deliver the take. Any other counts once it has delivered a packet.
-	WaitsInFull bool // No second is reported early, because a line that is not known yet may still deliver it.
+	WaitsInFull bool // Each second waits the longest time, because a line that is not known yet may still deliver it.
 
 	// Report receives each second in which a message was stored, in the order of the sequences. It may keep it.
 	Report func(Second)
@@ -86,31 +86,33 @@ type Lines struct {
 	opened, closed uint                // count the seconds; those in between are in the ring
 
 	began, latest moldcast.Stamp // of the first and the last packet
-	ticks         int            // Age counts one each second, and only one for a pause of the process.
+	ticks         int            // Age adds one each second, and only one for a whole pause of the process.
 	tickAt        moldcast.Instant
 }
 
 // A line measures one line of a take.
 type line struct {
 	LineStats
-	carriesTake bool // It is false for a line that carries only other units.
+	carriesTake bool // It is false until a line that is not expected delivers a packet of this take.
 
-	next     moldcast.Seq // one past its highest message
-	reached  moldcast.Seq // like next, but a heartbeat or an end raises it too
-	aged     moldcast.Seq // the value of reached at the last tick
-	skipped  moldcast.Set
+	next     moldcast.Seq        // one past its highest message
+	reached  moldcast.Seq        // like next, but a heartbeat or an end raises it too
+	aged     moldcast.Seq        // the value of reached at the last tick
+	skipped  moldcast.Set        // the messages that count as Missing
 	latest   moldcast.Stamp      // of its last packet
-	expected moldcast.Range      // the messages that it should have delivered; see edge
+	expected moldcast.Range      // the messages that it should have delivered, as far as the capture was listening
 	counts   [maxOpen]lineCounts // one for each of Lines.seconds
 }
 
 // NewLines returns Lines that have measured nothing.
 func NewLines(cfg LinesConfig) *Lines {
 	ls := &Lines{cfg: cfg}
-	ls.grow(cfg.Expected, true)
+	const areExpected = true
+	ls.grow(cfg.Expected, areExpected)
 	return ls
 }
 
+// grow adds lines until there are so many.
 func (ls *Lines) grow(lines int, areExpected bool) {
 	for len(ls.lines) < lines {
 		ls.lines = append(ls.lines, line{carriesTake: areExpected, expected: moldcast.Range{Next: math.MaxUint64}})
@@ -129,12 +131,13 @@ func (ls *Lines) Stats() (all []LineStats) {
 
 // Add measures a packet.
 func (ls *Lines) Add(p *Arrival) {
-	ls.grow(p.Line+1, false)
+	const areExpected = false
+	ls.grow(p.Line+1, areExpected)
 	l, r := &ls.lines[p.Line], p.Range
 	if ls.began == 0 {
 		ls.began = p.Stamp
 	}
-	ls.latest = max(ls.latest, p.Stamp) // The packets of one line may have waited for their take.
+	ls.latest = max(ls.latest, p.Stamp) // Stamps may fall, because the packets of one line may have waited in a queue.
 	l.latest = p.Stamp
 	l.carriesTake = true
 	l.reached = max(l.reached, r.Next)
@@ -143,22 +146,27 @@ func (ls *Lines) Add(p *Arrival) {
 		l.Heartbeats++
 		return
 	}
+	// If a line begins within edge (a second) of the take, its earlier messages passed before the capture was listening, and
+	// are not lost. Close treats the end likewise.
 	if p.Stamp-ls.began < edge && l.expected.First == 0 {
 		l.expected.First = r.First
 	}
 	fresh := l.add(p)
+	// The newest second ends with the highest message of all lines. A packet beyond it is the first to deliver its messages.
 	if r.Next > ls.second(ls.opened-1).Next {
 		ls.extend(p)
 		ls.firstArrivals.add(leader{r.Next, p.Stamp, p.Line}, ls.second(ls.closed).First)
 		ls.count(p, ls.opened-1, fresh)
 		return
 	}
+	// Otherwise the packet counts for the second in which its last message was first reached, unless that is already
+	// reported.
 	second, isOpen := ls.find(r.Next - 1)
 	if fresh == 0 || !isOpen {
 		return
 	}
 	ls.count(p, second, fresh)
-	if p.Stored == 0 { // Otherwise it fills a gap, and so is first.
+	if p.Stored == 0 { // A packet with a new message fills a gap, so no other line was faster.
 		ls.compare(p, second)
 	}
 }
@@ -175,7 +183,7 @@ func (l *line) add(p *Arrival) (fresh uint64) {
 	var repeated uint64
 	switch {
 	case r.First < l.next:
-		late := l.remove(r)
+		late := l.remove(r) // messages that the line had skipped
 		if late > 0 {
 			l.Disorder.Add(int64(l.next - r.First))
 		}
@@ -184,7 +192,7 @@ func (l *line) add(p *Arrival) (fresh uint64) {
 		l.Skips++
 		l.skipped.Add(moldcast.Range{First: l.next, Next: r.First})
 	}
-	if l.skipped.Len() > maxSkipped {
+	if l.skipped.Len() > maxSkipped { // To bound the memory, the oldest range counts as lost early.
 		l.Lost += l.remove(l.skipped.Ranges()[0])
 	}
 	l.Repeated += repeated
@@ -210,7 +218,7 @@ func (ls *Lines) Age(now moldcast.Instant) {
 	settled := moldcast.Seq(math.MaxUint64) // Each line has delivered or lost the messages below it.
 	for i := range ls.lines {
 		if l := &ls.lines[i]; l.carriesTake {
-			l.Lost += l.remove(moldcast.Range{Next: l.aged})
+			l.Lost += l.remove(moldcast.Range{Next: l.aged}) // all that was skipped before the previous tick
 			settled = min(settled, l.aged)
 			l.aged = l.reached
 		}
@@ -230,11 +238,12 @@ func (ls *Lines) Close(end moldcast.Seq) {
 			l.skipped.Add(moldcast.Range{First: l.next, Next: end})
 		}
 		l.Lost += l.remove(l.skipped.Bounds())
-		if ls.latest-l.latest < edge {
+		if ls.latest-l.latest < edge { // The line was alive to the end, so its later messages passed after the capture.
 			l.expected.Next = l.reached
 		}
 	}
 	if last := *ls.second(ls.opened - 1); end > last.Next { // All lines have lost the last messages.
+		// An extra second reports that loss. It copies stored, because a second without stored messages is not reported.
 		tail := ls.open(last.to+moldcast.Stamp(time.Microsecond), last.Next)
 		tail.Next = end
 		tail.stored = last.stored

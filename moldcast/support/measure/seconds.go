@@ -16,7 +16,7 @@ import (
 
 const (
 	maxOpen    = 16  // the most seconds that wait for a line
-	maxWait    = 12  // ticks after which a second waits no longer; its last message has then waited at least 10 s
+	maxWait    = 12  // ticks (of a second each) until a second closes; its last message has then waited at least 10 s
 	maxSamples = 256 // for the median of one line in one second
 
 	// If the first packet of a line arrives within edge of the start, the messages before it do not count as lost.
@@ -52,8 +52,8 @@ type Spread struct {
 type openSecond struct {
 	moldcast.Range
 	from, to moldcast.Stamp
-	openedAt int // in ticks
-	stored   int // messages
+	openedAt int // the value of Lines.ticks
+	stored   int // messages that were new to the recording
 }
 
 // lineCounts counts the packets of one line for an openSecond.
@@ -72,7 +72,7 @@ type samples struct {
 }
 
 func (s *samples) add(d time.Duration) {
-	if s.n == 0 {
+	if s.n == 0 { // A latency may be negative, so the maximum cannot start at 0.
 		s.max = d
 	}
 	s.max = max(s.max, d)
@@ -88,30 +88,32 @@ func (s *samples) add(d time.Duration) {
 // no added duration may be negative.
 func (s *samples) drain(zeros uint64) Spread {
 	spread := Spread{Packets: s.n + zeros, Max: s.max}
-	if s.n > zeros {
+	if s.n > zeros { // Otherwise the median is one of the zeros.
 		slices.Sort(s.kept)
-		rank := (spread.Packets-1)/2 - zeros
+		rank := (spread.Packets-1)/2 - zeros // of the median among the added durations, of which kept is a sample
 		spread.Median = s.kept[rank*uint64(len(s.kept))/s.n]
 	}
 	*s = samples{kept: s.kept[:0]}
 	return spread
 }
 
-// second returns the open second with this number. They are numbered from 0.
+// second returns the open second with this number. They are numbered from 0, and those from ls.closed to ls.opened-1 are
+// open.
 func (ls *Lines) second(number uint) *openSecond { return &ls.seconds[number%maxOpen] }
 
 // extend adds the messages up to the end of p, which is the first packet to reach them.
 func (ls *Lines) extend(p *Arrival) {
 	s := ls.second(ls.opened - 1)
-	// Sockets are read in batches, so a stamp may be a little earlier than that of the last packet.
+	// Sockets are read in batches, so a stamp may fall into the second before s. Only a larger step back opens a new second.
 	ahead := p.Stamp/1e9 - s.from/1e9
-	if ls.closed == ls.opened || ahead > 0 || ahead < -1 {
+	if noneIsOpen := ls.closed == ls.opened; noneIsOpen || ahead > 0 || ahead < -1 {
 		s = ls.open(p.Stamp, cmp.Or(s.Next, p.Range.First))
 	}
 	s.Next = p.Range.Next
 	s.to = max(s.to, p.Stamp)
 }
 
+// open opens the next second, whose messages begin with first. If the ring is full, the oldest one closes early.
 func (ls *Lines) open(at moldcast.Stamp, first moldcast.Seq) *openSecond {
 	if ls.opened-ls.closed == maxOpen {
 		ls.closeOldest()
@@ -124,6 +126,7 @@ func (ls *Lines) open(at moldcast.Stamp, first moldcast.Seq) *openSecond {
 
 // find returns the number of the open second that has the message q, which some line must have reached.
 func (ls *Lines) find(q moldcast.Seq) (number uint, isOpen bool) {
+	// newer counts the open seconds that begin after q.
 	newer := sort.Search(int(ls.opened-ls.closed), func(i int) bool { return ls.second(ls.opened-1-uint(i)).First <= q })
 	return ls.opened - 1 - uint(newer), uint(newer) < ls.opened-ls.closed
 }
@@ -138,7 +141,7 @@ func (ls *Lines) count(p *Arrival, number uint, fresh uint64) {
 	if p.Sent != 0 {
 		t.latency.add(time.Duration(p.Stamp - p.Sent))
 	}
-	// If the lines pack differently, the messages may belong to several seconds.
+	// If the lines divide the messages into packets differently, those of p may belong to several seconds, up to this one.
 	for next := number + 1; fresh > 0 && next > ls.closed; next-- {
 		part := min(fresh, p.Range.Intersect(ls.second(next-1).Range).Len())
 		l.counts[(next-1)%maxOpen].messages += part
@@ -146,7 +149,8 @@ func (ls *Lines) count(p *Arrival, number uint, fresh uint64) {
 	}
 }
 
-// closeDue closes the seconds that have waited long enough, or whose messages are all below settled.
+// closeDue closes the seconds that have waited long enough, or whose messages are all below settled. Each line has delivered
+// or lost the messages below settled.
 func (ls *Lines) closeDue(settled moldcast.Seq) {
 	for ls.closed < ls.opened {
 		s := ls.second(ls.closed)
@@ -157,11 +161,12 @@ func (ls *Lines) closeDue(settled moldcast.Seq) {
 	}
 }
 
+// closeOldest closes the oldest open second and reports it.
 func (ls *Lines) closeOldest() {
 	s := ls.second(ls.closed)
 	result := Second{From: s.from, To: s.to}
 	for i := range ls.lines {
-		if l := &ls.lines[i]; l.carriesTake {
+		if l := &ls.lines[i]; l.carriesTake { // Other lines are not expected to deliver these messages.
 			measured := l.counts[ls.closed%maxOpen].drain(s.Intersect(l.expected).Len())
 			measured.Line = uint8(i)
 			l.Latency = measured.Latency
@@ -169,7 +174,7 @@ func (ls *Lines) closeOldest() {
 		}
 	}
 	ls.closed++
-	// Messages that were stored before have been measured before.
+	// If the second has no new message, the recording had them all, and they were measured when they were stored.
 	if s.stored > 0 {
 		ls.cfg.Report(result)
 	}
@@ -178,7 +183,7 @@ func (ls *Lines) closeOldest() {
 // drain returns the result for a line that should have delivered the expected number of messages, and empties t.
 func (t *lineCounts) drain(expected uint64) LineSecond {
 	s := LineSecond{Packets: t.packets}
-	s.First = t.packets - min(t.packets, t.lag.n)
+	s.First = t.packets - min(t.packets, t.lag.n) // Every packet that was not first has a lag.
 	s.Lost = expected - min(expected, t.messages)
 	s.Lag = t.lag.drain(s.First)
 	s.Latency = t.latency.drain(0)

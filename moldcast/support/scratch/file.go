@@ -12,7 +12,8 @@ import (
 )
 
 // A File is an output that appears under its name only when it is complete. Until Keep it has no name at all (O_TMPFILE),
-// so even kill -9 leaves nothing behind. Where a file system cannot do that, as with NFS, it lies in a Dir.
+// so even kill -9 leaves nothing behind. Where a file system cannot do that, as with NFS, it lies in a temporary
+// folder beside its target, which the next process deletes if this one is killed; see Dir.
 type File struct {
 	*os.File
 	target    string
@@ -59,7 +60,7 @@ func (f *File) Keep() error {
 	if err := f.link(f.target); !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	// Only a rename can replace a file.
+	// The target exists, and a link cannot replace it. So the file gets a temporary name first, and is then renamed.
 	dir, remove, err := Dir(filepath.Dir(f.target))
 	if err != nil {
 		return err
@@ -72,6 +73,7 @@ func (f *File) Keep() error {
 	return os.Rename(temp, f.target)
 }
 
+// link gives the unnamed file a name, through its entry in /proc.
 func (f *File) link(name string) error {
 	raw, err := f.SyscallConn()
 	if err != nil {

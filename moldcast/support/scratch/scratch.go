@@ -28,7 +28,7 @@ func Dir(parent string) (dir string, remove func(), err error) {
 	lock := claim(top)
 	dir = filepath.Join(top, "files")
 	remove = func() {
-		os.RemoveAll(dir) // The lock goes last, so that an interrupted removal is continued.
+		os.RemoveAll(dir) // The lock file is deleted last, so that another process can continue an interrupted removal.
 		lock.Close()
 		os.RemoveAll(top)
 	}
@@ -53,7 +53,7 @@ func tryLock(f *os.File) bool {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
 }
 
-// removeAbandoned ignores errors, because no job depends on it.
+// removeAbandoned deletes the folders in parent whose owners have died. It ignores errors, because no job depends on it.
 func removeAbandoned(parent string) {
 	entries, _ := os.ReadDir(parent)
 	for _, entry := range entries {
@@ -64,6 +64,7 @@ func removeAbandoned(parent string) {
 	}
 }
 
+// isAbandoned reports whether the folder's lock is free. The kernel releases it when the owner dies.
 func isAbandoned(top string) bool {
 	lock, err := os.OpenFile(filepath.Join(top, lockName), os.O_RDWR, 0)
 	if err != nil {

@@ -31,8 +31,8 @@ const (
 )
 
 const (
-	tokenBytes = 1500
-	inFlight   = 64 // requests that a receiver sends without waiting for an answer
+	tokenBytes = 1500 // of an answer, for which one token pays
+	inFlight   = 64   // requests that a receiver sends without waiting for an answer
 )
 
 // Config holds the limits. Rates are requests a second, or Unlimited. A zero
@@ -82,15 +82,15 @@ const (
 // Admitter checks the requests of one server.
 type Admitter struct {
 	allow         []netip.Prefix
-	remote, local *Buckets
+	remote, local *Buckets // for the clients on other hosts, and on this one
 	total         Bucket
 }
 
-// New returns an Admitter with full buckets. A bucket holds the tokens of a
-// quarter of a second, but at least 64. It never holds more than those of a second.
+// New returns an Admitter with full buckets. A bucket holds the tokens of a quarter of a second, but at least inFlight, so
+// that the first requests of a receiver all pass. It never holds more than those of a second.
 func New(c Config) *Admitter {
 	withBurst := func(rate float64) (float64, int) {
-		return rate, int(max(1, min(rate/4, 1e9), min(rate, inFlight)))
+		return rate, int(max(1, min(rate/4, 1e9), min(rate, inFlight))) // 1e9 prevents an overflow.
 	}
 	return &Admitter{
 		allow:  c.Allow,
@@ -151,7 +151,7 @@ func (a *Admitter) bucket(now moldcast.Instant, client netip.Addr) Bucket {
 func isUnicast(addr netip.Addr) bool {
 	if addr.Is4() {
 		first := addr.As4()[0]
-		return first != 0 && first < 224
+		return first != 0 && first < 224 // From 224 on, addresses are multicast, reserved or broadcast.
 	}
 	return addr.IsValid() && !addr.IsUnspecified() && !addr.IsMulticast()
 }

@@ -18,7 +18,7 @@ type Bucket struct {
 }
 
 func newBucket(perSecond float64, burst int) Bucket {
-	if perSecond < 0 {
+	if perSecond < 0 { // Unlimited
 		perSecond = float64(rate.Inf)
 	}
 	return Bucket{rate.NewLimiter(rate.Limit(perSecond), burst)}
@@ -27,7 +27,7 @@ func newBucket(perSecond float64, burst int) Bucket {
 // Wait returns the time until the bucket has a token, or 0 if it has one.
 func (b Bucket) Wait(now moldcast.Instant) time.Duration {
 	seconds := (1 - b.limiter.TokensAt(timeOf(now))) / float64(b.limiter.Limit())
-	return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second))
+	return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second)) // 1e9 s prevents an overflow.
 }
 
 // Take removes one token, even from an empty bucket.
@@ -55,7 +55,7 @@ func NewBuckets(perSecond float64, burst int) *Buckets {
 
 // Of returns the bucket of a client. It is valid until the next call.
 func (t *Buckets) Of(now moldcast.Instant, client netip.Addr) Bucket {
-	model := t.shared.limiter
+	model := t.shared.limiter // All buckets have its rate and size.
 	client = client.Unmap()
 	if client.Is6() {
 		client = netip.PrefixFrom(client, 64).Masked().Addr()
@@ -67,7 +67,7 @@ func (t *Buckets) Of(now moldcast.Instant, client netip.Addr) Bucket {
 	case len(t.clients) < maxClients:
 		b = newBucket(float64(model.Limit()), model.Burst())
 		t.clients = append(t.clients, client)
-	default:
+	default: // The table is full. Each call considers one client for replacement, in turn.
 		t.hand = (t.hand + 1) % maxClients
 		b = t.byClient[t.clients[t.hand]]
 		if b.limiter.TokensAt(timeOf(now)) < float64(model.Burst()) {

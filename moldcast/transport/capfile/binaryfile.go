@@ -37,7 +37,7 @@ type BinaryReader struct {
 
 // NewBinaryReader returns a BinaryReader of r.
 func NewBinaryReader(r io.Reader) *BinaryReader {
-	return &BinaryReader{br: bufio.NewReaderSize(r, maxBinaryMessage+2+1)}
+	return &BinaryReader{br: bufio.NewReaderSize(r, maxBinaryMessage+2+1)} // room for the longest message and its length
 }
 
 // Pos returns the byte position of the next message, of a fault, or of the end.
@@ -62,6 +62,7 @@ func (r *BinaryReader) Next() ([]byte, error) {
 	return b[2 : 2+n : 2+n], nil
 }
 
+// shortRead returns the error for a read that found only got bytes. The file may end between messages, but not inside one.
 func shortRead(got int, err error) error {
 	if err == io.EOF && got > 0 {
 		return errCutMessage
@@ -75,7 +76,7 @@ func (r *BinaryReader) end() error {
 		return io.EOF
 	}
 	n, err := io.Copy(io.Discard, r.br)
-	if n > 2 {
+	if n > 2 { // The first two bytes are the zero length itself.
 		return fmt.Errorf("%w, but %d bytes follow", errEarlyEnd, n-2)
 	}
 	return cmp.Or(err, io.EOF)

@@ -17,8 +17,8 @@ type BinaryInput struct {
 
 	name        string
 	in          io.Reader
-	file        *os.File // nil for stdin
-	reader      *BinaryReader
+	file        *os.File      // nil for stdin
+	reader      *BinaryReader // nil before the first Next
 	freeDecoder func()
 }
 
@@ -62,7 +62,7 @@ func (s *BinaryInput) Next() ([]byte, error) {
 	return msg, err
 }
 
-// Close closes the file. If the input is live, another goroutine may still be in Next.
+// Close closes the file. If the input is live, another goroutine may still be in Next, so the decompressor is not freed.
 func (s *BinaryInput) Close() {
 	if !s.Live && s.reader != nil {
 		s.freeDecoder()

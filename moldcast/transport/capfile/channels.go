@@ -15,7 +15,10 @@ import (
 // a known feed, and a channel is the streams that carry the same messages.
 //
 // A whole day of messages does not fit into memory. So the Survey keeps a sample of hashes for each session of each flow,
-// and Survey.Channels compares those after the file has been read.
+// and Survey.Channels compares those after the file has been read. The samples of a stream f are f.best.sessions.
+//
+// A retransmission group (Flow.Resends) is a stream on which the venue only repeats messages on request. A dated feed has
+// no session names, so its sessions are told apart by their unit, the venue's number for one series of sequence numbers.
 
 const maxSamples = 2048 // messages of one session of a flow
 
@@ -28,9 +31,9 @@ type sample struct {
 	bounds        moldcast.Range             // of all messages
 	stride        moldcast.Seq               // a power of two
 	hashes        map[moldcast.Seq]timedHash // of the first message with each number
-	occurrences   map[messageID]occurrence   // of those messages, and of later ones that reuse their numbers
+	occurrences   map[messageID]occurrence   // where those messages first appeared, and also later ones that reuse their numbers
 	messages      uint64                     // counts all messages, sampled or not
-	runs          []run                      // see runs.go
+	runs          []run                      // the stretches of consecutive numbers, which complements compares
 	packetKinds
 }
 
@@ -43,7 +46,8 @@ type timedHash struct {
 func (s *sample) add(p *moldcast.Packet, seen occurrence) bool {
 	r := p.Range()
 	s.bounds = moldcast.Range{First: moldcast.MinNonZero(s.bounds.First, r.First), Next: max(s.bounds.Next, r.Next)}
-	if (r.First-1)|(s.stride-1) >= r.Next-1 {
+	beforeMultiple := (r.First - 1) | (s.stride - 1) // one less than the first multiple of stride from r.First on
+	if beforeMultiple >= r.Next-1 {
 		return false // The packet ends before the next multiple.
 	}
 	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
@@ -59,6 +63,7 @@ func (s *sample) add(p *moldcast.Packet, seen occurrence) bool {
 	return true
 }
 
+// keep adds one message to the sample. If the same message was seen before, its first occurrence stays.
 func (s *sample) keep(m messageID, seen occurrence) {
 	if _, isKept := s.hashes[m.seq]; !isKept {
 		s.hashes[m.seq] = timedHash{m.sum, seen.at}
@@ -80,7 +85,7 @@ const (
 	Interleaved                   // Their ranges overlap or touch, but no common message was found.
 	Complementary                 // They have no common message, and one continues exactly where the other stops.
 	Agreeing                      // At least three quarters of their common messages are equal.
-	Differing
+	Differing                     // More than a quarter of their common messages are different.
 )
 
 // relation compares the messages that both samples have. If there are none, it compares their ranges.
@@ -92,8 +97,9 @@ func (s *sample) relation(o *sample) Relation {
 		// later message, so the other line's later messages count as well.
 		_, oursIsLater := o.occurrences[messageID{q, ours.sum}]
 		_, theirsIsLater := s.occurrences[messageID{q, theirs.sum}]
+		areEqual := ours.sum == theirs.sum || oursIsLater || theirsIsLater
 		// A difference means nothing if the name may have been reused on another day.
-		if ok && (ours.sum == theirs.sum || oursIsLater || theirsIsLater) {
+		if ok && areEqual {
 			common++
 		} else if ok && moldcast.SameDay(ours.at, theirs.at) {
 			common, different = common+1, different+1
@@ -147,7 +153,7 @@ func (c Channel) RelationTo(rec Recording) (r Relation) {
 	props := c[0].Feed.Properties()
 	id := sequence{rec.Session, rec.Feed.Unit}
 	if props.Dated() {
-		id.session = moldcast.Session{}
+		id.session = moldcast.Session{} // The recording's name was made from its date, and is not in the packets.
 	}
 	for _, f := range c {
 		ours := f.best.sessions[id]
@@ -173,15 +179,16 @@ func (c Channel) IsAnswer(f *Flow) bool {
 	if f.Resends {
 		return true
 	}
-	return (f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}) && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
+	answersByUnicast := f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}
+	return answersByUnicast && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
 }
 
 // Channels groups the streams. Streams are lines of one channel if their common messages agree.
 // So are complementary ones, which remain when a vendor removes the second copy of each packet.
 //
-// A unicast stream may hold retransmissions, which no line
-// has. It also joins a multicast channel that fits it better than all others. So does a
-// retransmission group.
+// A unicast stream or a retransmission group may hold only the messages that every line has lost, and so have none in common
+// with its channel. It then joins the channel that fits it better than all others. The multicast lines are grouped first,
+// so that their channels exist by then.
 func (s *Survey) Channels() (channels []Channel) {
 	for _, multicast := range []bool{true, false} {
 		for _, f := range s.order {
@@ -215,7 +222,7 @@ func (s *Survey) channelOf(f *Flow, channels []Channel) int {
 		switch r := c.Relation(f); {
 		case r == Agreeing:
 			return i
-		case r == Differing || c[0].Resends: // f cannot join c.
+		case r == Differing || c[0].Resends: // f contradicts c, or c has no line to join.
 		case !c.IsAnswer(f) && (r != Complementary || s.isContested(f, c)): // The evidence is too weak for a line.
 		case r > best:
 			found, best = i, r

@@ -15,12 +15,15 @@ import (
 // channel, such as A and B, receive each message at nearly the same time. So each sampled message that they share shows the
 // difference of their clocks at that moment, whether the wrong clock runs, stands still or steps. If A has message 4096 at
 // 14:00:00 and B has it at 09:00:00, the packets of B near that message are moved by five hours.
+//
+// A Flow is the datagrams to one address and port, so each line is one Flow. The Survey, which is the first pass over the
+// files, has left a sample of its messages in Flow.best.sessions.
 
 const (
 	maxClockError   = moldcast.NotableSkew // A smaller difference may be the lag of a line.
 	maxOutliers     = 16                   // Up to this many odd times among many right ones do not make a clock wrong.
 	maxCopyDistance = 32                   // frames between the copies of a packet, in a file that is in order of arrival
-	maxOccurrences  = 4 * maxSamples       // of one sample; each day of a reused name adds its own
+	maxOccurrences  = 4 * maxSamples       // bounds a sample; if a session name is reused, each day adds its own messages
 )
 
 // A messageID identifies a sampled message by its number and its hash, because the number may be used again on another day.
@@ -46,7 +49,8 @@ func (s occurrence) compare(o occurrence) int {
 	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
 }
 
-// An anchor is one message on two lines: its occurrence on the line with the wrong clock, and on the reference line.
+// An anchor is one message on two lines: its occurrence on the line with the wrong clock, and on the reference line, whose
+// clock is taken as right.
 type anchor struct {
 	occurrence
 	reference occurrence
@@ -69,7 +73,7 @@ func (c *WrongClock) String() string {
 }
 
 // Correct changes the Stamp of a datagram of c.Line by the difference at the nearest common message.
-// That must be of the same day, because the clock may have been set meanwhile.
+// That message must be of the same day, because the clock may have been set meanwhile.
 func (c *WrongClock) Correct(p *Packet) {
 	here := occurrenceOf(p)
 	i, _ := slices.BinarySearchFunc(c.anchors, here, anchor.compare)
@@ -82,8 +86,9 @@ func (c *WrongClock) Correct(p *Packet) {
 	})
 	if moldcast.SameDay(nearest.at, p.Stamp) {
 		p.Stamp += nearest.reference.at - nearest.at
-		p.IsExact = false
+		p.IsExact = false // The time is now an estimate.
 	}
+	// Arrival keeps the uncorrected time, unless that is from a clock that was never set.
 	if !p.Arrival.IsSet() {
 		p.Arrival = p.Stamp
 	}
@@ -122,9 +127,12 @@ func (s *Survey) WrongClocks(now moldcast.Stamp) (clocks []*WrongClock) {
 
 // clockError estimates how wrong the clock of f is, without regard to other lines.
 func (f *Flow) clockError(now moldcast.Stamp) time.Duration {
-	if f.From == f.To || !f.From.IsSet() || f.To > now {
+	standsStill, isImpossible := f.From == f.To, !f.From.IsSet() || f.To > now
+	if standsStill || isImpossible {
 		return math.MaxInt64
 	}
+	// skew is the distance from the venue's send times, or else from the times of the records. It is rounded, so that two
+	// good clocks tie, and the next rule decides.
 	return f.best.skew.Truncate(maxClockError / 2)
 }
 
@@ -135,13 +143,15 @@ func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 		return nil // This saves the comparison of nearly all pairs.
 	}
 	anchors, different := f.anchorsIn(reference)
-	areLines := len(anchors) >= 3*different
+	areLines := len(anchors) >= 3*different // As in Agreeing, at least three quarters of the common messages are equal.
 	slices.SortFunc(anchors, func(a, b anchor) int {
 		return cmp.Or(a.compare(b.occurrence), cmp.Compare(a.reference.at, b.reference.at))
 	})
+	// One anchor for each frame is enough.
 	anchors = slices.CompactFunc(anchors, func(a, b anchor) bool { return a.occurrence == b.occurrence })
 	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.reference.at) <= maxClockError })
-	if !areLines || len(wrong) <= min(len(anchors)/2, maxOutliers) {
+	areOutliers := len(wrong) <= min(len(anchors)/2, maxOutliers)
+	if !areLines || areOutliers {
 		return nil
 	}
 	typical := wrong[len(wrong)/2]
@@ -152,15 +162,15 @@ func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 	}
 }
 
-// anchorsIn returns the messages that f shares with reference. It counts the numbers for which both have
-// only different messages. A number with a shared one does not count, because it may be used in several takes.
+// anchorsIn returns the messages that f shares with reference. different counts the sequence numbers that both have, but
+// never with an equal message. One equal message is enough, because a sender that restarts uses its numbers again.
 func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
 	for id, ours := range f.best.sessions {
 		theirs := reference.best.sessions[id]
 		if theirs == nil {
 			continue
 		}
-		agrees := map[moldcast.Seq]bool{}
+		agrees := map[moldcast.Seq]bool{} // for each number of f: whether reference has an equal message
 		for m, seen := range ours.occurrences {
 			other, isShared := theirs.occurrences[m]
 			agrees[m.seq] = agrees[m.seq] || isShared

@@ -12,7 +12,7 @@ import (
 )
 
 // A Dialog writes both directions of IPv4 traffic as pcap, with the real addresses, so that a person can examine a test of
-// a handler in Wireshark. The caller has only the payloads, so the Dialog makes up the headers. TCP connections have no
+// a feed handler in Wireshark. The caller has only the payloads, so the Dialog makes up the headers. TCP connections have no
 // handshake. After an error it writes nothing more, and Flush returns that error.
 type Dialog struct {
 	w      *Writer
@@ -66,7 +66,7 @@ func (d *Dialog) write(at moldcast.Stamp, ip *layers.IPv4, transport transportLa
 	ethernet := &layers.Ethernet{SrcMAC: senderMAC[:], DstMAC: macOf(dst), EthernetType: layers.EthernetTypeIPv4}
 	_ = transport.SetNetworkLayerForChecksum(ip) // It accepts IPv4.
 	options := gopacket.SerializeOptions{FixLengths: true, ComputeChecksums: true}
-	recordHeader := make(gopacket.Payload, pcapRecord)
+	recordHeader := make(gopacket.Payload, pcapRecord) // room that writeRecord fills
 	d.err = gopacket.SerializeLayers(d.buffer, options, recordHeader, ethernet, ip, transport, gopacket.Payload(payload))
 	if d.err == nil {
 		d.err = d.w.writeRecord(at, d.buffer.Bytes())

@@ -50,7 +50,7 @@
 // A datagram ends at its UDP length, so padding and trailers are no payload. Its time is
 // that of the record, unless [Options.Timestamps] names a switch; switches.go has their layouts.
 // A frame that the snap length has cut has no trailer. Of several times, the innermost counts.
-// If it has no UDP checksum, that of a VXLAN packet around it counts.
+// If a datagram has no UDP checksum, that of a VXLAN packet around it counts.
 //
 // The package decodes frames itself, because gopacket misreads several valid ones
 // and is too slow for a feed.
@@ -71,13 +71,13 @@
 // # Streams
 //
 // A flow consists of the datagrams to one address and port, including port 0.
-// A framing of package feed fits a flow if at least 90 % of its datagrams are valid,
+// A framing is the packet format of one venue, from package feed. It fits a flow if at least 90 % of the datagrams are valid,
 // with plausible session names. [Survey] accepts a flow as a stream if exactly one
 // framing fits. Otherwise it names those that fit, or gives the reason of the nearest.
 // The raw framing is never tried unless it is selected. It then accepts every multicast flow.
 //
 // A stream of snapshots or repeated definitions becomes a [feed.Loop].
-// [Survey.Channels] says which streams are lines of one channel.
+// [Survey.Channels] says which streams are lines of one channel, that is, redundant copies of the same messages.
 // [Survey.WrongClocks] finds the lines that have the messages of another one at other times.
 //
 // Receive offload (GRO) merges several datagrams under one UDP header. [Split]

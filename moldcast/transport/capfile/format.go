@@ -21,11 +21,13 @@ const (
 // HasFrames reports whether files of this format hold network frames.
 func (f Format) HasFrames() bool { return f == Pcap || f == Pcapng }
 
-// InputFormatOf is FormatOf for a file that is read. It also ignores the endings of the
-// compressions that are never written.
-func InputFormatOf(name string) Format { return FormatOf(onlyRead.ReplaceAllString(name, "")) }
+// InputFormatOf is FormatOf for a file that is read. It also ignores the endings of the compressions that this package reads
+// but never writes.
+func InputFormatOf(name string) Format {
+	return FormatOf(readOnlyCompression.ReplaceAllString(name, ""))
+}
 
-var onlyRead = regexp.MustCompile(`(?i)\.(xz|lz4|bz2|zstd)$`)
+var readOnlyCompression = regexp.MustCompile(`(?i)\.(xz|lz4|bz2|zstd)$`)
 
 // FormatOf returns the format that a file name implies, or "" if it implies none.
 // It ignores a final .gz or .zst.

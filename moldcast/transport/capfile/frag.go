@@ -17,6 +17,7 @@ const (
 	partialAge = 30 * time.Second
 )
 
+// A fragKey identifies the datagram to which an IP fragment belongs.
 type fragKey struct {
 	src, dst netip.Addr
 	id       uint32
@@ -36,20 +37,19 @@ type partial struct {
 
 type span struct{ from, to int }
 
-// defrag reassembles IPv4 and IPv6 fragments.
-// It replaces ip4defrag, which has no memory bound, accepts conflicting overlaps
-// and never completes a datagram with a duplicate fragment.
+// defrag reassembles IPv4 and IPv6 fragments for a Decoder. It replaces gopacket's ip4defrag, which has no memory bound,
+// accepts conflicting overlaps and never completes a datagram with a duplicate fragment.
 type defrag struct {
 	byKey      map[fragKey]*partial
 	order      []*partial // oldest first
-	incomplete []Packet   // datagrams that were given up, and that the Reader has yet to report
+	incomplete []Packet   // datagrams that were abandoned, and that the Reader has yet to report
 
 	// The buffers of removed datagrams are used again, but not before the next frame.
 	// Until then, they may hold a payload, or a tunnel with a further fragment.
 	removed, spare []*partial
 }
 
-// recycle must be called between frames.
+// recycle frees the buffers of the removed datagrams for reuse. It must be called between frames.
 func (d *defrag) recycle() {
 	d.spare = append(d.spare, d.removed...)
 	d.removed = d.removed[:0]
@@ -83,18 +83,19 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		d.byKey[k] = x
 		d.order = append(d.order, x)
 	}
-	if !p.NoPort {
+	if !p.NoPort { // Only the fragment at offset 0 has the UDP header with the ports.
 		x.packet.copyAddresses(p)
 	}
-	x.packet.sum = max(x.packet.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
+	// In a tunnel, each fragment has an outer checksum. One wrong checksum prevails, because sumWrong is the highest state.
+	x.packet.sum = max(x.packet.sum, p.sum)
 	x.put(ip.offset, ip.more, ip.data)
-	if x.total < 0 || x.size < x.total {
+	if lacksLast := x.total < 0; lacksLast || x.size < x.total {
 		return nil, false
 	}
 	d.remove(x)
 	p.copyAddresses(&x.packet)
 	p.sum = x.packet.sum
-	if x.hasConflict || len(x.buf) > x.total {
+	if x.hasConflict || len(x.buf) > x.total { // A fragment beyond the last one is a conflict, too.
 		p.Fault = Disagree
 	}
 	return x.buf[:x.total], true
@@ -105,7 +106,7 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 func (x *partial) put(offset int, more bool, body []byte) {
 	s := span{offset, offset + len(body)}
 	size := max(len(x.buf), s.to)
-	x.buf = slices.Grow(x.buf, size-len(x.buf))[:size] // A complete datagram has overwritten all old bytes.
+	x.buf = slices.Grow(x.buf, size-len(x.buf))[:size] // Old bytes may stay, since a complete datagram overwrites them all.
 	if !more {
 		x.total = s.to
 	}

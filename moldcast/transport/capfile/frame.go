@@ -67,11 +67,11 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 	case (link == linkRaw || link == linkRawBSD || link == linkRawOpen) && len(b) > 0:
 		return ipEtherType(b[0]), b, ipEtherType(b[0]) != 0
 	case (link == linkNull || link == linkLoop) && len(b) >= 4:
-		// The address family has the byte order of the capturing host.
+		// The address family has the byte order of the capturing host. It is small, so the lower reading is right.
 		switch min(be.Uint32(b), binary.LittleEndian.Uint32(b)) {
-		case 2:
+		case 2: // AF_INET
 			return etherTypeIPv4, b[4:], true
-		case 10, 24, 28, 30: // Linux, NetBSD, FreeBSD, macOS
+		case 10, 24, 28, 30: // AF_INET6 on Linux, NetBSD, FreeBSD and macOS
 			return etherTypeIPv6, b[4:], true
 		}
 	}
@@ -104,7 +104,7 @@ func (d *Decoder) decode(f *frame, p *Packet) bool {
 	p.Pos = f.pos
 	p.Frame = f.num
 	p.File = d.options.File
-	p.NoPort = true
+	p.NoPort = true // until a UDP header is found
 	switch etherType, b, ok := unwrap(f.link, f.data); {
 	case f.invalid:
 		return p.fail(BadRecord)
@@ -128,15 +128,16 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 			etherType, b = be.Uint16(b[2:]), b[4:]
 			continue
 		}
+		// Any other header before IP is a shim. Its size is 0 if its type is unknown.
 		switch next, size := shim(etherType, b); {
-		case size > len(b), isVLAN(etherType):
+		case size > len(b), isVLAN(etherType): // A complete VLAN tag was removed above.
 			return d.skip(shortHeader)
 		case size > 0:
 			if etherType == etherTypeArista {
 				d.arista(p, b)
 			}
 			etherType, b = next, b[size:]
-		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
+		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b): // IEEE 802.3 has a length here.
 			return d.skip(llcHeader)
 		default:
 			return d.skip(header{etherField, uint32(etherType)})
@@ -154,8 +155,9 @@ func (d *Decoder) skip(h header) bool {
 
 // fail sets the fault of p, unless it has one already. It returns true, because p is still reported.
 func (p *Packet) fail(f Fault) bool {
-	mayHide := p.Fault == BadIPSum && f != BadUDPSum // The Survey may excuse a wrong IP checksum, so that must not hide f.
-	if p.Fault == 0 || mayHide {
+	// A wrong checksum is excused later if the capturing host has computed none. So it must not hide a worse fault.
+	mayHide := p.Fault == BadIPSum && f != BadUDPSum
+	if p.Fault == Whole || mayHide {
 		p.Fault = f
 	}
 	return true
@@ -197,7 +199,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if d.options.Checksums && inetsum.Fold(inetsum.Add(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
-	d.trailer(p, b[min(size, len(b)):])
+	d.trailer(p, b[min(size, len(b)):]) // A switch may have appended its timestamp after the packet.
 	flags := be.Uint16(b[6:])
 	return d.transport(p, &ipPayload{
 		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
@@ -222,7 +224,7 @@ func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
 		h, length := ip.data, 8
 		switch {
-		case len(h) < length:
+		case len(h) < length: // The header is cut, which is reported below.
 		case next == fragment:
 			ip.offset = int(be.Uint16(h[2:]) &^ 7)
 			ip.more = h[3]&1 != 0
@@ -246,7 +248,7 @@ func (d *Decoder) transport(p *Packet, ip *ipPayload) bool {
 	switch proto := ip.protocol; {
 	case proto != protoUDP && proto != protoGRE && proto != protoIPv4 && proto != protoIPv6:
 		d.skip(header{protocolField, uint32(proto)})
-		return p.Fault != Whole // The protocol may be the damaged field.
+		return p.Fault != Whole // After a wrong IP checksum, the protocol itself may be the damaged field.
 	case ip.isFragment():
 		return d.fragment(p, ip)
 	case proto == protoUDP:
@@ -267,7 +269,7 @@ func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	switch {
 	case p.Fault != Whole || ip.cut:
 		return p.fail(Cut)
-	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
+	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535: // All but the last fragment are multiples of 8.
 		return p.fail(BadHeader)
 	}
 	data, complete := d.frag.add(p, ip)

@@ -27,18 +27,18 @@ const minLead = 64
 // A candidate is one framing that a flow may have, with the result of parsing the flow with it.
 type candidate struct {
 	framing feed.Framing
-	loop    feed.LoopDetector
+	loop    feed.LoopDetector // detects a group on which the venue repeats snapshots or definitions
 
 	// These count packets. An implausible one is valid but has a binary session name. merged counts the datagrams that
 	// held several packets.
 	valid, malformed, implausible, merged int64
 
-	why        string           // explains the first malformed datagram
-	binaryName moldcast.Session // the last implausible session name
-	last       *sample          // the session of the last packet
-	sessions   map[sequence]*sample
-	order      []moldcast.Session
-	overflow   bool // The flow has more than maxSessions.
+	why        string               // explains the first malformed datagram
+	binaryName moldcast.Session     // the last implausible session name
+	last       *sample              // the session of the last packet
+	sessions   map[sequence]*sample // A sample holds hashes of some messages, with which flows are compared later.
+	order      []moldcast.Session   // the names of the sessions, in order of appearance
+	overflow   bool                 // The flow has more than maxSessions.
 
 	// skew is the largest distance between the time of a sampled packet and the venue's send time in it, or else the time
 	// of its record in the file. WrongClocks uses it.
@@ -48,9 +48,11 @@ type candidate struct {
 // A sequence identifies one series of sequence numbers in a flow. In a feed without session names, session is zero.
 type sequence struct {
 	session moldcast.Session
-	unit    uint32
+	unit    uint32 // the venue's number for the series, if a flow may have several
 }
 
+// newFlow returns the flow that begins with first. Its candidates are all framings of the survey, unless the options name
+// one for this address.
 func (s *Survey) newFlow(first *Packet) *Flow {
 	framings := s.framings
 	if own := s.options.framingOf(first.Dst); own != nil {
@@ -75,6 +77,7 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 	for i := range f.candidates {
 		merged = s.try(&f.candidates[i], p.Payload, p) || merged
 	}
+	// Guesses are further framings, which may be suggested for the flow, but are never chosen.
 	for i := range f.guesses {
 		f.guesses[i].add(p.Payload, p.Stamp, &s.scratch)
 	}
@@ -100,7 +103,8 @@ func (f *Flow) countSkipped() {
 	f.skipped = 0
 }
 
-// try parses b, which is the payload of p or a part of it.
+// try parses b, which is the payload of p or a part of it. If that fails, the capturing host may have merged several packets
+// into b, so try splits b and reports whether that worked.
 func (s *Survey) try(t *candidate, b []byte, p *Packet) (merged bool) {
 	err := t.framing.Parse(b, &s.scratch)
 	if err == nil {
@@ -137,8 +141,8 @@ func (s *Survey) count(t *candidate, at moldcast.Stamp) {
 	if p.Kind == moldcast.Data || p.Kind == moldcast.Unsequenced {
 		s.dataPackets++
 	}
-	if t.last.noteKind(p) {
-		if t.last.add(&p.Packet, s.current) {
+	if t.last.noteKind(p) { // The sequence numbers of p belong into the sample.
+		if isSampled := t.last.add(&p.Packet, s.current); isSampled {
 			sent := feed.SendTime(t.framing.Properties().Name, p.Msgs, p.Header)
 			t.skew = max(t.skew, apart(at, cmp.Or(sent, s.recorded)))
 		}
@@ -177,9 +181,9 @@ func Plausible(f feed.Framing, s moldcast.Session) bool {
 // explain describes why a datagram does not have a framing.
 func explain(f feed.Framing, b []byte, frame int64, err error) string {
 	switch _, mold := f.(feed.MoldUDP64); {
-	case f.Properties().Spec != "":
+	case f.Properties().Spec != "": // The framing is described by a text, which may be wrong, so the bytes are shown.
 		return fmt.Sprintf("%v in frame %d, whose %d bytes begin with %.40x", err, frame, len(b), b)
-	case !mold:
+	case !mold: // The hints below apply only to MoldUDP64.
 	case err == moldcast.ErrTruncated && len(b) == moldcast.RequestSize:
 		return "it has a count but no messages, like a retransmission request"
 	case err == moldcast.ErrTruncated && littleEndianMold.Parse(b, new(feed.Packet)) == nil:
@@ -201,7 +205,7 @@ func (f *Flow) fitting() (fit []*candidate) {
 	return fit
 }
 
-// nearest returns the framing that has read the most datagrams of f. Of equal ones, it prefers MoldUDP64.
+// nearest returns the framing that has read the most datagrams of f. Of equal ones, it prefers the first, MoldUDP64.
 func (f *Flow) nearest() *candidate {
 	best := &f.candidates[0]
 	for i := range f.candidates {
@@ -219,6 +223,7 @@ func (f *Flow) choose(selected bool) (why string) {
 	switch {
 	case near.valid+near.malformed == 0:
 		return "no datagram is whole: " + f.fault.String()
+	// Nearly any datagram passes for such a framing, so unrelated unicast traffic would become a stream.
 	case near.framing.Properties().AcceptsAny && !selected && !f.Dst.Addr().IsMulticast():
 		return "it is not multicast"
 	case len(fit) > 1:
@@ -231,7 +236,7 @@ func (f *Flow) choose(selected bool) (why string) {
 	case len(fit) == 1:
 		near = fit[0]
 	case !selected || near.valid == 0:
-		f.Selectable = near.valid > 0
+		f.Selectable = near.valid > 0 // Selecting the flow would make it a stream.
 		return "as " + near.framing.Properties().Name + ", " + near.rejection()
 	}
 	f.best = near
@@ -244,16 +249,18 @@ func (f *Flow) choose(selected bool) (why string) {
 // rejection returns the reason why the flow is no stream of this framing, or "".
 func (t *candidate) rejection() string {
 	total := t.valid + t.malformed
+	// Unrelated traffic that happens to parse shows a new session name in many of its datagrams.
+	hasRandomNames := t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid
 	switch {
 	case t.valid == 0:
 		return t.why
-	case t.malformed*tolerateShare > total:
+	case t.malformed*tolerateShare > total: // More than one in tolerateShare is bad.
 		return fmt.Sprintf("%d of %d datagrams are malformed (%s)", t.malformed, total, cmp.Or(t.why, "they fit another feed"))
 	case t.implausible*tolerateShare > t.valid:
 		return fmt.Sprintf("session %x is binary", t.binaryName[:])
-	case t.framing.Properties().Dated(): // A few packets may show many units.
-	case t.loop.IsLoop(): // Each round may have its own session.
-	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
+	case t.framing.Properties().Dated(): // The feed has no session names, and may rightly show many units in a few packets.
+	case t.loop.IsLoop(): // Each round of snapshots may rightly have its own session.
+	case hasRandomNames:
 		return fmt.Sprintf("%d session names in %d datagrams", len(t.order), t.valid)
 	}
 	return ""

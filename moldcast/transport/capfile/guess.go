@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// This file suggests a feed for a flow that the Survey could not identify. The result is Flow.Fits, with which an import
-// reads the file again, or which it shows to the user.
+// This file suggests a feed for a flow (the datagrams to one address and port) that the Survey could not identify. The result
+// is Flow.Fits. An import reads the file again with that suggestion, or shows it to the user.
 //
 // The framings (packet formats) of feed.FramingSpecs are too lax to be detected by parsing alone: that of B3 parses every
 // packet of Euronext. So such a framing is guessed only if the sequence numbers that it finds count up. A single packet, an
@@ -24,11 +24,11 @@ const (
 	maxSendDelay = 24 * time.Hour // allows for a clock in any zone
 )
 
-// A guess collects the evidence for one framing that is not among the flow's candidates.
+// A guess collects the evidence for one framing that the Survey does not try on the flow anyway.
 type guess struct {
 	framing feed.Framing
-	loop    feed.LoopDetector
-	last    map[sequence]timedRange // the last packet of each sequence; at most maxSessions
+	loop    feed.LoopDetector       // detects a group that repeats snapshots or definitions
+	last    map[sequence]timedRange // the last packet of each series of numbers; at most maxSessions
 
 	valid            int64
 	timely, untimely int64 // valid packets with a send time, by its distance from their arrival
@@ -51,6 +51,8 @@ func newGuesses(tried []feed.Framing) (guesses []guess) {
 	return guesses
 }
 
+// add counts the evidence of one datagram. If it does not parse, the capturing host may have merged several packets into it,
+// so its parts are tried. p is scratch space.
 func (g *guess) add(datagram []byte, at moldcast.Stamp, p *feed.Packet) {
 	if g.framing.Parse(datagram, p) != nil || !Plausible(g.framing, p.Session) {
 		for _, part := range Split(g.framing, datagram, p) {
@@ -72,6 +74,7 @@ func (g *guess) add(datagram []byte, at moldcast.Stamp, p *feed.Packet) {
 	}
 }
 
+// addNumbers compares the numbers of a packet with those of the previous one in its series.
 func (g *guess) addNumbers(id sequence, later timedRange) {
 	if g.last == nil || len(g.last) == maxSessions {
 		g.last = map[sequence]timedRange{}
@@ -84,7 +87,7 @@ func (g *guess) addNumbers(id sequence, later timedRange) {
 		earlier, later = later, earlier
 	}
 	switch first, next := later.numbers.First, earlier.numbers.Next; {
-	case !isKnown, first < next:
+	case !isKnown, first < next: // The first packet of a series shows nothing, and neither does a repeat.
 	case first == next:
 		g.continued++
 	case first-next < maxCountedGap:
@@ -92,7 +95,8 @@ func (g *guess) addNumbers(id sequence, later timedRange) {
 	}
 }
 
-// weight is the evidence besides the numbers. Of several framings that fit, the heaviest one is right.
+// weight rates the evidence besides the numbers: plausible send times, and to a lesser degree lengths that add up. Of
+// several framings that fit, the heaviest one is right.
 func (g *guess) weight() (weight int) {
 	if g.timely > g.untimely {
 		weight += 2
@@ -103,6 +107,7 @@ func (g *guess) weight() (weight int) {
 	return weight
 }
 
+// checksLengths reports whether the framing refuses a datagram whose lengths do not add up, so that parsing is evidence.
 func (g *guess) checksLengths() bool { return !g.framing.Properties().AcceptsAny }
 
 // countsUp reports whether the sequence numbers rise as those of a feed do. A third of the packets suffices, because a
@@ -129,9 +134,10 @@ func (g *guess) fits(datagrams int64) bool {
 // weighGuesses sets f.Fits to the fitting framings with the highest weight, and f.CountsUp.
 func (f *Flow) weighGuesses() {
 	heaviest := 0
+	undamaged := f.Datagrams - f.faulty
 	for _, g := range f.guesses {
 		weight := g.weight()
-		if weight < heaviest || !g.fits(f.Datagrams-f.faulty) {
+		if weight < heaviest || !g.fits(undamaged) {
 			continue
 		}
 		if weight > heaviest {

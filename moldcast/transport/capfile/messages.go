@@ -67,7 +67,7 @@ func (m *MessageWriter) write(p *moldcast.Piece) error {
 	}
 	for seq, rest := p.First, p.Msgs; rest.Len() > 0; seq++ {
 		framed := rest.Framed()
-		out := rest.Next()
+		out := rest.Next() // The format Raw writes the message as it is.
 		switch m.format {
 		case BinaryFile:
 			if len(out) == 0 {
@@ -87,7 +87,7 @@ func (m *MessageWriter) write(p *moldcast.Piece) error {
 	return nil
 }
 
-// WriteEnd writes an End of Session with the time of the latest piece. The argument
+// WriteEnd writes an End of Session with the time of the latest piece. next
 // is one past the last message. Only pcap and pcapng can hold it; other formats ignore it.
 func (m *MessageWriter) WriteEnd(next moldcast.Seq) error {
 	if m.frames == nil {
@@ -101,6 +101,7 @@ func (m *MessageWriter) WriteDatagram(at moldcast.Stamp, datagram []byte) error 
 	return m.frames.Write(at, m.Group, datagram)
 }
 
+// writeFrame writes one MoldUDP64 packet. framed holds its messages, each after its length.
 func (m *MessageWriter) writeFrame(at moldcast.Stamp, seq moldcast.Seq, count uint16, framed []byte) error {
 	m.scratch = moldcast.AppendHeader(m.scratch[:0], m.Session, seq, count)
 	if err := m.frames.Write(at, m.Group, m.scratch, framed); err != nil {

@@ -22,15 +22,15 @@ import (
 //	seq      the sequence number
 //	time     the time for a replay, in RFC 3339; null if it is unknown
 //	arrival  when the message was received; omitted if it equals time
-//	line     the line that delivered it; 255 is a retransmission, and 0 is omitted
+//	line     the network line (copy of the feed) that delivered it; 255 is a retransmission, and 0 is omitted
 //	flags    "repaired" if it answered a request; "more" if the next message is in the same packet
 //	data     the message in standard base64
 //
 // The NDJSONReader requires only data, and ignores unknown fields. It restores everything that appendNDJSON wrote.
 
-// Message is one line.
+// A Message is the content of one JSON object.
 type Message struct {
-	Seq     moldcast.Seq // 0 if the line has none
+	Seq     moldcast.Seq // 0 if the object has none
 	Time    moldcast.Stamp
 	Arrival moldcast.Stamp
 	Line    uint8
@@ -94,7 +94,7 @@ var (
 // NDJSONReader reads lines.
 type NDJSONReader struct {
 	br       *bufio.Reader
-	pos, end int64 // of the last line
+	pos, end int64 // byte positions of the last line of text
 	line     int64
 }
 
@@ -115,7 +115,7 @@ type jsonLine struct {
 	Data    *string         `json:"data"`
 }
 
-// wantedTypes describes a jsonLine without naming Go types.
+// wantedTypes holds the error for a field of the wrong type, by its name. Those of package json would name Go types.
 var wantedTypes = map[string]string{
 	"":      `the line is not a JSON object; want {"seq":…,"data":…}`,
 	"seq":   "seq: want a whole number, 1 to 18446744073709551614",
@@ -196,12 +196,12 @@ func parseStamp(field string, v json.RawMessage) (moldcast.Stamp, error) {
 	if err != nil {
 		return 0, fmt.Errorf("%s is %.40s: want RFC 3339, like 2016-09-13T20:50:31.523595Z", field, v)
 	}
-	if y := t.Year(); y <= 1678 || y >= 2262 {
+	if y := t.Year(); y <= 1678 || y >= 2262 { // Nanoseconds since 1970 must fit into an int64.
 		return 0, ErrTime
 	}
 	s := moldcast.StampOf(t)
 	if s == 0 {
-		return 0, ErrTimeZero
+		return 0, ErrTimeZero // A Stamp of 0 means that the time is unknown.
 	}
 	return s, nil
 }

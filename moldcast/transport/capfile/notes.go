@@ -9,6 +9,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// A Reader skips the frames that hold no UDP, and corrects odd times. This file counts those frames by their reason, so that
+// an import can tell the user in a few lines what it has left out or changed. The record is the entry of a frame in the
+// capture file, and has the time of the capturing host. A switch may have written its own time into the frame.
+
 // The kinds of a Note.
 const (
 	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
@@ -18,7 +22,7 @@ const (
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
 
 	SwitchTimeMissing = "switch_time_missing" // The frame lacks the time that Options.Timestamps names.
-	SwitchTimeSkewed  = "switch_time_skewed"  // That time is at least moldcast.NotableSkew from the record's.
+	SwitchTimeSkewed  = "switch_time_skewed"  // The switch's time is at least moldcast.NotableSkew from the record's.
 )
 
 // A Note counts the frames of a file that were corrected or skipped for one reason.
@@ -94,7 +98,7 @@ const maxNotes = 32
 // notes collects the notes of a file in order of appearance.
 type notes struct {
 	list     []*Note
-	byHeader map[header]*Note
+	byHeader map[header]*Note // For a corrected time, the key has the kind of the note as its field.
 }
 
 // corrected counts a frame whose time was changed or is missing.
@@ -127,6 +131,7 @@ func (n *notes) add(key header, note Note) {
 	n.byHeader[key], n.list = &note, append(n.list, &note)
 }
 
+// String returns a text such as "ARP (EtherType 0x0806)".
 func (h header) String() string {
 	if h.field != linkField && h.field != etherField && h.field != protocolField {
 		return h.field

@@ -54,12 +54,12 @@ func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
 	// At least two workers keep the output the same on every host, because zstd writes other bytes with only one. More
 	// than eight only cost memory, because the caller cannot feed them.
 	workers := min(max(runtime.GOMAXPROCS(0), 2), 8)
-	const chunk = 1 << 20
+	const chunk = 1 << 20 // bytes that a worker compresses at a time
 	switch filepath.Ext(strings.ToLower(name)) {
 	case ".gz":
 		z := pgzip.NewWriter(o.Writer)
 		z.ModTime = time.Unix(0, 0)            // RFC 1952: no time is available.
-		_ = z.SetConcurrency(chunk, 2*workers) // Only a wrong option fails, also below.
+		_ = z.SetConcurrency(chunk, 2*workers) // This and zstd.NewWriter fail only for a wrong option.
 		o.compressor = z
 	case ".zst":
 		o.compressor, _ = zstd.NewWriter(o.Writer, zstd.WithEncoderConcurrency(workers), zstd.WithConcurrentBlocks(true), zstd.WithWindowSize(2*chunk))
@@ -70,6 +70,8 @@ func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
 	return o, nil
 }
 
+// open opens a device or a pipe directly, and otherwise a temporary file. It follows a symbolic link, so that Commit
+// replaces the target and not the link.
 func (o *Output) open() (err error) {
 	if target, err := filepath.EvalSymlinks(o.name); err == nil {
 		o.name = target
@@ -98,15 +100,16 @@ func (o *Output) Commit() error {
 	if err := o.buffer.Flush(); err != nil {
 		return err
 	}
-	if o.file == nil {
+	if o.file == nil { // stdout
 		return nil
 	}
-	if o.temp == nil {
+	if o.temp == nil { // a device or a pipe
 		return o.file.Close()
 	}
 	if err := o.temp.Keep(); err != nil {
 		return err
 	}
+	// The new name survives a crash only after its directory is synced.
 	dir, err := os.Open(filepath.Dir(o.name))
 	if err != nil {
 		return nil // A directory may be writable but not readable.
@@ -132,7 +135,8 @@ func (o *Output) Discard() {
 	if o.file != nil {
 		o.file.Close()
 	}
-	_ = o.closeCompressor() // This only ends its goroutines. The closed file cannot get a valid end.
+	// This ends the compressor's goroutines. The file was closed first, so that the incomplete data gets no valid trailer.
+	_ = o.closeCompressor()
 	if o.temp != nil {
 		o.temp.Discard()
 	}

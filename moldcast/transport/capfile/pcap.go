@@ -16,11 +16,11 @@ const MaxFrame = 256 << 10
 type frame struct {
 	data    []byte         // is valid until the next record is read
 	stamp   moldcast.Stamp // 0 if the record has no usable time
-	link    uint32
-	cut     bool  // The frame was longer than data.
-	invalid bool  // The record is inconsistent, but its end was found.
-	pos     int64 // of the record
-	num     int64 // counts from 1
+	link    uint32         // the link type, such as Ethernet
+	cut     bool           // The frame was longer than data.
+	invalid bool           // The record is inconsistent, but its end was found.
+	pos     int64          // of the record
+	num     int64          // counts from 1
 }
 
 // framer reads the records of one container format.
@@ -30,7 +30,11 @@ type framer interface {
 	next(s *input, f *frame) error
 }
 
-// The package doc describes the layout.
+// Sizes and magic numbers of pcap. The magic shows the byte order, and whether fractions are micro- or nanoseconds.
+// The fields have these sizes in bytes:
+//
+//	header  magic 4, version 2+2, unused 8, snap length 4, link type 4
+//	record  seconds 4, fraction 4, captured length 4, original length 4, data
 const (
 	pcapHeader = 24
 	pcapRecord = 16
@@ -42,15 +46,15 @@ const (
 	swappedNano  = 0x4d3cb2a1
 )
 
-// pcapReader replaces pcapgo.Reader, which refuses a captured length above the
-// original or the snap length. It also allocates whatever the snap length claims,
+// pcapReader is the framer for pcap. It replaces pcapgo.Reader, which refuses a captured length above the
+// original or the snap length. pcapgo also allocates whatever the snap length claims,
 // and cuts the link type to 8 bits.
 type pcapReader struct {
 	order order
 	unit  int64 // nanoseconds in one unit of the fraction
 	link  uint32
-	num   int64
-	notes *notes
+	num   int64  // the number of the last frame
+	notes *notes // counts the corrected times for the user
 }
 
 // newPcap reads the file header. frames is the number of frames in earlier files of the same input, from which the
@@ -88,7 +92,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 		return truncated(s.pos, p.num, err, "record header")
 	}
 	if isFileHeader(h) {
-		return errNextFile
+		return errNextFile // as after `cat a.pcap b.pcap`
 	}
 	seconds, fraction := int64(p.order.u32(h)), int64(p.order.u32(h[4:]))*p.unit
 	n := p.order.u32(h[8:])
@@ -106,7 +110,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	}
 	f.data = b[pcapRecord:]
 	f.stamp = moldcast.Stamp(seconds*1e9 + fraction)
-	f.cut = p.order.u32(b[12:]) > n
+	f.cut = p.order.u32(b[12:]) > n // The original length exceeds the captured one.
 	f.link = p.link
 	f.pos, f.num = s.pos, p.num
 	s.pass(len(b))
@@ -116,7 +120,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 // isFileHeader reports whether a file begins in the place of the record header b. The magic alone is not
 // enough, because it is also a time in 2011. Where a record has its captured length, a header has an impossible one.
 func isFileHeader(b []byte) bool {
-	length := min(big.u32(b[8:]), little.u32(b[8:]))
+	length := min(big.u32(b[8:]), little.u32(b[8:])) // The byte order of the next file is not known yet.
 	return (length == 0 || length > MaxFrame) && Sniff(b) != ""
 }
 

@@ -11,7 +11,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The package doc describes the layout of these blocks.
+// A pcapng file is a series of blocks. A section block sets the byte order, and interface blocks describe the link type and
+// the clock for the packet blocks that follow. The fields have these sizes in bytes:
+//
+//	any block      type 4, total length 4, body, total length 4
+//	section        magic 4, version 2+2, section length 8, options
+//	interface      link type 2, unused 2, snap length 4, options
+//	packet         interface 4, time 4+4, captured length 4, original length 4, data, options
+//	old packet     like packet, but begins with interface 2, drops 2
+//	simple packet  original length 4, data
+//	option         code 2, length 2, value padded to 4
 const (
 	ngSection   = 0x0A0D0D0A
 	ngInterface = 1
@@ -19,13 +28,13 @@ const (
 	ngSimple    = 3
 	ngPacket    = 6
 
-	ngByteOrder = 0x1A2B3C4D
-	ngOptResol  = 9
-	ngOptOffset = 14
+	ngByteOrder = 0x1A2B3C4D // the magic of a section
+	ngOptResol  = 9          // the option with the resolution of an interface's times
+	ngOptOffset = 14         // the option with seconds to add to them
 
-	ngMinBlock      = 12
-	ngMaxParsed     = MaxFrame + 256<<10
-	ngMaxInterfaces = 1 << 16 // in one section
+	ngMinBlock      = 12                 // the type and both lengths
+	ngMaxParsed     = MaxFrame + 256<<10 // the largest block that is buffered: a frame and its options
+	ngMaxInterfaces = 1 << 16            // in one section
 )
 
 // ngIface is the description of one interface of the current section.
@@ -36,13 +45,13 @@ type ngIface struct {
 	offset    int64  // in seconds
 }
 
-// ngReader replaces pcapgo.NgReader, which panics on short options and very fine
-// resolutions. It also misreads whole seconds and binary fractions, accepts a
-// captured length beyond its block, and cuts the link type to 8 bits.
+// ngReader cuts a pcapng file into frames. It replaces pcapgo.NgReader, which panics on short options and very fine
+// resolutions. pcapgo also misreads whole seconds and binary fractions, accepts a captured length beyond its block, and cuts
+// the link type to 8 bits.
 type ngReader struct {
 	order  order
 	ifaces []ngIface
-	num    int64
+	num    int64 // the number of the last frame
 }
 
 func (n *ngReader) next(s *input, f *frame) error {
@@ -60,7 +69,7 @@ func (n *ngReader) next(s *input, f *frame) error {
 			err = n.sectionBlock(s, h)
 		case ngInterface:
 			err = n.interfaceBlock(s, total)
-		case magicMicro, magicNano, swappedMicro, swappedNano:
+		case magicMicro, magicNano, swappedMicro, swappedNano: // A pcap file was appended to this one.
 			return errNextFile
 		default:
 			err = n.skipBlock(s, total)
@@ -90,7 +99,7 @@ func (n *ngReader) body(s *input, total uint32) ([]byte, error) {
 
 // skipBlock passes a block of any size without buffering it.
 func (n *ngReader) skipBlock(s *input, total uint32) error {
-	if total <= ngMaxParsed || total%4 != 0 {
+	if total <= ngMaxParsed || total%4 != 0 { // body also reports an invalid length.
 		_, err := n.body(s, total)
 		return err
 	}
@@ -103,7 +112,8 @@ func (n *ngReader) skipBlock(s *input, total uint32) error {
 
 func (n *ngReader) sectionBlock(s *input, h []byte) error {
 	at := s.pos
-	n.order = order(binary.BigEndian.Uint32(h[8:]) == ngByteOrder)
+	isBigEndian := binary.BigEndian.Uint32(h[8:]) == ngByteOrder
+	n.order = order(isBigEndian)
 	if n.order.u32(h[8:]) != ngByteOrder {
 		return formatError(at, ErrBlock, "section with byte-order magic %x", h[8:12])
 	}
@@ -132,7 +142,7 @@ func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 		return formatError(at, ErrBlock, "more than %d interfaces", ngMaxInterfaces)
 	}
 	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), perSecond: 1e6}
-	for b = b[8:]; len(b) >= 4 && n.order.u16(b) != 0; {
+	for b = b[8:]; len(b) >= 4 && n.order.u16(b) != 0; { // The code 0 ends the options.
 		code, size := n.order.u16(b), int(n.order.u16(b[2:]))
 		value := b[4:]
 		switch {
@@ -166,7 +176,7 @@ func (n *ngReader) packetBlock(s *input, typ, total uint32, f *frame) error {
 
 // packet sets f from the body of a packet block, and reports whether the body is consistent.
 func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
-	if typ == ngSimple {
+	if typ == ngSimple { // It belongs to the first interface, and has no time.
 		if len(b) < 4 || len(n.ifaces) == 0 {
 			return false
 		}
@@ -210,7 +220,7 @@ func unitsPerSecond(resolution byte) uint64 {
 // outside 1970..2262.
 func (i *ngIface) stamp(units uint64) moldcast.Stamp {
 	hi, lo := bits.Mul64(units, 1e9)
-	if hi >= i.perSecond {
+	if hi >= i.perSecond { // The quotient would overflow, or perSecond is 0.
 		return 0
 	}
 	ns, _ := bits.Div64(hi, lo, i.perSecond)

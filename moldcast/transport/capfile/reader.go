@@ -50,10 +50,11 @@ type Packet struct {
 	Fault    Fault          // If it is not Whole, Payload may be incomplete or damaged.
 	NoPort   bool           // The UDP header was not captured, so the ports are unknown.
 
-	// A Reader derives these fields and the final Stamp from the time of the record and Exact, by the rule of
-	// moldcast.Timestamps.Times. Stamp is then the time that orders the datagrams.
+	// A frame may have two times: that of its record in the file, and Exact, which a switch has written into the frame. A
+	// Reader chooses between them by moldcast.Timestamps.Times. It sets Stamp to the one that orders the datagrams, and
+	// also these fields.
 	Recorded moldcast.Stamp // the unchanged time of the record
-	Arrival  moldcast.Stamp // see moldcast.Piece
+	Arrival  moldcast.Stamp // like Stamp, but keeps a switch's time that is too far off to order by
 	IsExact  bool           // Stamp is from the source that Options.Timestamps names.
 
 	sum sumState // the result of checking the UDP checksum
@@ -65,7 +66,7 @@ type Options struct {
 	// with a wrong one is delivered with its Fault.
 	Checksums bool
 
-	// File tells the files of one Survey apart, since each may have its own capture point.
+	// File tells the files of one import apart, since each may have been captured on another host.
 	File int32
 
 	// Timestamps names the switch whose time is read into Packet.Exact.
@@ -108,6 +109,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 	return x, nil
 }
 
+// open recognizes the format of the file that begins at the current position, and chooses its framer.
 func (r *Reader) open() error {
 	b, err := r.in.peek(4)
 	if err != nil && err != io.EOF {
@@ -162,6 +164,8 @@ func (r *Reader) Read(p *Packet) (err error) {
 			*p, err = Packet{}, r.err
 		}
 	}()
+	// r.frag reassembles IP fragments. A datagram that it has abandoned waits in r.frag.incomplete, and is delivered with
+	// its Fault before the next frame is read.
 	for len(r.frag.incomplete) == 0 {
 		switch {
 		case r.err == nil:
@@ -171,7 +175,7 @@ func (r *Reader) Read(p *Packet) (err error) {
 				r.setTimes(p)
 				return nil
 			}
-		case len(r.frag.order) > 0: // The file has ended before these fragments.
+		case len(r.frag.order) > 0: // The file has ended, so the datagrams that still lack fragments are abandoned.
 			r.frag.drop(r.frag.order[0])
 		default:
 			*p = Packet{}
@@ -188,7 +192,7 @@ func (r *Reader) Read(p *Packet) (err error) {
 func (r *Reader) nextFrame() error {
 	previous := r.frame.stamp
 	err := r.records.next(&r.in, &r.frame)
-	for err == errNextFile {
+	for err == errNextFile { // Several files were concatenated.
 		if err = r.open(); err == nil {
 			err = r.records.next(&r.in, &r.frame)
 		}

@@ -15,11 +15,12 @@ type packetKinds struct {
 	resends bool // it has a packet that the venue has flagged as resent or unavailable
 }
 
-// noteKind records the kind of p. It reports whether the sequence numbers of p belong into the sample. They do not if p has
-// none, or if it is a heartbeat or a reset of a retransmission group.
+// noteKind records the kind of p. It reports whether the sequence numbers of p belong into s, the sample by which the flow
+// is later matched to its channel. They do not if p has none (First is 0), or if it is a heartbeat or a reset of a
+// retransmission group.
 func (s *sample) noteKind(p *feed.Packet) bool {
 	switch {
-	case s.isLive:
+	case s.isLive: // The flow is already known to be a line.
 	case p.Resent || p.Unavailable:
 		if !s.resends { // Forget what was sampled so far: the group's own reset is no message of the channel.
 			clear(s.hashes)
@@ -27,7 +28,8 @@ func (s *sample) noteKind(p *feed.Packet) bool {
 			s.bounds = moldcast.Range{}
 		}
 		s.resends = true
-	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1: // A retransmission group sends these without the flag.
+	// A retransmission group sends heartbeats and a lone reset of the numbers without the flag, so these show nothing.
+	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1:
 		return p.First != 0 && !s.resends
 	default:
 		s.isLive = true

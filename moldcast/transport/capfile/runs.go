@@ -17,7 +17,7 @@ import (
 // So each sample (what the Survey keeps of one session of a stream) also records its runs of consecutive numbers.
 
 const (
-	maxRuns  = 256              // of one sample; it keeps the first ones and the last
+	maxRuns  = 256              // of one sample, which keeps its first runs and its last one
 	maxPause = 10 * time.Minute // between two runs that are compared
 	maxLag   = 10 * time.Second // of one line behind another
 )
@@ -29,7 +29,7 @@ type run struct {
 	ended    bool // by an End of Session
 }
 
-// extendRuns adds a packet with a number to the runs of s.
+// extendRuns adds a packet to the last run of s if it continues that run. Otherwise a packet with messages begins a new one.
 func (s *sample) extendRuns(p *feed.Packet, at moldcast.Stamp) {
 	r := run{Range: p.Range(), from: at, to: at}
 	if last := len(s.runs) - 1; last >= 0 && s.runs[last].Next == r.First {
@@ -53,18 +53,19 @@ func (s *sample) complements(o *sample) bool {
 			if theirs.First < ours.First {
 				lower, higher = theirs, ours
 			}
-			pause := time.Duration(max(lower.from-higher.to, higher.from-lower.to))
-			lag := time.Duration(lower.to - higher.from)
+			pause := time.Duration(max(lower.from-higher.to, higher.from-lower.to)) // the time between the two runs
+			lag := time.Duration(lower.to - higher.from)                            // how long lower went on after higher began
 			switch {
-			case pause > maxPause, lower.Next < higher.First:
-			case lower.Next > higher.First, lag > maxLag, lower.ended:
+			case pause > maxPause, lower.Next < higher.First: // The runs are too far apart, in time or in numbers, to show anything.
+			case lower.Next > higher.First, lag > maxLag, lower.ended: // An overlap, the wrong order in time, or messages after the end.
 				conflicts++
 			case lag <= 0:
 				handovers++
 			}
 		}
 	}
-	// The slower lines of two channels have so few messages that they may not conflict at all.
+	// The slower lines of two unrelated channels keep so few messages that they may not conflict at all. So the two samples
+	// together must also cover a fair share of their numbers.
 	return handovers > 4*conflicts && s.density()+o.density() > 0.25
 }
 

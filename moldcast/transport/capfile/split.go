@@ -22,7 +22,8 @@ func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
 		if f.Parse(b[:size], p) != nil {
 			return nil
 		}
-		// Garbage easily passes for a heartbeat, so another session needs more evidence.
+		// Garbage easily passes for a heartbeat. So the session may change only with a plausible name, and in a packet that
+		// has messages or the first number.
 		newSession := Plausible(f, p.Session) && (p.Kind == moldcast.Data || p.First == 1)
 		if len(parts) > 0 && p.Session != session && !newSession {
 			return nil
@@ -36,12 +37,13 @@ func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
 
 // claimedSize returns the size that the first packet in b claims, or 0 if it claims none.
 func claimedSize(f feed.Framing, b []byte) int {
-	const iexHeader, memxHeader, memxData = 40, 18, 2
+	const iexHeader, memxHeader = 40, 18 // bytes
+	const memxData = 2                   // the type of a packet with messages
 	le := binary.LittleEndian
 	var head [iexHeader]byte // Missing bytes read as 0. Parse refuses such a packet.
 	copy(head[:], b)
 	switch f := f.(type) {
-	case *feed.FramingSpec:
+	case *feed.FramingSpec: // a framing that is described by a text instead of code
 		return f.ClaimedSize(b)
 	case feed.MoldUDP64:
 		return moldSize(b)

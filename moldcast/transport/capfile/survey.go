@@ -14,8 +14,10 @@ import (
 // flow that fits a framing, the packet format of one venue.
 //
 // This file keeps the table of flows and judges their checksums. A wrong checksum need not mean damage, because the
-// capturing host may have left checksums to its network card. So they count only where enough of them are right. The second
-// pass calls Judge for each datagram.
+// capturing host may have left checksums to its network card. So they count only where enough of them are right. The import
+// then reads the files a second time to store the messages, and calls Judge for each datagram.
+//
+// A datagram is merged if the capturing host has joined several packets under one UDP header (receive offload).
 
 const (
 	maxFlows      = 1 << 14 // in a survey
@@ -34,19 +36,19 @@ type Flow struct {
 	Feed       feed.Framing   // nil if the flow is no stream
 	Why        string         // is the reason if Feed is nil
 	Ambiguous  bool           // Feed is nil because several framings fit.
-	Resends    bool           // It is a retransmission group.
-	Loops      bool           // Its packets show a loop, so Feed is a feed.Loop.
+	Resends    bool           // It is a retransmission group, on which the venue only repeats packets on request.
+	Loops      bool           // The venue repeats snapshots or definitions on it, so Feed is a feed.Loop.
 	Selectable bool           // SurveyOptions.Only would make it a stream
 	Unreadable Fault          // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
 	From, To   moldcast.Stamp     // the lowest and the highest time
 	Merged     int64              // counts the datagrams that Split divides
-	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
+	Sessions   []moldcast.Session // in order of appearance, at most 1024; a feed without names gets them from its first day
 	Checksums  Checksums
 
 	// These describe a flow that is no stream.
-	Fits     []feed.Framing // were not tried, but read it best; see guess.go
-	CountsUp bool           // They find numbers that count up.
+	Fits     []feed.Framing // suggestions: framings that were no candidates, but read the flow best
+	CountsUp bool           // One of Fits finds sequence numbers that count up.
 	Requests int64          // datagrams that request a retransmission
 
 	appeared moldcast.Stamp // when the flow first appears, if the files are merged by time
@@ -100,10 +102,11 @@ type SurveyOptions struct {
 	// Feed is the framing of all streams. If it is nil, those of feed.Detectable are tried.
 	Feed feed.Framing
 
-	// Known has the framings of single flows. They replace Feed, and select like Only.
+	// Known has the framings of single flows. For such a flow it replaces Feed, and one valid datagram is enough, as with
+	// Only.
 	Known map[netip.AddrPort]feed.Framing
 
-	// Guessed is like Known, but comes from Flow.Fits of an earlier survey. So the packets decide whether a flow is a loop.
+	// Guessed is like Known, but comes from Flow.Fits of an earlier survey. Unlike Known, it has no effect on isLoop.
 	Guessed map[netip.AddrPort]feed.Framing
 }
 
@@ -120,13 +123,14 @@ type Survey struct {
 	order    []*Flow
 	recent   [2]*Flow // a cache for Flow, newest first
 	framings []feed.Framing
-	scratch  feed.Packet
-	current  occurrence     // of the datagram that is examined
+	scratch  feed.Packet    // the result of the last parse
+	current  occurrence     // the file, frame and time of the datagram that is examined
 	recorded moldcast.Stamp // the time of its record
 
 	file  int32          // of the last datagram
 	clock moldcast.Stamp // the highest time in that file so far
 
+	// For these, see Overflow and DataPackets.
 	overflow, dataPackets int64
 
 	ipGood, ipBad int64 // count the right and the wrong IP header checksums
@@ -148,7 +152,7 @@ func (s *Survey) Add(p *Packet) {
 	} else if p.Dst.IsValid() {
 		s.ipGood++
 	}
-	if p.NoPort || len(s.options.Only) > 0 && !slices.Contains(s.options.Only, p.Dst) {
+	if p.NoPort || len(s.options.Only) > 0 && !slices.Contains(s.options.Only, p.Dst) { // Without a UDP header, the flow is unknown.
 		return
 	}
 	f := s.Flow(p.Dst)
@@ -187,8 +191,8 @@ func (s *Survey) noteAppearance(f *Flow, p *Packet) {
 	f.appeared = min(f.appeared, s.clock)
 }
 
-// headerFault returns the fault of p apart from its UDP checksum. If many IP
-// checksums are wrong, the network card was left to compute them.
+// headerFault returns the fault of p apart from its UDP checksum. It excuses a wrong IP checksum if many are wrong, because
+// the network card was then left to compute them.
 func (s *Survey) headerFault(p *Packet) Fault {
 	if p.Fault == BadUDPSum || p.Fault == BadIPSum && exceedsTolerance(s.ipBad, s.ipGood) {
 		return Whole
@@ -196,7 +200,7 @@ func (s *Survey) headerFault(p *Packet) Fault {
 	return p.Fault
 }
 
-// examine counts the checksum of p, and parses p unless it is known to be damaged.
+// examine counts the checksum of p, and parses p with all framings (tryAll) unless it is known to be damaged.
 func (s *Survey) examine(f *Flow, p *Packet) {
 	if p.sum == sumWrong {
 		t := f.tally(p.File, s.isMerged(f, p))
@@ -206,7 +210,8 @@ func (s *Survey) examine(f *Flow, p *Packet) {
 		}
 		return
 	}
-	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
+	isMerged := s.tryAll(f, p)
+	f.tally(p.File, isMerged).count[p.sum]++
 }
 
 func (s *Survey) isMerged(f *Flow, p *Packet) bool {
@@ -264,9 +269,11 @@ func (s *Survey) Finish() {
 // instead, as in a live capture.
 func (s *Survey) isLoop(f *Flow) bool {
 	isNamed := s.options.Known[f.Dst] != nil || len(s.options.Only) > 0 && s.options.Feed != nil
-	return f.best.loop.IsLoop() && !(isNamed && f.best.loop.CountsOn())
+	return f.best.loop.IsLoop() && !(isNamed && f.best.loop.CountsOn()) // CountsOn: the numbers never start again
 }
 
+// becomeLoop changes the feed of f to a loop. It forgets the venue's sessions, because a loop is stored as a single one.
+// That session is marked as live, so that it does not pass for one with only heartbeats.
 func (f *Flow) becomeLoop() {
 	f.Loops = true
 	f.Feed = feed.Loop{Venue: f.Feed}
@@ -291,7 +298,9 @@ func (f *Flow) classify(s *Survey) {
 		f.Unreadable = f.fault
 	}
 	f.weighGuesses()
-	awaitsGuess := s.options.Feed == nil && f.CountsUp // One datagram that passes for another feed must not decide.
+	// Selecting a flow lets one valid datagram decide its feed. That must not happen if a suggested framing finds rising
+	// numbers, because that datagram may pass for another feed by chance.
+	awaitsGuess := s.options.Feed == nil && f.CountsUp
 	isSelected := len(s.options.Only) > 0 && !awaitsGuess
 	f.Why = f.choose(isSelected || s.options.framingOf(f.Dst) != nil)
 }

@@ -24,7 +24,7 @@ const (
 // switchTimes is the state that a Decoder needs for the times of switches.
 type switchTimes struct {
 	frameIsCut bool                // The end of the current frame was not captured.
-	lacksFCS   bool                // The last trailer that could be read in one way only had no new FCS.
+	lacksFCS   bool                // The last unambiguous trailer had no new FCS after it.
 	unused     moldcast.TimeSource // see UnusedTimestamps
 }
 
@@ -42,7 +42,7 @@ func (d *Decoder) trailer(p *Packet, tail []byte) {
 		withFCS := trailerTime(source, tail[:len(tail)-fcsSize])
 		withoutFCS := trailerTime(source, tail)
 		switch {
-		case source == d.options.Timestamps:
+		case source == d.options.Timestamps: // The user has selected this kind of switch.
 			p.Exact = cmp.Or(d.times.choose(withFCS, withoutFCS, p.Stamp), p.Exact)
 		case confirms(p.Stamp, withFCS), confirms(p.Stamp, withoutFCS):
 			d.times.unused = source
@@ -55,7 +55,7 @@ func (d *Decoder) trailer(p *Packet, tail []byte) {
 // frame does not show which one that is, the last frame that did decides.
 func (s *switchTimes) choose(withFCS, withoutFCS, host moldcast.Stamp) moldcast.Stamp {
 	switch {
-	case withFCS == withoutFCS: // Padding shows nothing.
+	case withFCS == withoutFCS: // Equal readings, as in padding, show nothing.
 	case withoutFCS == 0, confirms(host, withFCS):
 		s.lacksFCS = false
 	case withFCS == 0, confirms(host, withoutFCS):
@@ -78,7 +78,7 @@ func trailerTime(source moldcast.TimeSource, b []byte) moldcast.Stamp {
 	if len(b) < trailerSize {
 		return 0
 	}
-	b = b[len(b)-12:]
+	b = b[len(b)-12:] // Both layouts have their time and their reserved bits in the last 12 bytes.
 	switch {
 	case source == moldcast.FromMetamako && b[8]&reservedFlags == 0:
 		return stampOf(int64(be.Uint32(b)), be.Uint32(b[4:]))
@@ -90,7 +90,7 @@ func trailerTime(source moldcast.TimeSource, b []byte) moldcast.Stamp {
 	return 0
 }
 
-// arista sets p.Exact from the header that follows the EtherType of Arista. shim has measured it.
+// arista sets p.Exact from h, which follows the EtherType of Arista. The caller has checked that h is complete.
 func (d *Decoder) arista(p *Packet, h []byte) {
 	const longFormat = 1
 	if d.options.Timestamps != moldcast.FromArista {
@@ -103,7 +103,7 @@ func (d *Decoder) arista(p *Packet, h []byte) {
 	}
 	// The short format repeats after 18 hours. The time nearest to the host's is taken.
 	host := int64(p.Stamp) / 1e9
-	ahead := int16(be.Uint16(h[4:]) - uint16(host))
+	ahead := int16(be.Uint16(h[4:]) - uint16(host)) // The signed difference of the low 16 bits.
 	p.Exact = stampOf(host+int64(ahead), be.Uint32(h[6:]))
 }
 
@@ -127,13 +127,13 @@ func (r *Reader) setTimes(p *Packet) {
 		return
 	}
 	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
-	own := p.Exact + moldcast.Stamp(r.options.Offset)
-	switch skew := time.Duration(own - p.Recorded); {
+	switchTime := p.Exact + moldcast.Stamp(r.options.Offset)
+	switch skew := time.Duration(switchTime - p.Recorded); {
 	case p.Exact == 0:
 		r.notes.corrected(SwitchTimeMissing, p.Frame)
-	case !p.Recorded.IsSet():
-		at = own
-		arrival = own
+	case !p.Recorded.IsSet(): // The record has no usable time, so the switch's time cannot be checked and is taken.
+		at = switchTime
+		arrival = switchTime
 		isExact = true
 	case skew.Abs() >= moldcast.NotableSkew:
 		note := r.notes.corrected(SwitchTimeSkewed, p.Frame)

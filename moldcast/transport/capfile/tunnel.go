@@ -2,6 +2,9 @@ package capfile
 
 import "net/netip"
 
+// A captured frame often has further headers around its IP packet: VLAN tags, MPLS labels, or the tunnel through which a
+// switch has mirrored it. This file lets the Decoder skip them. The package doc lists their layouts.
+
 // EtherTypes. GRE uses the same numbers.
 const (
 	etherTypeIPv4      = 0x0800
@@ -36,11 +39,12 @@ func leadsToIP(b []byte) bool {
 	return t == etherTypeIPv4 || t == etherTypeIPv6 || isVLAN(t)
 }
 
-// shim measures the header at the start of b, and returns the EtherType of what
-// follows it. The size is 0 for an unknown header, and may exceed len(b).
+// shim measures a header between Ethernet and IP, of the given EtherType, at the start of b. It returns the EtherType of
+// what follows. The size is 0 for an unknown header, and may exceed len(b).
 func shim(etherType uint16, b []byte) (next uint16, size int) {
 	var h [24]byte // The copy saves a length check for each field.
 	copy(h[:], b)
+	// typeAt gives the results for a header that ends with the next EtherType, at this offset.
 	typeAt := func(at int) (uint16, int) { return be.Uint16(h[at:]), at + 2 }
 	switch etherType {
 	case etherTypeEthernet:
@@ -50,14 +54,14 @@ func shim(etherType uint16, b []byte) (next uint16, size int) {
 	case etherTypeETag, etherTypeCiscoMeta:
 		return typeAt(6)
 	case etherTypeCiscoTime:
-		if leadsToIP(h[6:]) { // IEEE 802 also assigns this type to experiments.
+		if leadsToIP(h[6:]) { // IEEE 802 also assigns this type to experiments, so the content must confirm it.
 			return typeAt(6)
 		}
 	case etherTypeArista:
 		switch be.Uint32(h[:]) & 0xffff00f0 { // The mask keeps the subtype and the width of the time.
-		case 0x00010010:
+		case 0x00010010: // a time of 8 bytes
 			return typeAt(12)
-		case 0x00010020:
+		case 0x00010020: // a time of 6 bytes
 			return typeAt(10)
 		}
 	case etherTypePBB:
@@ -67,11 +71,12 @@ func shim(etherType uint16, b []byte) (next uint16, size int) {
 	case etherTypeERSPAN:
 		return etherTypeEthernet, 8
 	case etherTypeERSPAN3:
-		size = 12 + 8*int(h[11]&1)
+		size = 12 + 8*int(h[11]&1) // The last bit of the header announces a subheader.
+		const ethernetFrame, ipPacket = 0, 2
 		switch frameType := h[10] >> 2 & 0x1f; {
-		case frameType == 0:
+		case frameType == ethernetFrame:
 			return etherTypeEthernet, size
-		case frameType == 2 && ipEtherType(h[size]) != 0:
+		case frameType == ipPacket && ipEtherType(h[size]) != 0:
 			return ipEtherType(h[size]), size
 		}
 	}
@@ -84,11 +89,11 @@ func shim(etherType uint16, b []byte) (next uint16, size int) {
 // mpls measures one label. MPLS does not name its payload, so the content decides (RFC 4928).
 func mpls(h []byte) (next uint16, size int) {
 	switch bottom, payload := h[2]&1 != 0, h[4:]; {
-	case !bottom:
+	case !bottom: // Another label follows.
 		return etherTypeMPLS, 4
 	case ipEtherType(payload[0]) != 0 && payload[0] >= 0x45: // An IPv4 header has at least five words.
 		return ipEtherType(payload[0]), 4
-	case payload[0] == 0 && leadsToIP(payload[16:]): // A pseudowire has a control word.
+	case payload[0] == 0 && leadsToIP(payload[16:]): // Ethernet follows after a control word of 4 bytes.
 		return etherTypeEthernet, 8
 	case leadsToIP(payload[12:]):
 		return etherTypeEthernet, 4
@@ -110,7 +115,7 @@ func (d *Decoder) gre(p *Packet, b []byte) bool {
 		}
 	}
 	switch {
-	case flags&routingOrVersion != 0:
+	case flags&routingOrVersion != 0: // Source routing and later versions are not decoded.
 		return d.skip(header{protocolField, protoGRE})
 	case len(b) < size:
 		return d.skip(shortHeader)
@@ -130,7 +135,7 @@ const (
 
 func isVXLANPort(port uint16) bool { return port == VXLANPort || port == LinuxVXLANPort }
 
-// isVXLAN checks the flags too, because a feed may use the same port.
+// isVXLAN reports whether a UDP datagram is a VXLAN tunnel. It checks the flags too, because a feed may use the same port.
 func isVXLAN(port uint16, payload []byte) bool {
 	return isVXLANPort(port) && len(payload) >= vxlanSize && payload[0]&0x7f == 0x08
 }
@@ -141,7 +146,7 @@ func (d *Decoder) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()
 	p.Payload = nil
 	p.Fault = Whole
-	d.verified = false
+	d.verified = false // The kernel or the card has checked only the outer checksum.
 	return d.network(p, etherType, b)
 }
 

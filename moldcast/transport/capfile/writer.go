@@ -38,7 +38,7 @@ const (
 )
 
 // The sender of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
-// addresses. These are reserved for documentation (RFC 5737, RFC 3849).
+// addresses. So these are the ones reserved for documentation (RFC 5737, RFC 3849).
 var (
 	senderMAC  = [6]byte{0x02, 0, 0, 0, 0, 0x01} // locally administered
 	senderIPv4 = netip.MustParseAddr("192.0.2.123")
@@ -86,15 +86,17 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 	}
 	limit := moldcast.MaxDatagram
 	if dst.Addr().Unmap().Is6() {
-		limit = 65535 - udpSize
+		limit = 65535 - udpSize // In IPv6, the length does not include the IP header.
 	}
 	if size > limit {
 		return fmt.Errorf("%w: %d bytes", ErrTooLong, size)
 	}
-	if stamp < 0 || w.ng == nil && int64(stamp)/1e9 > math.MaxUint32 {
+	overflowsPcap := w.ng == nil && int64(stamp)/1e9 > math.MaxUint32
+	if stamp < 0 || overflowsPcap {
 		return fmt.Errorf("%w: %v", ErrPcapTime, stamp.Time())
 	}
-	w.frame = w.enc.append(append(w.frame[:0], make([]byte, pcapRecord)...), dst, size, payload)
+	w.frame = append(w.frame[:0], make([]byte, pcapRecord)...) // room for the record header, which writeRecord fills
+	w.frame = w.enc.append(w.frame, dst, size, payload)
 	if len(w.frame) > pcapRecord+etherSize+mtu {
 		return w.writeFragments(stamp)
 	}
@@ -104,7 +106,8 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 // writeFragments writes w.frame as IP fragments, because an interface refuses a
 // frame above its MTU.
 func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
-	const fragmentHeader, step = 44, (mtu - ipv6Size - 8) &^ 7
+	const fragmentHeader = 44              // the type of IPv6's extension header, which has 8 bytes
+	const step = (mtu - ipv6Size - 8) &^ 7 // bytes of a fragment; they fit both IP versions, and are a multiple of 8
 	head, data := w.frame[:pcapRecord+w.enc.udp], w.frame[pcapRecord+w.enc.udp:]
 	w.lastID++
 	for offset := 0; offset < len(data); offset += step {
@@ -114,12 +117,14 @@ func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
 		}
 		b := append(w.fragment[:0], head...)
 		if ip := b[pcapRecord+etherSize:]; len(ip) == ipv4Size {
+			// IPv4: set the length, the identification, the flags with the offset, and the checksum.
 			be.PutUint16(ip[2:], uint16(ipv4Size+len(part)))
 			be.PutUint16(ip[4:], uint16(w.lastID))
 			be.PutUint16(ip[6:], more<<13|uint16(offset/8))
 			clear(ip[10:12])
 			be.PutUint16(ip[10:], ^inetsum.Fold(inetsum.Add(ip, 0)))
 		} else {
+			// IPv6: set the length, and append the extension header.
 			be.PutUint16(ip[4:], uint16(8+len(part)))
 			ip[6] = fragmentHeader
 			b = be.AppendUint16(append(b, protoUDP, 0), uint16(offset)|more)
@@ -188,6 +193,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	var addrs []byte
 	if a.Is4() {
 		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
+		// The IP header up to its addresses. 0x45 is version 4 with 5 words, and 0x60 below is version 6.
 		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
 		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[etherSize:], 0))
 	} else {
@@ -197,7 +203,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	}
 	b = append(b, addrs...)
 	e.udp = len(b)
-	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port())
+	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port()) // The source port equals the destination port.
 	e.dst, e.head = dst, append(b, 0, 0, 0, 0)
 	e.pseudo = inetsum.Add(b[e.udp:], pseudo(addrs, 0))
 }
@@ -214,7 +220,7 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 	}
 	size := uint64(udpSize + n)
 	ip, udp := b[at+etherSize:], b[at+e.udp:]
-	if e.ipSum != 0 {
+	if isIPv4 := e.ipSum != 0; isIPv4 {
 		be.PutUint16(ip[2:], uint16(ipv4Size+size))
 		be.PutUint16(ip[10:], ^inetsum.Fold(e.ipSum+ipv4Size+size))
 	} else {

@@ -28,14 +28,14 @@ const (
 type Config struct {
 	Loss      float64
 	DropEvery int           // every N-th packet is lost; 0: none
-	BurstLoss float64       // a burst begins; with this as P and BurstLen as L, the share lost is PL/(1+P(L-1))
+	BurstLoss float64       // that a burst begins; with this as P and BurstLen as L, the share lost is PL/(1+P(L-1))
 	BurstLen  int           // packets lost in a burst
 	Duplicate float64       // a second copy is sent, which is never reordered
 	Reorder   float64       // the packet waits for 1..Depth later packets
 	Depth     int           // 0: DefaultDepth
 	Jitter    time.Duration // each copy is delayed by up to this, uniformly
 	Seed      uint64
-	Script    Script
+	Script    Script // faults at fixed sequence numbers, besides the random ones
 }
 
 // Harmless reports whether all packets pass unchanged.
@@ -67,7 +67,7 @@ type Fate struct {
 	Duplicate             bool
 	Reorder               int // later packets that it waits for
 	DuplicateLag          int // later packets that its copy waits for
-	Truncated             int // bytes that an earlier copy lacks
+	Truncated             int // If not 0, a copy that lacks so many bytes is sent before the packet.
 	Delay, DuplicateDelay time.Duration
 }
 
@@ -82,15 +82,16 @@ type Counters struct {
 type Line struct {
 	cfg                Config
 	random             *rand.PCG
-	burst              int // packets that the current burst still loses
-	reordered, delayed queue
+	burst              int   // packets that the current burst still loses
+	reordered, delayed queue // packets that wait for later packets, and those that wait for a time
 	count              Counters
 }
 
 // New returns a Line. The values must be in the ranges that Config.UnmarshalText accepts.
 func New(c Config) *Line {
 	c.Depth = cmp.Or(c.Depth, DefaultDepth)
-	return &Line{cfg: c, random: rand.NewPCG(c.Seed, 0x6d6f6c6474617065), reordered: newQueue(), delayed: newQueue()}
+	const secondSeed = 0x6d6f6c6474617065 // arbitrary: "moldtape" in ASCII
+	return &Line{cfg: c, random: rand.NewPCG(c.Seed, secondSeed), reordered: newQueue(), delayed: newQueue()}
 }
 
 // Derive returns the n-th of many independent seeds. It is splitmix64 (Steele,
@@ -102,9 +103,10 @@ func Derive(seed, n uint64) uint64 {
 	return z ^ z>>31
 }
 
+// chance returns true with the probability p. It makes a number in [0, 1) from 53 random bits.
 func (l *Line) chance(p float64) bool { return float64(l.random.Uint64()>>11)/(1<<53) < p }
 
-// below returns a random number from 0 to n-1.
+// below returns a random number from 0 to n-1. It always uses exactly one number of the generator, which draw relies on.
 func below[T ~int | ~int64](l *Line, n T) T {
 	high, _ := bits.Mul64(l.random.Uint64(), uint64(n))
 	return T(high)
@@ -183,6 +185,7 @@ func (l *Line) release(now moldcast.Instant, number int64, emit func([]byte)) {
 	}
 }
 
+// send emits a packet, or holds it for its delay. If too many are held, those that are due first leave early.
 func (l *Line) send(now moldcast.Instant, packet []byte, delay time.Duration, emit func([]byte)) {
 	if delay == 0 {
 		emit(packet)

@@ -10,15 +10,15 @@ import (
 // packets counts in time, and that of reordered packets in packet numbers.
 type queue struct {
 	*btree.BTreeG[held]
-	bytes  int // of all held packets
-	pushed uint64
+	bytes  int      // of all held packets
+	pushed uint64   // counts all packets, to give each its order
 	free   [][]byte // buffers for reuse
 }
 
 type held struct {
 	until int64         // the time or packet number at which it is due
 	order uint64        // among packets with the same until
-	delay time.Duration // applies when the packet leaves
+	delay time.Duration // the jitter that a reordered packet still gets when it leaves the queue
 	data  []byte
 }
 

@@ -66,7 +66,7 @@ func (c *Config) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// parse sets the field, and returns the accepted form.
+// parse sets the field, and reports whether text is valid. form describes the valid values, for an error message.
 func (s setting) parse(text string) (form string, ok bool) {
 	var err error
 	switch p := s.field.(type) {

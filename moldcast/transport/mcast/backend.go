@@ -9,12 +9,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Backend is a way to receive.
+// Backend is the way in which the kernel delivers a line, which is one copy of a feed on one address. A tap is a passive
+// line, which reads a promiscuous interface without joining a group.
 type Backend uint8
 
 const (
-	// Auto selects RingBackend where it is possible, and UDPBackend elsewhere. Outside
-	// amd64, it selects a ring only for the lines that need one.
+	// Auto selects RingBackend where it is possible, and UDPBackend elsewhere. Outside amd64 a ring is slower, so there it
+	// selects one only for the lines that need one.
 	Auto Backend = iota
 
 	// UDPBackend reads one UDP socket for each group.
@@ -46,8 +47,8 @@ func ParseBackend(s string) (Backend, error) {
 var ErrNoRing = errors.New("no receive ring")
 
 const (
-	maxRingGroups = 64  // The kernel limits the size of a filter.
-	maxKeptRings  = 128 // of one interface
+	maxRingGroups = 64  // of one ring, whose packet filter lists them; the kernel limits the size of a filter
+	maxKeptRings  = 128 // the most rings of one interface that pass to the next process
 )
 
 // A path holds the settings that decide how the kernel delivers a line. Lines with the same path share a pump, the
@@ -83,8 +84,9 @@ func (c *ListenConfig) Check(backend Backend) error {
 	return nil
 }
 
-// CheckHost returns an error if this host lacks the interface, the route or the address of a line, or allows fewer senders.
-// It also finds a program that does not share the port of a group. It joins no group, and binds no unicast port.
+// CheckHost returns an error if this host lacks the interface, the route or the address of a line, or if it allows fewer
+// senders than the line names. It also fails if another program has bound the port of a group exclusively. It joins no group,
+// and does not bind the port of a unicast line.
 func (c *ListenConfig) CheckHost() error {
 	if err := checkSenders(c.Addr.Addr(), c.Senders); err != nil && !c.Tap {
 		return err
@@ -92,9 +94,9 @@ func (c *ListenConfig) CheckHost() error {
 	_, err := lookupInterface(c.Interface)
 	switch {
 	case err != nil:
-	case !c.suitsRing():
+	case !c.suitsRing(): // A unicast address must belong to this host. Any free port shows that.
 		err = checkBind(netip.AddrPortFrom(c.Addr.Addr(), 0))
-	case c.Interface == "":
+	case c.Interface == "": // The routing table must choose an interface for the group.
 		_, err = routeSource(c.Addr.Addr())
 	}
 	if err == nil && c.Addr.Addr().IsMulticast() && !c.Tap {
@@ -105,7 +107,7 @@ func (c *ListenConfig) CheckHost() error {
 
 // checkBind binds an address for a moment.
 func checkBind(addr netip.AddrPort) error {
-	s, err := Listen(ListenConfig{Addr: addr, ring: true}) // The socket of a ring does not join by itself.
+	s, err := Listen(ListenConfig{Addr: addr, ring: true}) // With ring set, Listen binds but does not join.
 	if err == nil {
 		s.Close()
 	}

@@ -17,12 +17,13 @@ import (
 // the pump (the goroutine that reads the interface) uses a receive ring, the socket mainly holds the group's membership,
 // and the ring delivers the datagrams.
 //
-// A binding implements origin. It is changed only under the mutex of its pump.
+// A tap is a passive line, which reads a ring and has no socket. An FDStore holds sockets open from one process to the next.
+// A binding implements origin, and is changed only under the mutex of its pump.
 type binding struct {
 	pump    *pump
 	config  ListenConfig // of its first line
 	lines   []*line
-	waiting []*line // added to a binding in use; they receive nothing until the next Hub.Remove
+	waiting []*line // added by a reload; they receive nothing until Hub.Remove completes that reload
 
 	addr netip.AddrPort // has the port that the kernel chose, if config has port 0
 	conn *Conn          // nil for a tap, and while the binding is closed
@@ -59,7 +60,7 @@ func (b *binding) add(l *line, replaced []*Inbox) error {
 			return err
 		}
 	}
-	if b.wasTried {
+	if b.wasTried { // The lines that l replaces may still receive, and a datagram must reach only one inbox.
 		b.waiting = append(b.waiting, l)
 	} else {
 		b.lines = append(b.lines, l)
@@ -106,8 +107,8 @@ func (b *binding) listen(ifi *net.Interface, inherited inheritance) (err error) 
 	}
 	b.adopted = adopted && err == nil
 	if !b.adopted {
-		listen := listenWhenFree
-		if p.isRunning { // Waiting for the port would delay the pump's other lines.
+		listen := listenWhenFree // The FDStore may still be closing an old socket with this port.
+		if p.isRunning {         // Waiting for the port would delay the pump's other lines.
 			listen = Listen
 		}
 		b.conn, err = listen(c)
@@ -116,7 +117,7 @@ func (b *binding) listen(ifi *net.Interface, inherited inheritance) (err error) 
 		}
 	}
 	b.addr = b.conn.local
-	p.sockets[int32(b.conn.fd)] = b
+	p.sockets[int32(b.conn.fd)] = b // The pump finds b by the descriptor in an epoll event.
 	return p.watch(b.conn.fd, b.conn.fd, unix.EPOLLIN)
 }
 
@@ -148,7 +149,8 @@ func (b *binding) updateSenders(ifi *net.Interface) {
 		b.disconnect(err) // The Hub then opens a new socket.
 		return
 	}
-	// The name depends on the senders, and the next process looks for the new one.
+	// If the FDStore holds the socket, it must also get it under its new name. The name depends on the senders, and the next
+	// process looks for the new one.
 	if name := b.socketName(); b.conn.kept && name != b.name {
 		if fd, err := unix.FcntlInt(uintptr(b.conn.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 			b.config.FDStore.Keep(name, fd)

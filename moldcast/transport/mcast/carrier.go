@@ -15,7 +15,7 @@ var carriers struct {
 }
 
 // InterfaceFault returns an error if the interface with that name is down or does not exist. It answers from the cache and
-// starts a refresh if one is due, so it never waits. The result is at most a second older than the previous call.
+// starts a refresh if one is due, so it never waits. A caller that polls thus sees a change one call later.
 func InterfaceFault(name string) error {
 	if name == "" {
 		return nil
@@ -37,10 +37,11 @@ func InterfaceFault(name string) error {
 }
 
 func readCarriers() {
-	defer time.AfterFunc(linkRetry/2, func() { carriers.isBusy.Store(false) })
+	const refreshPause = linkRetry / 2
+	defer time.AfterFunc(refreshPause, func() { carriers.isBusy.Store(false) })
 	all, err := net.Interfaces()
 	if err != nil {
-		return // The old list stays. A dead interface is still noticed, because its lines are silent.
+		return // The old list stays. A dead interface is still noticed, because nothing arrives on it.
 	}
 	isRunning := map[string]bool{}
 	for _, ifi := range all {

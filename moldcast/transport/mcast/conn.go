@@ -76,16 +76,20 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 // It suffices for every default buffer.
 const AdvisedRmemMax = 128 << 20
 
-// setOptions sets what can also be changed after the socket is bound.
+// setOptions sets what can also be changed after the socket is bound. So it also serves a socket that was inherited from the
+// previous process.
 func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram = c.MaxDatagram
 	s.senders = c.Senders
 	s.recvBuffer = setRecvBuffer(s.fd, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
 	if c.FDStore != nil {
-		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
+		// Each datagram then carries the count of drops, from which the next process learns how many are already reported.
+		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1))
 	}
 	if c.ring {
+		// A receive ring (memory shared with the kernel) delivers the datagrams. The socket holds the membership, and
+		// accepts only what this host sends itself, which a ring does not see.
 		err = errors.Join(err, attachFilter(s.fd, ownPacketsFilter))
 	} else if s.recvBuffer < c.RecvBuffer {
 		limit := max(AdvisedRmemMax, c.RecvBuffer/2) // The kernel grants twice its limit.
@@ -101,7 +105,7 @@ func (c *ListenConfig) setUpUnicast(s *Conn, ifi *net.Interface) error {
 			return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
 		}
 	}
-	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil {
+	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil { // for Datagram.Local
 		return err
 	}
 	return s.bind(c.Addr)
@@ -187,7 +191,9 @@ func (s *Conn) Counters() Counters {
 	// SO_RXQ_OVFL would report drops only with the next datagram, which may never come.
 	var info [unix.SK_MEMINFO_DROPS + 1]uint32
 	if known := s.kernelDropped.Load(); getWords(s.fd, unix.SOL_SOCKET, unix.SO_MEMINFO, info[:]) {
-		added := info[unix.SK_MEMINFO_DROPS] - s.earlierDrops - uint32(known) // The kernel's counter wraps.
+		// The kernel counts in 32 bits and wraps, so only its growth is added to the total. If a concurrent call has added
+		// it first, the swap fails.
+		added := info[unix.SK_MEMINFO_DROPS] - s.earlierDrops - uint32(known)
 		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
 	}
 	return s.reported()
@@ -202,8 +208,8 @@ func (s *Conn) reported() Counters {
 func (s *Conn) Close() error {
 	s.closing.Do(func() {
 		s.closed.Store(true)
-		// A shutdown wakes every thread that polls s, even if it returns ENOTCONN. It would
-		// also affect the next owner of a kept socket, for which only a pump waits.
+		// A shutdown wakes every thread that polls s, even if it returns ENOTCONN. A kept socket must not be shut down,
+		// because the next process goes on using it. It needs no wake-up either, since no call of s waits on it.
 		if !s.kept {
 			_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
 			defer unix.Close(s.fd) // after the running calls

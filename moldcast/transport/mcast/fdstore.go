@@ -24,6 +24,10 @@ import (
 //
 // The two processes share nothing but the descriptors and their names. So a name contains a digest of the settings that an
 // open socket cannot change, and other state travels in the socket or the ring itself.
+//
+// A receive ring is memory into which the kernel writes the packets of several groups, block by block. A binding is one
+// address with its socket, and a pump is the goroutine that reads all bindings of an interface. A tap only listens to a
+// promiscuous interface, so it has a ring and no socket.
 
 // KeptRingSize is a RingSize that bridges a restart. The kernel may drop single packets
 // once three quarters of a ring are full. So this size lasts 1.5 seconds at 1 Gbit/s.
@@ -65,7 +69,7 @@ func (h *Hub) claim() inheritance {
 	for _, p := range h.pumps {
 		for _, b := range p.bindings {
 			if !b.config.Tap {
-				names = append(names, b.name, b.socketName()) // They differ after updateSenders.
+				names = append(names, b.name, b.socketName()) // the name in use, and the one for the current senders
 			}
 		}
 		if h.triesRing(&p.config) {
@@ -102,6 +106,7 @@ func (c *ListenConfig) ringName(number int) string {
 // A ring that has lost all its groups stays open for later ones.
 func (p *pump) assignRings(bindings []*binding, inherited inheritance) {
 	c := &p.config
+	// There is at least one ring, and one for each that the previous process has left.
 	for len(p.rings) == 0 || inherited.has(c.ringName(len(p.rings))) {
 		p.rings = append(p.rings, newReceiveRing(c))
 	}
@@ -109,7 +114,7 @@ func (p *pump) assignRings(bindings []*binding, inherited inheritance) {
 	for _, b := range bindings {
 		if c.Tap { // A second ring would decode each frame again.
 			p.rings[0].add(b)
-		} else if number := b.conn.ringNumber(); number < uint(len(p.rings)) {
+		} else if number := b.conn.ringNumber(); number < uint(len(p.rings)) { // The socket is adopted.
 			p.rings[number].add(b)
 		} else {
 			added = append(added, b)
@@ -169,7 +174,8 @@ func (c *ListenConfig) setUpAdopted(s *Conn) error {
 // adopt takes the place of Listen for a socket that the previous process has bound.
 func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	s := &Conn{fd: fd, kept: true}
-	// Beside a ring, even a moment without the filter would deliver datagrams twice.
+	// If the previous process used a ring, it has left a filter that hides the datagrams from this socket. The filter stays
+	// if this process uses a ring too, because even a moment without it would deliver datagrams twice.
 	if !c.ring {
 		_ = setOption(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // It fails if there is none.
 	}
@@ -177,7 +183,8 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 		s.Close()
 		return nil, err
 	}
-	// The interface may have been down or created again. Otherwise these calls fail and change nothing.
+	// If the interface was down or created again, the socket must join or bind again. Otherwise that fails and changes
+	// nothing.
 	if c.Addr.Addr().IsMulticast() {
 		_ = s.join(ifi)
 		_ = s.setSenders(ifi, c.Senders) // After binding.updateSenders, the socket may have other senders than its name implies.
@@ -196,7 +203,7 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 	control := make([]byte, controlSize)
 	_, n, _, _, err := unix.Recvmsg(s.fd, make([]byte, 1), control, unix.MSG_PEEK)
 	if err != nil {
-		return total
+		return total // Nothing waits, so all drops count as earlier ones.
 	}
 	messages, _ := unix.ParseSocketControlMessage(control[:n])
 	i := slices.IndexFunc(messages, func(m unix.SocketControlMessage) bool {
@@ -218,7 +225,8 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	if err := r.mapBlocks(); err != nil {
 		return err
 	}
-	// The kernel numbers each block when it begins to fill it, and readBlock clears the number.
+	// The kernel numbers each block when it begins to fill it, and readBlock clears the number. So reading continues at the
+	// block with the lowest number other than 0.
 	oldest := uint64(math.MaxUint64)
 	for i := range r.blocks() {
 		header, _ := r.block(i)
@@ -232,11 +240,10 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	return attachFilter(r.fd, r.filter(ifi))
 }
 
-// HandOver leaves all further datagrams of the lines in the kernel, for the next
-// process. Inboxes share sockets and rings, so this takes effect only when all of
-// them have called it or are closed. It reports whether that has happened, and
-// everything that was read before has been popped. Without an FDStore it returns true.
-// After Hub.Remove, it only reports whether everything has been popped.
+// HandOver leaves all further datagrams of the lines in the kernel, for the next process. Inboxes share sockets and rings,
+// so this takes effect only when all of them have called it or are closed. It reports whether that has happened and the
+// queues of this inbox are empty. Without an FDStore it returns true. After Hub.Remove, it only reports whether the queues
+// are empty.
 func (in *Inbox) HandOver() (done bool) {
 	done = true
 	for _, l := range in.lines {

@@ -15,7 +15,8 @@ type Host interface {
 	// NewClock returns a Clock whose time of day is that of Now.
 	NewClock() Clock
 
-	// NewLines returns the lines of a process, of which none is open yet. For the arguments, see Hub.
+	// NewLines returns the Lines of a process, of which none is open yet. replaces says that a reload may replace receivers,
+	// whose queues must then be larger.
 	NewLines(backend Backend, replaces bool) Lines
 
 	// Listen opens a UDP socket, as the function Listen does.
@@ -26,7 +27,8 @@ type Host interface {
 	ListenStream(network, address string) (net.Listener, error)
 }
 
-// Lines are the lines of all channels of a process. Hub describes the methods.
+// Lines opens and removes the lines of all channels of a process. A line is one copy of a feed, such as A or B, and a
+// channel receives its lines through one Inbox. Hub implements it, and describes the methods.
 type Lines interface {
 	Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error)
 	Remove([]*Inbox)
@@ -59,7 +61,7 @@ func (System) NewLines(backend Backend, replaces bool) Lines {
 func (System) Listen(c ListenConfig) (Socket, error) {
 	conn, err := Listen(c)
 	if err != nil {
-		return nil, err
+		return nil, err // A nil *Conn would not be a nil Socket.
 	}
 	return conn, nil
 }

@@ -18,11 +18,13 @@ import (
 // A line is one copy of a channel's feed, such as A or B. Inboxes can be added and removed while the others receive, as a
 // reload does. A line that cannot be opened is tried again every second. A Hub needs no Close, because each socket closes
 // with its last inbox.
+//
+// A receive ring is memory into which the kernel writes packets. An FDStore holds sockets and rings open during a restart.
 type Hub struct {
 	Backend Backend
 
-	// Replaces says that receivers may be replaced. Their successors must first load what
-	// has been stored, so the queues may grow as with an FDStore.
+	// Replaces says that a reload may replace receivers. A new receiver must load what has been stored before it reads, so
+	// the queues get as much memory as for a restart with an FDStore.
 	Replaces bool
 
 	// mu is held while anything is opened or closed. It is taken before the mutex of a pump. The
@@ -62,8 +64,8 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 // In both cases, each datagram reaches exactly one inbox.
 //
 // Only wrong settings are an error, which wraps ErrSameLine, ErrNoRing or ErrAddress,
-// or is that of ListenConfig.Check. So are too many senders for an open socket.
-// For the faults of the host, see Inbox.LineErr.
+// or is that of ListenConfig.Check. Too many senders for an open socket count as a wrong setting, too.
+// A fault of the host, such as a missing interface, shows in Inbox.LineErr instead, and the line is tried again.
 func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -104,7 +106,7 @@ func (h *Hub) setUp(lines []ListenConfig) {
 // the FDStore. The receivers can still pop all that has arrived before, and then close their inboxes.
 func (h *Hub) Remove(inboxes []*Inbox) {
 	for _, l := range linesOf(inboxes) {
-		l.origin.collect()
+		l.origin.collect() // Move what still waits in the kernel to the queue.
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -145,6 +147,8 @@ func (h *Hub) assign(l *line, replaced []*Inbox) error {
 		l.routeSource, _ = routeSource(c.Addr.Addr()) // The join reports a missing route, and is tried again.
 		c.Interface = interfaceWith(l.routeSource).Name
 	}
+	// Lines share a pump if they have the same path: the interface, and the settings that decide how the kernel delivers
+	// them.
 	i := slices.IndexFunc(h.pumps, func(p *pump) bool { return p.config.path() == c.path() })
 	if i < 0 {
 		i = len(h.pumps)
@@ -163,7 +167,7 @@ func (h *Hub) removeLines(inboxes []*Inbox) {
 
 // connect opens every socket and ring that a line still lacks, and schedules another attempt if one fails.
 func (h *Hub) connect() {
-	inherited, isComplete := h.claim(), true
+	inherited, isComplete := h.claim(), true // inherited has the descriptors that the FDStore holds.
 	for _, p := range h.pumps {
 		isComplete = p.connect(inherited) && isComplete
 	}
@@ -183,6 +187,7 @@ func (h *Hub) connectAgain() {
 
 // triesRing reports whether a line gets a receive ring if the host allows one.
 func (h *Hub) triesRing(c *ListenConfig) bool {
+	// Auto prefers a ring only on processors that can read the kernel's unfinished blocks. Elsewhere a ring adds more delay.
 	isPreferred := h.Backend == Auto && readsOpenBlocks && c.suitsRing()
 	return isPreferred || h.Backend == RingBackend || c.needsRing()
 }

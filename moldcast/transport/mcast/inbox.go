@@ -37,7 +37,7 @@ type line struct {
 	inbox *Inbox
 
 	// The mutex of its pump guards these.
-	isTouched, isUrgent, isDelayed bool      // see waker
+	isTouched, isUrgent, isDelayed bool      // has unpublished datagrams; must wake its receiver now; will wake it later
 	wantsHandOver, closed          bool      // set by Inbox.HandOver and Inbox.Close
 	keepAlives                     uint64    // the value of Inbox.keepAlives that the pump saw last
 	aliveAt                        time.Time // when the pump saw that value change
@@ -72,8 +72,8 @@ type RXCounters struct {
 	Invalid       uint64 // packets in a receive ring with a wrong checksum or length
 }
 
-// LineInfo describes one line of an Inbox. The kernel does not report which line
-// of a shared socket or ring lost a datagram. Their first line counts it.
+// LineInfo describes one line of an Inbox. The kernel does not report which line of a shared socket or ring lost a datagram.
+// So only the first line of that socket or ring counts it in KernelDropped.
 type LineInfo struct {
 	Addr      netip.AddrPort // the group, or the bound address
 	Interface string         // empty if the line is not tied to an interface
@@ -106,6 +106,7 @@ func (in *Inbox) Attach(s Socket, line int) {
 	a := &attached{socket: s, line: in.addLine(line, ListenConfig{Addr: s.LocalAddr()}), batch: newBatch(BatchSize / 4)}
 	a.line.origin = a
 	if conn, ok := s.(interface{ Counters() Counters }); ok {
+		// The line has the socket to itself, so its own drops equal the shared ones.
 		a.line.state.Store(&lineState{addr: s.LocalAddr(), backend: UDPBackend, own: tally{source: conn}, shared: tally{source: conn}})
 	}
 	a.running.Go(a.run)
@@ -127,13 +128,14 @@ func (in *Inbox) Pop() *Datagram {
 	d := &in.current
 	from.pop(d)
 	d.Line = from.number
-	if oldest.isUnknownSender {
+	if oldest.isUnknownSender { // No line of its socket accepts that sender.
 		d.Line = -1
 	}
 	return d
 }
 
-// Wait returns when a datagram waits, Kick was called, or d has passed. See also ListenConfig.Delay.
+// Wait returns when a datagram waits, Kick was called, or d has passed. To save CPU time, a datagram may end it only after
+// ListenConfig.Delay.
 func (in *Inbox) Wait(d time.Duration) { in.waitFor(in.ready, d) }
 
 // Pause is like Wait, but a datagram does not end it.
@@ -186,8 +188,9 @@ func (l *line) watchReceiver(now time.Time) {
 // IsBehind reports whether a line has a backlog, in its queue or in the kernel.
 func (in *Inbox) IsBehind() bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
-		b, ok := l.origin.(*binding)
-		return l.len() >= 4*BatchSize || ok && !l.isRemoved.Load() && b.pump.isBehind.Load()
+		const minBacklog = 4 * BatchSize // datagrams
+		b, hasPump := l.origin.(*binding)
+		return l.len() >= minBacklog || hasPump && !l.isRemoved.Load() && b.pump.isBehind.Load()
 	})
 }
 
@@ -210,6 +213,7 @@ func signal(c chan<- struct{}) {
 func (in *Inbox) Idle() bool {
 	for _, l := range in.lines {
 		receives := !in.closed && !l.isRemoved.Load()
+		// An empty queue proves nothing while the kernel holds datagrams, so those are collected first.
 		if receives && in.empty() && !l.origin.collect() {
 			return false
 		}
@@ -244,7 +248,8 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 			info.Backend = state.backend
 			l.count(&info.RXCounters)
 			info.SharedDropped = info.KernelDropped
-			if state.shared != state.own { // Otherwise one system call is enough.
+			// They are equal for the first line of a socket, which saves a second system call.
+			if state.shared != state.own {
 				info.SharedDropped = state.shared.value().KernelDropped
 			}
 		}
@@ -281,7 +286,7 @@ func (l *line) count(c *RXCounters) {
 	socket := l.state.Load().own.value()
 	dropped := l.dropped.Load()
 	c.Queued += l.len()
-	c.Received += l.published.Load() + dropped
+	c.Received += l.published.Load() + dropped // published counts all that were ever queued.
 	c.QueueDropped += dropped
 	c.KernelDropped += socket.KernelDropped
 	c.Errors += socket.ReadErrors
@@ -333,7 +338,8 @@ func (a *attached) move(read func([]Datagram) (int, error)) bool {
 	defer a.mu.Unlock()
 	n, err := read(a.batch)
 	for i := range n {
-		a.line.pushDatagram(&a.batch[i], false)
+		const isUnknownSender = false // An attached socket accepts every sender.
+		a.line.pushDatagram(&a.batch[i], isUnknownSender)
 	}
 	a.line.flush()
 	if err != nil {

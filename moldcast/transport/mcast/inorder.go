@@ -40,7 +40,7 @@ func DialInOrder(c SendConfig) (InOrder, error) {
 	if c.Addr.Addr().IsMulticast() {
 		err = setOption(s.fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 		if err == nil && c.Interface != "" {
-			s.link, err = unix.NewIfreq(c.Interface)
+			s.link, err = unix.NewIfreq(c.Interface) // for linkIsDown
 		}
 	}
 	if err != nil {
@@ -64,7 +64,8 @@ type Frames struct {
 	headers [BatchSize]frameHeader
 }
 
-// OpenFrames needs CAP_NET_RAW and a named Ethernet interface. Dial reports a failure. It ignores c.Addr.
+// OpenFrames opens the packet socket, which needs CAP_NET_RAW and a named Ethernet interface. It ignores c.Addr. If it
+// fails, Frames.Dial returns the error.
 func OpenFrames(c SendConfig) *Frames {
 	f := &Frames{socket: Conn{fd: -1}}
 	f.ifi, f.err = lookupInterface(c.Interface)
@@ -119,11 +120,14 @@ func (f *Frames) Dial(c SendConfig) (InOrder, error) {
 // Close closes the packet socket. Close the results of Dial first.
 func (f *Frames) Close() error { return f.socket.Close() }
 
+// waitsForRoom is false because an InOrder reports a full queue, and leaves it to the caller to try again.
+const waitsForRoom = false
+
 // inOrder implements InOrder. With frames, the UDP socket reserves the source
 // port and sends the datagrams that need fragments.
 type inOrder struct {
 	*Conn
-	w    *writer
+	w    *writer     // holds the arguments of sendmmsg
 	link *unix.Ifreq // names the interface; nil if it is not known
 	down bool        // the link was down at the last check
 
@@ -132,6 +136,7 @@ type inOrder struct {
 	header frameHeader
 }
 
+// fitsFrame reports whether data can be sent as one frame. Without Frames the MTU is 0, so everything goes to sendUDP.
 func (s *inOrder) fitsFrame(data []byte) bool { return ipHeader+udpHeader+len(data) <= s.mtu }
 
 func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
@@ -149,8 +154,8 @@ func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
 
 // sendUDP sends datagrams up to the first that can be sent as a frame.
 func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
-	// If the link returns between the send and the check below, dropped packets count
-	// as sent. So after a failure, nothing is sent until one call has found the link up.
+	// The kernel silently drops what is sent while the link is down. If the link returned between the send and the check
+	// below, those packets would count as sent. So after a failure, nothing is sent until one call has found the link up.
 	if s.down {
 		s.down = s.linkIsDown()
 		return 0, errLinkDown
@@ -158,7 +163,7 @@ func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
 	for ; n < len(batch) && !s.fitsFrame(batch[n]); n++ {
 		s.w.setPayload(n, batch[n])
 	}
-	n, err = s.sendUntilError(s.fd, s.w.headers[:n], false)
+	n, err = s.sendUntilError(s.fd, s.w.headers[:n], waitsForRoom)
 	// The flags change before the interface drops packets. So if it is still up, they were sent.
 	s.down = s.linkIsDown()
 	if s.down && n > 0 {
@@ -180,11 +185,12 @@ func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
 	for ; n < len(batch) && s.fitsFrame(batch[n]); n++ {
 		f.headers[n] = s.header
 		f.headers[n].complete(batch[n])
+		// A frame is sent from two buffers, the headers and the payload, so that the payload needs no copy.
 		w.setPayload(n, f.headers[n][:])
 		w.buffers[n][1] = iovec(batch[n])
 		w.headers[n].hdr.Iovlen = 2
 	}
-	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], false)
+	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], waitsForRoom)
 	if errors.Is(err, unix.EMSGSIZE) {
 		// The MTU was lowered after Dial. From now on, the UDP socket sends datagrams of this size, and the kernel fragments them.
 		s.mtu = ipHeader + udpHeader + len(batch[n]) - 1

@@ -11,6 +11,9 @@ import (
 	"strings"
 )
 
+// This file looks up the host's network interfaces, routes and addresses, and explains to an operator why a line (one copy
+// of a feed, on one address) receives nothing.
+
 // Diagnose returns what an operator should check if a line receives nothing.
 func (in *Inbox) Diagnose(line int) string {
 	info := in.Line(line)
@@ -127,12 +130,12 @@ func interfaceWith(addr netip.Addr) net.Interface {
 // its route may have vanished only for the time of an outage.
 func (in *Inbox) IsRerouted(evenIfUsed bool) bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
-		isUsed := l.config.Interface != "" && l.published.Load() > 0
-		if !l.isRouted || isUsed && !evenIfUsed {
+		isUsed := l.config.Interface != "" && l.published.Load() > 0 // published counts the datagrams of the line.
+		if !l.isRouted || isUsed && !evenIfUsed {                    // A line is routed if it names no interface.
 			return false
 		}
 		source, err := routeSource(l.config.Addr.Addr())
-		if err != nil || source == l.routeSource { // This spares the costly list of interfaces.
+		if err != nil || source == l.routeSource { // An unchanged route spares the costly list of interfaces.
 			return false
 		}
 		ifi := interfaceWith(source)

@@ -3,7 +3,8 @@ package mcast
 import "net/netip"
 
 // A lineState is what a receiver may know about the socket of one of its lines: the address, the backend, why it is not
-// open, and its drops. The pump replaces it as a whole when sockets change, so the receiver reads it without a lock.
+// open, and its drops. The pump (the goroutine that reads the sockets) replaces it as a whole when sockets change, so the
+// receiver reads it without a lock.
 type lineState struct {
 	addr    netip.AddrPort
 	backend Backend
@@ -38,7 +39,8 @@ func (t tally) value() Counters {
 	return Counters{t.offset.KernelDropped + c.KernelDropped, t.offset.Invalid + c.Invalid, t.offset.ReadErrors + c.ReadErrors}
 }
 
-// continuedWith returns a tally that continues t with a source, which may be nil.
+// continuedWith returns a tally that starts at the current value of t, and adds what source counts from now on. The source
+// may be nil.
 func (t tally) continuedWith(source counterSource) tally {
 	if source == t.source {
 		return t

@@ -61,7 +61,7 @@ func (l *link) update(p *pump) {
 	if err != nil || !running(ifi) {
 		return
 	}
-	p.leave(l.ifi) // They are still joined after the start, or after a failed attempt.
+	p.leave(l.ifi) // The groups may still be joined from the start, or from a failed attempt.
 	l.ifi = ifi
 	if err := p.join(ifi); err != nil {
 		l.log.Warn("interface is up, but its lines cannot be opened: retrying", "interface", ifi.Name, "err", err)
@@ -80,9 +80,9 @@ func (l *link) wentDown() (down bool) {
 	}
 	for {
 		switch _, err := unix.Read(l.fd, unsafe.Slice((*byte)(unsafe.Pointer(&message)), unsafe.Sizeof(message))); {
-		case err == unix.ENOBUFS: // Notifications were lost.
+		case err == unix.ENOBUFS: // Notifications were lost, and one of them may have been of an outage.
 			down = true
-		case err != nil:
+		case err != nil: // EAGAIN: all notifications are read.
 			return down
 		case int(message.info.Index) == l.ifi.Index:
 			down = down || message.info.Flags&linkUp != linkUp // A deleted interface is set down first.

@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the package's common types: a datagram, a socket, and the settings to receive or send. A line is one copy of
+// a feed, such as A or B. A Hub opens the lines of a process, and an Inbox merges those of one feed. A receive ring is
+// memory into which the kernel writes packets, as a faster alternative to reading a socket.
+
 // BatchSize is the largest number of datagrams in one system call.
 const BatchSize = 64
 
@@ -96,8 +100,8 @@ type ListenConfig struct {
 	// It needs a receive ring, and ignores what this host sends on the interface.
 	Tap bool
 
-	// Timestamps is the source of Datagram.Exact. A switch needs Tap, and the card needs a
-	// receive ring. With a time of the card, Datagram.Stamp is when the ring was read.
+	// Timestamps is the source of Datagram.Exact. The times of a switch need Tap, and those of the network card need a
+	// receive ring. If the card gives the time, Datagram.Stamp is when the ring was read.
 	Timestamps moldcast.TimeSource
 
 	Name       string // of the line, for errors; default: its letter
@@ -117,7 +121,7 @@ type ListenConfig struct {
 	// must have the same one. See Inbox.HandOver.
 	FDStore FDStore
 
-	ring bool // set by a pump if a receive ring delivers the datagrams, and the socket holds the membership
+	ring bool // set if a receive ring delivers the datagrams, so that the socket only holds the membership
 }
 
 // prepare sets the defaults and checks the address.

@@ -14,6 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file joins and leaves multicast groups for a Conn, whose local address is the group. If the Conn has senders, the
+// join is source-specific, and the kernel delivers only their datagrams.
+
 // withIPv4 lets change set options of s. It does nothing after Close.
 //
 // Package ipv4 needs a socket in Go's network poller. So it gets a duplicate, which
@@ -49,7 +52,7 @@ func (s *Conn) join(ifi *net.Interface) error {
 			return conn.JoinGroup(ifi, group)
 		}
 		for _, sender := range s.senders {
-			// An adopted socket has joined some senders already, so a failure does not end the loop.
+			// A socket from the previous process has joined some senders already, so a failure does not end the loop.
 			if joinErr := conn.JoinSourceSpecificGroup(ifi, group, ipAddr(sender)); joinErr != nil {
 				err = joinErr
 			}
@@ -67,7 +70,7 @@ func checkSenders(group netip.Addr, senders []netip.Addr) error {
 	if !group.IsMulticast() || len(senders) <= 1 {
 		return nil
 	}
-	text, _ := os.ReadFile("/proc/sys/net/ipv4/igmp_max_msf") // Without the limit, the join decides.
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/igmp_max_msf") // If the limit cannot be read, the join decides.
 	limit, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err == nil && len(senders) > limit {
 		return fmt.Errorf("%v has %d senders in source=, but this host allows %d; raise the sysctl net.ipv4.igmp_max_msf", group, len(senders), limit)
@@ -83,7 +86,7 @@ func (s *Conn) setSenders(ifi *net.Interface, senders []netip.Addr) error {
 	}
 	mode := uint32(unix.MCAST_INCLUDE)
 	if len(senders) == 0 {
-		mode = unix.MCAST_EXCLUDE
+		mode = unix.MCAST_EXCLUDE // To exclude nobody is to accept every sender.
 	}
 	filter := make([]byte, unix.SizeofPtr) // struct group_filter begins with the interface and padding.
 	if ifi != nil {
@@ -111,7 +114,7 @@ func (s *Conn) leave(ifi *net.Interface) {
 	_ = s.withIPv4(func(conn *ipv4.PacketConn) error { return conn.LeaveGroup(ifi, ipAddr(s.local.Addr())) })
 }
 
-// setMulticastOptions says how s sends to a group. They have no effect on unicast.
+// setMulticastOptions sets how s sends to a group. The options have no effect on unicast.
 func (s *Conn) setMulticastOptions(c *SendConfig, ifi *net.Interface) error {
 	return s.withIPv4(func(conn *ipv4.PacketConn) error {
 		return errors.Join(

@@ -11,6 +11,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
+// A packet socket bypasses the kernel's IP stack. So this file does that work: it parses and checks the headers of packets
+// from a receive ring, and builds those of the raw frames that Frames sends.
+
 // Sizes of headers without options, in bytes.
 const (
 	etherHeader = 14
@@ -29,8 +32,9 @@ type udpPacket struct {
 // parse checks lengths and checksums as the kernel's IP stack does (RFC 791, RFC 768). It rejects fragments. If verified is
 // set, the kernel or the card has vouched for the UDP checksum, so parse skips it.
 func (p *udpPacket) parse(ip []byte, verified bool) bool {
+	const fragmentBits = 0x3fff // the flag "more fragments" and the offset
 	be := binary.BigEndian
-	if len(ip) < ipHeader || ip[0]>>4 != 4 || ip[9] != unix.IPPROTO_UDP || be.Uint16(ip[6:])&0x3fff != 0 {
+	if len(ip) < ipHeader || ip[0]>>4 != 4 || ip[9] != unix.IPPROTO_UDP || be.Uint16(ip[6:])&fragmentBits != 0 {
 		return false
 	}
 	header, total := int(ip[0]&15)*4, int(be.Uint16(ip[2:]))

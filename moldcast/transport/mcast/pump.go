@@ -26,6 +26,10 @@ import (
 //
 // If the queue of a working receiver is full, the pump leaves the datagrams in the kernel's buffer. If that receiver has
 // stalled, the pump drops them, so that the other lines of the ring continue. pump_open.go opens and closes a pump.
+//
+// A binding is one address with its socket and its lines. A receive ring is a circle of blocks into which the kernel writes
+// the packets of many bindings. The kernel finishes a block when it is full or after a timeout. An FDStore holds sockets and
+// rings open for the next process.
 type pump struct {
 	hub       *Hub
 	config    ListenConfig // of its first line
@@ -39,12 +43,12 @@ type pump struct {
 	bindings []*binding
 	sockets  map[int32]*binding // those with a UDP socket, by its descriptor
 	rings    []*receiveRing     // none with UDPBackend
-	link     *link              // nil for unicast, or if the interface cannot be watched
+	link     *link              // watches the interface for outages; nil for unicast, or if that is not possible
 	reader   reader             // the arguments of recvmmsg, shared by all sockets
 	batch    []Datagram
-	turn     turn // the current one
-	waker    waker
-	stopped  bool // nothing more may be read, because the pump closes or its sockets were handed over
+	turn     turn  // the current one
+	waker    waker // shows new datagrams to the receivers, and wakes them at once or after a delay
+	stopped  bool  // nothing more may be read, because the pump closes or its sockets were handed over
 }
 
 // A turn is the result of one pass over the sockets and rings. It decides how long the pump pauses before the next.
@@ -96,7 +100,7 @@ func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (
 		}
 	}
 	if err == nil {
-		err = p.watch(ring.fd, ringEvent-number, unix.EPOLLERR)
+		err = p.watch(ring.fd, ringEvent-number, unix.EPOLLERR) // Only for errors, since a timer polls the data.
 	}
 	if err != nil {
 		ring.close()
@@ -117,7 +121,7 @@ func (p *pump) run() {
 	defer p.isBehind.Store(false)
 	events := make([]unix.EpollEvent, 1024) // If more sockets are ready, the kernel reports them in turn.
 	for last := (turn{hasMore: true}); ; {
-		timeout := (p.pause(last) + time.Millisecond - 1).Milliseconds()
+		timeout := (p.pause(last) + time.Millisecond - 1).Milliseconds() // rounded up
 		n, err := unix.EpollWait(p.epoll, events, int(timeout))
 		if err == unix.EINTR {
 			n, err = 0, nil
@@ -145,7 +149,7 @@ func (p *pump) pause(last turn) time.Duration {
 		runtime.Gosched()
 		pause := unix.NsecToTimespec(int64(udpPause + time.Duration(last.sockets)*pausePerSocket))
 		_ = unix.Nanosleep(&pause, nil)
-		return cmp.Or(last.wakeIn, linkRetry)
+		return cmp.Or(last.wakeIn, linkRetry) // Without delayed receivers, it still wakes to retry a failed join.
 	case last.hasRead:
 		runtime.Gosched()
 		return busyRingWait
@@ -175,7 +179,7 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 		case e.Fd == linkEvent:
 			checkLink = true
 		case e.Fd <= ringEvent:
-			p.rings[ringEvent-e.Fd].clearError()
+			p.rings[ringEvent-e.Fd].clearError() // The interface went down. The ring resumes by itself.
 		case p.sockets[e.Fd] != nil: // It may have been closed since the event.
 			err = errors.Join(err, p.readSocket(p.sockets[e.Fd])) // The other sockets are read even after a failure.
 		}
@@ -196,7 +200,7 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 func (p *pump) holdsBack(b *binding) bool {
 	for _, l := range b.lines {
 		l.watchReceiver(p.turn.now)
-		if l.isReceiverAlive && l.pool.isUsedUp(l.queue) {
+		if l.isReceiverAlive && l.pool.isUsedUp(l.queue) { // The queue is full, but its receiver is working.
 			p.turn.isHeld = true
 			return true
 		}
@@ -207,10 +211,10 @@ func (p *pump) holdsBack(b *binding) bool {
 // readRing reads at most one block. It checks for full queues only before a finished block, because that check visits every
 // line of the ring.
 func (p *pump) readRing(r *receiveRing) {
-	if r.blocks() == 0 || r.isFinished() && slices.ContainsFunc(r.bindings, p.holdsBack) {
+	if r.blocks() == 0 || r.isFinished() && slices.ContainsFunc(r.bindings, p.holdsBack) { // A closed ring has no blocks.
 		return
 	}
-	if r.readBlock() {
+	if wasFinished := r.readBlock(); wasFinished {
 		p.turn.hasMore = true
 	}
 }
@@ -229,8 +233,9 @@ func (p *pump) readSocket(b *binding) error {
 	for i := range n {
 		d := &p.batch[i]
 		named := b.lineFor(d.Src.Addr())
+		isUnknownSender := named == nil // The first line then carries the datagram, with that mark.
 		if l := cmp.Or(named, b.lines[0]); !l.closed {
-			l.pushDatagram(d, named == nil)
+			l.pushDatagram(d, isUnknownSender)
 			p.waker.note(l, d.Data)
 		}
 	}
@@ -240,23 +245,26 @@ func (p *pump) readSocket(b *binding) error {
 // deliver queues a datagram from the receive ring.
 func (b *binding) deliver(a arrival, data []byte) {
 	switch l := b.lineFor(a.src.ip.addr()); {
-	case l == nil || l.closed: // A UDP socket would not receive it either.
+	case l == nil || l.closed: // No open line accepts this sender, so a UDP socket would not receive it either.
 	case len(data) > moldcast.MaxDatagram:
 		b.ring.invalid.Add(1)
 	default:
-		l.push(a, data, false)
+		const isUnknownSender = false
+		l.push(a, data, isUnknownSender)
 		b.pump.waker.note(l, data)
 	}
 }
 
-// collect implements origin.collect. It reads on the caller's goroutine, since the pump may not have been scheduled for a
-// long time. Where an unfinished block of a ring cannot be read, it waits until the kernel has finished the block that was
-// open at the time of the call.
+// collect moves the datagrams of b that the kernel holds now to their queues. It returns false if a full queue prevents
+// that. It reads on the caller's goroutine, since the pump may not have been scheduled for a long time. On processors that
+// cannot read an unfinished block of a ring, it waits until the kernel has finished the block that was open at the time of
+// the call.
 func (p *pump) collect(b *binding) (isComplete bool) {
 	for withheld := 0; ; {
 		last, block := p.readNow(b)
-		isNewer := withheld != 0 && block != withheld
-		if last.isHeld || block == 0 || isNewer {
+		isAllRead := block == 0
+		isNewer := withheld != 0 && block != withheld // The awaited block was read, and this one began after the call.
+		if last.isHeld || isAllRead || isNewer {
 			return !last.isHeld
 		}
 		withheld = block
@@ -301,11 +309,12 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		if ring.boundTo(ifi.Index) {
 			continue
 		}
+		// Read what the old ring still holds before it is replaced.
 		for n := ring.blocks(); n > 0 && ring.readBlock(); n-- {
 		}
 		p.unwatch(ring.fd)
 		ring.close()
-		err = errors.Join(err, p.openRing(i, ifi, nil))
+		err = errors.Join(err, p.openRing(i, ifi, nil)) // nil: there is no ring to adopt
 	}
 	for _, b := range p.sockets {
 		joinErr := b.conn.join(ifi) // One group must not keep the others from being joined.

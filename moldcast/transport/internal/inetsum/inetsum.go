@@ -26,7 +26,7 @@ func Add(b []byte, sum uint64) uint64 {
 	return sum + uint64(bits.ReverseBytes16(Fold(swapped)))
 }
 
-// Fold reduces a sum to 16 bits.
+// Fold reduces a sum to 16 bits, by adding the carries back in as ones' complement requires.
 func Fold(sum uint64) uint16 {
 	sum = sum>>32 + sum&0xffffffff // below 2^33
 	sum = sum>>32 + sum&0xffffffff
