@@ -24,6 +24,7 @@ type impairLog struct {
 	done  chan error
 }
 
+// An impairEntry is the JSON for one packet on one network line, such as A or B.
 type impairEntry struct {
 	Recording      string           `json:"recording"`
 	Line           string           `json:"line"`
@@ -38,8 +39,10 @@ type impairEntry struct {
 	DuplicateDelay float64          `json:"duplicate_delay_seconds,omitempty"`
 }
 
+// lossNames has the values of impairEntry.Lost. A packet that was not lost has the empty name.
 var lossNames = [...]string{impair.Alone: "alone", impair.InBurst: "burst", impair.Scripted: "drop"}
 
+// createImpairLog creates the file, and starts the goroutine that writes it.
 func createImpairLog(path string) (*impairLog, error) {
 	file, err := os.Create(path)
 	if err != nil {
@@ -76,6 +79,7 @@ func (l *impairLog) recorder(ref store.Ref) func(Outcome) {
 	}
 }
 
+// close waits until all entries are written.
 func (l *impairLog) close() error {
 	if l == nil {
 		return nil

@@ -12,8 +12,10 @@ import (
 //
 // A receiver notices a loss when a higher sequence number arrives. With MoldUDP64, End of Session follows the last packet
 // and is repeated for Config.Linger. A native stream, which is sent in the packets of another venue, may have no such
-// packet. If the replay has a server (Config.Answers), it therefore lingers all the same, and sends something that reveals
-// the loss.
+// packet. If the replay has a request server (Config.Answers), it therefore keeps running (lingers) all the same, and sends
+// something that reveals the loss.
+//
+// The conductor is the main loop of the replay, and an outlet is its state of one stream.
 
 // answersAsVenue reports whether a stream is native, and the replay has a server for its requests.
 func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
@@ -23,7 +25,7 @@ func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.v
 func (c *conductor) noteSending(o *outlet, items []item) {
 	o.window.sending.Store(uint64(items[len(items)-1].Next))
 	if o.lines == nil {
-		return
+		return // The stream has a single line without impairment, which drops nothing.
 	}
 	for _, it := range slices.Backward(items) {
 		if !it.Empty() {
@@ -34,19 +36,20 @@ func (c *conductor) noteSending(o *outlet, items []item) {
 	}
 }
 
-// lingerForRequests is called when all streams have ended. It keeps the native streams that the servers currently answer
-// for alive for Config.Linger, even if their feed has no End of Session.
+// lingerForRequests is called when all streams have ended. It keeps native streams alive for Config.Linger, even if their
+// feed has no End of Session. Of the streams of one channel, only the one that now answers the requests lingers.
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
-		if o.venue != nil && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
+		isNative := o.venue != nil
+		if isNative && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
 			c.lingerUntil(o, now.Add(c.cfg.Linger))
 			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
 		}
 	}
 }
 
-// beatAfterLast returns the heartbeat that would follow the last packet, or nil. CME has no such heartbeat, because its
-// heartbeats use a sequence number.
+// beatAfterLast returns the heartbeat that would follow the last packet, or nil. CME has no such heartbeat, because each of
+// its heartbeats uses up a sequence number.
 func (o *outlet) beatAfterLast() []byte {
 	var p feed.Packet
 	framing, _ := feed.Of(o.window.view.Feed()) // New has checked the feed.
@@ -86,5 +89,6 @@ func (c *conductor) revealLostTail(o *outlet, drops impair.Script) {
 		c.counts.SendErrors++
 		return
 	}
-	o.window.offered(o.lastRange, true)
+	const passed = true
+	o.window.offered(o.lastRange, passed) // The receivers no longer need to request these messages.
 }

@@ -4,9 +4,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file checks whether a receiver recovers what an impaired replay has dropped. The window of each stream remembers the
-// messages that were lost on all lines, and strikes them off when they are requested and when they are resent. What remains
-// at the end is reported as Losses. Package conformance judges a handler by the same accounts.
+// This file checks whether a receiver recovers what an impaired replay has dropped. The RetransmitWindow of each stream
+// remembers the messages that were lost on all lines (A and B) in two sets. A request removes them from the set unrequested,
+// and its answer from the set unanswered.
+//
+// What remains at the end is reported as Losses. Package conformance judges a handler by the same sets.
 
 // maxRanges bounds the ranges of a boundedSet, which then takes 16 MiB.
 const maxRanges = 1 << 20
@@ -16,7 +18,7 @@ type Losses struct {
 	Dropped        uint64 `json:"dropped_messages"`
 	NeverRequested uint64 `json:"never_requested"`
 
-	// NeverResent also counts those whose request was refused, or answered only in part.
+	// NeverResent includes NeverRequested, and the messages whose request was refused, or answered only in part.
 	NeverResent uint64 `json:"never_resent"`
 }
 
@@ -68,7 +70,7 @@ func (s *RetransmitWindow) Drop(r moldcast.Range) {
 	for !r.Empty() {
 		part, wasResent := s.resent.ranges.Cut(r)
 		r.First = part.Next
-		if !wasResent {
+		if !wasResent { // Otherwise the receiver has these messages from an earlier answer.
 			s.unrequested.add(part)
 			s.unanswered.add(part)
 		}
@@ -99,8 +101,9 @@ func (s *RetransmitWindow) losses() Losses {
 	return Losses{Dropped: s.dropped, NeverRequested: s.unrequested.count(), NeverResent: s.unanswered.count()}
 }
 
-// offered notes whether any line carries a packet. A message that is sent several times,
-// as after a seek, needs no request if one of its packets has passed.
+// offered is called for each packet that is given to the impaired lines. r is its messages, and passed says whether at least
+// one line carries it. After a seek backwards, a message is sent several times. It needs no request if any of its packets
+// has passed.
 func (s *RetransmitWindow) offered(r moldcast.Range, passed bool) {
 	if s.raw {
 		return // Nobody can request a datagram without a number.
@@ -110,17 +113,17 @@ func (s *RetransmitWindow) offered(r moldcast.Range, passed bool) {
 		rest.First = part.Next
 		switch {
 		case passed && isRepeat:
-			s.Requested(part, part)
+			s.Requested(part, part) // If the earlier packet was dropped, this one makes up for it.
 		case !passed && !isRepeat:
-			s.Drop(part)
+			s.Drop(part) // A lost repeat is no new loss, so only the first packet counts.
 		}
 	}
 	s.everOffered.add(r)
 }
 
-// losses sums all streams and loops. Call it when the conductor has returned.
+// losses sums all streams and loops. Call it when the replay has stopped sending.
 func (p *Player) losses() Losses {
-	sum := p.retired
+	sum := p.retired // the losses of earlier loops, whose windows were discarded
 	for _, s := range *p.windows.Load() {
 		sum.add(s.losses())
 	}

@@ -7,8 +7,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file has the methods of a track for the recordings of other feeds than MoldUDP64, such as those of Cboe, NYSE or
-// CME.
+// A track (see track.go) reads one recording, and turns it into items to send. This file has its methods for other feeds
+// than MoldUDP64, such as those of Cboe, NYSE or CME. They use these fields of the track:
+//
+//	head   the item that is being built; head.offset is added to recorded times, to correct steps of the clock
+//	rest   the messages of the current stored packet that are not played yet; it is empty at the end of the range
+//	pos    the sequence of the first message of rest
+//	time   the corrected time of rest
 //
 // The archive stores the messages of a packet apart from control packets, which use no sequence number: heartbeats, the end
 // of a session, and unsequenced data. To send what the venue has sent, a track encodes the venue's header again, and merges
@@ -38,7 +43,8 @@ type venueControls struct {
 	latest       moldcast.Stamp // the time of the previous packet or control packet
 }
 
-// openControls begins to read the control packets at f.pos. since is Stream.Since, or the time of a seek.
+// openControls begins to read the control packets at f.pos. Of those before the first message, only the ones from the
+// time since on are sent. It is Stream.Since, or the time of a seek.
 func (f *track) openControls(since moldcast.Stamp) {
 	held, from := f.View.Extent(), f.pos
 	if since == 0 && from > held.First {
@@ -60,9 +66,9 @@ func (f *track) readControl() (found bool, err error) {
 	for {
 		var m moldcast.ControlPacket
 		switch {
-		case f.rest.Len() > 0:
+		case f.rest.Len() > 0: // Messages follow.
 			m, found, err = v.Before(f.pos, f.time-f.head.offset)
-		case v.until != 0:
+		case v.until != 0: // The range has ended, and a time limits what follows it.
 			m, found, err = v.Before(f.pos, v.until)
 		default:
 			m, found, err = v.Rest()
@@ -73,9 +79,9 @@ func (f *track) readControl() (found bool, err error) {
 		tooEarly := f.pos == v.first && m.Stamp < v.since
 		tooLate := f.rest.Len() == 0 && v.until != 0 && m.Stamp >= v.until
 		switch {
-		case tooEarly || tooLate:
-		case m.Kind == moldcast.End: // The end of the range sends it, if the feed has one.
-		case f.encoder != nil:
+		case tooEarly || tooLate: // It is skipped.
+		case m.Kind == moldcast.End: // It is skipped here, and sent when the stream ends.
+		case f.encoder != nil: // The stream is native, so the packet is sent as recorded.
 			f.datagram = f.encoder.AppendControl(f.datagram[:0], m)
 			f.head.kind = heartbeat
 			f.head.data = f.datagram
@@ -84,7 +90,7 @@ func (f *track) readControl() (found bool, err error) {
 				f.head.kind = packet
 			}
 			return true, nil
-		case m.Kind == moldcast.Unsequenced:
+		case m.Kind == moldcast.Unsequenced: // The stream is converted to MoldUDP64, which has no such packets.
 			f.head.kind = omitted
 			return true, nil
 		}
@@ -92,7 +98,7 @@ func (f *track) readControl() (found bool, err error) {
 }
 
 // timeOf returns when a control packet is sent: at its recorded time, but not before the previous item or after the next
-// packet. If that packet was repaired, its time is only an estimate, so it waits for the control packet instead.
+// packet. If the next packet came from a repair, its time is only an estimate, so that packet is delayed instead.
 func (f *track) timeOf(m moldcast.ControlPacket) moldcast.Stamp {
 	at := m.Stamp + f.head.offset
 	if f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0 {
@@ -106,6 +112,7 @@ func (f *track) timeOf(m moldcast.ControlPacket) moldcast.Stamp {
 // encode makes head the next datagram in the venue's own format, from as many messages of f.rest as belong into it.
 func (f *track) encode() {
 	p := moldcast.Piece{First: f.pos, Msgs: f.rest, Time: f.time - f.head.offset, Flags: f.flags, Header: f.header}
+	// The datagram ends at the next control packet, at the limits of the format, or where a scripted loss begins or ends.
 	p.Msgs, _ = p.Msgs.Split(f.venue.Fit(&p))
 	n := f.room(f.encoder.Fit(&p))
 	p.Msgs = moldcast.MessagesOf(f.consume(n), n)
@@ -116,5 +123,6 @@ func (f *track) encode() {
 
 // tooLong reports whether the next message is a venue's, and too long for MoldUDP64.
 func (f *track) tooLong() bool {
-	return f.venue.Controls != nil && f.rest.Fit(1, moldcast.MaxDatagram-moldcast.HeaderSize) == 0
+	isForeign := f.venue.Controls != nil
+	return isForeign && f.rest.Fit(1, moldcast.MaxDatagram-moldcast.HeaderSize) == 0
 }

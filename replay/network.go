@@ -30,7 +30,8 @@ func CheckNames(streams []Stream) error {
 	return nil
 }
 
-// mayShareLine reports whether two streams may go to the same address.
+// mayShareLine reports whether two streams may go to the same address. They may if their session names differ, or if one is
+// sent after the other. Native streams, which keep the packet format of their venue, have two further exceptions.
 func mayShareLine(a, b *Stream) bool {
 	if a.Session != b.Session || a.takesTurnsWith(b) {
 		return true
@@ -43,9 +44,9 @@ func mayShareLine(a, b *Stream) bool {
 	return sameChannel || hasNoName
 }
 
-// Impairment applies to one line of each stream, or to all lines that have none of their own.
+// An Impairment is the loss, delay and so on of the line with one name, in each stream.
 type Impairment struct {
-	Line   string // "A", "B", or empty
+	Line   string // "A" or "B"; empty for all lines that have no Impairment of their own
 	Config impair.Config
 }
 
@@ -53,11 +54,14 @@ type Impairment struct {
 func (m *Impairment) UnmarshalText(text []byte) error {
 	var rest []string
 	for part := range strings.SplitSeq(string(text), ",") {
-		if line, ok := strings.CutPrefix(part, "line="); !ok {
+		line, namesLine := strings.CutPrefix(part, "line=")
+		isKnown := line == "A" || line == "B"
+		switch {
+		case !namesLine:
 			rest = append(rest, part)
-		} else if m.Line != "" || line != "A" && line != "B" {
+		case m.Line != "" || !isKnown:
 			return errors.New("want either line=A or line=B")
-		} else {
+		default:
 			m.Line = line
 		}
 	}
@@ -138,6 +142,7 @@ func checkLines(streams []Stream, impairments []Impairment) error {
 	return nil
 }
 
+// hasSomeOf reports whether s plays any stored message of r.
 func (s *Stream) hasSomeOf(r moldcast.Range) bool {
 	r = r.Intersect(s.Range)
 	return slices.ContainsFunc(s.View.Coverage(), func(stored moldcast.Range) bool { return !stored.Intersect(r).Empty() })
@@ -154,14 +159,14 @@ func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sende
 		link := Link{Name: moldcast.LineName(i), Next: socket}
 		if c := impairmentOf(impairments, link.Name); !c.Harmless() {
 			link.label = LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
-			s.Cuts = append(s.Cuts, c.Script...)
+			s.Cuts = append(s.Cuts, c.Script...)                                    // Packets are split at these ranges, so that drop= loses nothing else.
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index)) // Each line and stream loses other packets.
 			link.Line = impair.New(c)
 		}
 		links = append(links, link)
 	}
 	if len(links) == 1 && links[0].Line == nil {
-		return links[0].Next, nil
+		return links[0].Next, nil // A single line without impairment needs only its socket.
 	}
 	return NewImpaired(links, n.log.recorder(s.View.Ref())), nil
 }
@@ -201,7 +206,7 @@ func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err err
 	c.Addr = addr
 	joined := addr.Addr().IsMulticast() && c.Interface != "" && mcast.JoinedHere(c.Interface, addr.Addr())
 	switch {
-	case n.cfg.TX == "udp":
+	case n.cfg.TX == "udp": // The UDP socket is opened below.
 	case n.cfg.TX == "packet":
 		if joined {
 			n.logOnce(c.Log.Warn, "receivers on this host do not get Ethernet frames", "group", addr, "interface", c.Interface)
@@ -233,7 +238,7 @@ func (n *Network) logOnce(log func(string, ...any), message string, args ...any)
 	}
 }
 
-// TX returns the value for Report.TX.
+// TX returns how the sockets send: "udp", "packet" (Ethernet frames) or "both".
 func (n *Network) TX() string { return n.tx }
 
 // Close closes the sockets. It returns an error if the impairment log is incomplete.

@@ -34,10 +34,10 @@ const (
 type outlet struct {
 	stream    int // the index in Config.Streams
 	sender    Sender
-	lines     *Impaired     // the sender, if it has that type
-	venue     *feed.Encoder // nil unless the stream is native
-	window    *RetransmitWindow
-	next      moldcast.Seq // the position in the recording; unlike window.Published, it follows a seek backwards
+	lines     *Impaired         // the same as sender if the stream has several lines or an impaired one; else nil
+	venue     *feed.Encoder     // nil unless the stream is native
+	window    *RetransmitWindow // what the stream has published, for the request servers
+	next      moldcast.Seq      // the position in the recording; unlike window.Published, it follows a seek backwards
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 
@@ -64,10 +64,10 @@ func (c *conductor) send(o *outlet, items []item) error {
 		o.lines.now = c.now
 		defer c.scheduleLines(o)
 	}
-	if c.cfg.Answers {
+	if c.cfg.Answers { // The replay has a request server.
 		c.noteSending(o, items)
 	}
-	c.player.makeCurrent(o.window, items[len(items)-1].Next)
+	c.player.makeCurrent(o.window, items[len(items)-1].Next) // From now on, this stream answers for its channel.
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
@@ -87,7 +87,9 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 	for err := try(); err != nil; err = try() {
 		c.counts.SendErrors++
 		now := c.clock.Now()
-		if pause == 0 || c.counts.Packets > packets {
+		isFirstFailure := pause == 0
+		hasProgressed := c.counts.Packets > packets
+		if isFirstFailure || hasProgressed {
 			since = now
 			pause = firstRetry
 			packets = c.counts.Packets
@@ -112,6 +114,7 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 // sendDelayed sends the packets that impaired lines have held back and that are now due. It also ends a stream that was
 // waiting for them.
 func (c *conductor) sendDelayed(now moldcast.Instant) error {
+	// c.delays has a deadline for each stream. Time is the earliest of them, and Source its stream.
 	for c.delays.Time() <= now {
 		o := c.outlets[c.delays.Source()]
 		if err := c.retry(o, func() error { return o.lines.advance(now) }); err != nil {
@@ -196,8 +199,8 @@ func (c *conductor) makeControl(o *outlet, seq moldcast.Seq, count uint16) []byt
 	return c.controlPacket
 }
 
-// sendRecorded sends a venue's heartbeat. With MaxIdle it does not move the schedule,
-// so the heartbeats of a shortened pause are sent at its end.
+// sendRecorded sends a venue's heartbeat. If Pace.MaxIdle shortens long pauses, a heartbeat must not count as the end of a
+// pause. So it then does not move the schedule, and the heartbeats of a shortened pause are sent at its end.
 func (c *conductor) sendRecorded(o *outlet, it *item) error {
 	if err := c.retry(o, func() error { return c.sendControl(o, it.data) }); err != nil {
 		return err
@@ -227,15 +230,15 @@ func (c *conductor) sendControl(o *outlet, control []byte) error {
 // heartbeat sends a heartbeat, or repeats End of Session. It does not retry,
 // because another one follows.
 func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant) {
-	var count uint16
+	var count uint16 // In a MoldUDP64 header, the message count 0 means a heartbeat.
 	if o.window.Ended() {
 		seq, count = o.endSeq, moldcast.EndCount
 	}
 	o.lastSent = now
 	if slices.ContainsFunc(o.earlier, func(w *RetransmitWindow) bool { return !w.Ended() }) {
-		return
+		return // An earlier take still sends under the same session name.
 	}
-	if c.answersAsVenue(o) {
+	if c.answersAsVenue(o) { // A native stream lingers for its request server.
 		c.beatTail(o) // The feed has no End of Session to repeat.
 		return
 	}
@@ -262,14 +265,14 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 // stream that has ended is visited until its linger is over. After that, the result is Never.
 func (c *conductor) beatStream(o *outlet, now moldcast.Instant, isBusy bool) moldcast.Instant {
 	interval := moldcast.Instant(c.cfg.Heartbeat)
-	due, last := o.lastSent+interval, moldcast.Never
+	due, lastVisit := o.lastSent+interval, moldcast.Never
 	if o.window.Ended() {
-		last = o.lingerEnd
+		lastVisit = o.lingerEnd
 	} else if o.venue != nil {
 		return moldcast.Never // A native stream sends the recorded heartbeats only.
 	}
 	switch recorded := c.recordedBeat(o.stream); {
-	case due > min(now, last): // It has sent recently, or the linger ends first.
+	case due > min(now, lastVisit): // It has sent recently, or the linger ends first.
 	case isBusy:
 		due = now + interval
 	case recorded <= now+interval/2:
@@ -278,10 +281,10 @@ func (c *conductor) beatStream(o *outlet, now moldcast.Instant, isBusy bool) mol
 		c.heartbeat(o, min(o.window.Published(), o.window.Position()), now) // After a seek backwards, a new receiver must see no gap.
 		due = now + interval
 	}
-	if now >= last {
+	if now >= lastVisit {
 		return moldcast.Never
 	}
-	return min(max(due, now+1), last)
+	return min(max(due, now+1), lastVisit)
 }
 
 // recordedBeat returns the due time of a stream's next item if that is a recorded

@@ -22,7 +22,7 @@ var (
 	ErrSend        = errors.New("sending failed")           // at each attempt during Config.SendRetry, or for good
 )
 
-// longLead is a wait for the first message that a user may take for a hang.
+// If the first message is due this long after the start, a user may take the wait for a hang.
 const longLead = 10 * time.Second
 
 // StopError names the hole at which a replay has stopped.
@@ -76,8 +76,9 @@ func New(c Config) (*Player, error) {
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newWindows(1)
 	p.first, p.last = timesOf(c.Streams)
-	// A native stream may begin with a long run of heartbeats. Tell a user who would have to wait for them.
-	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
+	// A stream in a venue's own format may begin with a long run of recorded heartbeats, the lead. Unless the pace
+	// shortens pauses, the user has to wait for them, and is told so.
+	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed} // Nothing but the speed is set.
 	lead := leadOf(c.Streams, p.first)
 	p.first = p.first.Add(-lead)
 	if keepsPauses && lead.Seconds()/c.Pace.Speed >= longLead.Seconds() {
@@ -86,8 +87,8 @@ func New(c Config) (*Player, error) {
 	return p, nil
 }
 
-// newWindows creates the windows of a new loop. It keeps those of the previous loop, because receivers may still request
-// its messages.
+// newWindows creates the windows of a new loop, which is one pass through the recordings. A window records what a stream
+// has published, and so may resend. Those of the previous loop are kept, because receivers may still request its messages.
 func (p *Player) newWindows(loop int) {
 	var all []*RetransmitWindow
 	for _, s := range p.cfg.Streams {
@@ -97,10 +98,11 @@ func (p *Player) newWindows(loop int) {
 		all = append(all, window)
 	}
 	if old := p.windows.Load(); old != nil {
-		for _, s := range (*old)[len(all):] {
+		previous, discarded := (*old)[:len(all)], (*old)[len(all):]
+		for _, s := range discarded {
 			p.retired.add(s.losses())
 		}
-		all = append(all, (*old)[:len(all)]...)
+		all = append(all, previous...)
 	}
 	p.windows.Store(&all)
 	p.index.Store(indexWindows(all))
@@ -131,8 +133,8 @@ func (p *Player) wakeUp() {
 	}
 }
 
-// Run publishes all streams and lingers. An interruption of the final linger is
-// no error. The report is valid even after an error. Call it once.
+// Run publishes all streams, and then repeats their end for Config.Linger. An interruption of that final wait is no error.
+// The report is valid even after an error. Call it once.
 func (p *Player) Run(ctx context.Context) (Report, error) {
 	var err error
 	c := newConductor(p, pace.New(p.cfg.Pace))
@@ -154,11 +156,14 @@ func (p *Player) Run(ctx context.Context) (Report, error) {
 func (p *Player) FollowRepairs(ctx context.Context) {
 	var flawed []store.Ref
 	for _, s := range p.cfg.Streams {
-		if info := s.View.Info(); !info.Verdict.Sound() || info.Missing+info.NeverRecorded > 0 {
+		info := s.View.Info()
+		lacksMessages := info.Missing+info.NeverRecorded > 0
+		if lacksMessages || !info.Verdict.Sound() {
 			flawed = append(flawed, info.Ref())
 		}
 	}
 	for len(flawed) > 0 && mcast.Sleep(ctx, time.Second) == nil {
-		_, _ = p.cfg.Streams[0].View.Archive().Load(store.Query{Refs: flawed, Check: store.FilesOnly}) // A read reports what concerns the replay.
+		// Loading updates the views of the streams. If an error concerns the replay, its next read reports it.
+		_, _ = p.cfg.Streams[0].View.Archive().Load(store.Query{Refs: flawed, Check: store.FilesOnly})
 	}
 }

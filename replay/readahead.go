@@ -36,7 +36,8 @@ type chunk struct {
 type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 
 // readAhead is the goroutine that keeps the disk away from the conductor, which has to send each packet on time. It reads
-// all streams, merges their items by time, and passes them on as finished datagrams.
+// all streams, merges their items by time, and passes them on as finished datagrams. A track reads one stream,
+// and its head is its next item: a packet, a heartbeat, a hole (missing messages) or the end.
 //
 // A fixed number of chunks circulates, so the memory is bounded and the conductor never allocates:
 //
@@ -90,8 +91,11 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 	}
 	first = min(max(first, f.Range.First), f.Range.Next)
 	// Only a replay that follows the recorded times has to limit repacking by time, and can send the recorded heartbeats.
-	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
+	followsRecordedTimes := !cfg.Pace.Max && cfg.Pace.Rate == 0
+	if followsRecordedTimes {
 		f.repackSpan = uint64(float64(repackWait) * speed)
+		// A stream in a venue's own format (a native one) reads its heartbeats itself. With MaxIdle, pauses are shortened,
+		// so the heartbeats are generated instead.
 		if f.controls != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {
 			f.heartbeats.src = f.controls(first)
 		}
@@ -117,7 +121,7 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		f := tracks[heads.Source()]
 		err := r.add(ctx, f)
 		switch {
-		case err != nil:
+		case err != nil: // It is returned below.
 		case f.head.kind == end:
 			heads.Set(f.index, afterEnd)
 			continue
@@ -134,17 +138,17 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	return nil
 }
 
-// publishPositions tells the servers where the streams continue. That cannot wait for their next packets, because the
-// replay may be paused.
+// publishPositions tells the request servers where the streams continue. That cannot wait for their next packets, because
+// the replay may be paused.
 //
-// If a channel has several streams (takes), the one that is passed to makeCurrent last answers its requests. The first loop
-// favours the latest stream. The second one overrides that with the stream that sends next, unless all have ended.
+// After restarts of the recorded sender, a channel has several streams. The one that is passed to makeCurrent last answers
+// its requests. That must be the stream that sends next, or the latest one if all have ended.
 func (r *readAhead) publishPositions(tracks []*track) {
 	tracks = slices.SortedStableFunc(slices.Values(tracks), func(a, b *track) int { return cmp.Compare(a.head.time, b.head.time) })
-	for _, f := range tracks {
+	for _, f := range tracks { // The latest stream wins.
 		r.player.makeCurrent(r.windows[f.index], f.head.First)
 	}
-	for _, f := range slices.Backward(tracks) {
+	for _, f := range slices.Backward(tracks) { // The earliest stream that has not ended overrides it.
 		if f.head.kind != end {
 			r.player.makeCurrent(r.windows[f.index], f.head.First)
 		}
@@ -154,7 +158,8 @@ func (r *readAhead) publishPositions(tracks []*track) {
 // add copies the next item of a track into the current chunk. It blocks while no chunk is free.
 func (r *readAhead) add(ctx context.Context, f *track) error {
 	c, it := &r.current, f.head
-	if len(c.items) == cap(c.items) || len(c.arena)+moldcast.HeaderSize+len(it.data) > cap(c.arena) {
+	hasRoom := len(c.items) < cap(c.items) && len(c.arena)+moldcast.HeaderSize+len(it.data) <= cap(c.arena)
+	if !hasRoom {
 		r.push()
 		if len(r.free) == 0 {
 			r.becomeFull()
@@ -168,7 +173,7 @@ func (r *readAhead) add(ctx context.Context, f *track) error {
 		c.arena = slices.Grow(c.arena[:0], max(r.player.cfg.ReadAhead/chunks, 2*moldcast.MaxDatagram))
 	}
 	at := len(c.arena)
-	if it.kind == packet && f.encoder == nil {
+	if it.kind == packet && f.encoder == nil { // A MoldUDP64 packet still lacks its header.
 		c.arena = moldcast.AppendHeader(c.arena, r.windows[it.stream].session, it.First, uint16(it.Len()))
 	}
 	c.arena = append(c.arena, it.data...)
@@ -180,6 +185,7 @@ func (r *readAhead) add(ctx context.Context, f *track) error {
 	return ctx.Err()
 }
 
+// becomeFull tells the conductor that no more can be read ahead for now, so that it need not wait any longer.
 func (r *readAhead) becomeFull() {
 	if !r.full.Swap(true) {
 		r.player.wakeUp()

@@ -28,13 +28,14 @@ import (
 //	POST /step[?packets=N | ?messages=N]      pauses and sends at once
 //
 // Each answer is a RemoteStatus in JSON. A wrong request gets 400 and one line of text.
-// The caller must check passwords and refuse the pages of other sites, as the command does.
+// The handler checks no access. Its caller must check passwords, and refuse requests from the web pages of other sites.
 
 const (
 	settleTime = 2 * time.Second // the longest wait for the effect of a command
-	maxSteps   = 1_000_000
+	maxSteps   = 1_000_000       // the most packets or messages of one /step
 )
 
+// A remote turns HTTP requests into commands for a Player.
 type remote struct {
 	player    *Player
 	parseTime func(string) (time.Time, error)
@@ -108,7 +109,7 @@ func (s *remote) speed(v url.Values) error {
 		unit = "messages per second"
 	}
 	x, err := strconv.ParseFloat(v.Get("x"), 64)
-	if err != nil || !(x >= least && x <= most) {
+	if err != nil || !(x >= least && x <= most) { // This form also rejects NaN.
 		return fmt.Errorf("x %q: want %v..%v %s", v.Get("x"), least, most, unit)
 	}
 	s.player.SetSpeed(x)
@@ -152,6 +153,7 @@ func (s *remote) seek(v url.Values) error {
 	return nil
 }
 
+// seekSeq seeks to the sequence number in text. session is the name of a recording, or the name under which it is sent.
 func (s *remote) seekSeq(session, text string) error {
 	var names []string
 	index := -1
@@ -176,6 +178,6 @@ func (s *remote) seekSeq(session, text string) error {
 	if err != nil {
 		return fmt.Errorf("no message at or after %d can be read: %w", seq, err)
 	}
-	s.player.SeekSeq(index, seq, t)
+	s.player.SeekSeq(index, seq, t) // The other streams seek to the time of that message.
 	return nil
 }

@@ -7,16 +7,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// lateAfter is how far a replay may be behind its schedule before RemoteStatus.IsLate is set.
+const lateAfter = 100 * time.Millisecond
+
 // RemoteStatus is the JSON with which a replay answers every HTTP request; see Handler.
 type RemoteStatus struct {
 	Role     string          `json:"role"`  // always "replay"
 	State    string          `json:"state"` // see Status.State
-	Loop     int             `json:"loop"`  // from 1
+	Loop     int             `json:"loop"`  // the current pass through the recordings, from 1
 	Loops    int             `json:"loops"`
 	Position *time.Time      `json:"position"`     // recorded time; null before the first packet
 	Pace     string          `json:"pace"`         // "speed", "rate" or "max"
 	Speed    float64         `json:"speed"`        // the factor with "speed", messages per second with "rate", and 0 with "max"
-	Late     float64         `json:"late_seconds"` // of the last packet
+	Late     float64         `json:"late_seconds"` // how far the last packet was behind its schedule
 	MostLate float64         `json:"late_max_seconds"`
 	IsLate   bool            `json:"late"` // The replay is playing, and is more than 0.1 s late.
 	Packets  uint64          `json:"packets"`
@@ -26,10 +29,10 @@ type RemoteStatus struct {
 	Percent  float64         `json:"percent"`    // of the sequence numbers in this loop
 	Sessions []SessionStatus `json:"sessions"`
 
-	Impaired []LineReport `json:"impaired,omitempty"`
+	Impaired []LineReport `json:"impaired,omitempty"` // the lines that lose or delay packets on purpose
 }
 
-// SessionStatus is the status of one recording.
+// SessionStatus is the status of one replayed recording, which is sent as one session.
 type SessionStatus struct {
 	Session   string           `json:"session"`    // as recorded
 	Published moldcast.Session `json:"as_session"` // on the wire
@@ -49,7 +52,7 @@ func StatusOf(p *Player) RemoteStatus {
 		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
 		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent, Impaired: p.Impaired(),
 	}
-	out.IsLate = out.State == statePlaying && now.Late > 100*time.Millisecond
+	out.IsLate = out.State == statePlaying && now.Late > lateAfter
 	if c := p.Config().Pace; c.Max {
 		out.Pace = "max"
 	} else if c.Rate != 0 {
@@ -62,12 +65,14 @@ func StatusOf(p *Player) RemoteStatus {
 			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
 			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
 		}
+		hasEnded := (*p.windows.Load())[i].Ended()
+		hasSentMessage := session.NextSeq != session.FirstSeq
 		switch {
-		case (*p.windows.Load())[i].Ended():
+		case hasEnded:
 			session.State = "ended"
 		case now.Paused:
 			session.State = "paused"
-		case session.NextSeq == session.FirstSeq && !now.SentHeartbeat:
+		case !hasSentMessage && !now.SentHeartbeat:
 			session.State = "starting"
 		}
 		out.Sessions = append(out.Sessions, session)

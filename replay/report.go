@@ -29,12 +29,12 @@ type Report struct {
 	Busiest     []Window `json:"busiest_windows"`     // of 1, 10, 100 and 1000 ms
 
 	Holes          uint64 `json:"holes"`           // missing ranges that were not filled
-	Damaged        uint64 `json:"damaged"`         // skipped holes that are damage in the archive
+	Damaged        uint64 `json:"damaged"`         // the skipped holes whose cause is damage in the archive
 	RequestsServed uint64 `json:"requests_served"` // set by the caller
 	Heartbeats     uint64 `json:"heartbeats"`      // recorded or generated
 	SendErrors     uint64 `json:"send_errors"`     // failed calls of Send
 	TX             string `json:"tx"`              // udp, packet or both; see Network.TX
-	Starved        uint64 `json:"starved"`         // times that the read-ahead ran empty
+	Starved        uint64 `json:"starved"`         // how often the sender had to wait for the disk
 
 	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops
 	TimeOutliers uint64 `json:"time_outliers"` // packets whose recorded time was ignored
@@ -67,8 +67,8 @@ type Errors struct {
 	Max  float64 `json:"max"`
 }
 
-// Window has the highest packet counts in any period of one length. Comparing the two shows whether the replay has kept the
-// bursts of the recording.
+// Window has the highest packet counts in any period of one length. Comparing Sent with Scheduled shows whether the replay
+// has kept the bursts of the recording.
 type Window struct {
 	Length    float64 `json:"seconds"`
 	Scheduled uint64  `json:"packets_scheduled"` // 0 with Pace.Max
@@ -78,7 +78,7 @@ type Window struct {
 // A timingMeter measures lateness and peak rates. It is called for each packet of a replay that may last all day, so it
 // uses a fixed amount of memory.
 type timingMeter struct {
-	paced   bool
+	paced   bool // packets have due times; with Pace.Max they have none
 	late    measure.Histogram
 	windows [4]struct{ due, sent peakCounter } // by windowLengths
 	drift   driftMeter
@@ -127,6 +127,7 @@ func (r *timingMeter) fill(rep *Report) {
 	rep.Paced = r.late.Count() > 0
 }
 
+// windowSteps is the number of steps into which a peakCounter divides its window.
 const windowSteps = 16
 
 // A peakCounter finds the highest number of events in a sliding window. The window is a ring of windowSteps counters, and
@@ -152,7 +153,7 @@ func (w *peakCounter) add(t moldcast.Instant) {
 
 // advanceTo moves the window until its present step contains t.
 func (w *peakCounter) advanceTo(t moldcast.Instant) {
-	if w.end == 0 || t-w.end >= windowSteps*w.step {
+	if w.end == 0 || t-w.end >= windowSteps*w.step { // This is the first event, or all earlier ones have left the window.
 		clear(w.count[:])
 		w.sum = 0
 		w.end = t - t%w.step + w.step
@@ -167,8 +168,8 @@ func (w *peakCounter) advanceTo(t moldcast.Instant) {
 }
 
 const (
-	maxIntervals  = 512
-	firstInterval = 20 // the initial driftMeter.shift: about 1 ms
+	maxIntervals = 512
+	firstShift   = 20 // the initial driftMeter.shift: about 1 ms
 )
 
 // A driftMeter shows whether a replay falls further behind as it goes on. It sums the lateness in intervals of equal
@@ -190,12 +191,12 @@ type interval struct {
 func (l *driftMeter) add(due, sent moldcast.Instant) {
 	if l.used == 0 {
 		l.origin = due
-		l.shift = firstInterval
+		l.shift = firstShift
 	}
 	s := l.extendTo(due)
 	s.due++
 	s.late += uint64(max(sent-due, 0))
-	l.extendTo(sent)
+	l.extendTo(sent) // The replay lasts until its last packet is sent, even if that is late.
 }
 
 // extendTo returns the interval that contains t, or the first one if t is earlier.

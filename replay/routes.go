@@ -44,8 +44,10 @@ func (d *Destination) UnmarshalText(text []byte) (err error) {
 	return nil
 }
 
-// Routes say where the streams go. For each stream, the first field that applies to it counts. A channel may be recorded in
-// parts, one for each unit of the venue or for each raw line. A part without its own address uses that of its channel.
+// Routes say where the streams go. For each stream, the first field that applies to it counts.
+//
+// A channel such as pitch may have several recordings, such as pitch.1 and pitch.2: one for each sequence (unit) of the
+// venue, or for each line if it is recorded raw. Such a recording uses the address of its channel, unless it has its own.
 type Routes struct {
 	// Group has one destination for all streams, one for each stream in their order, or one for
 	// each of some channels.
@@ -58,15 +60,16 @@ type Routes struct {
 // Apply sets Stream.Lines. It returns the streams whose address comes from Group, to which the caller may add a line B.
 func (r Routes) Apply(streams []Stream) (given []*Stream, err error) {
 	named, listed := channelsOf(r.Group), slices.Collect(maps.Keys(r.Channels))
+	groupIsForAll := slices.Contains(named, "") // A destination names no channel.
 	for i := range streams {
 		s := &streams[i]
 		switch place := s.placeIn(listed); {
-		case slices.Contains(named, "") || s.placeIn(named) >= 0:
+		case groupIsForAll || s.placeIn(named) >= 0:
 			given = append(given, s)
 		case r.Recorded:
 			s.recordedLines = len(s.View.Groups())
 			s.Lines, err = recordedGroups(s.View)
-		case place >= 0:
+		case place >= 0: // Channels has the stream's channel.
 			s.Lines = OwnLines(s.View, r.Channels[listed[place]])
 		default:
 			err = s.noAddress()
@@ -100,7 +103,7 @@ func AddLine(streams []*Stream, to []Destination) error {
 	}
 	used := make([]bool, len(to))
 	for i, s := range streams {
-		place := i % len(to)
+		place := i % len(to) // A single address serves all streams; otherwise each has its own.
 		if byChannel {
 			place = s.placeIn(channelsOf(to))
 		}
@@ -125,7 +128,7 @@ func OwnLines[T any](v *store.View, lines []T) []T {
 	return lines
 }
 
-// lineOf returns the line of a raw recording, from 0.
+// lineOf returns the line of a raw recording, from 0. The recording stores it in Feed.Unit, from 1.
 func lineOf(raw *store.View) int { return int(max(raw.Feed().Unit, 1) - 1) }
 
 // recordedGroups returns the multicast groups that have delivered a recording. A capture lists all lines of its channel in
@@ -133,7 +136,7 @@ func lineOf(raw *store.View) int { return int(max(raw.Feed().Unit, 1) - 1) }
 // there are any.
 func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 	var lines []string
-	measured := report.LinesOf(v, report.Window{Steps: 1}).Lines
+	measured := report.LinesOf(v, report.Window{Steps: 1}).Lines // A single step covers the whole recording.
 	for _, l := range slices.DeleteFunc(measured, func(l report.LineSeries) bool { return l.Total.Packets == 0 }) {
 		lines = append(lines, l.Group)
 	}
@@ -164,7 +167,7 @@ func LinesOf(streams []Stream) (lines []netip.AddrPort) {
 // silenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.
 const silenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
 
-// CheckSilence joins the groups among addrs, which must differ. It returns an error that names
+// CheckSilence joins the groups among addrs, which must have no duplicates. It returns an error that names
 // the group and the sender if any datagram arrives within 2.5 seconds.
 func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log *slog.Logger) error {
 	groups := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !a.Addr().IsMulticast() })

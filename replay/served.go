@@ -73,7 +73,7 @@ type servedSession struct {
 
 type servedChannel struct{ servers, channel string }
 
-// indexWindows leaves out raw streams, such as a snapshot feed. They only accompany the others.
+// indexWindows leaves out raw streams, such as a snapshot feed. They have no sequence numbers that could be requested.
 func indexWindows(windows []*RetransmitWindow) *windowIndex {
 	x := &windowIndex{
 		bySession: map[servedSession][]*RetransmitWindow{},
@@ -95,7 +95,7 @@ func indexWindows(windows []*RetransmitWindow) *windowIndex {
 	return x
 }
 
-// latestOf returns the window that was made current last. takes must not be empty.
+// latestOf returns the window whose stream has sent last, or sends next after a seek. takes must not be empty.
 func latestOf(takes []*RetransmitWindow) *RetransmitWindow {
 	return slices.MaxFunc(takes, func(a, b *RetransmitWindow) int { return cmp.Compare(a.recency.Load(), b.recency.Load()) })
 }
@@ -107,7 +107,7 @@ func (s Served) Feed() (string, error) {
 	if len(numbered) == 0 {
 		return "", errors.New("a server has no numbered recording to answer for; remove it, or add --as moldudp64 for a raw feed")
 	}
-	first := numbered[0]
+	first := numbered[0] // AssignServers has checked that all are sent in the same feed.
 	name := first.sentFeed()
 	if _, hasServer := recovery.Published(name); first.Native() && !hasServer {
 		return "", fmt.Errorf("%v is of the feed %s, whose requests moldtape cannot answer; add --as moldudp64", first.View.Ref(), name)
@@ -131,12 +131,14 @@ func checkServers(streams []Stream, servers string) error {
 // checkShared returns an error unless one server can answer for two streams.
 func checkShared(a, b Stream) error {
 	sameName := a.Session == b.Session
+	// A dated feed has no session names in its packets; moldtape names its sessions by their dates. So different names do
+	// not tell its requests apart. A native stream is one that is sent in the packets of its own feed, not in MoldUDP64.
 	sameNumbers := a.View.Feed() == b.View.Feed() && (sameName || feed.IsDated(a.View.Feed()))
 	looksAlike := a.Native() && sameNumbers && a.View.Ref().Channel != b.View.Ref().Channel
 	switch {
 	case a.sentFeed() != b.sentFeed() || looksAlike:
 		return fmt.Errorf("one server cannot answer for both %v and %v; give each channel its own in the file of --config", a.View.Ref(), b.View.Ref())
-	case sameName && !a.Native() && !a.takesTurnsWith(&b):
+	case sameName && !a.Native() && !a.takesTurnsWith(&b): // Takes may share a name, because they are sent in turn.
 		return fmt.Errorf("%v and %v would both be session %s at the request server; give each its own name with --as-session, or its own server with --config",
 			a.View.Ref(), b.View.Ref(), a.Session)
 	}
@@ -164,9 +166,10 @@ func (s Served) Current() (current []*RetransmitWindow) {
 	return current
 }
 
-// RetransmitWindow finds the stream that answers under a session name, in this or the previous loop.
+// RetransmitWindow finds the stream that answers under a session name, in this or the previous loop of the
+// replay.
 func (s Served) RetransmitWindow(session moldcast.Session) (latest *RetransmitWindow, found bool) {
-	takes := s.player.index.Load().bySession[servedSession{s.servers, session}] // The takes of a venue share one name.
+	takes := s.player.index.Load().bySession[servedSession{s.servers, session}] // Several takes may share the name.
 	if len(takes) == 0 {
 		return nil, false
 	}

@@ -14,14 +14,14 @@ import (
 type Status struct {
 	Packets, Messages uint64
 	Position          moldcast.Stamp // recorded time; 0 before the first packet
-	Percent           float64        // of the sequence numbers in this loop, because the recorded times may be wrong
-	Speed             float64        // messages per second with Pace.Rate; 0 with Pace.Max
+	Percent           float64        // of the sequence numbers in this loop; not of the time, which may be recorded wrongly
+	Speed             float64        // a factor of the recorded speed; messages per second with Pace.Rate; 0 with Pace.Max
 	SentHeartbeat     bool           // a venue's recorded heartbeat was sent
 	Paused            bool           // by the user
-	Waiting           bool           // for a hole to be filled
+	Waiting           bool           // for a repair of missing messages (a hole)
 	Stopping          bool           // the replay was interrupted
 	Ended             bool           // every stream has ended in this loop
-	Loop, Loops       int            // from 1
+	Loop, Loops       int            // the current pass through the recordings, from 1, and their number
 	Late, MostLate    time.Duration  // lateness of the last packet, and the maximum
 }
 
@@ -60,7 +60,7 @@ func (s Status) State() string {
 func (s Status) Line(end time.Time) string {
 	position := "--:--:--.-"
 	if s.Ended {
-		s.Position = moldcast.StampOf(end) // The clock continues during the linger.
+		s.Position = moldcast.StampOf(end) // The clock runs on while End of Session is repeated, and must not pass the end.
 	}
 	if s.Position != 0 {
 		position = s.Position.Time().In(end.Location()).Format("15:04:05.0")
@@ -87,7 +87,7 @@ func timesOf(streams []Stream) (first, last time.Time) {
 	var all store.Times
 	for _, s := range streams {
 		if s.View != nil && s.View.Info().Messages == 0 {
-			all.Add(packetSpan(s.View))
+			all.Add(packetSpan(s.View)) // It has only packets without messages, such as heartbeats.
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
 			first, last := span.TimeSpan(s.View, s.Range)
 			all.Add(moldcast.StampOf(first), moldcast.StampOf(last))
@@ -96,17 +96,18 @@ func timesOf(streams []Stream) (first, last time.Time) {
 	return all.From.TimeOrZero(), all.To.TimeOrZero()
 }
 
-// leadOf returns how long before the first message the streams send their first packet. Only a native stream can have such
-// a lead, because it also sends the venue's recorded heartbeats from before that message.
+// leadOf returns how long before the first message the streams send their first packet. Only a native stream, which is sent
+// in its venue's own packets, can have such a lead, because it also sends the heartbeats recorded before that message.
 func leadOf(streams []Stream, firstMessage time.Time) (lead time.Duration) {
 	for i := range streams {
 		s := &streams[i]
 		if !s.Native() {
 			continue
 		}
-		f := &track{Stream: s}
+		f := &track{Stream: s}                                    // It reads the stream as the replay will, and its head is the first packet.
 		err := f.begin(new(steady.Clock), s.Range.First, s.Since) // The replay reports the error.
-		if err == nil && f.head.Empty() && f.head.time != 0 {
+		hasNoMessages := f.head.Empty()
+		if err == nil && hasNoMessages && f.head.time != 0 {
 			lead = max(lead, firstMessage.Sub(f.head.time.Time()))
 		}
 	}

@@ -21,7 +21,8 @@ const (
 	omitted               // an unnumbered packet that cannot be converted to MoldUDP64; it is only counted
 )
 
-// An item is one event of a stream, on its way from the read-ahead to the conductor.
+// An item is one event of a stream, on its way from the goroutine that reads the disk (readAhead) to the one that sends
+// (the conductor).
 type item struct {
 	moldcast.Range
 	kind   kind
@@ -47,7 +48,7 @@ type item struct {
 type track struct {
 	*Stream
 	index      int
-	repack     bool
+	repack     bool   // join messages into fuller packets than were recorded
 	repackSize int    // most framed bytes of a repacked packet
 	repackSpan uint64 // recorded ns within which pieces are joined into one packet
 
@@ -60,11 +61,11 @@ type track struct {
 	fault   steady.Fault      // of rest, until an item carries it
 	joined  []byte            // the buffer of joinPieces
 
-	encoder  *feed.Encoder       // nil unless the stream is native
+	encoder  *feed.Encoder       // nil unless the stream is native, which means sent in its venue's own packets
 	flags    moldcast.PieceFlags // of rest
 	header   moldcast.Header     // of rest
 	datagram []byte              // the buffer for a native packet
-	venue    venueControls
+	venue    venueControls       // the recorded packets without sequence numbers, such as heartbeats; unset for MoldUDP64
 
 	heartbeats recordedHeartbeats
 	head       item // the current item; it is valid until the next advance
@@ -100,7 +101,8 @@ func (f *track) restart() error {
 // advance makes head the next item. If a recorded MoldUDP64 heartbeat belongs before that item, head becomes the heartbeat,
 // and the item waits in deferred.
 func (f *track) advance() error {
-	if f.head.kind == heartbeat && f.encoder == nil {
+	wasInserted := f.head.kind == heartbeat && f.encoder == nil // The heartbeats of a native stream come from read.
+	if wasInserted {
 		f.head = f.deferred
 	} else if err := f.read(); err != nil {
 		return err
@@ -122,13 +124,14 @@ func (f *track) read() error {
 		return err
 	}
 	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
-	if f.venue.Controls != nil && f.pos >= f.holeEnd {
+	isAtHole := f.pos < f.holeEnd
+	if f.venue.Controls != nil && !isAtHole {
 		if found, err := f.readControl(); found || err != nil {
 			return err
 		}
 	}
 	switch {
-	case f.pos < f.holeEnd:
+	case isAtHole:
 		f.head.kind = hole
 		f.head.reason = f.reason
 		f.head.Next = f.holeEnd
@@ -136,7 +139,7 @@ func (f *track) read() error {
 	case f.rest.Len() == 0:
 		f.head.kind = end
 	case f.encoder != nil && f.encoder.IsRemainder(f.rest):
-		f.consume(f.rest.Len()) // These messages have no datagram of their own.
+		f.consume(f.rest.Len()) // They were part of an earlier datagram, which the archive has stored whole.
 		return f.read()
 	case f.encoder != nil:
 		f.encode()
@@ -152,7 +155,8 @@ func (f *track) read() error {
 	return nil
 }
 
-// room returns how many of n messages fit into head before it must be split for a scripted fault; see Stream.Cuts.
+// room returns how many of n messages fit into head. A packet must end where a range begins or ends that the user has chosen
+// to drop (Stream.Cuts), so that exactly those messages are lost.
 func (f *track) room(n int) int {
 	return int(min(moldcast.Seq(n), f.Cuts.NextCut(f.head.First)-f.head.Next))
 }
@@ -197,7 +201,7 @@ func (f *track) fill() error {
 		switch h, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && h.Hole.Range.First < limit:
 			f.missingUpTo(min(h.Hole.Range.Next, limit), h.Hole.Reason)
-		case isHole || errors.Is(err, io.EOF) || p.First >= limit:
+		case isHole || errors.Is(err, io.EOF) || p.First >= limit: // Nothing more is stored within the range.
 			f.missingUpTo(limit, moldcast.NotCaptured)
 		case err != nil:
 			return err

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Waiter is the clock of a Player. Only the conductor's goroutine uses it.
+// Waiter is the clock of a Player. Only the goroutine that sends the packets uses it.
 type Waiter interface {
 	Now() moldcast.Instant // monotonic
 	Wall() moldcast.Stamp
@@ -32,7 +32,7 @@ const (
 var SpinNames = []string{"auto", "always", "never"}
 
 const (
-	minLead       = 30 * time.Microsecond
+	minLead       = 30 * time.Microsecond // minLead and maxLead bound SystemWaiter.lead
 	maxLead       = time.Millisecond
 	interruptible = 20 * time.Millisecond  // a shorter sleep ignores wake
 	longestSpin   = time.Minute            // even SpinAlways sleeps in a longer wait
@@ -88,7 +88,7 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 		case w.spin == SpinAlways && left < longestSpin:
 			w.spinUntil(t, wake)
 			return
-		case left > interruptible:
+		case left > interruptible: // the first stage
 			w.timer.Reset(min(left-interruptible/2, time.Hour))
 			select {
 			case <-w.timer.C:
@@ -100,12 +100,13 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 		case w.spin == SpinNever, w.Now() < w.noSpinUntil:
 			sleepInKernel(left)
 			w.learn(time.Duration(w.Now() - t))
-		case left > w.lead:
+		case left > w.lead: // the second stage
 			aim := t - moldcast.Instant(w.lead)
 			sleepInKernel(left - w.lead)
 			w.learn(time.Duration(w.Now() - aim))
-		default:
-			w.lead = max(w.lead-w.lead/1024, minLead) // Dense packets leave no sleep to learn from.
+		default: // the third stage
+			// Packets that are closer than the lead leave no sleep to learn from, so the lead also shrinks with each spin.
+			w.lead = max(w.lead-w.lead/1024, minLead)
 			if w.spinUntil(t, nil) {
 				return
 			}
@@ -137,7 +138,7 @@ func (w *SystemWaiter) spinUntil(t moldcast.Instant, wake <-chan struct{}) bool 
 // learn adapts the lead to a sleep that was late by d. The lead falls slowly. It
 // rises by at most half, because no lead helps against an outlier.
 func (w *SystemWaiter) learn(d time.Duration) {
-	want := d + d/4
+	want := d + d/4 // with a margin
 	if want > w.lead {
 		w.lead = min(want, w.lead+w.lead/2)
 	} else {

@@ -13,7 +13,8 @@ import (
 const maxSkipped = 256
 
 // RetransmitWindow limits what the request servers of a replay may resend. The recording has the whole day, but a venue can
-// only resend what it has already sent. So the window records what one stream has published in one loop:
+// only resend what it has already sent. So the window records what one stream has published in one loop (pass) of
+// the replay:
 //
 //	first        Range.First                                 Published
 //	  │  served    │  served  │ skipped by a seek │  served    │  not sent yet
@@ -35,7 +36,7 @@ type RetransmitWindow struct {
 	position    atomic.Uint64 // see Position
 	ended       atomic.Bool
 
-	everOffered boundedSet // the messages that were passed to impaired lines; only the conductor uses it
+	everOffered boundedSet // the messages that were given to lines that may drop them; only the conductor uses it
 
 	// The conductor sets these before it sends a batch.
 	sending atomic.Uint64 // one past the last message of the batch; see Await
@@ -106,8 +107,8 @@ func (s *RetransmitWindow) Bounds() (first, head moldcast.Seq) {
 	return first, head
 }
 
-// Append is store.View.Append. It reports a hole for a message that a seek has
-// skipped, or that has left the window.
+// Append appends up to count published messages from first on to dst, in at most size bytes. It reads the disk only if cold
+// is set; see store.View.Append. It reports a hole for a message that a seek has skipped, or that has left the window.
 func (s *RetransmitWindow) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
 	r := s.Clip(moldcast.Range{First: first, Next: first + moldcast.Seq(count)})
 	if lowest, _ := s.Bounds(); first < lowest || r.Empty() {
@@ -135,12 +136,12 @@ func (s *RetransmitWindow) Await(next moldcast.Seq) {
 	}
 }
 
-// UpToDiscontinuity is store.View.UpToDiscontinuity.
+// UpToDiscontinuity returns the leading part of r within which the recorded sender is known not to have restarted.
 func (s *RetransmitWindow) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 	return s.view.UpToDiscontinuity(r)
 }
 
-// Block is store.View.Block.
+// Block names the disk read that the message q needs, so that a server can combine requests.
 func (s *RetransmitWindow) Block(q moldcast.Seq) any { return s.view.Block(q) }
 
 // sent records that the messages r were published. afterSeek says that they are the first ones since a seek. Messages that
@@ -149,7 +150,8 @@ func (s *RetransmitWindow) sent(r moldcast.Range, afterSeek bool) {
 	next := s.Published()
 	hasSkipped := afterSeek && s.begun // A seek before the first message only moves the beginning.
 	s.begun = s.begun || !r.Empty()
-	if hasSkipped || r.First < next {
+	isBehind := r.First < next // After a seek backwards, r may have messages that were skipped before.
+	if hasSkipped || isBehind {
 		s.mu.Lock()
 		s.skipped.Add(moldcast.Range{First: next, Next: max(next, r.First)})
 		s.skipped.Remove(r)

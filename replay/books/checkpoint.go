@@ -30,7 +30,7 @@ func (c Checkpoint) File() cache.File {
 func parseCheckpoint(f cache.File) (c Checkpoint, ok bool) {
 	c = Checkpoint{Seq: f.Seq, Bytes: f.Bytes}
 	_, err := fmt.Sscanf(f.Label, checkpointLabel, &c.Time, &c.Missing)
-	return c, err == nil && c.File() == f
+	return c, err == nil && c.File() == f // Sscanf alone would accept text after the numbers.
 }
 
 // Checkpoints lists the valid checkpoints of a recording by sequence. A checkpoint is out of date if it lacks more messages
@@ -39,7 +39,8 @@ func Checkpoints(v *store.View) (valid []Checkpoint) {
 	held, end := v.Coverage(), v.Extent().Next
 	for _, f := range cache.List(v) {
 		switch c, ok := parseCheckpoint(f); {
-		case !ok || c.Seq > end:
+		case !ok: // The cache has other files too.
+		case c.Seq > end: // It is ahead of the messages that v shows.
 		case c.Missing > missingBelow(held, c.Seq):
 			cache.Remove(v, f)
 		default:
@@ -49,8 +50,8 @@ func Checkpoints(v *store.View) (valid []Checkpoint) {
 	return valid
 }
 
-// checkpointsAround returns the last checkpoint that start allows, and the sequence of the one after it. The beginning and
-// the end of the recording stand in if there is no such checkpoint.
+// checkpointsAround returns the last checkpoint that does not lie beyond start, and the sequence of the one after it. The
+// beginning and the end of the recording stand in if there is no such checkpoint.
 func checkpointsAround(v *store.View, start Start) (last Checkpoint, next moldcast.Seq) {
 	last = Checkpoint{Seq: 1}
 	for _, c := range Checkpoints(v) {

@@ -48,10 +48,12 @@ const MaxWait = moldcast.Stamp(10 * time.Second)
 // maxJump is how far a recorded time may be ahead of its neighbours before it is suspected to be wrong.
 const maxJump = moldcast.Stamp(steady.Tolerance)
 
-// arrivalTime returns the time at which the next message counts by Arrival.
+// arrivalTime returns the time at which the next message counts by Arrival. It is never before r.Clock, the time of the
+// messages so far.
 func (r *Reader) arrivalTime() moldcast.Stamp {
 	m := r.message()
-	due := m.Recorded
+	due := m.Recorded // The recording places a repaired message where it belongs, and m.Arrival says when it really came.
+	// A time is suspect if it is far ahead of the following packet, or of the previous one if none follows.
 	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
 	if mayBeOutlier {
 		// The store judges the time, so that all commands agree. Doing that for every packet would be too slow.
@@ -75,7 +77,8 @@ func (rec *Recording) arrivalBefore(q moldcast.Seq) moldcast.Stamp {
 	return min(p.Time, judged)
 }
 
-// forCheckpoints replaces a time of arrival with a sequence, because checkpoints have only the venue's time.
+// forCheckpoints converts a Start that is given as a time of arrival into one with a sequence. Checkpoints, the saved books
+// at which a Reader can begin, have only a sequence and the venue's time.
 func (rec *Recording) forCheckpoints(s Start) Start {
 	if rec.Clock == Venue || s.Time == 0 {
 		return s
@@ -90,8 +93,9 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 // settledAt returns a sequence such that all messages below it count by the arrival time at. It goes back by MaxWait,
 // because no message waits for longer.
 func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
-	// A search for a time before the first message could pass a step of the clock, which a Reader cannot.
-	first, _ := span.TimeOf(rec.view, 0) // SeqAt has the same error.
+	// The search must not be for a time before the first message. If the clock was set back later, SeqAt would find that
+	// time after the step, where a Reader, whose clock never goes back, does not reach it.
+	first, _ := span.TimeOf(rec.view, 0) // If it fails, SeqAt fails too.
 	next, err := span.SeqAt(rec.view, 0, max(first, at-MaxWait))
 	if err != nil {
 		return 1 // The Reader reports the error if it concerns the result.

@@ -26,7 +26,7 @@ import (
 const (
 	maxDefinitions = 1 << 20 // bounds the memory; a further instrument gets a book without a definition
 	maxLoopAge     = 7 * day // An older loop may be wrong, because the venue reuses the ids of expired instruments.
-	keptLoopDays   = 8       // the size of Opener.loops
+	keptLoopDays   = 8       // for how many days an Opener caches the definitions of the loops
 )
 
 // definitions are keyed by the security id.
@@ -69,7 +69,7 @@ func (c *loopDefinitions) read(parser *mdp.Parser) definitions {
 	loops := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return i.LoopOf != feed.CMEName || distance(i) > maxLoopAge })
 	slices.SortStableFunc(loops, func(a, b store.Info) int { return cmp.Compare(distance(a), distance(b)) })
 	found := definitions{}
-	isRead := map[string]bool{}
+	isRead := map[string]bool{} // the loops, by their channel, of which a whole round was found
 	for _, i := range loops {
 		if !isRead[i.BaseChannel()] && len(found) < maxDefinitions {
 			loop, err := c.archive.LoadOne(i.Ref(), store.FilesOnly)
@@ -90,6 +90,7 @@ func roundAt(loop *store.View, at moldcast.Stamp, parser *mdp.Parser) (round def
 	round = definitions{}
 	near, _ := span.SeqAt(loop, 0, at)
 	var m mdp.Message
+	// read collects definitions from so many packets on both sides of near, until the round is complete.
 	read := func(packets moldcast.Seq) {
 		for pieces := range loop.Scan(near-min(near, packets)).HeldBelow(context.Background(), near+packets) {
 			for _, p := range pieces {
@@ -132,8 +133,10 @@ func (o *Opener) newDefinitionFinder(v *store.View, p *fields.Protocol) definiti
 	return d
 }
 
+// loopsAt returns the cache of definitions for the day of t.
 func (o *Opener) loopsAt(a *store.Archive, t moldcast.Stamp) *loopDefinitions {
-	fresh := &loopDefinitions{loopDay: loopDay{a, (t/day + 1) * day}}
+	endOfDay := (t/day + 1) * day
+	fresh := &loopDefinitions{loopDay: loopDay{a, endOfDay}}
 	known, _, _ := o.loops.PeekOrAdd(fresh.loopDay, fresh)
 	return cmp.Or(known, fresh)
 }
@@ -145,7 +148,7 @@ func (o *Opener) inherit(v *store.View) definitions {
 	const week, saturdayNoon = 7 * day, 2*day + day/2 // The year 1970 began on a Thursday.
 	found := definitions{}
 	began := firstTime(v.Info())
-	weekBegan := began - (began-saturdayNoon)%week
+	weekBegan := began - (began-saturdayNoon)%week // CME's week begins after Saturday noon.
 	all, _ := v.Archive().Load(store.Query{NeedsView: store.NeedsNoView})
 	earlier := slices.DeleteFunc(all.Infos(), func(i store.Info) bool {
 		return i.Channel != v.Ref().Channel || firstTime(i) < weekBegan || firstTime(i) >= began
@@ -161,7 +164,7 @@ func (o *Opener) inherit(v *store.View) definitions {
 	if err != nil || !rec.cfg.IsCME() {
 		return found
 	}
-	books, _, err := rec.booksAt(context.Background(), 0)
+	books, _, err := rec.booksAt(context.Background(), 0) // The time 0 means the end.
 	if err != nil {
 		return found
 	}
@@ -172,6 +175,7 @@ func (o *Opener) inherit(v *store.View) definitions {
 	return found
 }
 
+// lookup returns the definition from the first source that has it, or else notes the id as lacking.
 func (d definitionFinder) lookup(id int32) (mdp.Definition, bool) {
 	for _, source := range d.sources {
 		if found := source()[id]; found.Message != nil {

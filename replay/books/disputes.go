@@ -70,7 +70,8 @@ type disputeFinder struct {
 	ofStream map[uint64]moldcast.Stamp // the last time of each symbol, for feeds in which only a symbol's messages are in order
 }
 
-// add examines the message m, which r has just returned from Peek.
+// add examines the message m, which r has just returned from Peek. If the message's own time does not fit its neighbours,
+// the Reader has replaced it in m.Time. r.Clock is the latest time before the message.
 func (f *disputeFinder) add(r *Reader, m Message) {
 	if f.isOpen {
 		last := &f.found[len(f.found)-1]
@@ -78,12 +79,14 @@ func (f *disputeFinder) add(r *Reader, m Message) {
 	}
 	own := r.OwnTime()
 	isWrong := r.HasWrongTime()
+	// In a feed that orders only the messages of each symbol (a stream), the Reader tolerates small steps back. Within one
+	// symbol, they are still wrong.
 	if own != 0 && !isWrong && !r.inOrder() {
 		isWrong = own < f.ofStream[r.stream()]
 		f.ofStream[r.stream()] = own
 	}
 	f.isOpen = isWrong
 	if isWrong {
-		f.found = f.found.add(Dispute{m.Seq, min(own, m.Time), max(m.Time, r.Clock)})
+		f.found = f.found.add(Dispute{Seq: m.Seq, From: min(own, m.Time), To: max(m.Time, r.Clock)})
 	}
 }

@@ -44,8 +44,8 @@ type channelBooks struct {
 	reading        sync.Mutex     // guards the fields of this group
 	reader         *Reader        // has the books; may be nil
 	origin         string         // identifies the files of the messages that reader has applied; see hasBooksOf
-	later          []mdp.Snapshot // see findLaterInstruments
-	nextSearch     moldcast.Seq   // the position at which later must be renewed
+	later          []mdp.Snapshot // instruments of CME that will appear soon; see findLaterInstruments
+	nextSearch     moldcast.Seq   // the position at which findLaterInstruments must search again
 	restartWarning rate.Sometimes // CME's snapshot loop takes ten images a second, and must not flood the log.
 	depthWarning   sync.Once
 
@@ -74,10 +74,12 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	if image.Fault != "" {
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
 	}
-	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
+	applied := moldcast.Range{First: 1, Next: image.Next}
+	mayHaveRestarted := v.UpToDiscontinuity(applied) != applied
+	if mayHaveRestarted {
 		c.restartWarning.Do(func() {
 			s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
-				"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
+				"messages", v.DiscontinuitiesIn(applied).String(), "help", "`moldtape repair` can rule that out")
 		})
 	}
 	return image, nil
@@ -97,7 +99,9 @@ func (s *Images) imageOf(ctx context.Context, c *channelBooks, v *store.View, ne
 	r := c.reader
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
 	image.Instruments = mdp.WithLater(image.Instruments, c.later)
-	if r.rec.cfg.Depth == 0 && len(r.rec.definitions.lacking) > 0 {
+	// A book of CME has a fixed depth, which comes from the definition of its instrument, or else from the user.
+	assumesDepth := r.rec.cfg.Depth == 0 && len(r.rec.definitions.lacking) > 0
+	if assumesDepth {
 		c.depthWarning.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
 	}
 	return image, nil
@@ -124,7 +128,7 @@ func (s *Images) Advance(ctx context.Context, v *store.View, next moldcast.Seq) 
 	c.reading.Lock()
 	defer c.reading.Unlock()
 	if c.sharedOf(v) != nil {
-		c.drop()
+		c.drop() // The live books serve the snapshots, so the channel needs none of its own.
 		return nil
 	}
 	if c.hasBooksOf(v) && c.reader.Seq() > next {
@@ -172,6 +176,7 @@ func (c *channelBooks) hasBooksOf(v *store.View) bool {
 	return c.reader != nil && c.reader.rec.view == v && c.origin == cache.OriginOf(v, c.reader.Seq())
 }
 
+// checkImages returns an error unless the venue has a snapshot service.
 func (rec *Recording) checkImages() error {
 	if !rec.cfg.HasImages() {
 		return fmt.Errorf("%v: %s has no snapshot service: %w", rec.Ref(), rec.cfg.Protocol.Name, ErrNoBooks)
@@ -224,7 +229,7 @@ func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
 // findLaterInstruments finds the instruments that the books of CME will soon have, by running a copy of the books ahead. A
 // recording reveals its instruments one by one, but a handler builds only the books that its first snapshot has named.
 func (c *channelBooks) findLaterInstruments(ctx context.Context) error {
-	const packets = 200_000
+	const packets = 200_000 // how far the copy runs ahead
 	r := c.reader
 	if !r.rec.cfg.IsCME() || r.Seq() < c.nextSearch {
 		return nil
@@ -235,7 +240,7 @@ func (c *channelBooks) findLaterInstruments(ctx context.Context) error {
 	}
 	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+packets)
 	c.later = books.Image(0, 0).Instruments
-	c.nextSearch = r.Seq() + packets*3/4
+	c.nextSearch = r.Seq() + packets*3/4 // So the search is always at least a quarter of its length ahead.
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // A server may offer both live books (package live) and snapshots for a channel. Two sets of books would need twice the
-// memory. So the live side follows the recording with one Reader, and Images copies its snapshots from that.
+// memory. So the live side follows the recording with one Reader, and Images copies its snapshots (images) from that.
 
 const (
 	sharedPoll = 20 * time.Millisecond
@@ -34,10 +34,11 @@ type sharedBooks struct {
 // inUse while it changes them.
 func (s *Images) Follow(ctx context.Context, rec *Recording, inUse *sync.Mutex, catchUp func(*Reader) error) error {
 	c := s.channelOf(rec.view)
-	// Some snapshots cannot use the newest books: a spin of Cboe is of an earlier moment, and a snapshot of CME must lie
-	// between two events.
-	if rec.cfg.Protocol == fields.PITCH || rec.cfg.IsCME() || !rec.cfg.HasImages() {
-		c = new(channelBooks) // Images does not know these books, so nothing is shared.
+	// Some snapshots cannot use the newest books: a snapshot of Cboe (a spin) is of an earlier moment, and one of CME must
+	// lie between two events.
+	needsOlderBooks := rec.cfg.Protocol == fields.PITCH || rec.cfg.IsCME()
+	if needsOlderBooks || !rec.cfg.HasImages() {
+		c = new(channelBooks) // This one is not in s.channels, so no snapshot finds the books that are stored in it below.
 	}
 	c.reading.Lock()
 	defer c.reading.Unlock()
@@ -48,19 +49,19 @@ func (s *Images) Follow(ctx context.Context, rec *Recording, inUse *sync.Mutex, 
 	if err := catchUp(r); err != nil {
 		return err
 	}
-	shared := &sharedBooks{inUse, r, r.Seq(), cache.OriginOf(rec.view, r.Seq())}
+	shared := &sharedBooks{inUse: inUse, reader: r, since: r.Seq(), origin: cache.OriginOf(rec.view, r.Seq())}
 	c.shared.Store(shared)
 	context.AfterFunc(ctx, func() { c.shared.CompareAndSwap(shared, nil) })
 	return nil
 }
 
-// detachReader hands over the books that c has built for snapshots, if they are the best start. Otherwise it frees them,
-// and returns a Reader at the last checkpoint.
+// detachReader hands over the books that c has built for snapshots, if continuing with them is the fastest way to the newest
+// message. Otherwise it frees them, and returns a Reader at the last checkpoint, which is a state saved on disk.
 func (c *channelBooks) detachReader(ctx context.Context, rec *Recording) (*Reader, error) {
 	if c.hasBooksOf(rec.view) && c.reader.isBestStartFor(rec.view.Extent().Next) {
 		r := c.reader
 		c.reader = nil
-		r.readAgain()
+		r.readAgain() // What it has read ahead may have been repaired since.
 		return r, nil
 	}
 	c.drop()
@@ -102,7 +103,8 @@ func (c *channelBooks) sharedImage(ctx context.Context, v *store.View, next mold
 	return nil, nil
 }
 
-// imageFrom copies the books. It returns no image if they have not reached next, or are outdated.
+// imageFrom copies the books. It returns no image if they have not reached next, or if messages that they lack have been
+// stored since.
 func (b *sharedBooks) imageFrom(next moldcast.Seq) (_ *book.Image, reached moldcast.Seq) {
 	b.inUse.Lock()
 	defer b.inUse.Unlock()

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/cache"
 )
 
+// errDeleted completes a log line about missing checkpoints.
 var errDeleted = errors.New("they were deleted, as happens when the disk or max_bytes has no room for them")
 
 // retryPauses are the pauses after an indexer's first failure, after its second, and after each further one.
@@ -30,14 +31,14 @@ type indexer struct {
 	resumeAt    time.Time
 }
 
-// run calls index, except during a pause. An error begins a pause.
+// run calls index, which stores the checkpoints, except during a pause. An error begins a pause.
 func (x *indexer) run(ctx context.Context, index func(*Recording) error) error {
 	now := x.view.Archive().Options().Clock
 	if now().Before(x.resumeAt) {
 		return nil
 	}
 	err := x.try(index)
-	x.reached = lastCheckpoint(x.view, Start{}).Seq
+	x.reached = lastCheckpoint(x.view, Start{}).Seq // The zero Start sets no limit.
 	x.fingerprint = fingerprintOf(x.view, x.reached)
 	if err != nil && ctx.Err() == nil {
 		x.resumeAt = now().Add(retryPauses[min(x.failures, len(retryPauses)-1)])

@@ -30,7 +30,7 @@ const (
 // It has the books of one recording in memory, and only while it works on that. It only logs its failures, because they
 // make looks slower but never wrong. It belongs to one goroutine.
 type Keeper struct {
-	// Interval and Progress are those of each Recording.
+	// Interval is the least number of messages between two checkpoints. Progress is called now and then during the work.
 	Interval uint64
 	Progress func(done, total uint64)
 
@@ -50,8 +50,8 @@ type job struct {
 
 // A jobState sums up a recording and its cache. While it stays the same, there is no new work.
 type jobState struct {
-	steps       uint64 // how far the recording is settled, in tenths of an interval
-	fingerprint string
+	steps       uint64 // how far the recording has no pending repairs, in tenths of Keeper.Interval
+	fingerprint string // changes when those messages are repaired or replaced
 	cached      uint64 // the bytes in the cache, which change if files are deleted
 }
 
@@ -65,7 +65,7 @@ func NewKeeper(o *Opener, a *store.Archive, wants func(store.Info) bool) *Keeper
 
 // Keep runs a Keeper on one core at a low priority, until ctx is done.
 func Keep(ctx context.Context, o *Opener, a *store.Archive, wants func(store.Info) bool) {
-	if _, err := a.Disk(); err != nil {
+	if _, err := a.Disk(); err != nil { // An archive in a bucket has no place for checkpoints.
 		a.Options().Log.Warn("the key books has no effect", "err", err)
 		return
 	}
@@ -81,13 +81,14 @@ func Keep(ctx context.Context, o *Opener, a *store.Archive, wants func(store.Inf
 
 // Update deletes what is too old, and then prepares the last days of the selected recordings, the newest first.
 func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
-	// It loads each recording that has a cache. The other jobs of the process report an error.
+	// all.Views has each recording that has a cache. An error is ignored, because the other jobs of the process report it.
 	all, _ := k.archive.Load(store.Query{NeedsView: store.NeedsNoView})
 	infos := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !k.wants(i) })
 	k.expire(all.Views, k.horizonsOf(infos))
 
 	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return !selects(i.Ref()) })
 	since := k.horizonsOf(infos)
+	// A recording that is shorter than one interval needs no checkpoint.
 	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.Messages <= k.Interval || lastTime(i) < since[i.Channel] })
 	slices.SortFunc(infos, func(a, b store.Info) int { return cmp.Compare(lastTime(b), lastTime(a)) })
 	earlier := k.jobs
@@ -95,7 +96,7 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 	for _, i := range infos {
 		v := all.View(i.Ref())
 		if v == nil {
-			v, _ = k.archive.LoadOne(i.Ref(), store.FilesOnly) // The update reports a recording that cannot be read.
+			v, _ = k.archive.LoadOne(i.Ref(), store.FilesOnly) // k.update reports a recording that cannot be read.
 		}
 		if v == nil {
 			continue // It was deleted meanwhile.
@@ -147,7 +148,7 @@ func lastExpired(v *store.View, since moldcast.Stamp) moldcast.Seq {
 	if v.Activity().LastTime < since {
 		return cache.All
 	}
-	return lastCheckpoint(v, Start{Seq: firstKept(v, since)}).Seq - 1
+	return lastCheckpoint(v, Start{Seq: firstKept(v, since)}).Seq - 1 // A look at since begins at this checkpoint.
 }
 
 // firstKept returns the first message of the kept days, which begin at since.
@@ -165,7 +166,11 @@ func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error
 		return err
 	}
 	end := v.Settled()
-	state := jobState{uint64(end) / (k.Interval / stepsPerInterval), fingerprintOf(v, end), cache.Size(v, cache.All)}
+	state := jobState{
+		steps:       uint64(end) / (k.Interval / stepsPerInterval),
+		fingerprint: fingerprintOf(v, end),
+		cached:      cache.Size(v, cache.All),
+	}
 	if state == j.done {
 		return nil
 	}
@@ -184,7 +189,7 @@ func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Rang
 	rec.Interval = k.Interval
 	rec.cfg.Workers = k.workers
 	rec.Progress = func(done, total uint64) {
-		_ = k.archive.AwaitRoom(ctx) // The reader checks ctx.
+		_ = k.archive.AwaitRoom(ctx) // It yields to a capture whose write buffer is filling. The reader checks ctx.
 		k.Progress(done, total)
 	}
 	if err := rec.index(ctx, Start{}, seqs); err != nil {
@@ -193,7 +198,8 @@ func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Rang
 	if err := rec.NotStored; err != nil {
 		return err
 	}
-	seqs.Next -= min(seqs.Next, moldcast.Seq(rec.stretchSize()-1)) // Only whole stretches are stored.
+	// The times are scanned in stretches of a fixed length. A partial one at the end would not be stored, so it is left out.
+	seqs.Next -= min(seqs.Next, moldcast.Seq(rec.stretchSize()-1))
 	if _, err := rec.timesOfStretches(ctx, seqs); err != nil {
 		return err
 	}

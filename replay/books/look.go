@@ -79,8 +79,8 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 	return looks, nil
 }
 
-// booksAt returns the books of some symbols, or of all, at a time. It also returns that time, with 0 replaced by the time
-// of the last message.
+// booksAt returns the books of some symbols, or of all, at a time. It also returns that time, with 0 replaced by the time of
+// the last message.
 func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
 	first, last := rec.Span()
 	_, ended := rec.view.Ended()
@@ -92,20 +92,22 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	// stepped back, so an earlier message may still have reached the time.
 	afterLast := at > last && !ended
 	if afterLast {
-		if q, err := rec.FirstWithin(ctx, rec.view.Extent(), at, math.MaxInt64); q == 0 {
+		if q, err := rec.FirstWithin(ctx, rec.view.Extent(), at, math.MaxInt64); q == 0 { // No message has so late a time.
 			return nil, 0, cmp.Or(err, outside)
 		}
 	}
 	start := rec.forCheckpoints(Start{Time: at})
-	if err := rec.Index(ctx, start); err != nil {
+	if err := rec.Index(ctx, start); err != nil { // It stores the checkpoints that are still missing.
 		return nil, 0, err
 	}
 	r := rec.Reader(start, symbols...)
 	if err := r.applyUntil(ctx, cmp.Or(at, math.MaxInt64)); err != nil {
 		return nil, 0, err
 	}
-	if _, err := r.Peek(); afterLast && err != nil && r.Clock < at {
-		return nil, 0, outside // Only a wrong time was that late.
+	_, err := r.Peek()
+	endsBeforeTime := err != nil && r.Clock < at
+	if afterLast && endsBeforeTime {
+		return nil, 0, outside // The message that FirstWithin has found had a wrong time, which the Reader has ignored.
 	}
 	rec.NoteAssumptions(r.Books)
 	return r.Books, cmp.Or(at, last), nil
@@ -142,20 +144,21 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 }
 
 // applyUntil applies the messages up to a time. It degrades all books if the venue's times are unreliable at that time; see
-// Dispute.
+// Dispute. Queue applies one message, and QueueRun is a fast path for the ordinary ones that follow it.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	isLater := false
 	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
 		isLater = m.Time > at
 		if !isLater {
-			r.Queue(false)
-			r.QueueRun(math.MaxUint64, at, false)
+			r.Queue(unwatched)
+			r.QueueRun(math.MaxUint64, at, unwatched)
 		}
 		return !isLater
 	})
 	if !isLater {
-		return err
+		return err // The recording has ended, or cannot be read.
 	}
+	// A message further on may still claim an earlier time.
 	disputes, err := r.rec.Disputes(ctx, r.Seq())
 	if err != nil {
 		return err
@@ -163,7 +166,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	if !r.inOrder() {
 		err = r.applyLate(ctx, at)
 	}
-	r.degradeExcept(nil, disputes.Fault(at))
+	r.degradeExcept(nil, disputes.Fault(at)) // Without a dispute, the fault is empty and nothing changes.
 	return err
 }
 
@@ -171,21 +174,21 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 // time. At IEX and NYSE, only the messages of each symbol (a stream) are in the order of their times. Once a stream has
 // passed the time, all its further messages are skipped.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
-	const maxStreams = 2 * book.MaxBooks
-	skipped := map[uint64]bool{} // the streams that have passed the time
+	const maxStreams = 2 * book.MaxBooks // bounds the memory
+	skipped := map[uint64]bool{}         // the streams that have passed the time
 	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
 		switch {
 		case m.Time-MaxDisorder > at:
 			return false
 		case m.Hole != nil:
-			h := m.Hole // It may hide a message before the time, except for the streams that have passed that.
+			h := m.Hole // A missing message may belong before the time, unless its stream has already passed the time.
 			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
 			return false
 		case m.Time > at || skipped[r.stream()]:
 			skipped[r.stream()] = true
 			r.Skip()
 		default:
-			r.Queue(false)
+			r.Queue(unwatched)
 		}
 		return len(skipped) < maxStreams
 	})

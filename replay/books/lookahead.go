@@ -24,7 +24,7 @@ const (
 type lookahead struct {
 	books    *book.Books
 	decoder  *book.Decoder
-	disorder moldcast.Stamp // see Recording.disorder
+	disorder moldcast.Stamp // how far a time may lie behind an earlier one without being wrong
 
 	cursor *store.Cursor
 	block  []moldcast.Piece  // the packets after piece
@@ -33,10 +33,10 @@ type lookahead struct {
 	err    error             // what has ended the last fill, such as io.EOF
 
 	ring         [lookaheadSize]book.Message
-	first, end   uint // ring holds the messages from first to end-1; both only grow, and at wraps them
+	first, end   uint // ring holds the messages from first to end-1; both only grow, and the method at wraps them
 	holes        []moldcast.Hole
 	lastTime     moldcast.Stamp // of the newest decoded message
-	lastStepBack uint           // the newest message whose time is before that of its predecessor
+	lastStepBack uint           // the index of the newest message whose time is before that of its predecessor
 }
 
 func (w *lookahead) at(i uint) *book.Message { return &w.ring[i%lookaheadSize] }
@@ -46,7 +46,9 @@ func (w *lookahead) isEmpty() bool { return w.first == w.end && len(w.holes) == 
 // fill makes sure that the first message has its witnesses, as far as they are stored. If it has to read, it fills the
 // whole ring. It returns an error only if nothing is left in the lookahead.
 func (w *lookahead) fill() error {
-	if w.end-w.first > witnesses || w.err != nil && !w.isEmpty() {
+	hasWitnesses := w.end-w.first > witnesses
+	isDraining := w.err != nil && !w.isEmpty() // After an error or the end, what was read is used up before the next attempt.
+	if hasWitnesses || isDraining {
 		return nil
 	}
 	w.err = nil
@@ -72,10 +74,13 @@ func (w *lookahead) fill() error {
 	return nil
 }
 
+// decode appends the next message of the current packet to the ring.
 func (w *lookahead) decode() {
 	e := w.at(w.end)
 	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
 	w.decoder.Decode(e, w.rest.Next(), seq, w.piece)
+	// In a refresh, NYSE sends all orders of a book again. Only this order shows that the messages before it did not
+	// complete the refresh, so they are marked now.
 	if w.decoder.IsRefresh(e) {
 		w.decoder.JoinRefresh(e, w.at(w.end-1), w.at(w.end-2))
 	}
@@ -100,7 +105,7 @@ func (w *lookahead) read() (err error) {
 	if err == nil {
 		skipped.Next = w.block[0].First
 	}
-	if skipped.Next > from { // The cursor has moved on to the first message of the recording.
+	if skipped.Next > from { // The cursor skips the numbers before the first stored message without reporting a hole.
 		w.holes = append(w.holes, moldcast.Hole{Range: skipped, Reason: moldcast.NotCaptured})
 	}
 	return err

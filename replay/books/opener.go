@@ -20,7 +20,7 @@ var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for eq
 
 // Settings are what the books of a CME recording need besides its messages.
 type Settings struct {
-	Schemas []*fields.Schema // as in inspect.CatConfig
+	Schemas []*fields.Schema // the SBE schemas that may decode CME's messages
 	Depth   int              // the levels of a book whose definition is unknown, up to mdp.MaxDepth; with 0, a depth is assumed
 }
 
@@ -65,7 +65,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	rec := &Recording{Clock: Venue, Interval: defaultInterval, opener: o, view: v}
 	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	switch {
-	case isCME && protocol.IsMisfit:
+	case isCME && protocol.IsMisfit: // The schemas do not decode most of the messages.
 		return nil, noSchema{fmt.Errorf("%v: no books, because %s", v.Ref(), protocol.Problem)}
 	case isCME:
 		rec.definitions = o.newDefinitionFinder(v, protocol)
@@ -74,13 +74,15 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	case !book.Builds(protocol):
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Info().Properties().FullName())
 	}
+	// Each restart of the sender begins a new take, and NYSE marks a failover in its packets. After either, message 1 need
+	// not be the start of a day.
 	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
-	rec.calibrate()
+	rec.calibrate() // It learns how the venue's clock relates to the times of the packets.
 	return rec, nil
 }
 
-// NextTake returns the recording that continues rec after a restart of the sender, if that began before an arrival time.
-// Otherwise it returns nil. It skips takes without messages that build books.
+// NextTake returns the recording (take) that continues rec after a restart of the sender, if its first packet arrived
+// before the given time. Otherwise it returns nil. It skips takes without messages that build books.
 func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	for ref := rec.Ref(); ; {
 		ref.Take++

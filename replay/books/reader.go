@@ -34,7 +34,7 @@ type Reader struct {
 
 	by       Clock          // the clock of Message.Time
 	disorder moldcast.Stamp // how far a Message.Time may lie before Clock
-	maxWait  moldcast.Stamp // how long a message may wait for an earlier one; 0 by the venue's clock
+	maxWait  moldcast.Stamp // how long a message may wait for an earlier one that is late; 0 by the venue's clock
 	venue    moldcast.Stamp // the latest Message.Venue so far
 
 	rec        *Recording
@@ -42,7 +42,7 @@ type Reader struct {
 	ahead      lookahead
 	next       Message // Its Seq is always valid, and the rest only if peeked is set.
 	peeked     bool
-	isInPacket bool   // The books have some parts of the message next.Seq.
+	isInPacket bool   // Some parts of the CME packet next.Seq are applied, and others are not yet.
 	missing    uint64 // messages below next.Seq that were not applied
 	polls      uint64 // messages since PeekContext last checked its context
 }
@@ -96,7 +96,7 @@ func (r *Reader) Peek() (Message, error) {
 		r.next = Message{Seq: r.Seq(), Time: r.Clock, Venue: r.venue, Hole: &holes[0]}
 		return r.next, nil
 	}
-	venue := r.ahead.checkedTime(r.venue)
+	venue := r.ahead.checkedTime(r.venue) // A time that does not fit its neighbours is replaced.
 	r.next = Message{Seq: r.Seq(), Time: venue, Venue: venue, Arrival: r.message().Arrival}
 	if r.by == Arrival {
 		r.next.Time = r.arrivalTime()
@@ -109,6 +109,7 @@ func (r *Reader) Peek() (Message, error) {
 // caller must call Peek again, which looks for that rest.
 func (r *Reader) DeferRefresh() bool {
 	w := &r.ahead
+	// The witnesses are the next few messages. If they are decoded, it is already known whether the refresh continues.
 	hasWitnesses := w.at(w.first+witnesses).Seq == r.Seq()+witnesses
 	if hasWitnesses || !w.decoder.MayPrecedeRefresh(r.message()) {
 		return false
@@ -178,6 +179,9 @@ func (r *Reader) Apply(report func(*book.Event)) {
 	r.Skip()
 }
 
+// unwatched is the argument of Queue and QueueRun for a caller that needs no events.
+const unwatched = false
+
 // Queue is a faster Apply, which may delay the change of a book in order to use all cores. The events of a watched message
 // go to Books.Watch. It reports whether the message concerns all books; see [book.Books.Queue].
 func (r *Reader) Queue(watched bool) (all bool) {
@@ -216,7 +220,7 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 		own := r.by.Of(e)
 		inRange := e.Seq < end && own < before
 		isSteady := e.Time >= r.venue && own >= r.Clock && own-r.Clock <= maxJump
-		mayBeAwaited := r.maxWait > 0 && e.Arrival > own
+		mayBeAwaited := r.maxWait > 0 && e.Arrival > own // It arrived late, so arrivalTime must decide when it counts.
 		if !inRange || !isSteady || mayBeAwaited || !r.Books.QueueLocal(e, watched) {
 			break
 		}

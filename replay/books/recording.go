@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-const defaultInterval = 1_000_000
+const defaultInterval = 1_000_000 // see Recording.Interval
 
 // Recording gives access to the books of a recording. It belongs to one goroutine.
 type Recording struct {
@@ -95,10 +95,11 @@ func (rec *Recording) Span() (first, last moldcast.Stamp) { return rec.timesOf(r
 
 // timesOf returns the times of the first and the last stored message in a range.
 func (rec *Recording) timesOf(seqs moldcast.Range) (first, last moldcast.Stamp) {
-	const tail = 1000 // The very last message may not be the latest.
-	head := moldcast.Seq(1)
+	const tail = 1000 // So many of the last messages are read, because the very last may not have the latest time.
+	const held = true
+	head := moldcast.Seq(1) // one past the last stored message in seqs
 	stored := moldcast.SetOf(rec.view.Coverage())
-	for part := range stored.Parts(seqs, true) {
+	for part := range stored.Parts(seqs, held) {
 		head = part.Next
 	}
 	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: head - min(head-1, tail)})
@@ -109,7 +110,8 @@ func (rec *Recording) timesOf(seqs moldcast.Range) (first, last moldcast.Stamp) 
 	return first, max(first, r.Clock)
 }
 
-// FrameOf returns the times of a span of this recording by Clock.
+// FrameOf returns the times, by Clock, of a span, which is the part of this recording that a user has selected. First and
+// Last are those of the span's whole day, and Begin is that of the first selected number.
 func (rec *Recording) FrameOf(s span.Span) span.Frame {
 	first, last := rec.timesOf(s.Whole)
 	return span.Frame{First: first.Time(), Last: last.Time(), Begin: rec.TimeOf(s.Numbers.First).Time()}
@@ -145,8 +147,9 @@ func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
 		if !start.allows(c) {
 			continue
 		}
-		if len(symbols) == 0 { // The books of Index or of the previous look may still take memory.
-			const bytesPerOrder = 8
+		if len(symbols) == 0 {
+			// All books are large, so those of Index or of the previous look are freed first.
+			const bytesPerOrder = 8 // in a checkpoint, roughly
 			book.Reclaim(int(c.Bytes / bytesPerOrder))
 		}
 		if state, err := cache.Read(rec.view, c.File()); err == nil {
@@ -154,7 +157,7 @@ func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
 				return rec.reader(books, c)
 			}
 		}
-		cache.Remove(rec.view, c.File()) // Index builds it again.
+		cache.Remove(rec.view, c.File()) // It cannot be loaded, so Index must build it again.
 	}
 	return rec.reader(book.New(cfg), Checkpoint{Seq: 1})
 }
@@ -199,17 +202,18 @@ func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Rang
 				return nil
 			case err != nil:
 				return err
-			case m.Hole == nil && r.message().IsLast():
+			case m.Hole == nil && r.message().IsLast(): // The parts of a CME packet count as one message.
 				left--
 			}
-			r.Queue(false)
-			left -= r.QueueRun(r.Seq()+moldcast.Seq(left), math.MaxInt64, false)
+			r.Queue(unwatched)
+			left -= r.QueueRun(r.Seq()+moldcast.Seq(left), math.MaxInt64, unwatched)
 		}
 		state := r.Books.Save()
 		last = Checkpoint{Seq: r.Seq(), Time: r.venue, Missing: r.missing, Bytes: int64(len(state))}
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		// A checkpoint is not needed if another one will be due before seqs begins.
 		if isTooEarly := rec.isDue(last, seqs.First); !isTooEarly {
 			rec.NotStored = cache.Put(rec.view, last.File(), state)
 		}

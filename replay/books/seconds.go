@@ -15,7 +15,7 @@ import (
 // some messages have no time, and belong to an event that an earlier packet has begun. So a decoder must first be shown
 // some of the messages before its start.
 
-// These are the numbers of messages that are searched.
+// These say over how many messages a decoder searches for the second or the event.
 const (
 	nearEvent  = 1 << 4  // the first attempt at CME
 	nearSecond = 1 << 10 // the first attempt elsewhere

@@ -18,7 +18,8 @@ type Stepper struct {
 	unnamed *book.Book // stands for the book until a message names the symbol
 }
 
-// Stepper returns a Stepper that has applied all messages below a sequence. It stores checkpoints on its way.
+// Stepper returns a Stepper that has applied all messages below a sequence. On its way it stores checkpoints (saved
+// books), so that later calls are fast.
 func (rec *Recording) Stepper(ctx context.Context, symbol string, next moldcast.Seq) (*Stepper, error) {
 	start := Start{Seq: next}
 	if err := rec.Index(ctx, start); err != nil {
@@ -35,8 +36,8 @@ func (s *Stepper) Advance(ctx context.Context, next moldcast.Seq) error {
 
 func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
 	return r.walk(ctx, next, func(Message) bool {
-		r.Queue(false)
-		r.QueueRun(next, math.MaxInt64, false)
+		r.Queue(unwatched)                         // It applies this message.
+		r.QueueRun(next, math.MaxInt64, unwatched) // It is a fast path for the following ones, whatever their time.
 		return true
 	})
 }
@@ -49,9 +50,10 @@ func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error
 			return 0, err
 		}
 		own := Venue.Of(s.reader.message())
-		venue = cmp.Or(venue, own)
+		venue = cmp.Or(venue, own) // The first time in a packet counts, unless a later part changes the book.
 		s.reader.Apply(func(e *book.Event) {
-			if e.Book != nil || e.All { // The reader keeps no other book.
+			concernsBook := e.Book != nil || e.All // The reader keeps no other book than that of the symbol.
+			if concernsBook {
 				venue = own
 				changed(e.Trade)
 			}

@@ -39,11 +39,11 @@ type stretchTimes struct {
 	Disputes         Disputes `json:",omitempty"`
 }
 
-// FirstWithin returns the first stored message of r whose unchecked time is in [from, to), or 0. By the venue's clock, the
-// first call reads all of r.
+// FirstWithin returns the first stored message of r whose own time, even if wrong, is in [from, to), or 0. By the
+// venue's clock, the first call reads all of r.
 func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, to moldcast.Stamp) (found moldcast.Seq, err error) {
 	if rec.Clock == Arrival {
-		return span.FirstWithin(rec.view, r, from, to)
+		return span.FirstWithin(rec.view, r, from, to) // The store itself can search by arrival.
 	}
 	stretches, err := rec.timesOfStretches(ctx, r)
 	for _, s := range stretches {
@@ -70,6 +70,7 @@ func (rec *Recording) timesOfStretches(ctx context.Context, r moldcast.Range) (f
 	known := rec.loadTimes()
 	all := rec.stretches()
 	stored := len(known)
+	// After a failure, which rec.NotStored keeps, no further attempt is made.
 	store := func() {
 		if len(known) > stored && rec.NotStored == nil {
 			rec.NotStored = rec.storeTimes(all, known)
@@ -140,7 +141,8 @@ func (rec *Recording) eachMessage(ctx context.Context, seqs moldcast.Range, visi
 
 func (s stretch) seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Last + 1} }
 
-// stretchStep returns the number of messages from one stretch to the next.
+// stretchStep returns the number of messages from one stretch to the next. It follows the interval of the checkpoints,
+// within bounds that keep the overlap a small share, and a stretch short.
 func (rec *Recording) stretchStep() uint64 { return min(max(rec.Interval, 4*overlap), 1<<18) }
 
 func (rec *Recording) stretchSize() uint64 { return rec.stretchStep() + overlap }
