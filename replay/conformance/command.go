@@ -62,6 +62,7 @@ func (c command) expand(values map[parameter]string) (args, variables []string) 
 	return args, variables
 }
 
+// plainWord matches a text in which no character has a meaning for a shell.
 var plainWord = regexp.MustCompile(`^[\w%.:+-]+$`)
 
 // checkSession refuses to put an unusual session name into a shell script. The name comes from the network, and could run

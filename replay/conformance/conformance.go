@@ -57,11 +57,11 @@ type Config struct {
 	Seed  uint64         // selects generated messages, and the place of the faults
 
 	Only, Skip []string      // names of scenarios
-	Impair     impair.Config // unless it is harmless, it adds the scenario "impair"
+	Impair     impair.Config // the user's own faults; if there are any, they add the scenario "impair"
 
-	AgainstClean bool          // compare the output with that of the scenario clean
+	AgainstClean bool          // compare the output with that of the scenario clean, which has no fault
 	Book         bool          // compare it with the final order books instead
-	MaxRequests  int           // a scenario fails if the handler sends more
+	MaxRequests  int           // a scenario fails if the handler sends more requests
 	Wait         time.Duration // how long the handler may take to join the group
 	StartTime    time.Duration // how long a fault waits for the handler to finish its start; with 0, it does not wait
 	Timeout      time.Duration // how long a wait may last without progress
@@ -87,13 +87,13 @@ type suite struct {
 	dir                string // temporary
 	removeDir          func()
 	archive            *store.Archive // in dir; it holds the tapes
-	groups             groups
-	sample             *tape // the tape of most scenarios
-	isGenerated        bool
-	images             *books.Images // builds the snapshots and the final books
-	snapshotParameters []parameter   // those of the snapshot services that are offered to the handler
-	expectsSnapshots   bool          // The handler can request the books, and probably does.
-	runTimeout         time.Duration // replaces Timeout in the present run; it is longer if the fault comes during the start
+	groups             groups         // the multicast addresses
+	sample             *tape          // the tape of most scenarios
+	isGenerated        bool           // The user has named no recording.
+	images             *books.Images  // builds the snapshots and the final books
+	snapshotParameters []parameter    // those of the snapshot services that are offered to the handler
+	expectsSnapshots   bool           // The handler can request the books, and probably does.
+	runTimeout         time.Duration  // replaces Timeout in the present run; it is longer if the fault comes during the start
 
 	// The earlier scenarios have shown this about the handler.
 	unreadLimit        int                // how many packets may wait in its socket
@@ -104,10 +104,10 @@ type suite struct {
 	isSchemaSettled    bool               // No other schema will be tried.
 	hasJoined          bool               // It has joined the group in some run.
 	hasWritten         bool               // It has created its output in some run.
-	hasPassed          bool
-	mayWrite           bool             // It is expected to write an output; otherwise only its requests are judged.
-	reasonToSkipRest   string           // set once further scenarios would tell nothing
-	cleanOutput        map[*tape][]byte // the reference for Config.AgainstClean
+	hasPassed          bool               // Some scenario has ended without a failure.
+	mayWrite           bool               // It is expected to write an output; otherwise only its requests are judged.
+	reasonToSkipRest   string             // set once further scenarios would tell nothing
+	cleanOutput        map[*tape][]byte   // the reference for Config.AgainstClean
 }
 
 // Run runs the selected scenarios. A failed one is no error. After an error, the Report
@@ -121,7 +121,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, unreadLimit: maxUnreadPackets, cleanOutput: map[*tape][]byte{}}
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
-	s.appends = !s.anyFormat()
+	s.appends = !s.anyFormat() // For another format, learnFrom finds that out.
 	defer s.close()
 	if err := s.open(); err != nil {
 		return report, err
@@ -169,7 +169,8 @@ func (s *suite) open() (err error) {
 	if err := s.command.checkSession(s.sample.session()); err != nil {
 		return err
 	}
-	if q := s.sample.firstEmpty(); q != 0 && s.mayWrite && !s.anyFormat() {
+	writesBinaryFile := s.mayWrite && !s.anyFormat()
+	if q := s.sample.firstEmpty(); q != 0 && writesBinaryFile {
 		return fmt.Errorf("%w: message %d is empty, which BinaryFILE cannot hold; select other messages, or use --against-clean", ErrConfig, q)
 	}
 	if err := s.offerSnapshots(); err != nil {

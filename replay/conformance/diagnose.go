@@ -14,6 +14,12 @@ import (
 
 // This file turns a handler's wrong output into a sentence that helps to find the bug, such as "output 401 should be
 // message 401, but is message 405".
+//
+// The type output has compared the file with the expected bytes, want: of its size bytes, the first matched are right. want
+// holds the messages of the tapes, one tape for each session that was sent.
+
+// anyEvent is the finding.upTo of a flaw that any event of the scenario may have caused.
+const anyEvent = moldcast.Seq(math.MaxUint64)
 
 // A finding describes the first wrong part of an output. It is zero if there is none.
 type finding struct {
@@ -29,13 +35,13 @@ type finding struct {
 func (o *output) diagnose(foreign [][]byte) finding {
 	switch {
 	case !o.exists:
-		return finding{text: "the handler has not created the file {output}", upTo: math.MaxUint64}
-	case o.book != nil:
-		return finding{text: o.book.describeDifference(o.read(0, o.size)), upTo: math.MaxUint64}
+		return finding{text: "the handler has not created the file {output}", upTo: anyEvent}
+	case o.book != nil: // The handler writes its final order books.
+		return finding{text: o.book.describeDifference(o.read(0, o.size)), upTo: anyEvent}
 	case o.isComplete() && o.endsAt(len(o.want)):
 		return finding{}
-	case o.anyFormat:
-		return finding{text: o.describeDifference(), upTo: math.MaxUint64}
+	case o.anyFormat: // It writes a format of its own, which is compared with that of a run without faults.
+		return finding{text: o.describeDifference(), upTo: anyEvent}
 	}
 	messages := o.messages()
 	right, offset := 0, 0 // the messages and the bytes that are right at the start of the output
@@ -43,7 +49,7 @@ func (o *output) diagnose(foreign [][]byte) finding {
 		offset += moldcast.LengthSize + len(messages[right])
 		right++
 	}
-	f := finding{index: right + 1, upTo: math.MaxUint64}
+	f := finding{index: right + 1, upTo: anyEvent}
 	var wanted string
 	f.seq, wanted = o.nameOf(right)
 	got, isWhole := o.messageAt(offset)
@@ -134,10 +140,10 @@ func (o *output) describeDifference() string {
 	case o.size == 0:
 		return "the output is empty"
 	case o.want == nil:
-		return ""
+		return "" // This is the clean run itself.
 	}
 	same := o.want[:o.matched]
-	start := max(bytes.LastIndexByte(same, '\n')+1, o.matched-excerptSize/2)
+	start := max(bytes.LastIndexByte(same, '\n')+1, o.matched-excerptSize/2) // the start of the line, unless that is far back
 	lineOf := func(b []byte) string {
 		if len(b) == 0 {
 			return "the end of the file"

@@ -27,7 +27,7 @@ const (
 type logTail struct{ text []byte }
 
 func (l *logTail) Write(b []byte) (int, error) {
-	if len(l.text) > 2*keptLog {
+	if len(l.text) > 2*keptLog { // Trimming only now and then keeps the copying cheap.
 		l.text = append(l.text[:0], l.tail()...)
 	}
 	l.text = append(l.text, b...)
@@ -38,8 +38,8 @@ func (l *logTail) tail() []byte { return l.text[max(0, len(l.text)-keptLog):] }
 
 var panicLine = regexp.MustCompile(`(?m)^(panic: |Exception in thread ).*`)
 
-// errorLine returns the line of the log that most likely says why the handler has exited. That is the last one, or else the
-// line that begins the stack trace of a Go or Java program.
+// errorLine returns the line of the log that most likely says why the handler has exited. That is the line that begins the
+// stack trace of a Go or Java program, if there is one, and otherwise the last line.
 func (l *logTail) errorLine() string {
 	text := bytes.TrimSpace(l.text)
 	line := text[bytes.LastIndexByte(text, '\n')+1:]
@@ -84,7 +84,7 @@ func (r *run) writeFiles(dir string) error {
 	if output.exists {
 		files[outputFile] = output.read(0, len(output.want)+keptSurplus)
 	}
-	if output.anyFormat && output.want != nil {
+	if output.anyFormat && output.want != nil { // The output was compared with that of a run without faults.
 		files[cleanFile] = output.want
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -43,7 +43,7 @@ func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 	if t.First > s.View.Extent().First && !s.expectsSnapshots {
 		return nil, skipped(fmt.Sprintf("the book has orders from before message %d, and the command cannot get a snapshot", t.First))
 	}
-	if err := s.images.Prepare(s.ctx, s.View, t.First); err != nil { // Its checkpoints make the rest fast.
+	if err := s.images.Prepare(s.ctx, s.View, t.First); err != nil { // It saves the books on its way, which makes addsOf fast.
 		return nil, err
 	}
 	image, err := s.images.At(s.ctx, s.View, t.Next)
@@ -67,8 +67,10 @@ func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 		isOpen[o.ID] = true
 	}
 	final.lastingAdds, err = s.addsOf(isOpen, t.Range)
-	if s.isGenerated { // Only a fault of a whole packet is sure to show, so keep those that begin one; see orderFlow.
-		final.lastingAdds = slices.DeleteFunc(final.lastingAdds, func(q moldcast.Seq) bool { return q%generatedPacket != 1 })
+	if s.isGenerated {
+		// Generated packets are built so that a fault of a whole packet shows in the book. So a fault must begin with one.
+		isInsidePacket := func(q moldcast.Seq) bool { return q%generatedPacket != 1 }
+		final.lastingAdds = slices.DeleteFunc(final.lastingAdds, isInsidePacket)
 	}
 	return final, err
 }
@@ -124,13 +126,13 @@ func (b *finalBook) describeDifference(text []byte) string {
 		shares, _ := strconv.ParseFloat(fields[4], 64)
 		got[level{fields[1], fields[2], book.Price(math.Round(dollars * float64(book.Dollar)))}] += shares
 	}
-	all := maps.Clone(got)
-	maps.Copy(all, b.shares)
-	maps.DeleteFunc(all, func(l level, _ float64) bool { return got[l] == b.shares[l] })
-	if len(all) == 0 {
+	differing := maps.Clone(got)
+	maps.Copy(differing, b.shares)
+	maps.DeleteFunc(differing, func(l level, _ float64) bool { return got[l] == b.shares[l] })
+	if len(differing) == 0 {
 		return ""
 	}
-	first := slices.MinFunc(slices.Collect(maps.Keys(all)), level.compare)
+	first := slices.MinFunc(slices.Collect(maps.Keys(differing)), level.compare)
 	return fmt.Sprintf("the final book has %.0f shares at %s %s %v, but should have %.0f; it is wrong at %s",
-		got[first], first.symbol, first.side, first.price, b.shares[first], counted(len(all), "level"))
+		got[first], first.symbol, first.side, first.price, b.shares[first], counted(len(differing), "level"))
 }

@@ -20,7 +20,8 @@ var (
 	generatedOpen = moldcast.StampOf(time.Date(2026, 1, 5, 14, 30, 0, 0, time.UTC))
 )
 
-// generatedPacket is the number of messages in a packet, if the feed allows so many.
+// generatedPacket is the number of messages in a packet, if the feed allows so many. It is the length of a short
+// fault, so that such a fault can hit exactly one packet.
 const generatedPacket = shortFault
 
 // The delivery flags of NYSE.
@@ -30,7 +31,7 @@ const nyseOriginal, nyseReset = 11, 12
 // The venues' specifications are named in package feed.
 type generator struct {
 	session string
-	unit    uint32
+	unit    uint32 // Cboe's unit or IEX's channel
 	flags   uint32 // of the packet header, if the feed stores one
 	resets  bool   // Message 1 is NYSE's Sequence Number Reset, which has a packet of its own.
 	message func(q moldcast.Seq, at moldcast.Stamp) []byte
@@ -47,7 +48,7 @@ func generators(seed uint64, forBook bool) map[string]generator {
 	if forBook {
 		nextITCH = newOrderFlow(itchEncoder{replaced: map[uint64]uint64{}}, seed).message
 	}
-	const iexDEEP = 0x8004 << 8
+	const iexDEEP = 0x8004 << 8 // DEEP's protocol ID, as it is stored in the flags of a header
 	pitch := newOrderFlow(pitchEncoder{}, seed)
 	pillar := newOrderFlow(pillarEncoder{numbers: map[int]uint32{}}, seed)
 	return map[string]generator{
@@ -67,7 +68,7 @@ func (s *suite) generate() (err error) {
 	}
 	count := moldcast.Seq(min(generatedPacket, s.framing.Properties().MaxCount))
 	var pieces []moldcast.Piece
-	var offset uint64
+	var offset uint64 // the bytes of all earlier messages, which the header of IEX carries
 	for first := moldcast.Seq(1); first <= sampleSize; first += count {
 		at := generatedOpen + moldcast.Stamp(first)*moldcast.Stamp(time.Second/sampleSize)
 		var framed []byte

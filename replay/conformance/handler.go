@@ -43,15 +43,16 @@ type handler struct {
 	sockets  sockets
 	output   output
 	requests *requestLog
-	tap      *Tap
-	answers  int64 // tap.answers at the last observation
+	tap      *Tap  // sees the servers' traffic with the handler
+	answers  int64 // tap.answers, the count of what the servers have sent, at the last observation
 
-	// The sender sets these.
+	// The sender, which sends the feed to the handler, sets these.
 	position       moldcast.Seq // the next message to be sent; the highest possible number once a second session has begun
 	excusedPackets int          // impaired packets for which it may send extra requests; see allowedRequests
 	isDraining     bool         // The sender is waiting until the handler's sockets are empty.
 	hasTimedOut    bool         // The last wait for its output ended without progress.
 
+	// Here, "it" is the program under test.
 	isJoined      bool         // It has joined the group of line A.
 	exit          *exitStatus  // nil unless it has exited by itself
 	reached       moldcast.Seq // the position when it was last seen running
@@ -122,7 +123,9 @@ func (h *handler) observe() bool {
 func (h *handler) refreshSnapshot() bool {
 	before := h.answers
 	h.answers = h.tap.answers.Load()
-	return h.answers > before && h.requests.seen.snapshots > 0 && time.Now().Before(h.output.trustUntil)
+	hasRequestedSnapshot := h.requests.seen.snapshots > 0
+	// The deadline keeps a handler that requests snapshots for ever from prolonging the run.
+	return h.answers > before && hasRequestedSnapshot && time.Now().Before(h.output.trustUntil)
 }
 
 // watchProcess notes when the handler ends by itself. An exit with 0 is no end while other processes remain, because a
@@ -157,16 +160,16 @@ func (h *handler) awaitStart(p plan) {
 		return
 	}
 	s.hasJoined = true
-	if p.usesRequests && s.hasAnswerGroup() {
-		h.awaitJoin(s.groups.answers, briefTime) // It may join at the first gap.
+	if p.usesRequests && s.hasAnswerGroup() { // The answers go to a multicast group.
+		h.awaitJoin(s.groups.answers, briefTime) // The wait is brief, because it may join only at the first gap.
 	}
-	if s.hasLoop() && s.command.mentions(snapshotGroupName) {
+	if s.hasLoop() && s.command.mentions(snapshotGroupName) { // CME repeats its snapshots on a group, in a loop.
 		h.awaitJoin(s.groups.snapshots, briefTime)
 		h.await(never, loopTime)
 	}
 	switch {
-	case !p.usesLineB:
-	case s.command.mentions(groupBName):
+	case !p.usesLineB: // There is nothing more to wait for.
+	case s.command.mentions(groupBName): // It is known to use line B, so it gets the full timeout.
 		h.awaitJoin(s.groups.b, s.runTimeout)
 	case !h.awaitJoin(s.groups.b, briefTime) && h.isListening():
 		h.abandon(skipped("the handler has not joined $" + groupBName.variable()))
@@ -210,7 +213,7 @@ func (h *handler) stop() error {
 // other processes must live on to pass on what the receiver writes now. If a new socket appears, a script has started the
 // receiver again, and wasRestarted is set.
 func (h *handler) stopReceiver() {
-	if h.isOver() || h.suite.restartsReceiver {
+	if h.isOver() || h.suite.restartsReceiver { // An earlier run may have shown that this only causes a restart.
 		return
 	}
 	sockets := h.sockets.inodes()
@@ -224,11 +227,12 @@ func (h *handler) stopReceiver() {
 // handler may still correct it.
 func (h *handler) isOutputPending() bool { return h.suite.mayWrite && !h.output.isComplete() }
 
+// mayKill reports whether there is no reason to wait any longer before SIGKILL.
 func (h *handler) mayKill() bool { return h.process.Ended() || h.output.isTooLarge() }
 
 // awaitExit waits for all processes after a SIGTERM, and reports false after limit without progress. It also returns when
 // the run is over.
 func (h *handler) awaitExit(limit time.Duration) bool {
-	h.output.trustUntil = time.Now().Add(h.suite.runTimeout)
+	h.output.trustUntil = time.Now().Add(h.suite.runTimeout) // For so long, a growing output counts as progress.
 	return h.poll(func() bool { return h.mayKill() || h.isOver() }, limit)
 }

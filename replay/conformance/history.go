@@ -8,7 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A history collects what happens in one run of a scenario. The judge uses it for the verdict, and to explain a failure.
+// A history collects what happens in one run of a scenario, which is one start of the feed handler under test with one
+// kind of fault. The judge uses it for the verdict, and to explain a failure.
 // The handler's observer, the sender and the scenario's script share one history, and any of them can end the run through
 // it.
 type history struct {
@@ -63,4 +64,5 @@ func (h *history) failNow(reason string) {
 	}
 }
 
+// isOver reports whether the run has failed, was abandoned, or was interrupted.
 func (h *history) isOver() bool { return h.earlyFailure != "" || h.err != nil || h.ctx.Err() != nil }

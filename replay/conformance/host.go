@@ -86,7 +86,7 @@ func tcpSockets() procfs.NetTCP {
 }
 
 // unreadAnswers returns a sentence for each socket of the handler in which something that
-// a server has sent is still queued, or was dropped.
+// a server has sent is still queued, or was dropped. The tap knows to which ports the servers have sent.
 func unreadAnswers(tap *Tap) (sentences []string) {
 	for _, s := range udpSockets() {
 		if !tap.hasAnswered(peer{port: uint16(s.LocalPort)}) {
@@ -118,6 +118,7 @@ type sockets struct {
 	stalled bool               // The handler has left a socket unread for a whole timeout.
 }
 
+// A socket is what /proc/net shows of one UDP socket of the handler.
 type socket struct {
 	port     uint16
 	queued   uint64 // bytes
@@ -151,7 +152,8 @@ func (s *sockets) refresh() (hasShrunk bool) {
 		known.drops = *now.Drops
 		// A socket that is merely full has accepted some packets. One that has dropped all of them only holds the group's
 		// membership for a handler that reads from a packet socket.
-		known.dropsAll = known.dropsAll || sent > 0 && known.drops >= uint64(sent)
+		hasDroppedAll := sent > 0 && known.drops >= uint64(sent)
+		known.dropsAll = known.dropsAll || hasDroppedAll
 		s.open = append(s.open, known)
 	}
 	return hasShrunk
@@ -173,6 +175,7 @@ func (s *sockets) areEmpty() bool {
 	return !slices.ContainsFunc(s.open, func(o *socket) bool { return o.queued > 0 && !o.stuck })
 }
 
+// isStuck reports whether the handler still does not read a socket that ignoreUnread has given up on.
 func (s *sockets) isStuck() bool {
 	s.refresh()
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.stuck })

@@ -2,13 +2,16 @@ package conformance
 
 import (
 	"fmt"
-	"math"
 	"strings"
 )
 
 // A judge gives the verdict on one run of a scenario, after the handler and the servers have ended. It judges the handler's
 // output if there is one, and otherwise whether the handler has requested all lost messages. A crash fails the run in
 // either case. After a failure, it also writes the explanation that the user reads.
+//
+// The tape is the messages of the scenario's first session, and h.reached is how far the sender had come while the handler
+// was running. The scenario clean has no fault. An output in anyFormat is of the handler's own format instead of
+// BinaryFILE, so it can only be compared as a whole.
 type judge struct {
 	*history
 	plan
@@ -25,7 +28,7 @@ func (j *judge) decide() {
 	h.output.conclude()
 	h.observe()
 	s.hasWritten = s.hasWritten || h.output.exists
-	s.mayWrite = s.hasWritten || s.anyFormat() || s.command.mentions(outputName)
+	s.mayWrite = s.hasWritten || s.anyFormat() || s.command.mentions(outputName) // From now on, it is known whether to expect an output.
 	result.Requests = h.requests.seen.count
 	result.HostDropped = h.sockets.dropped()
 	if result.HostDropped > 0 {
@@ -92,8 +95,8 @@ func (j *judge) noteReference() {
 // judgeRequests checks that the handler has recovered every lost message, and has kept running until the last one.
 func (j *judge) judgeRequests() finding {
 	h := j.handler
-	f := finding{upTo: math.MaxUint64}
-	switch unrequested, unanswered := j.sender.window.Owed(); {
+	f := finding{upTo: anyEvent}
+	switch unrequested, unanswered := j.sender.window.Owed(); { // the first lost messages that are still outstanding
 	case !unrequested.Empty():
 		f.seq = unrequested.First
 		f.text = fmt.Sprintf("the handler never requested %v", unrequested)
@@ -102,7 +105,7 @@ func (j *judge) judgeRequests() finding {
 		f.text = fmt.Sprintf("the handler got no answer for %v, and did not request it again", unanswered)
 	case h.hasEnded && h.reached < j.tape.Next:
 		f.text = "the handler exited before all messages were sent"
-	case h.wasStuck && !j.suite.mayWrite && !j.sender.isLaterSession:
+	case h.wasStuck && !j.suite.mayWrite && !j.sender.isLaterSession: // It need not read a second session.
 		f.text = "the handler stopped reading its socket"
 	}
 	return f
@@ -136,12 +139,13 @@ func (j *judge) explain(f finding) {
 	add := func(format string, args ...any) {
 		j.result.Details = append(j.result.Details, fmt.Sprintf(format, args...))
 	}
-	upTo := h.reached
+	upTo := h.reached // Only the scenario's events up to this message are listed.
 	if f.text != "" {
 		upTo = min(upTo, f.upTo)
 	}
-	if h.output.anyFormat && h.output.matched < h.output.size {
-		upTo = min(upTo, j.tape.Next-1) // The difference may lie long before the end.
+	hasWrongBytes := h.output.matched < h.output.size
+	if h.output.anyFormat && hasWrongBytes {
+		upTo = min(upTo, j.tape.Next-1) // The difference may lie long before the end, so End of Session is not blamed.
 	}
 	if events := j.eventsUpTo(upTo); events != "" && h.isJoined {
 		add("Before that, %s.", events)
@@ -150,7 +154,7 @@ func (j *judge) explain(f finding) {
 		add("%s", h.requests.summary())
 	}
 	j.result.Details = append(j.result.Details, h.unreadAnswers...)
-	isUnfinished := h.isJoined && j.earlyFailure == "" && f.upTo == math.MaxUint64
+	isUnfinished := h.isJoined && j.earlyFailure == "" && f.upTo == anyEvent // The flaw may be due to how the handler has ended.
 	switch {
 	case isUnfinished && h.exit != nil && h.exit.Success():
 		add("The handler exited with code 0.")
@@ -171,20 +175,23 @@ func (j *judge) adviceFor(f finding) string {
 	h := j.handler
 	s := j.suite
 	cannotRequest := !j.sender.hasRecovered() && !h.requests.seen.hasContact && s.command.readsVariables()
+	hasSent := !j.sender.lastSent.IsZero()
+	failsAtFirstMessage := f.index == 1
+	hasWrongBytes := h.output.matched < h.output.size
 	switch {
-	case !h.isJoined && !j.sender.lastSent.IsZero():
+	case !h.isJoined && hasSent:
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."
 	case j.advice != "" || !h.isJoined || j.earlyFailure != "" || h.sockets.stalled:
-		return j.advice
+		return j.advice // The scenario's own advice, if any. The guesses below do not fit these failures.
 	case cannotRequest:
 		return "If the handler cannot request, add {group} to its command. Such scenarios are then skipped."
 	case j.scenario != clean || f.text == "":
-		return ""
+		return "" // The remaining mistakes show even without a fault.
 	case h.output.anyFormat && h.output.want != nil:
 		return "Both runs had no fault, so the output is not stable. Remove times and counters from it."
-	case f.index == 1 && f.isShort && j.tape.First != 1:
+	case failsAtFirstMessage && f.isShort && j.tape.First != 1:
 		return fmt.Sprintf("The first message has the number %d. The placeholder {first} passes it.", j.tape.First)
-	case f.index == 1 && h.output.matched < h.output.size:
+	case failsAtFirstMessage && hasWrongBytes:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean, or --book for a final order book."
 	case h.exit == nil && s.mayWrite && h.output.matched == h.output.size:
 		return "The handler must flush its output, at the latest at SIGTERM."

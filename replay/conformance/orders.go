@@ -17,7 +17,7 @@ import (
 
 var generatedSymbols = []string{"ZAA", "ZAB", "ZAC", "ZAD", "ZAE", "ZAF", "ZAG", "ZAH"}
 
-// An order is open in a generated day.
+// An order is an open order of the generated day.
 type order struct {
 	id     uint64
 	symbol int // an index of generatedSymbols
@@ -64,13 +64,15 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 		return f.opening[q-1]
 	}
 	ns := uint32(q-1) * uint32(time.Second/sampleSize)
-	percent := f.random.IntN(100)
-	switch place := q % generatedPacket; {
-	case place == 1:
+	percent := f.random.IntN(100) // Of the random messages, 35 % add, 25 % modify, 10 % execute and 30 % remove.
+	beginsPacket := q%generatedPacket == 1
+	endsPacket := q%generatedPacket == 0
+	switch {
+	case beginsPacket:
 		f.previousLasting = f.lasting
 		f.lasting = f.newOrder(q)
 		return f.encoder.add(ns, f.lasting)
-	case place == 0 && f.previousLasting.size > 0:
+	case endsPacket && f.previousLasting.size > 0:
 		f.previousLasting.size -= 100
 		return f.encoder.execute(ns, f.previousLasting, 100)
 	case percent < 35 || len(f.changing) == 0:
@@ -106,7 +108,7 @@ func (f *orderFlow) newOrder(q moldcast.Seq) order {
 	return o
 }
 
-// priceOf returns a price on the order's side of its symbol's middle.
+// priceOf returns a price 1 to 20 cents below the middle price of the order's symbol for a bid, and above it for an offer.
 func (f *orderFlow) priceOf(o order) uint32 {
 	const cent = 100
 	middle := uint32(1+o.symbol) * 2500 * cent

@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The handler is stopped if its output exceeds outputSlack plus outputFactor times the messages.
+// The handler is stopped if its output exceeds outputSlack bytes plus outputFactor times the size of the sent messages.
 const (
 	outputSlack  = 128 << 20
 	outputFactor = 16
@@ -29,14 +29,14 @@ type output struct {
 	isAppended bool       // The handler is not expected to change what it has written.
 	want       []byte     // the expected bytes; nil with a book, and in the first clean run of --against-clean
 	book       *finalBook // the expected books with --book, and else nil
-	tapes      []*tape    // the messages that make up want, one tape for each session
+	tapes      []*tape    // the messages that make up want; a tape has those of one session
 
 	exists                  bool
 	size, largest           int       // bytes now, and the most that were ever written
 	matched                 int       // leading bytes that equal want
 	isWrong                 bool      // It differs from want, and the handler only appends, so it cannot become right.
 	wasPartial, hasDiffered bool      // At some time it was incomplete, or had other bytes than want.
-	trustUntil              time.Time // Until then, any growth of an anyFormat file is progress. A handler may write for ever.
+	trustUntil              time.Time // Until then, growth of an anyFormat file is progress. The limit ends a handler that writes for ever.
 }
 
 func newOutput(path string, s *suite, t *tape) output {
@@ -75,7 +75,7 @@ func (o *output) refresh() bool {
 		return false
 	}
 	o.size = int(info.Size())
-	written := min(o.size, int(info.Sys().(*syscall.Stat_t).Blocks)*512) // A handler may map a sparse file.
+	written := min(o.size, int(info.Sys().(*syscall.Stat_t).Blocks)*512) // Only used blocks count, because a handler may map a sparse file.
 	if o.anyFormat {
 		written = o.size // Such a file is read into memory as a whole, so its full size must be bounded.
 	}
@@ -94,7 +94,7 @@ func (o *output) compare() {
 		got := o.read(o.matched, min(step, len(o.want)-o.matched))
 		same := commonPrefix(got, o.want[o.matched:])
 		o.matched += same
-		if same < step {
+		if same < step { // It has reached a difference, or the end of the file or of want.
 			// A zero may be room that a handler has mapped, and not written yet.
 			differs := same < len(got) && got[same] != 0
 			o.isWrong = differs && o.isAppended
@@ -117,7 +117,7 @@ func (o *output) hasOnlyGrown() bool { return o.wasPartial && !o.hasDiffered }
 
 // endsAt reports whether the file ends at size. BinaryFILE may have a length of zero after that, which marks its end.
 func (o *output) endsAt(size int) bool {
-	hasEndMark := !o.anyFormat && bytes.Equal(o.read(size, 3), []byte{0, 0})
+	hasEndMark := !o.anyFormat && bytes.Equal(o.read(size, 3), []byte{0, 0}) // Reading a third byte shows that nothing follows.
 	return o.size == size || hasEndMark
 }
 

@@ -17,6 +17,9 @@ import (
 // This file prepares a scenario before the handler starts. Each scenario lists its needs, such as a request server or a
 // second line. A need is a function that checks whether the feed and the handler's command allow the scenario, and adds
 // what it has prepared to the plan.
+//
+// A tape is the run of messages that a scenario sends; most scenarios use the same one, the sample. The command is the
+// handler's command line, whose placeholders, such as {requests}, show what the handler can do.
 
 // selectScenarios applies Only and Skip.
 func (c *Config) selectScenarios() ([]*Scenario, error) {
@@ -34,7 +37,8 @@ func (c *Config) selectScenarios() ([]*Scenario, error) {
 		}
 	}
 	return slices.DeleteFunc(all, func(sc *Scenario) bool {
-		isImplied := sc == clean && c.AgainstClean || sc == custom // by their flags
+		// --against-clean needs the scenario clean as its reference, and --impair is a request for the scenario custom.
+		isImplied := sc == clean && c.AgainstClean || sc == custom
 		isNamed := len(c.Only) == 0 || slices.Contains(c.Only, sc.Name)
 		isWanted := isNamed && !slices.Contains(c.Skip, sc.Name)
 		return !isWanted && !isImplied
@@ -85,6 +89,8 @@ type places struct {
 func placesIn(t *tape, seed uint64) (p places) {
 	long := moldcast.Seq(min(longFault, t.Len()/5))
 	short := min(shortFault, long)
+	// Derive hashes the seed. Subtracting the hash of 1 makes the shift 0 for that seed. The modulus leaves room for one
+	// long fault before the place, and three after it.
 	shift := (impair.Derive(seed, 0) - impair.Derive(1, 0)) % (t.Len() - 4*uint64(long))
 	at := t.book.firstLasting(moldcast.Range{First: t.First + long + moldcast.Seq(shift), Next: t.Next - 3*long})
 	p.short = rangeOf(at, short)
@@ -128,7 +134,7 @@ func requests(s *suite, p *plan) error {
 
 // repairs is the need of a scenario in which the handler must recover from a loss, by a request or else by a snapshot.
 func repairs(s *suite, p *plan) error {
-	err := requests(s, p)
+	err := requests(s, p) // It comes first, so that the plan uses requests whenever they are possible.
 	if s.takesSnapshotsAsRepairs() {
 		return nil
 	}
@@ -144,6 +150,7 @@ func (s *suite) canRepair() bool { return repairs(s, new(plan)) == nil }
 // takesSnapshotsAsRepairs reports whether a snapshot can replace lost messages. It cannot if the output must have each one.
 func (s *suite) takesSnapshotsAsRepairs() bool { return s.anyFormat() && s.expectsSnapshots }
 
+// lineB is the need of a scenario that sends on two lines.
 func lineB(s *suite, p *plan) error {
 	if !s.command.mayUse(groupBName) {
 		return skipped("the command has no {group_b}")
@@ -166,6 +173,7 @@ func lateStart(s *suite, p *plan) error {
 	return nil
 }
 
+// numbers is the need for a feed with sequence numbers.
 func numbers(s *suite, _ *plan) error {
 	if s.framing.Properties().Counts == feed.CountsArrivals {
 		return skipped("a raw feed has no sequence numbers")
@@ -173,6 +181,8 @@ func numbers(s *suite, _ *plan) error {
 	return nil
 }
 
+// sessionNames is the need for a feed whose packets name their session. Other feeds are called dated, because moldtape names
+// their sessions by the date.
 func sessionNames(s *suite, _ *plan) error {
 	if s.framing.Properties().Dated() {
 		return skipped("the packets of " + s.Feed + " name no session")
@@ -202,6 +212,7 @@ func roomForOverlap(s *suite, p *plan) error {
 	return nil
 }
 
+// nextSession is the need of new-session. It prepares the messages of the second session.
 func nextSession(s *suite, p *plan) (err error) {
 	if s.anyFormat() {
 		return skipped("only BinaryFILE shows what a second session must give")
@@ -219,6 +230,7 @@ func busiestSecond(s *suite, p *plan) error {
 	if err != nil {
 		return err
 	}
+	// A tape must have no hole, so the longest stored part of that second is used.
 	for _, stored := range s.View.Coverage() {
 		if part := leading(stored.Intersect(busiest.Seqs()), maxTape); part.Len() > p.busiest.Len() {
 			p.busiest = part

@@ -37,7 +37,7 @@ func (e *exitStatus) Terminated() bool { return e.signal() == unix.SIGTERM }
 
 func (e *exitStatus) signal() syscall.Signal {
 	if e.Status.Exited() {
-		return syscall.Signal(e.Status.ExitStatus() - 128) // This is how a shell reports it.
+		return syscall.Signal(e.Status.ExitStatus() - 128) // A shell reports the signal of its child as 128 plus its number.
 	}
 	return e.Status.Signal()
 }
@@ -58,8 +58,9 @@ func (e *exitStatus) String() string {
 // A process is the running command of the handler under test, with all its descendants. None of them outlives moldtape.
 //
 // A process group would not ensure that: a daemon leaves its group, and nobody ends the group if moldtape is killed. So
-// moldtape starts itself again as a supervisor, which runs the command. The supervisor adopts all orphans of the command
-// (PR_SET_CHILD_SUBREAPER), and kills them when its stdin closes, which also happens if moldtape dies.
+// moldtape starts itself again as a supervisor, which runs the command. The supervisor adopts all orphans, which are
+// processes whose parent has exited (PR_SET_CHILD_SUBREAPER). It kills all of them when its stdin closes, which also happens
+// if moldtape dies.
 type process struct {
 	supervisor *exec.Cmd
 	commands   io.WriteCloser // the supervisor's stdin; a byte means SIGTERM for all, and its end SIGKILL

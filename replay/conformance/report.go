@@ -10,6 +10,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the results of a conformance test, which tries a feed handler with one scenario for each kind of fault. They
+// are shown as text, as JSON, or as JUnit XML.
+
 // Verdict is the outcome of a scenario.
 type Verdict string
 
@@ -67,6 +70,7 @@ type Report struct {
 	Scenarios  []*Result `json:"scenarios"`
 }
 
+// describe notes which messages most scenarios send.
 func (r *Report) describe(s *suite) {
 	r.Feed = s.Feed
 	r.Session = s.sample.session()

@@ -17,16 +17,16 @@ import (
 // This file gives a scenario its request and snapshot servers, and records what the handler requests from them.
 //
 // The servers are moldtape's real ones. This package may not import package retransmit, so it describes them as a Service,
-// and Config.Serve opens them. They call back for each request, which lets a scenario count it, delay its answer, or lose
-// that.
+// and Config.Serve opens them. They call back for each request, which lets a scenario count it, delay its answer, or drop
+// the answer.
 
 // Service describes the servers of one scenario. They listen on Loopback, and
 // have no limits on rates or quotas.
 type Service struct {
 	Feed    string
 	Windows Windows
-	Images  Images
-	Tap     *Tap // must wrap all sockets except those of CME's loops, which answer no request
+	Images  Images // the order books for snapshots
+	Tap     *Tap   // records the servers' traffic; it must wrap all sockets except those of CME's loops, which answer no request
 
 	Options         recovery.Options // of the request server
 	HasSnapshotPort bool             // for GLIMPSE or the spin server
@@ -82,10 +82,10 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		service.Options.Answers = []recovery.AnswerGroup{{Addr: s.groups.answers}}
 	}
 	switch {
-	case len(s.snapshotParameters) == 0:
-	case s.snapshotService() == recovery.SnapshotRefresh:
+	case len(s.snapshotParameters) == 0: // The handler is offered no snapshots.
+	case s.snapshotService() == recovery.SnapshotRefresh: // NYSE
 		service.Snapshots = s.groups.snapshots
-	case s.hasLoop():
+	case s.hasLoop(): // CME
 		service.Snapshots = s.groups.snapshots
 		service.Definitions = s.groups.definitions
 	default:
@@ -107,7 +107,7 @@ func (r *run) serve() (requests, snapshots string, err error) {
 
 func (r *run) requestHook(request Request) (send bool) {
 	send = r.handler.requests.requestHook(request)
-	r.sender.tap.awaitRelease()
+	r.sender.tap.awaitRelease() // It blocks while the scenario holds the answers back.
 	return send
 }
 
@@ -129,7 +129,7 @@ type requestLog struct {
 	snapshots int // those of count that were for a snapshot
 	invalid   int // unusable requests in a row, while a gap was open
 	answered  map[moldcast.Session]*moldcast.Set
-	toLose    moldcast.Seq // The next answer with this message is lost on purpose.
+	toLose    moldcast.Seq // The next answer with this message is lost on purpose; 0 is none.
 	shown     []string     // descriptions of the first requests, for a failure
 	silence   string       // a sentence about the last silent connection
 }
@@ -140,6 +140,7 @@ type requestTotals struct {
 	hasContact                bool   // The handler has sent a request, or has had a silent connection.
 }
 
+// newRequestLog takes the messages (tape) of each session. It ignores a nil tape.
 func newRequestLog(tapes ...*tape) *requestLog {
 	l := &requestLog{answered: map[moldcast.Session]*moldcast.Set{}}
 	for _, t := range tapes {
@@ -162,7 +163,9 @@ func (l *requestLog) requestHook(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	isInvalid := r.Wanted.Empty() && r.Refusal != "" && !r.IsSnapshot
-	if _, missing := l.windows[0].Owed(); isInvalid && !missing.Empty() {
+	_, unanswered := l.windows[0].Owed() // the lost messages of the first session that were not resent yet
+	isGapOpen := !unanswered.Empty()
+	if isInvalid && isGapOpen {
 		l.invalid++
 	} else {
 		l.invalid = 0
@@ -175,7 +178,7 @@ func (l *requestLog) requestHook(r Request) (send bool) {
 	send = !r.Answered.Contains(l.toLose)
 	if r.IsSnapshot {
 		l.snapshots++
-		send = true // The servers never lose one.
+		send = true // The answer to a snapshot request is never lost on purpose.
 	}
 	if !send {
 		l.toLose = 0

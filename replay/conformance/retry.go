@@ -6,8 +6,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
-// This file decides how often a scenario is run. One run is not always enough for a fair verdict, so each of these
-// functions wraps the next, and may repeat it:
+// This file decides how often a scenario is run. A run is one start of the feed handler under test, and the scenario clean
+// is the one without a fault. One run is not always enough for a fair verdict, so each of these functions wraps the next,
+// and may repeat it:
 //
 //	runScenario        once with the fault after the handler's start, and once during it
 //	runFairly          again if the host, or our guess of CME's schema, may have caused a failure
@@ -42,15 +43,21 @@ func (s *suite) runFairly(p plan) (*run, error) {
 	if r.mayKnowOnlyCoreSchema() {
 		r, err = s.runWithCoreSchema(p, r)
 	}
-	if r.failed() && r.mayBlameHost() && s.unreadLimit > 1 {
+	canSendSlower := s.unreadLimit > 1 // So many packets may wait in the handler's socket.
+	if r.failed() && r.mayBlameHost() && canSendSlower {
 		dropped := r.result.HostDropped
 		s.unreadLimit = 1
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	s.isSchemaSettled = s.isSchemaSettled || !r.failed() && r.handler.requests.seen.answered > 0
+	if !r.failed() && r.resentMessages() > 0 {
+		s.isSchemaSettled = true // The handler has recovered messages, so it understands the present schema.
+	}
 	return r, err
 }
+
+// resentMessages returns how many different messages the server has resent to the handler.
+func (r *run) resentMessages() uint64 { return r.handler.requests.seen.answered }
 
 // hasWrongOutput reports whether the output of a failed run has wrong bytes, and is not just short. With --book, that is so
 // for any output that is not empty.
@@ -60,8 +67,9 @@ func (r *run) hasWrongOutput() bool { return r.handler.output.matched < r.handle
 // schema may explain. CME has two schemas for the response to a Logon, and the handler's Logon does not show which it
 // expects.
 func (r *run) mayKnowOnlyCoreSchema() bool {
-	isOwnLoss := r.hasWrongOutput() && r.handler.requests.seen.answered > 0
-	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.handler.requests.seen.hasContact && !isOwnLoss
+	isOwnLoss := r.hasWrongOutput() && r.resentMessages() > 0 // It got past the Logon, so the schema is not to blame.
+	isSchemaInDoubt := r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled
+	return r.failed() && isSchemaInDoubt && r.handler.requests.seen.hasContact && !isOwnLoss
 }
 
 // runWithCoreSchema finds out whether a failed handler expects CME's older core schema. It first repeats the run unchanged,
@@ -77,7 +85,7 @@ func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 	}
 	s.schema = recovery.CMECore
 	core, err := s.runWithReference(p)
-	if core.failed() && core.handler.requests.seen.answered <= first.handler.requests.seen.answered {
+	if core.failed() && core.resentMessages() <= first.resentMessages() {
 		s.schema = recovery.CMERecovery
 		first.notef("A try with CME's core schema for Logon and Logout failed too.")
 		return first, err
@@ -92,12 +100,12 @@ func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 // that output already.
 func (s *suite) runWithReference(p plan) (*run, error) {
 	if p.scenario == clean {
-		clear(s.cleanOutput)
+		clear(s.cleanOutput) // So clean runs twice, which shows whether the output is stable.
 	}
 	if s.AgainstClean && s.cleanOutput[p.tape] == nil {
 		r, err := s.run(plan{scenario: clean, tape: p.tape})
 		if err != nil || r.failed() {
-			r.result.Name = p.scenario.Name
+			r.result.Name = p.scenario.Name // The failure is reported for the scenario that needed the reference.
 			return r, err
 		}
 		s.cleanOutput[p.tape], err = os.ReadFile(r.handler.output.path)
@@ -112,18 +120,20 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 // excuse for a handler that could have requested them, and has continued without them.
 func (r *run) mayBlameHost() bool {
 	isOwnLoss := r.hasWrongOutput() && r.suite.canRepair()
-	return r.result.HostDropped > 0 && !r.sender.wasUnthrottled && !r.handler.sockets.stalled && !isOwnLoss
+	// The sender does not wait if the scenario forbids it, or once the handler has left a socket unread for a whole timeout.
+	hasAlwaysWaited := !r.sender.wasUnthrottled && !r.handler.sockets.stalled
+	return r.result.HostDropped > 0 && hasAlwaysWaited && !isOwnLoss
 }
 
 // reasonToSkipRest returns why the remaining scenarios would tell nothing after this failed run, or "".
 func (r *run) reasonToSkipRest() string {
 	h := r.handler
-	hasNoMessage := r.result.WrongOutput == 1 || r.suite.mayWrite && !h.output.exists
+	hasNoMessage := r.result.WrongOutput == 1 || r.suite.mayWrite && !h.output.exists // Even the first message is wrong or missing.
 	switch {
 	case !r.suite.hasJoined && !h.output.hasMessage() && !r.suite.hasPassed:
 		return "the handler does not start"
 	case r.scenario != clean || r.tape != r.suite.sample:
-		return ""
+		return "" // Only a failure without a fault, on the messages that most scenarios send, predicts the others.
 	case hasNoMessage || r.suite.anyFormat() || h.wasStuck || h.output.isTooLarge():
 		return "clean has failed"
 	}

@@ -50,17 +50,17 @@ type client struct {
 	trades              [][]byte // encoded, and waiting for the next frame
 	tradeBytes          int
 	sent                uint64    // frames
-	state               string    // in the last frame
+	state               string    // the state of the stream, such as Loading or Live, in the last frame
 	started             bool      // The first snapshots are sent.
 	lastSent, lastReady time.Time // when the last frame was sent, and when there last was room for one
 }
 
 // A subscription is the queue of one client for the book of one symbol.
 type subscription struct {
-	topic   *topic
-	stale   bool // The next frame has a snapshot of the book instead of updates.
-	updates [][]byte
-	bytes   int // of updates
+	topic         *topic // the symbol's book and its changes in this tick, encoded once for all clients
+	needsSnapshot bool   // The next frame has a snapshot of the book instead of updates.
+	updates       [][]byte
+	bytes         int // of updates
 }
 
 // A frame is one WebSocket message. It refers to encoded bytes that all clients share, and only its number is encoded for
@@ -76,7 +76,7 @@ func (c *client) wantsAll() bool { return c.symbols == nil }
 // subscribe adds a symbol. Before the client's first frame with books, it also schedules a snapshot. A symbol that is added
 // later needs none, because it is new at the venue and has had no levels.
 func (c *client) subscribe(t *topic) {
-	c.subscriptions = append(c.subscriptions, subscription{topic: t, stale: !c.started})
+	c.subscriptions = append(c.subscriptions, subscription{topic: t, needsSnapshot: !c.started})
 }
 
 // tick queues what is new, and sends a frame if there is room. It returns false
@@ -88,7 +88,8 @@ func (c *client) tick(now time.Time, state string, header []byte) bool {
 		c.lastReady = now
 	}
 	waited := now.Sub(c.lastReady)
-	news := c.started && c.queue(waited > behindAfter)
+	isBehind := waited > behindAfter
+	news := c.started && c.queue(isBehind)
 	limit := maxTradeBytes
 	if c.wantsAll() {
 		limit = maxAllTradeBytes
@@ -98,7 +99,7 @@ func (c *client) tick(now time.Time, state string, header []byte) bool {
 	case ready && frameIsDue:
 		c.send(state, header)
 		c.lastSent = now
-	case waited > behindAfter && c.tradeBytes > limit:
+	case isBehind && c.tradeBytes > limit:
 		c.closeSlow(fmt.Sprintf("too slow: more than %d MiB of trades are waiting; read faster, or name fewer symbols", limit>>20))
 		return false
 	case waited > stoppedAfter:
@@ -117,7 +118,7 @@ func (c *client) queue(behind bool) (waiting bool) {
 			c.trades = append(c.trades, t.encodedTrades)
 			c.tradeBytes += len(t.encodedTrades)
 		}
-		if t.encodedUpdate != nil && !sub.stale {
+		if t.encodedUpdate != nil && !sub.needsSnapshot {
 			sub.updates = append(sub.updates, t.encodedUpdate)
 			sub.bytes += len(t.encodedUpdate)
 		}
@@ -126,10 +127,10 @@ func (c *client) queue(behind bool) (waiting bool) {
 		if conflate {
 			c.server.conflated.Add(1)
 		}
-		if conflate || t.replaced {
-			*sub = subscription{topic: t, stale: true}
+		if conflate || t.replaced { // t.replaced means that the whole book has changed.
+			*sub = subscription{topic: t, needsSnapshot: true}
 		}
-		waiting = waiting || sub.stale || sub.bytes > 0
+		waiting = waiting || sub.needsSnapshot || sub.bytes > 0
 	}
 	return waiting || len(c.trades) > 0
 }
@@ -139,7 +140,7 @@ func (c *client) send(state string, header []byte) {
 	c.sent++
 	f := frame{number: c.sent, header: header}
 	c.state = state
-	c.started = state != Loading
+	c.started = state != Loading // While the books are loading, a frame has only its header.
 	if c.started {
 		f.trades = c.trades
 		c.trades = nil
@@ -147,7 +148,7 @@ func (c *client) send(state string, header []byte) {
 	}
 	for i := 0; c.started && i < len(c.subscriptions); i++ {
 		sub := &c.subscriptions[i]
-		if sub.stale {
+		if sub.needsSnapshot {
 			f.books = append(f.books, sub.topic.snapshot())
 		}
 		f.books = append(f.books, sub.updates...)
@@ -188,7 +189,7 @@ func (c *client) run() {
 			if !open {
 				deadline := time.Now().Add(stoppedAfter)
 				// The client gets time to read the reason. Closing at once would reset the connection.
-				_ = c.conn.WriteControl(websocket.CloseMessage, c.closeMessage, deadline) // Then read fails too.
+				_ = c.conn.WriteControl(websocket.CloseMessage, c.closeMessage, deadline) // If it fails, read fails too and ends the wait.
 				_ = c.conn.NetConn().SetReadDeadline(deadline)
 				<-left
 				return
@@ -204,7 +205,7 @@ func (c *client) run() {
 
 // read handles pongs until the connection ends. It discards any other message.
 func (c *client) read() {
-	c.conn.SetReadLimit(1 << 10)
+	c.conn.SetReadLimit(1 << 10) // A client has nothing large to send.
 	c.conn.SetPongHandler(func(text string) error {
 		if number, err := strconv.ParseUint(text, 10, 63); err == nil {
 			c.answered.Store(number)
@@ -218,6 +219,7 @@ func (c *client) read() {
 	}
 }
 
+// write sends a frame as JSON. After every pingEvery frames it also sends a ping, whose text is the number of the frame.
 func (c *client) write(f frame, deadline time.Time) error {
 	_ = c.conn.SetWriteDeadline(deadline) // It always returns nil.
 	w, err := c.conn.NextWriter(websocket.TextMessage)

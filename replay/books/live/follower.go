@@ -41,7 +41,7 @@ type follower struct {
 	missing uint64    // how many messages the recording lacked then
 }
 
-// openArchive returns the opener of a channel's follower.
+// openArchive returns the function with which the hub, the goroutine that serves a channel's clients, starts a follower.
 func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
@@ -91,8 +91,9 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 	apply := func(e *book.Event) { report(e, f.reader.Seq()) }
 	for range maxPerTick {
 		m, err := f.reader.Peek()
+		isRecent := time.Duration(now-m.Arrival).Abs() < refreshWait
 		switch {
-		case err == io.EOF:
+		case err == io.EOF: // All stored messages are applied.
 			switch _, ended := f.view.Ended(); {
 			case ended:
 				return Ended, nil
@@ -106,8 +107,8 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 			return Stopped, err
 		case capture.Writing && f.isOpenGap(m):
 			return Delayed, nil // The capture either repairs the gap or records it as lost.
-		case time.Duration(now-m.Arrival).Abs() < refreshWait && f.reader.DeferRefresh():
-			return Delayed, nil
+		case isRecent && f.reader.DeferRefresh():
+			return Delayed, nil // More orders of this refresh may be on their way.
 		}
 		f.reader.Apply(apply)
 	}
@@ -115,12 +116,13 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 	return Delayed, nil
 }
 
-// isOpenGap reports whether m is a missing range that a capture has not given up, and that is not before the recording began.
+// isOpenGap reports whether m is a missing range that the capture may still fill. A range that it has given up has another
+// reason than NotCaptured, and one before the first stored message is not waited for.
 func (f *follower) isOpenGap(m books.Message) bool {
 	return m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && m.Seq >= f.view.Extent().First
 }
 
-// poll is the feeder. The hub calls it at each tick.
+// poll passes what is new to the hub, which calls it at each tick.
 func (f *follower) poll(h *hub) error {
 	if !f.inUse.TryLock() { // The hub must go on with its clients while a snapshot is copied.
 		if h.header.State == Live {
@@ -129,14 +131,14 @@ func (f *follower) poll(h *hub) error {
 		return nil
 	}
 	defer f.inUse.Unlock()
-	if h.header.State == Loading {
+	if h.header.State == Loading { // This is the first poll, so the hub has no books yet.
 		f.reportAll(h)
 	}
 	state, err := f.read(func(e *book.Event, seq moldcast.Seq) {
 		if e.Book != nil {
 			f.report(h.touch(e.Book.Symbol), e, seq)
 		}
-		if e.All {
+		if e.All { // The message may have changed every book.
 			f.reportAll(h)
 		}
 	})
@@ -165,17 +167,22 @@ func (f *follower) check() error {
 // reportAll makes the hub send a new snapshot of every book.
 func (f *follower) reportAll(h *hub) {
 	for _, b := range f.reader.Books.All() {
-		f.reportStatus(h.touch(b.Symbol), b, true)
+		const replaced = true
+		f.reportStatus(h.touch(b.Symbol), b, replaced)
 	}
 }
 
-// report passes the changed levels and the trade of one event to the topic of its symbol.
+// report passes the changed levels and the trade of one event to the topic of its symbol, which collects them for the
+// clients.
 func (f *follower) report(t *topic, e *book.Event, seq moldcast.Seq) {
 	for _, c := range e.Changes {
 		t.addChange(c.Side, Change{seq, c.Level})
 	}
-	if len(e.Changes) > 0 || e.Quote || t.update.Status == book.Unknown {
-		f.reportStatus(t, e.Book, false)
+	hasChanged := len(e.Changes) > 0 || e.Quote // Quote also covers a change of the status alone.
+	isUnreported := t.update.Status == book.Unknown
+	if hasChanged || isUnreported {
+		const replaced = false
+		f.reportStatus(t, e.Book, replaced)
 	}
 	if e.Trade != nil {
 		t.trades = append(t.trades, *e.Trade)

@@ -39,8 +39,8 @@ type Frame struct {
 // Header is the part of a frame that is the same for all clients.
 type Header struct {
 	Recording string       `json:"recording"`
-	Seq       moldcast.Seq `json:"seq"` // After this frame, the client is complete up to and including this message.
-	State     string       `json:"state"`
+	Seq       moldcast.Seq `json:"seq"`   // After this frame, the client is complete up to and including this message.
+	State     string       `json:"state"` // Loading, Live and so on
 }
 
 // Update changes or replaces the book of a symbol.
@@ -74,8 +74,9 @@ func (u *Update) side(s book.Side) *[]Change {
 
 var sides = [...]book.Side{book.Bid, book.Ask}
 
+// encode returns v as JSON.
 func encode(v any) []byte {
-	b, _ := json.Marshal(v) // Only a time that no moldtape sends can fail.
+	b, _ := json.Marshal(v) // It fails only for a time that JSON cannot express, and no node sends one.
 	return b
 }
 

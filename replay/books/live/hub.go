@@ -37,7 +37,7 @@ type hub struct {
 	joins  chan *client
 
 	header  Header
-	topics  map[string]*topic // by symbol
+	topics  map[string]*topic // by symbol; a topic has a symbol's book, and its changes in this tick
 	listed  []*topic          // all topics that the feeder has ever reported, in that order
 	touched []*topic          // the topics that the feeder has reported in this tick
 	clients []*client
@@ -55,7 +55,7 @@ func (h *hub) run(ctx context.Context, open opener) {
 			return
 		}
 		h.closeAll(ctx, h.serve(ctx, open))
-		_ = mcast.Sleep(ctx, reopenAfter) // The next round notices the end.
+		_ = mcast.Sleep(ctx, reopenAfter) // If ctx is done, the select above returns.
 	}
 }
 
@@ -80,7 +80,7 @@ func (h *hub) serve(ctx context.Context, open opener) error {
 			opened <- poll
 		}
 	})
-	poll := func(*hub) error { return nil }
+	poll := func(*hub) error { return nil } // It stands in until the feeder is open.
 	for tick := time.Tick(tickEvery); ; {
 		select {
 		case <-ctx.Done():
@@ -121,6 +121,7 @@ func (h *hub) touch(symbol string) *topic {
 	return t
 }
 
+// join subscribes a client to the symbols that it has named. One that wants all symbols is subscribed in publish.
 func (h *hub) join(c *client) {
 	for _, symbol := range c.symbols {
 		t := h.topic(symbol)
@@ -157,6 +158,7 @@ func (h *hub) publish(now time.Time) {
 	header := withoutBrackets(encode(h.header), "{}")
 	h.clients = slices.DeleteFunc(h.clients, func(c *client) bool {
 		if c.wantsAll() {
+			// Such a client has subscribed in the order of h.listed, so the rest of that list is new to it.
 			for _, t := range h.listed[len(c.subscriptions):] {
 				c.subscribe(t)
 			}
@@ -181,7 +183,7 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 	case ctx.Err() != nil:
 		cause = errStopping
 	case errors.Is(cause, books.ErrNoBooks):
-		code = websocket.CloseUnsupportedData
+		code = websocket.CloseUnsupportedData // The feed has no books, so reconnecting would not help.
 	}
 	if cause != errStopping {
 		h.server.restarts.Add(1)

@@ -44,7 +44,9 @@ func ParseUpstream(address string) (*url.URL, error) {
 	if !isWebSocket || u.Host == "" || u.Path == "" || u.Query().Has("symbols") {
 		return nil, errors.New("want ws://HOST:PORT/live or wss://HOST:PORT/live, then [?channel=NAME]")
 	}
-	if strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") { // A part of the password would be shown as the host.
+	// A password with /, ? or # ends the host early, which moves the @ behind it. A part of the password would then be shown
+	// as the host.
+	if strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, errors.New("the password has a character that a URL cannot hold; put it into the file http_login")
 	}
 	return u, nil
@@ -69,7 +71,8 @@ func (u *Upstream) dial(ctx context.Context) (*websocket.Conn, *http.Response, e
 	return dialer.DialContext(ctx, address.String(), u.Header)
 }
 
-// A relay is the connection to the upstream, for all symbols. Its goroutine reads frames, and the hub applies them in poll.
+// A relay is the connection to the upstream, for all symbols. Its goroutine reads frames, and the hub, which is the
+// goroutine that serves this node's clients, applies them in poll. The hub keeps the book of each symbol in a topic.
 type relay struct {
 	frames chan *Frame
 	err    error // why frames is closed
@@ -87,7 +90,7 @@ func (s *Server) TryUpstream(ctx context.Context) {
 	}
 }
 
-// openUpstream returns the opener of a relay.
+// openUpstream returns the function with which the hub connects a relay.
 func openUpstream(upstream *Upstream) opener {
 	return func(ctx context.Context) (feeder, error) {
 		conn, answer, err := upstream.dial(ctx)
@@ -113,11 +116,11 @@ func openUpstream(upstream *Upstream) opener {
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
 	for {
-		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
+		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // If it fails, the read fails too.
 		f := new(Frame)
 		err := conn.ReadJSON(f)
 		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
-			reason, _, _ := strings.Cut(closed.Text, retryIn) // The clients of this node get their own times.
+			reason, _, _ := strings.Cut(closed.Text, retryIn) // The upstream's time to retry is cut off, because the hub adds its own.
 			return errors.New(reason)
 		} else if err != nil {
 			return err
@@ -130,7 +133,7 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	}
 }
 
-// poll is the feeder. It applies the frames that have arrived, but only a bounded number in one tick.
+// poll is called by the hub at each tick. It applies the frames that have arrived, but at most as many as r.frames holds.
 func (r *relay) poll(h *hub) error {
 	for range maxUnanswered {
 		select {
@@ -139,7 +142,7 @@ func (r *relay) poll(h *hub) error {
 				return r.err
 			}
 			if err := r.apply(h, f); err != nil {
-				h.header.State = Loading // A part of a frame must not be sent.
+				h.header.State = Loading // The frame is only partly applied. In this state, the clients get no books.
 				return err
 			}
 		default:

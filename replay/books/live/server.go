@@ -29,10 +29,11 @@ const (
 )
 
 const (
-	maxSymbols     = 500 // of one client
-	maxSymbolBytes = 20  // at CME
-	maxAllClients  = 16  // clients of all symbols; each costs as much as hundreds of others
-	maxRetryAfter  = 30 * time.Second
+	maxSymbols     = 500                    // of one client
+	maxSymbolBytes = 20                     // the longest symbols are CME's
+	maxAllClients  = 16                     // clients of all symbols; each costs as much as hundreds of others
+	maxRetryAfter  = 30 * time.Second       // the longest wait that a refused client is given
+	parallelBuilds = 2                      // how many channels may build their books at one time
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
 )
 
@@ -67,7 +68,7 @@ type Stats struct {
 // its channel, which is the goroutine that has the books. It is safe for concurrent use.
 type Server struct {
 	Config
-	upgrader websocket.Upgrader // It refuses the pages of other sites.
+	upgrader websocket.Upgrader // It refuses requests from the web pages of other sites.
 	started  time.Time
 	builders books.Builders
 	running  sync.WaitGroup // hubs, feeders and clients
@@ -86,8 +87,8 @@ type Server struct {
 	mu                  sync.Mutex
 	hubs                map[string]*hub // by channel
 	clients, allClients int             // all connected clients, and those of them that want all symbols
-	admission           *rate.Limiter
-	lastRetryAt         time.Duration // when the latest refused client may come back, counted from started
+	admission           *rate.Limiter   // limits the logins a second
+	lastRetryAt         time.Duration   // when the latest refused client may come back, counted from started
 }
 
 // New returns a Server that costs nothing until the first login.
@@ -97,7 +98,7 @@ func New(cfg Config) *Server {
 	if cfg.Images == nil {
 		cfg.Images = books.NewImages(cfg.Opener, cfg.Log)
 	}
-	s := &Server{Config: cfg, started: time.Now(), builders: books.NewBuilders(2), hubs: map[string]*hub{}}
+	s := &Server{Config: cfg, started: time.Now(), builders: books.NewBuilders(parallelBuilds), hubs: map[string]*hub{}}
 	s.admission = rate.NewLimiter(rate.Limit(cfg.Logins), cfg.Logins)
 	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
 	s.serving, s.stop = context.WithCancel(context.Background())
@@ -147,7 +148,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
 		return
 	}
-	c := &client{server: s, symbols: symbols, frames: make(chan frame, maxUnanswered+1)}
+	c := &client{server: s, symbols: symbols, frames: make(chan frame, maxUnanswered+1)} // The extra place is for the last frame.
 	h, wait, err := s.admit(c, channel)
 	if err != nil {
 		s.refused.Add(1)
@@ -220,7 +221,7 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 	}
 	if err != nil { // Refused clients come back in their order, at the rate of logins.
 		s.lastRetryAt = min(max(s.lastRetryAt, now)+s.loginInterval(), now+maxRetryAfter)
-		return nil, s.lastRetryAt - now - 1, err
+		return nil, s.lastRetryAt - now - 1, err // 1 ns less, because ServeHTTP rounds down and adds a second.
 	}
 	s.running.Add(1)
 	s.clients++
@@ -239,6 +240,7 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 	return s.hubs[channel], 0, nil
 }
 
+// release undoes admit.
 func (s *Server) release(c *client) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

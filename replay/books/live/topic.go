@@ -6,7 +6,8 @@ import "github.com/moldtape/moldtape/moldcast/venue/book"
 // all clients of the symbol share the bytes, which therefore never change.
 //
 // In each tick, the feeder calls addChange and setStatus, and then the hub calls encode, serves the clients, and calls
-// endTick. Only the hub's goroutine uses a topic.
+// endTick. The hub is the goroutine that serves a channel's clients, and the feeder is its source: the archive or another
+// node. Only the hub's goroutine uses a topic.
 type topic struct {
 	levels *book.Levels // The feeder changes them, in the goroutine of the hub.
 	users  int          // clients that have named the symbol
@@ -48,11 +49,11 @@ func (t *topic) addChange(side book.Side, c Change) {
 }
 
 func (t *topic) encode() {
-	if t.changed && !t.replaced {
+	if t.changed && !t.replaced { // A snapshot makes the update needless.
 		t.encodedUpdate = encode(&t.update)
 	}
 	if len(t.trades) > 0 {
-		t.encodedTrades = withoutBrackets(encode(t.trades), "[]")
+		t.encodedTrades = withoutBrackets(encode(t.trades), "[]") // A frame joins the trades of many symbols into one list.
 	}
 }
 
@@ -68,11 +69,12 @@ func (t *topic) endTick() {
 // snapshot returns the whole book as JSON. It is encoded at most once a tick, however many clients log in.
 func (t *topic) snapshot() []byte {
 	if t.encodedSnapshot == nil {
+		const allLevels = 0
 		u := t.update
 		u.Snapshot = true
 		u.Bids, u.Asks = nil, nil
 		for _, side := range sides {
-			for _, level := range t.levels.Top(side, 0) {
+			for _, level := range t.levels.Top(side, allLevels) {
 				*u.side(side) = append(*u.side(side), Change{Level: level})
 			}
 		}
