@@ -27,15 +27,18 @@ func (f Field) listsNetworks() bool {
 	return isList
 }
 
-// isBorrowed reports whether a key was taken from the file of another node, by rule 1. It is then no fault if the command
-// lacks the server that the key guards.
+// isBorrowed reports whether a key was taken, by rule 1, from a file whose channels the command does not run. It is then no
+// fault if the command lacks the server that the key guards.
 func (c *Config) isBorrowed(f Field) bool {
 	path := f.Name
 	if f.Section == "Channel" {
 		path = "defaults." + path
 	}
-	return c.isFileOfOtherNode && c.places[path].file != ""
+	return c.isFileOfOtherNode && c.isSetInFile(path)
 }
+
+// isSetInFile reports whether the value of a key comes from the file, and not from a flag or the default.
+func (c *Config) isSetInFile(path string) bool { return c.places[path].file != "" }
 
 // checkGuard refuses a value that would remove a protection, or would later be shown although it is secret.
 func (f Field) checkGuard(text string) error {
@@ -48,12 +51,14 @@ func (f Field) checkGuard(text string) error {
 	return checkSecretFile(text)
 }
 
-// checkSecretFile finds a login or a PEM key that stands in place of the name of its file.
+// checkSecretFile refuses a login or a PEM key that stands in place of the name of its file.
 func checkSecretFile(name string) error {
-	if !strings.ContainsAny(name, ":\n") && !strings.Contains(name, "-----") {
+	looksLikeSecret := strings.ContainsAny(name, ":\n") || strings.Contains(name, "-----")
+	if !looksLikeSecret {
 		return nil
 	}
 	if _, err := os.Stat(name); err != nil {
+		// Unwrap leaves out the path, which may be the secret.
 		return fmt.Errorf("%w; want the name of a file, and not the login or key itself", errors.Unwrap(err))
 	}
 	return nil
@@ -88,7 +93,8 @@ func WithoutLogins(text string) string { return loginOfURL.ReplaceAllString(text
 // warnOfGuards names the guards that admit nobody, and those that the command line has removed.
 func (c *loader) warnOfGuards(overrides []Override) {
 	for _, f := range c.Keys() {
-		if f.listsNetworks() && !f.value.IsNil() && f.value.Len() == 0 {
+		admitsNobody := f.listsNetworks() && !f.value.IsNil() && f.value.Len() == 0
+		if admitsNobody {
 			c.Warnings = append(c.Warnings, c.faultf(f.Name, " is empty, so it admits nobody; list a network, or remove the key to admit all private networks"))
 		}
 	}
@@ -97,7 +103,7 @@ func (c *loader) warnOfGuards(overrides []Override) {
 			c.Warnings = append(c.Warnings, c.faultf(o.Key, " is empty, so no such file is used"))
 		}
 	}
-	if c.lacksLogin("retransmit_listen", c.RetransmitListen, "") {
+	if c.lacksLogin("retransmit_listen", c.RetransmitListen, anyFeed) {
 		c.Warnings = append(c.Warnings, c.faultf("retransmit_listen", " has no login=, unlike a request server of the configuration file; only allow protects it"))
 	}
 	if c.command == "console" {
@@ -109,8 +115,11 @@ func (c *loader) warnOfGuards(overrides []Override) {
 // (HOST:PORT,login=FILE), so a flag that replaces the address would silently remove it.
 type fileLogin struct {
 	key  string
-	feed string // empty if only the archive or a flag shows it
+	feed string // anyFeed if the file does not determine the feed, because the archive or a flag does
 }
+
+// anyFeed matches every feed in lacksLogin.
+const anyFeed = ""
 
 // findLogins records the logins of the file. It must run before the command line is applied.
 func (c *loader) findLogins() {
@@ -118,14 +127,15 @@ func (c *loader) findLogins() {
 		if requests.hasLogin() {
 			c.logins = append(c.logins, fileLogin{"retransmit_listen", feed})
 		}
+		// A snapshot port without a login of its own uses that of the request server.
 		if requests.hasLogin() || slices.ContainsFunc(snapshots, func(p SnapshotPort) bool { return p.Service.hasLogin() }) {
 			c.logins = append(c.logins, fileLogin{"snapshot_listen", feed})
 		}
 	}
-	add("", c.RetransmitListen, c.SnapshotListen)
+	add(anyFeed, c.RetransmitListen, c.SnapshotListen)
 	for _, channel := range c.Channels {
-		if len(channel.Lines) == 0 {
-			channel.Feed = ""
+		if len(channel.Lines) == 0 { // It is a channel of a replay, whose recordings show the feed.
+			channel.Feed = anyFeed
 		}
 		add(channel.Feed, channel.RetransmitListen, channel.SnapshotListen)
 	}
@@ -134,16 +144,15 @@ func (c *loader) findLogins() {
 func (s Service) hasLogin() bool { return s.Options().LoginFile != "" }
 
 // lacksLogin reports whether a flag names a server without a login, although the file has one for that key and feed.
-// The empty feed stands for any.
 func (c *Config) lacksLogin(path string, server Service, feed string) bool {
-	isOpenByFlag := server != "" && !server.hasLogin() && c.places[path].file == ""
+	isOpenByFlag := server != "" && !server.hasLogin() && !c.isSetInFile(path)
 	return isOpenByFlag && slices.ContainsFunc(c.logins, func(l fileLogin) bool {
-		return l.key == path && (l.feed == feed || l.feed == "" || feed == "")
+		return l.key == path && (l.feed == feed || l.feed == anyFeed || feed == anyFeed)
 	})
 }
 
-// checkLogins refuses a server for which lacksLogin is true, if its protocol has logins. It does not take over a login
-// file, because the channels may have different ones.
+// checkLogins refuses a server for which lacksLogin is true, if its protocol has logins. It cannot simply apply the
+// login that the configuration file names, because the channels may have different ones.
 func (c *Config) checkLogins(s Services) error {
 	dropped := errors.New("the configuration file demands a login for such a server; add ,login=FILE to this address")
 	if recovery.HasLogin(s.Feed) && c.lacksLogin(s.Path+"retransmit_listen", s.Requests, s.Feed) {
@@ -157,7 +166,8 @@ func (c *Config) checkLogins(s Services) error {
 	return nil
 }
 
-// withPeers returns Defaults with these recovery streams. If a channel of the file names one of them, its login and TLS apply.
+// withPeers returns Defaults with these peers, which are servers of recovery streams. By rule 1, the first channel of the
+// file that names one of the peers supplies the login and the TLS settings. Without peers, these keys are cleared.
 func (c *Config) withPeers(peers []Peer) *Channel {
 	var guards Channel
 	if len(peers) > 0 {

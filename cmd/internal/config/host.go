@@ -9,19 +9,19 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A Host is the machine on which a command runs: this one, or one of the simulation.
+// A Host is the machine on which a command runs: the real one, or in tests a simulated one with its own network and disk.
 // The files that a configuration names, such as logins, are always those of this machine.
 type Host struct {
 	mcast.Host
-	Name string   // for seals and the audit log; may be empty
+	Name string   // is recorded in the archive and its audit log; may be empty
 	FS   store.FS // holds archives and backups; nil is the file system of this machine
 
-	// ClockState returns store.Options.HostClock.
+	// ClockState returns a function that tells how well the host's clock is synchronized. A capture stores its readings.
 	ClockState func(*slog.Logger) func() store.Clock
 }
 
 // ThisHost returns the machine of this process.
 func ThisHost() Host {
-	name, _ := os.Hostname() // Without a name, the seals name no node.
+	name, _ := os.Hostname() // The name is optional.
 	return Host{Host: mcast.System{}, Name: name, ClockState: capture.HostClock}
 }

@@ -32,14 +32,14 @@ type hostFaults struct {
 	found Faults
 }
 
-// passes notes an error of the key at path, and reports whether there is none.
+// passes reports whether err is nil. If not, it records err as a fault of the key at path.
 func (h *hostFaults) passes(path string, err error) bool {
 	if err == nil {
 		return true
 	}
 	fault := h.faultf(path, ": %v", err)
 	if placed, hasPlace := errors.AsType[Faults](err); hasPlace {
-		fault = placed[0]
+		fault = placed[0] // The error already names its key and its line in the file.
 	}
 	fault.MissingInterface = mcast.MissingInterface(err)
 	if !slices.ContainsFunc(h.found, func(f Fault) bool { return f.Text == fault.Text }) {
@@ -49,6 +49,8 @@ func (h *hostFaults) passes(path string, err error) bool {
 }
 
 // usable returns Channels[i] without the servers, peers and publishers for which a file or an interface is missing.
+// It records each of these as a fault, and some callers want only that. A peer is a server of recovery streams (the key
+// recovery), and a publisher gets our acknowledgements (the key ack).
 func (h *hostFaults) usable(i int) Channel {
 	channel := h.Channels[i]
 	channel.RequestServers = slices.DeleteFunc(slices.Clone(channel.RequestServers), func(s Server) bool {
@@ -77,6 +79,7 @@ func (c *Config) Omitted() Faults {
 	return h.found
 }
 
+// checkServer checks the login file of a request server, and that the groups on which it answers can be joined.
 func (h *hostFaults) checkServer(channel *Channel, s Server) error {
 	ofChannel := channel.answerInterface()
 	for _, g := range s.Options.Answers {
@@ -96,7 +99,7 @@ func (h *hostFaults) checkServer(channel *Channel, s Server) error {
 const hostWait = 3 * time.Second
 
 // CheckHost returns what this host lacks for the settings, as far as this user can see it.
-// It joins no group and writes nothing. The caller checks http_config.
+// It joins no group and writes nothing. It leaves the file http_config to the caller.
 func (c *Config) CheckHost(ctx context.Context) Faults {
 	ctx, cancel := context.WithTimeout(ctx, hostWait)
 	defer cancel()
@@ -110,25 +113,27 @@ func (c *Config) CheckHost(ctx context.Context) Faults {
 	h.checkServerFiles()
 	h.checkPorts(ctx)
 	h.checkLookups(ctx)
-	if c.fileCommand == "capture" {
+	if c.isCaptureFile() {
 		h.checkStorage(ctx)
 	}
 	return h.found
 }
 
+// checkLines checks that the socket of each line, which is one copy of a feed, could open.
 func (h *hostFaults) checkLines() {
-	hasLine := false
+	canOpenAny := false
 	for i, channel := range h.Channels {
 		for _, line := range channel.Lines {
 			socket := line.On(channel.Interface).Socket(channel.Timestamps().Source)
-			hasLine = h.passes(channelPath(i, "lines"), socket.CheckHost()) || hasLine
+			canOpenAny = h.passes(channelPath(i, "lines"), socket.CheckHost()) || canOpenAny
 		}
 	}
-	if h.fileCommand == "capture" && !hasLine {
+	if h.isCaptureFile() && !canOpenAny {
 		h.passes(channelPath(0, "lines"), errors.New("no line of any channel can open, so a start on this host would fail"))
 	}
 }
 
+// checkServerFiles checks what our own servers need: certificates, logins, and the interfaces on which they send.
 func (h *hostFaults) checkServerFiles() {
 	_, err := retransmit.ServerTLS(h.RecoveryTLSCert, h.RecoveryTLSKey)
 	h.passes("recovery_tls_cert", err)
@@ -150,10 +155,12 @@ func (h *hostFaults) checkServerFiles() {
 
 func (h *hostFaults) checkLoginFile(feed string, s Service) (err error) {
 	switch file := s.Options().LoginFile; {
-	case file == "":
-	case h.fileCommand == "capture":
+	case file == "": // The server has no login.
+	case h.isCaptureFile():
 		_, err = retransmit.ReadVenueLogins(feed, file)
-	default: // Only the recordings show the feed of a replay. The name is not shown, because it may be a login.
+	default:
+		// The file cannot be parsed without the feed, which in a replay only the recordings show.
+		// The error leaves out the name of the file, because the user may have written the login in its place.
 		if err = unix.Access(file, unix.R_OK); err != nil {
 			err = fmt.Errorf("the file of login=: %w", err)
 		}
@@ -171,7 +178,7 @@ func (h *hostFaults) checkPorts(ctx context.Context) {
 			continue
 		}
 		if isRunning {
-			port = "0"
+			port = "0" // Any free port still shows whether this host has the address.
 		}
 		var socket io.Closer
 		if l.network == "tcp" {
@@ -198,7 +205,7 @@ func (h *hostFaults) isRunning() bool {
 
 // checkLookups resolves the hosts of request servers, peers and publishers.
 func (h *hostFaults) checkLookups(ctx context.Context) {
-	lookups := map[string]error{"": nil, "source": nil} // These two name no host.
+	lookups := map[string]error{"": nil, "source": nil} // The host "source" means the sender of the feed.
 	check := func(path, addr string) {
 		host, _, _ := net.SplitHostPort(addr)
 		if _, isKnown := lookups[host]; !isKnown {
@@ -224,19 +231,19 @@ func (h *hostFaults) checkStorage(ctx context.Context) {
 		h.passes("archive", checkWritable(dir))
 	}
 	if h.EvidenceKey != "" {
-		_, err := os.Stat(h.EvidenceKey) // Another user may sign.
+		_, err := os.Stat(h.EvidenceKey) // Only its existence is checked, because another user may sign.
 		h.passes("evidence_key", err)
 	}
-	if h.InBucket() {
+	if h.InBucket() { // The archive itself is in a bucket.
 		h.passes("archive", bucket.Reach(ctx, h.bucketAsArchive()))
-	} else if h.URL != "" {
+	} else if h.URL != "" { // A local archive is uploaded to the key bucket.
 		h.passes("bucket", bucket.Reach(ctx, h.URL))
 	}
 }
 
 // checkWritable returns an error unless this user can create files in a directory, or can create the directory.
 func checkWritable(dir string) error {
-	err := unix.Access(dir+"/.", unix.W_OK)
+	err := unix.Access(dir+"/.", unix.W_OK) // With "/.", a plain file fails too.
 	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
 		return checkWritable(parent)
 	}

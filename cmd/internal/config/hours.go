@@ -24,6 +24,7 @@ func (c *Channel) calendar() hours.Calendar {
 	return calendar
 }
 
+// calendarOfAnyFeed keeps the units whatever the feed is. The defaults need that, because they apply to channels of any feed.
 func (c *Channel) calendarOfAnyFeed() hours.Calendar {
 	calendar := hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
 	if c.Units != nil {
@@ -32,6 +33,7 @@ func (c *Channel) calendarOfAnyFeed() hours.Calendar {
 	return calendar
 }
 
+// hours returns the calendars of the defaults and of each channel.
 func (c *loader) hours() store.Hours {
 	h := store.Hours{Default: c.Defaults.calendarOfAnyFeed(), Channels: map[string]hours.Calendar{}}
 	for _, channel := range c.Channels {
@@ -40,11 +42,13 @@ func (c *loader) hours() store.Hours {
 	return h
 }
 
-// checkUnits finds the key units on a channel whose feed has none.
+// checkUnits refuses the key units on a channel whose feed has no units. A channel of the file may inherit the key, though,
+// because it may be meant for the other channels.
 func (c checker) checkUnits() (faults Faults) {
 	for i, channel := range c.Channels {
 		path := channelPath(i, "units")
-		isOwnKey := c.places[path].file != "" || len(c.Listed) == 0
+		isFromFlags := len(c.Listed) == 0 // The file lists no channel, so the defaults describe just this one.
+		isOwnKey := c.isSetInFile(path) || isFromFlags
 		if isOwnKey && channel.Units != nil && !channel.hasUnits() {
 			faults = append(faults, c.faultf(path, ": the feed %s has no units; remove it, or set feed", channel.Feed))
 		}

@@ -31,8 +31,9 @@ var ErrExposed = errors.New("other hosts can reach this address; name their netw
 func (c checker) checkExposure() Faults {
 	host, _, isSet := splitAddress(string(c.HTTP))
 	ip, err := netip.ParseAddr(host)
-	isExposed := host == "" || err == nil && !ip.IsLoopback()
-	if isSet && isExposed && c.Allow == nil && c.HTTPConfig == "" {
+	isExposed := host == "" || err == nil && !ip.IsLoopback() // An empty host means all interfaces.
+	isProtected := c.Allow != nil || c.HTTPConfig != ""
+	if isSet && isExposed && !isProtected {
 		return Faults{c.faultf("http", ": %v", ErrExposed)}
 	}
 	return nil
@@ -53,7 +54,7 @@ func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, 
 		}
 		login = url.UserPassword(user, password)
 	}
-	request := http.Request{Header: http.Header{}}
+	request := http.Request{Header: http.Header{}} // It is never sent, and only encodes the header.
 	if login != nil {
 		password, _ := login.Password()
 		request.SetBasicAuth(login.Username(), password)

@@ -24,7 +24,7 @@ type Fault struct {
 	Path   string `json:"path"`   // the key, such as channels[2].lines
 	Text   string `json:"problem"`
 
-	MissingInterface string `json:"-"` // if that is the cause
+	MissingInterface string `json:"-"` // the name of a network interface, if its absence is the cause
 }
 
 func (f Fault) String() string {
@@ -45,7 +45,7 @@ func (fs Faults) Error() string {
 	return fs[0].String()
 }
 
-// err sorts the faults by their place. A fault that channels inherit is listed once.
+// err returns the faults in the order of the file, or nil if there is none. A fault that channels inherit is listed once.
 func (fs Faults) err() error {
 	if len(fs) == 0 {
 		return nil
@@ -56,7 +56,7 @@ func (fs Faults) err() error {
 
 // A place is where a key was set.
 type place struct {
-	file         string
+	file         string // empty for the command line
 	line, column int
 	name         string // the key or flag as the user wrote it
 }
@@ -79,6 +79,9 @@ func New() *Config {
 	return c
 }
 
+// isCaptureFile reports whether the file describes a capture, as is assumed unless it looks like that of another command.
+func (c *Config) isCaptureFile() bool { return c.fileCommand == "capture" }
+
 // AllKeys returns the keys at the top level, and then those of Defaults.
 func (c *Config) AllKeys() []Field { return append(c.Keys(), c.Defaults.Keys()...) }
 
@@ -97,7 +100,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		return nil, err
 	}
 	if len(c.Channels) > 0 {
-		path, _ := filepath.Abs(file) // The file was just read.
+		path, _ := filepath.Abs(file) // The file was just read, so its path is valid.
 		c.Source = command + " " + path
 	}
 	return c.complete(command, overrides)
@@ -109,6 +112,7 @@ func Check(file string, overrides []Override) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A file that sets no key, and only defines packet formats below "feeds:", can serve only an import.
 	onlyDescribesFeeds := len(c.places) == 0 && len(c.Feeds) > 0
 	if onlyDescribesFeeds {
 		c.fileCommand = "import"
@@ -127,7 +131,7 @@ type loader struct {
 
 // read returns the defaults, and the settings of the file if one is named.
 func read(file string) (*loader, error) {
-	c := &loader{Config: New(), otherCommands: []string{"status"}}
+	c := &loader{Config: New(), otherCommands: []string{"status"}} // Status finds its node in any file.
 	if file == "" {
 		return c, nil
 	}
@@ -141,6 +145,7 @@ func read(file string) (*loader, error) {
 // complete applies the overrides, and checks the settings of a command.
 func (c *loader) complete(command string, overrides []Override) (*Config, error) {
 	c.command = command
+	// A command such as verify may be given the file of a capture. It then must not run the channels of that file.
 	runsFile := command == c.fileCommand || c.servesFile(command, overrides)
 	c.findLogins()
 	c.keepKeysOf(command, runsFile)
@@ -149,12 +154,12 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 			return nil, Faults{place{}.fault(o.Key, o.Flag+err.Error())}
 		}
 	}
-	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed them.
+	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed the key feed.
 		return nil, faults.err()
 	}
 	c.Hours = c.hours()
-	c.Listed = c.Channels
-	if !runsFile && command != "import" { // An import uses their names, feeds and lines.
+	c.Listed = c.Channels                 // Listed keeps the channels of the file, even if the command does not run them.
+	if !runsFile && command != "import" { // An import uses the names, feeds and lines of the channels.
 		c.Channels = nil
 	}
 	c.applyServe()
@@ -163,7 +168,7 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 		if len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}
 		}
-		c.Channels = []Channel{c.Defaults}
+		c.Channels = []Channel{c.Defaults} // The flags describe the only channel.
 	}
 	return c.Config, checker{c.Config}.check().err()
 }
@@ -183,6 +188,7 @@ func (c *loader) override(command string, o Override) error {
 	case len(c.Channels) > 0 && (o.Key == "name" || o.Key == "lines"):
 		return fmt.Errorf(": the configuration file already lists the channels; add the channel there")
 	}
+	// The targets are the fields to set, by their path. A key of a channel is set in the defaults and in every channel.
 	targets := map[string]Field{o.Key: key}
 	if key.Section == "Channel" {
 		targets = map[string]Field{"defaults." + o.Key: key}
@@ -191,7 +197,9 @@ func (c *loader) override(command string, o Override) error {
 		}
 	}
 	for path, f := range targets {
-		if at, set := c.places[path]; !set || at.file != "" {
+		at, isSet := c.places[path]
+		isFirstFlag := !isSet || at.file != ""
+		if isFirstFlag {
 			f.value.SetZero() // The first value on the command line replaces a list of the file.
 		} else if !f.IsList() {
 			return fmt.Errorf(": the key is given twice, first by %s; want it once", at.name)
@@ -232,7 +240,7 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 				values[f.Name] = f.effective()
 			}
 		}
-		for former, name := range renamed { // No field of JSON may disappear.
+		for former, name := range renamed { // Scripts may still read a renamed key by its former name.
 			if value, isSet := values[name]; isSet {
 				values[former] = value
 			}

@@ -23,15 +23,15 @@ import (
 // processState is what all channels of a process share. It passes from one Config to the next, so that channels which a
 // reload adds share it with those that keep running.
 type processState struct {
-	venues    venues.Pool
+	venues    venues.Pool   // the connections to the request servers of venues
 	totalRate *rate.Limiter // limits the requests of all channels together
 }
 
 // renew is called before the channels of a configuration are built.
-func (l *processState) renew(highestRate int) {
-	l.venues = l.venues.Next()
-	if l.totalRate == nil {
-		l.totalRate = gap.NewLimit(highestRate)
+func (p *processState) renew(highestRate int) {
+	p.venues = p.venues.Next() // The new pool takes over the connections whose settings have not changed.
+	if p.totalRate == nil {    // After a reload, the old rate stays until UseRequestRate.
+		p.totalRate = gap.NewLimit(highestRate)
 	}
 }
 
@@ -45,7 +45,8 @@ func (c *Config) highestRequestRate() (highest int) {
 // UseRequestRate applies the limit of c to the requests of all channels. Call it when a reload can no longer fail.
 func (c *Config) UseRequestRate() {
 	wanted := gap.NewLimit(c.highestRequestRate())
-	c.process.totalRate.SetLimitAt(time.Time{}, wanted.Limit()) // The channels use it with their own clock, not with time.Now.
+	// The zero time is passed because the channels use the limiter with their own clock, and not with time.Now.
+	c.process.totalRate.SetLimitAt(time.Time{}, wanted.Limit())
 	c.process.totalRate.SetBurstAt(time.Time{}, wanted.Burst())
 }
 
@@ -64,7 +65,7 @@ func (c *Config) PrepareReload(running *Config) error {
 	c.process = running.process
 	c.BookChanges = running.BookChanges
 	if c.changesBooksOf(running) {
-		c.BookChanges++
+		c.BookChanges++ // A new count makes the node forget its order books, and replace the servers that use them.
 	}
 	return nil
 }
@@ -81,16 +82,17 @@ func (c *Config) receivingSettings(channel *Channel) string {
 			values = append(values, f.effective())
 		}
 	}
-	text, _ := json.Marshal(values) // "config check --json" prints the same values.
+	text, _ := json.Marshal(values) // It cannot fail, because "config check --json" encodes the same values.
 	signsAcks := len(channel.Ack) > 0 && c.AckKey != ""
+	// The definition of the feed and these keys of the top level affect the reception too.
 	return fmt.Sprintln(string(text), channel.Framing.Properties().Spec, c.UntilEnd, c.EndTimeout, signsAcks)
 }
 
 // inputsOf returns capture.Config.Inputs: what a channel takes from outside the configuration, such as logins, certificates
-// and keys. These can change while the keys stay the same.
+// and secrets. These can change while the configuration stays the same, and a reload then replaces the channel.
 func inputsOf(channel *Channel, cfg *capture.Config) map[string]any {
 	inputs := map[string]any{}
-	for i, server := range cfg.Receiver.Venues { // Either all servers of a channel are a venue's, or none.
+	for i, server := range cfg.Receiver.Venues { // The indexes match: all servers of a channel are a venue's, or none.
 		inputs[channel.RequestServers[i].String()] = server.(*venues.Server).Link()
 	}
 	if peers := cfg.Receiver.Peers; len(peers.Addrs) > 0 {
@@ -103,7 +105,8 @@ func inputsOf(channel *Channel, cfg *capture.Config) map[string]any {
 	return inputs
 }
 
-// changesBooksOf reports whether c builds other order books for a channel of the running settings.
+// changesBooksOf reports whether the keys schema or market_depth differ from the running ones, in the defaults or in a
+// channel that both configurations list. The order books that were built so far are then out of date.
 func (c *Config) changesBooksOf(running *Config) bool {
 	for _, old := range running.Listed {
 		differs := func(channel Channel) bool {

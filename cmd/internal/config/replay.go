@@ -27,9 +27,11 @@ func init() {
 
 // Player returns the part of a replay's configuration that keys set.
 func (c *Config) Player() replay.Config {
+	spin := replay.Spin(slices.Index(replay.SpinNames, c.Spin)) // whether the player busy-waits for the time of a packet
+	hasServer := len(c.Services()) > 0
 	cfg := replay.Config{
 		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, Paused: c.Paused,
-		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: len(c.Services()) > 0,
+		Spin: spin, RequestWindow: c.RequestWindow, Answers: hasServer,
 	}
 	if c.Packets == "repack" {
 		cfg.Packets = replay.Repack
@@ -37,9 +39,9 @@ func (c *Config) Player() replay.Config {
 	return cfg
 }
 
-// hasChannelsOfReplay reports whether the file describes a replay: no channel has lines, and some have a destination or a
-// server. The distinction matters, because a replay must take no group, interface or port from the file of a capture. Those
-// belong to production.
+// hasChannelsOfReplay reports whether the file describes a replay: no channel has lines (groups to receive), and some have
+// a destination or a server. The distinction matters, because a replay must take no group, interface or port from the file
+// of a capture. Those belong to production.
 func (c *loader) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
 	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
@@ -47,7 +49,8 @@ func (c *loader) hasChannelsOfReplay() bool {
 	return !receives && (sends || serves)
 }
 
-// ServedChannels returns the names of the channels with their own servers. The empty name stands for the shared servers.
+// ServedChannels returns the names of the channels with their own servers. The empty name stands for the servers at
+// the top level of the file, which the other channels share.
 func (c *Config) ServedChannels() (names []string) {
 	for _, s := range c.Services() {
 		names = append(names, s.Channel)
@@ -66,7 +69,7 @@ func (c *Config) Targets() map[string][]netip.AddrPort {
 	return targets
 }
 
-// checkReplay finds the faults in the channels of a replay that need no archive to be seen.
+// checkReplay checks the channels of a replay, as far as that is possible without opening the archive.
 func (c checker) checkReplay() Faults {
 	faults := append(c.checkNames(), c.checkOwnServers()...)
 	for i, channel := range c.Channels {

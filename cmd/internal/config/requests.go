@@ -31,9 +31,10 @@ type Server struct {
 	Addr   Unicast
 	Window uint64 // how many of the newest messages it holds; 0 if unknown
 
-	// These are for a venue's own protocol.
-	Interface string
-	Percent   uint64 // of the venue's limits; 0 is the default
+	// These are for a venue's own protocol. Some venues answer on multicast groups (the option answers=), and many limit
+	// the requests of a login.
+	Interface string // on which the answer groups are joined
+	Percent   uint64 // the option quota=: how much of the venue's limits we may use; 0 selects the default
 	Options   recovery.Options
 
 	text string // as the user wrote it
@@ -51,7 +52,7 @@ func ParseServer(text string) (s Server, err error) {
 	}
 	s.Addr = addr
 	s.text = text
-	var others string
+	var others string // the options that package recovery parses
 	for _, part := range parts[1:] {
 		key, value, _ := strings.Cut(part, "=")
 		n, numberErr := strconv.ParseUint(value, 10, 64)
@@ -88,9 +89,15 @@ func (s Server) String() string { return s.text }
 // IsAtSender reports whether the host is "source".
 func (s Server) IsAtSender() bool { return strings.HasPrefix(string(s.Addr), "source:") }
 
-// check reports what does not suit a feed.
+// hasVenueProtocol reports whether moldtape implements the venue's own request protocol for a feed.
+func hasVenueProtocol(feedName string) bool {
+	_, isImplemented := recovery.Published(feedName)
+	return isImplemented
+}
+
+// check returns an error if the address or the options of s do not suit a feed.
 func (s Server) check(feedName string) error {
-	if _, isVenue := recovery.Published(feedName); isVenue && s.IsAtSender() {
+	if hasVenueProtocol(feedName) && s.IsAtSender() {
 		return fmt.Errorf("%s has no server at the sender; want HOST:PORT", feedName)
 	}
 	return s.Options.Check(feedName, recovery.Client)
@@ -98,13 +105,14 @@ func (s Server) check(feedName string) error {
 
 // checkServers reports the first request server that does not suit a channel.
 func (c *Channel) checkServers(f feed.Properties) error {
-	_, isVenue := recovery.Published(f.Name)
+	isVenue := hasVenueProtocol(f.Name)
+	canRequest := f.Requests || isVenue
 	isLine := func(g recovery.AnswerGroup) bool {
 		return slices.ContainsFunc(c.Lines, func(l capture.Line) bool { return l.Addr == g.Addr })
 	}
 	for i, s := range c.RequestServers {
 		switch err := s.check(f.Name); {
-		case !f.Requests && !isVenue:
+		case !canRequest:
 			return fmt.Errorf("channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", c.Name, f.Name)
 		case !isVenue && s.Options.String() != "":
 			return fmt.Errorf("the options are for a venue's protocol, but channel %s is %s; add --feed NAME, or the key feed", c.Name, f.Name)
@@ -121,14 +129,14 @@ func (c *Channel) checkServers(f feed.Properties) error {
 
 // answerInterface is where the groups of answers are joined, unless a server names another interface.
 func (c *Channel) answerInterface() string {
-	if len(c.Lines) == 0 || c.Lines[0].Tap { // A join would send IGMP to the tap.
+	if len(c.Lines) == 0 || c.Lines[0].Tap { // A tap only mirrors traffic, so no IGMP join may be sent to it.
 		return c.Interface
 	}
 	return cmp.Or(c.Lines[0].Interface, c.Interface)
 }
 
-// AddServer adds s to the Servers or the Venues of cfg, as the feed demands. It resolves
-// the host and checks the login file.
+// AddServer adds s to cfg.Venues if the feed has a protocol of its venue, and else to cfg.Servers, which speak MoldUDP64.
+// It resolves the host and checks the login file.
 func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) error {
 	if err := s.check(feedName); err != nil {
 		return err
@@ -143,7 +151,7 @@ func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) erro
 	if err != nil {
 		return err
 	}
-	if _, isVenue := recovery.Published(feedName); !isVenue {
+	if !hasVenueProtocol(feedName) {
 		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: addr, Window: s.Window})
 		return nil
 	}
@@ -159,7 +167,8 @@ func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) erro
 	return nil
 }
 
-// remote resolves a name. A capture neither waits for that nor fails, because the recording matters more.
+// remote returns the address of a server. Most commands resolve its name now. A capture gets an address that is resolved
+// later, because a slow or failing DNS must not stop the recording. Its channels share that lookup.
 func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 	if c.command != "capture" {
 		addr, err := mcast.ResolveRemote(string(u))
@@ -197,7 +206,8 @@ func readLogin(feedName, file string) (recovery.Login, error) {
 	return logins[0], nil
 }
 
-// quotaDir is where the requests of each login are counted.
+// quotaDir is where files count the requests of each login against the venue's limits. If the archive is in a bucket,
+// they go to the user's cache.
 func (c *Config) quotaDir() (string, error) {
 	if !c.InBucket() {
 		return filepath.Join(c.ArchiveName(), "quota"), nil

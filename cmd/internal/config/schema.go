@@ -19,15 +19,16 @@ func (c *Config) Schemas() ([]store.Schema, error) {
 	return c.readSchemas(&c.Defaults, "defaults.schema")
 }
 
-// SchemasFor returns the schemas that may decode a recording: those of --schema, and then those
-// of the archive. A stored one that is unusable gives only a note, so the messages stay readable.
+// SchemasFor returns the schemas that may decode a recording: those of --schema, and then those of the archive.
+// If a stored schema is unusable, it calls note and does not fail, so the messages stay readable.
 func (c *Config) SchemasFor(v *store.View, note func(string)) (schemas []*fields.Schema, err error) {
 	given, err := c.Schemas()
-	if err != nil && c.command != "capture" { // A capture reports the file as a problem, and may have stored it earlier.
+	// A capture goes on without a faulty file. It reports that problem elsewhere, and may have stored the schema earlier.
+	if err != nil && c.command != "capture" {
 		return nil, err
 	}
 	stored, err := v.Schemas()
-	if err != nil && v.Info().Properties().MayBeSBE {
+	if err != nil && v.Info().Properties().MayBeSBE { // Other feeds need no schema, so the error does not matter.
 		note(fmt.Sprintf("%v: %v; run `moldtape verify`, and name the venue's file with --schema", v.Ref(), err))
 	}
 	for _, file := range append(given, stored...) {

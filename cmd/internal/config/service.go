@@ -16,6 +16,8 @@ import (
 // the top level, where they serve all channels, or below one channel. The type Services gives both the same form.
 // service_check.go checks them, and package node opens them.
 
+// Some feeds are divided into units, each with its own sequence numbers. Unit 3 of the channel cboe is named cboe.3.
+
 // Service is the Address of a request server, followed by the options of a venue's protocol.
 type Service string
 
@@ -48,7 +50,7 @@ func (s Service) Options() recovery.Options {
 	return options
 }
 
-// SnapshotPort is [UNIT@]HOST:PORT[,login=FILE].
+// A SnapshotPort is a TCP address at which clients fetch the current order books: [UNIT@]HOST:PORT[,login=FILE].
 type SnapshotPort struct {
 	Unit    uint8 // 0 if none is named
 	Service Service
@@ -65,7 +67,8 @@ func (p *SnapshotPort) UnmarshalText(text []byte) error {
 	err := p.Service.UnmarshalText([]byte(rest))
 	others := p.Service.Options()
 	others.LoginFile = ""
-	if err != nil || rest == "" || others.String() != "" {
+	hasOtherOptions := others.String() != ""
+	if err != nil || rest == "" || hasOtherOptions {
 		return errors.New("want [UNIT@]HOST:PORT[,login=FILE], such as 0.0.0.0:26402")
 	}
 	return nil
@@ -78,7 +81,8 @@ func (p SnapshotPort) String() string {
 	return fmt.Sprintf("%d@%s", p.Unit, p.Service)
 }
 
-// SnapshotGroups is G:P[,definitions=G:P][,orders=G:P]. A group that is not named is invalid.
+// SnapshotGroups are the multicast groups to which snapshots are sent: GROUP:PORT[,definitions=GROUP:PORT][,orders=GROUP:PORT].
+// A group that is left out is the zero AddrPort.
 type SnapshotGroups struct {
 	Snapshots   netip.AddrPort `json:"group"`
 	Definitions netip.AddrPort `json:"definitions,omitzero"`
@@ -87,6 +91,7 @@ type SnapshotGroups struct {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (g *SnapshotGroups) UnmarshalText(text []byte) error {
+	// The first group has no name. With "=" before it, it is parsed like the others, under the empty name.
 	groups := map[string]*netip.AddrPort{"": &g.Snapshots, "definitions": &g.Definitions, "orders": &g.Orders}
 	for part := range strings.SplitSeq("="+string(text), ",") {
 		name, value, _ := strings.Cut(part, "=")
@@ -95,19 +100,19 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT][,orders=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
 		}
 		*groups[name] = group
-		delete(groups, name)
+		delete(groups, name) // So a name that is given twice is refused.
 	}
 	return nil
 }
 
 // Services are the keys of the servers of one channel, or of those that the other channels share.
 type Services struct {
-	Channel   string // empty for the shared ones
-	Path      string // precedes the name of a key in Config.Wrong
-	Feed      string // selects the protocols
-	Interface string // on which groups are sent
-	Requests  Service
-	Streams   Address
+	Channel   string  // empty for the shared ones
+	Path      string  // precedes the name of a key in errors, such as "channels[2]."
+	Feed      string  // selects the protocols
+	Interface string  // on which groups are sent
+	Requests  Service // the key retransmit_listen
+	Streams   Address // the key recovery_listen
 	Snapshots
 }
 
@@ -140,7 +145,7 @@ func (c *Config) ChannelServices() (all []Services) {
 			Channel: string(channel.Name), Path: channelPath(i, ""), Feed: channel.Feed, Interface: channel.Interface,
 			Requests: channel.RetransmitListen, Streams: channel.RecoveryListen, Snapshots: Snapshots{channel.SnapshotListen, channel.SnapshotGroup},
 		}
-		if !c.Serve {
+		if !c.Serve { // Without the key serve, every channel is served in MoldUDP64.
 			s.Feed = moldcast.DefaultFeed
 		}
 		all = append(all, s)
@@ -150,18 +155,19 @@ func (c *Config) ChannelServices() (all []Services) {
 
 // Protocol names the feed in whose protocol requests are answered. That is MoldUDP64 if the venue's is not supported.
 func (s Services) Protocol() string {
-	if _, isSupported := recovery.Published(s.Feed); isSupported {
+	if hasVenueProtocol(s.Feed) {
 		return s.Feed
 	}
 	return moldcast.DefaultFeed
 }
 
-// needsVenue reports whether s is more than a server of MoldUDP64.
+// needsVenue reports whether s uses something that only a venue's protocol has: snapshots, or options of the address.
 func (s Services) needsVenue() bool {
 	return s.Snapshots.IsSet() || s.Requests.Options().String() != ""
 }
 
-// includes reports whether s would serve a channel or a unit that has no servers of its own.
+// includes reports whether s would serve the named channel if that had no servers of its own. That is so if s is shared by
+// all channels, or if the name is that of a unit of s.Channel.
 func (s Services) includes(channel string) bool {
 	return s.Channel == "" || strings.HasPrefix(channel, s.Channel+".")
 }

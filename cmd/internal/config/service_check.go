@@ -12,7 +12,8 @@ import (
 // This file checks the servers that a configuration names. Each must suit the protocol of its feed, and no multicast group
 // may have two uses: a server that sent to a venue's line would mix its packets into the feed.
 
-// checkShared finds options for a server that speaks only MoldUDP64.
+// checkShared refuses the options of a venue's protocol on the request server at the top level of the file. In a capture and
+// in publish, that server speaks only MoldUDP64.
 func (c checker) checkShared() Faults {
 	if slices.Contains([]string{"capture", "publish"}, c.command) && c.Shared().needsVenue() {
 		return Faults{c.faultf("retransmit_listen", ": %s answers only in MoldUDP64 here; want HOST:PORT alone, or the key of a channel with `serve: true`", c.command)}
@@ -20,7 +21,7 @@ func (c checker) checkShared() Faults {
 	return nil
 }
 
-// checkServices finds the faults in the servers of the channels that need no archive to be seen.
+// checkServices checks the servers of each channel, as far as that is possible without opening the archive.
 func (c checker) checkServices() (faults Faults) {
 	roles := c.ReceivedGroups()
 	for _, s := range c.ChannelServices() {
@@ -37,7 +38,8 @@ func (c checker) checkServices() (faults Faults) {
 // Roles says in words what each multicast group is used for, such as "a line of itch".
 type Roles map[netip.AddrPort]string
 
-// ReceivedGroups returns the groups of the venues. No server may send to them.
+// ReceivedGroups returns the groups on which the venues send their feeds (the lines) and their answers to requests.
+// None of our servers may send to them.
 func (c *Config) ReceivedGroups() Roles {
 	roles := Roles{}
 	for _, channel := range c.Channels {
@@ -53,7 +55,7 @@ func (c *Config) ReceivedGroups() Roles {
 	return roles
 }
 
-// snapshotAdvice names the flag that suits each service.
+// snapshotAdvice tells the user which flag to use, for each of the ways in which venues offer snapshots.
 var snapshotAdvice = map[recovery.SnapshotService]string{
 	recovery.NoSnapshots:     "moldtape has no snapshot service for %s; remove it",
 	recovery.SnapshotPorts:   "the snapshots of %s use TCP; want --snapshot-listen ADDR, or its key",
@@ -66,18 +68,22 @@ var snapshotAdvice = map[recovery.SnapshotService]string{
 func (c *Config) CheckServices(s Services, roles Roles) error {
 	service := recovery.SnapshotServiceOf(s.Feed)
 	advice := fmt.Errorf(snapshotAdvice[service], s.Feed)
-	isRefresh := service == recovery.SnapshotRefresh && s.Requests != "" && s.SnapshotGroup == SnapshotGroups{Snapshots: s.SnapshotGroup.Snapshots}
+	// A snapshot group has two valid uses. In a loop, snapshots repeat on it unrequested. A refresh is a snapshot that the
+	// request server sends to it on request, so that needs a request server, and has no groups for definitions or orders.
+	hasOneGroup := s.SnapshotGroup == SnapshotGroups{Snapshots: s.SnapshotGroup.Snapshots}
+	isRefresh := service == recovery.SnapshotRefresh && s.Requests != "" && hasOneGroup
+	mayHaveGroup := service == recovery.SnapshotLoop || isRefresh
 	switch err := s.Requests.Options().Check(s.Feed, recovery.Server); {
 	case len(s.SnapshotListen) > 0 && service != recovery.SnapshotPorts:
 		return c.Wrong(s.Path+"snapshot_listen", advice)
-	case s.SnapshotGroup.Snapshots.IsValid() && service != recovery.SnapshotLoop && !isRefresh:
+	case s.SnapshotGroup.Snapshots.IsValid() && !mayHaveGroup:
 		return c.Wrong(s.Path+"snapshot_group", advice)
 	case s.Requests != "" && err != nil:
 		return c.Wrong(s.Path+"retransmit_listen", err)
 	}
 	for _, g := range groupsOf(s) {
 		role := g.role + " of " + cmp.Or(s.Channel, "the server")
-		if other, isUsed := roles[g.addr]; isUsed && other != role {
+		if other, isUsed := roles[g.addr]; isUsed && other != role { // A group may be named twice for the same use.
 			return c.Wrong(s.Path+g.key, fmt.Errorf("%v is also %s; want another group", g.addr, other))
 		}
 		roles[g.addr] = role

@@ -40,7 +40,7 @@ func (f Field) reset() {
 	SetDefaults([]Field{f})
 }
 
-// isCommon reports whether each command that has the key takes it from each file.
+// isCommon reports whether a key, such as archive, applies even if the command does not run the channels of the file.
 func (f Field) isCommon() bool {
 	return slices.Contains([]string{"Common", "Bucket", "Evidence"}, f.Section)
 }
@@ -48,9 +48,11 @@ func (f Field) isCommon() bool {
 // keepKeysOf resets the keys of the file that are not meant for the command. runsFile says that the command runs the file's
 // channels. If it does not, it keeps only the common keys and the guards, such as passwords.
 func (c *loader) keepKeysOf(command string, runsFile bool) {
+	// Status runs no channel either, but it needs the node's HTTP address.
 	c.isFileOfOtherNode = len(c.Channels) > 0 && !runsFile && command != "status"
 	for _, f := range c.AllKeys() {
-		if !f.UsedBy(command) || c.isFileOfOtherNode && !f.isCommon() && !f.isGuard() {
+		isOnlyForOtherNode := c.isFileOfOtherNode && !f.isCommon() && !f.isGuard()
+		if !f.UsedBy(command) || isOnlyForOtherNode {
 			f.reset()
 		}
 	}
@@ -59,7 +61,7 @@ func (c *loader) keepKeysOf(command string, runsFile bool) {
 	}
 }
 
-// warnIfUnused warns of a key that no reader of this kind of file uses.
+// warnIfUnused warns of a key that is used by none of the commands that read this kind of file.
 func (c *loader) warnIfUnused(path string, f Field) {
 	isUsed := slices.ContainsFunc(append([]string{c.command, c.fileCommand}, c.otherCommands...), f.UsedBy)
 	describesChannel := slices.Contains([]string{"name", "feed"}, f.Name)
@@ -73,7 +75,8 @@ func (c *loader) warnIfUnused(path string, f Field) {
 func (c *loader) servesFile(command string, overrides []Override) bool {
 	namesServer := map[string]bool{
 		"retransmit_listen": true, "recovery_listen": true, "snapshot_listen": true, "snapshot_group": true, "relay": true,
-		"http": c.fileCommand == "capture" && !c.Serve,
+		// A capture without the key serve has no live books, so retransmit --http may run beside it to add them.
+		"http": c.isCaptureFile() && !c.Serve,
 	}
 	return command == "retransmit" && !slices.ContainsFunc(overrides, func(o Override) bool { return namesServer[o.Key] })
 }
@@ -83,14 +86,14 @@ func (c *loader) servesFile(command string, overrides []Override) bool {
 // a capture's and names only MoldUDP64 servers.
 func (c *loader) applyServe() {
 	if c.command != "capture" {
-		c.Serve = c.Serve || c.fileCommand != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
+		c.Serve = c.Serve || !c.isCaptureFile() || slices.ContainsFunc(c.Services(), Services.needsVenue)
 		return
 	}
 	c.dropLoneKeys()
 }
 
-// neededKeys lists keys of a capture that have no effect without one of some others. The tag needs makes that a fault.
-// These keys get only a warning, because version 1.1 accepted them alone.
+// neededKeys lists keys of a capture that have no effect without one of some others. For most such keys, the struct tag
+// "needs" makes that an error. The keys in this list get only a warning, because version 1.1 accepted them alone.
 var neededKeys = map[string][]string{
 	"allow":              {"http", "retransmit_listen", "recovery_listen", "snapshot_listen"},
 	"holidays":           {"hours"},
@@ -109,13 +112,15 @@ var neededKeys = map[string][]string{
 	"venue_limits":    {serving},
 }
 
+// serving stands in neededKeys for the key serve with the value true. The warning prints this text.
 const serving = "`serve: true`"
 
 // dropLoneKeys resets each key that lacks all of its neededKeys, with a warning.
 func (c *loader) dropLoneKeys() {
 	isSet := map[string]bool{serving: c.Serve}
 	for path := range c.places {
-		isSet[path[strings.LastIndex(path, ".")+1:]] = true
+		key := path[strings.LastIndex(path, ".")+1:] // A key counts wherever it is set, even in another channel.
+		isSet[key] = true
 	}
 	c.eachKey(func(path string, f Field) {
 		if needed := neededKeys[f.Name]; needed != nil && !slices.ContainsFunc(needed, func(key string) bool { return isSet[key] }) {

@@ -63,6 +63,7 @@ func addKind[T any](placeholder, form string, parse func(string) (T, bool)) {
 	}}
 }
 
+// succeeded adapts a parser that returns an error to addKind.
 func succeeded[T any](v T, err error) (T, bool) { return v, err == nil }
 
 func init() {
@@ -106,7 +107,7 @@ func parseNumber(s string) (float64, bool) {
 	return f, err == nil && !math.IsNaN(f) && !math.IsInf(f, 0)
 }
 
-// parseSeq reads a sequence number, 1..2^64-2.
+// parseSeq reads a sequence number, 1..2^64-2. The number after it must still fit, as the end of a range.
 func parseSeq(s string) (moldcast.Seq, bool) {
 	n, err := strconv.ParseUint(s, 10, 64)
 	return moldcast.Seq(n), err == nil && n > 0 && n < math.MaxUint64
@@ -127,7 +128,7 @@ func ParseDuration(s string) (time.Duration, bool) {
 	return d, err == nil && d >= 0
 }
 
-// ParseEnd reads what span.ParseTime reads, or a plus and a duration.
+// ParseEnd reads the end of a period: a time, or a length such as +5s.
 func ParseEnd(s string) (span.End, bool) {
 	if duration, isLength := strings.CutPrefix(s, "+"); isLength {
 		length, ok := ParseDuration(duration)
@@ -157,10 +158,11 @@ func splitAddress(s string) (host string, port uint16, ok bool) {
 	host, digits, err := net.SplitHostPort(s)
 	n, portErr := strconv.ParseUint(digits, 10, 16)
 	ip, _ := netip.ParseAddr(host)
+	// These characters in a host would belong to a login or an option.
 	return host, uint16(n), err == nil && portErr == nil && !ip.IsMulticast() && !strings.ContainsAny(host, "@=,")
 }
 
-// plainAddress matches [SCHEME://]HOST[:PORT] and a path. Neither has a place for a password.
+// plainAddress matches [SCHEME://]HOST[:PORT], or the path of a file. Neither has a place for a password.
 var plainAddress = regexp.MustCompile(`^(\w+://)?([^:@=]*|\[[[:xdigit:]:.]*\])(:\d{0,5})?$`)
 
 // ShownAddress returns the part of a wrong address that an error may repeat.
@@ -192,16 +194,18 @@ func ParsePeer(s string) (Peer, bool) {
 func ParseUnicast(s string) (Unicast, bool) {
 	_, ok := ParsePeer(s)
 	numeric, err := netip.ParseAddrPort(s)
-	return Unicast(s), ok && (err != nil || numeric.Addr().Unmap().Is4())
+	isHostName := err != nil
+	return Unicast(s), ok && (isHostName || numeric.Addr().Unmap().Is4())
 }
 
+// parseLine reads the address and the options of a line, which is one of the redundant copies of a feed.
 func parseLine(s string) (capture.Line, bool) {
 	parts := strings.Split(s, ",")
 	addr, err := netip.ParseAddrPort(parts[0])
 	line, ok := capture.Line{Addr: addr}, err == nil && addr.Addr().Is4()
 	for _, part := range parts[1:] {
 		key, value, _ := strings.Cut(part, "=")
-		isOn, err := strconv.ParseBool(cmp.Or(value, "true")) // A file may have tap: true.
+		isOn, err := strconv.ParseBool(cmp.Or(value, "true")) // A bare "tap" means true; a file may also give the value.
 		switch isBool := err == nil; {
 		case key == "interface" && value != "" && line.Interface == "":
 			line.Interface = value
@@ -228,9 +232,10 @@ func (z Zone) Location() *time.Location {
 	return time.Local
 }
 
+// utcPattern matches the values of $TZ that really mean UTC, including the empty one.
 var utcPattern = regexp.MustCompile(`^:?(UTC|(UTC|GMT)[+-]?0+)?$`)
 
-// CheckDefault fails if the zone is the system's, and $TZ names none. Go would silently use UTC.
+// CheckDefault fails if the zone is the system's, and $TZ has an unknown name. Go would then silently use UTC.
 func (z Zone) CheckDefault() error {
 	name := os.Getenv("TZ")
 	isFallback := time.Local.String() == "UTC" && !utcPattern.MatchString(name)

@@ -41,6 +41,8 @@ func DayVerdict(d *verify.Day, zone *time.Location) string {
 // WhatHappened returns the reasons for the verdict of a day, and what else a reader should know of it. It may be empty.
 func WhatHappened(d *verify.Day, zone *time.Location) string {
 	_, findings := Parts(d.Recordings, ShortClause)
+	// Each clause begins with "; ". Counted and FullClause return nothing for a zero or an empty list, and the
+	// remaining empty clauses are removed at the end.
 	text := "; " + absenceTexts[d.Absence] + "; " + term.Some(outagesOf(d, zone)) + findings
 	if mayHideSession(d) {
 		text += "; " + labelHiddenSession
@@ -49,7 +51,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	text += Counted(d.MissedBeginning, "message", " not received at the beginning of a session, although the capture was running")
 	text += Counted(d.BeforeJoin, "message", " not recorded before a late join, outside the hours")
 	text += Counted(d.DuringStop, "message", " not recorded during an orderly stop outside the hours")
-	if d.Hours == "" {
+	if d.Hours == "" { // No trading hours were applied, so only a requested period can have left messages out.
 		text += Counted(d.MissingOutside, "message", " missing outside the period")
 	}
 	if ahead := time.Duration(d.ClockAhead * float64(time.Second)); ahead != 0 {
@@ -69,14 +71,18 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 }
 
 // mayHideSession reports whether a day has an outage but no trading hours. A whole session may then have been missed.
-func mayHideSession(d *verify.Day) bool { return len(d.Blind) > 0 && d.From.IsZero() && d.To.IsZero() }
+func mayHideSession(d *verify.Day) bool {
+	hasPeriod := !d.From.IsZero() || !d.To.IsZero()
+	return len(d.Blind) > 0 && !hasPeriod
+}
 
-// outagesOf describes when our capture was down, and the other times that are not proved. It leaves out the date of the day.
+// outagesOf describes when our capture was down (d.Outages), and the other times that no packets cover (d.Blind), such as
+// those of silent lines. It leaves out the date of the day.
 func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
-	isListed := func(o store.Outage) bool { return o.Cause == store.Down && len(d.Outages) > 0 }
-	for _, o := range slices.Concat(slices.DeleteFunc(slices.Clone(d.Blind), isListed), d.Outages) {
+	isInOutages := func(o store.Outage) bool { return o.Cause == store.Down && len(d.Outages) > 0 }
+	for _, o := range slices.Concat(slices.DeleteFunc(slices.Clone(d.Blind), isInOutages), d.Outages) {
 		text := o.Describe(zone)
-		if d.Verdict == store.Complete {
+		if d.Verdict == store.Complete { // Every message is stored, so the outage has lost nothing.
 			text = "a lossless interruption " + o.When(zone)
 		}
 		texts = append(texts, strings.ReplaceAll(text, d.Date+" ", ""))
@@ -88,10 +94,10 @@ func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
 // that has none.
 func OfDays(days []*verify.Day) (text string) {
 	const labelUnits = "a unit may be missing, so set the key units"
-	channels := map[string][]string{}
+	channels := map[string][]string{} // by the label of their fault
 	for _, d := range days {
 		label := absenceTexts[d.Absence]
-		if len(d.UnusedLines) > 0 {
+		if len(d.UnusedLines) > 0 { // A line that has delivered nothing may be that of a unit, a separately numbered part of the feed.
 			label = labelUnits
 		} else if mayHideSession(d) {
 			label = labelHiddenSession

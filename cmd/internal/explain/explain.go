@@ -20,7 +20,7 @@ import (
 // RawCaveat limits every verdict on a raw feed.
 const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
-// The labels of what keeps a recording from being complete, in the order in which they are printed.
+// The labels of what keeps a recording from being complete.
 const (
 	labelLate          = "joined late, never recorded"
 	labelLive          = "still live"
@@ -28,16 +28,17 @@ const (
 	labelNoBefore      = "no packet before the period"
 	labelNoAfter       = "no packet after the period"
 	labelRunning       = "the period is not over"
-	labelChange        = "no heartbeat or end confirms the last number before the next recording"
+	labelUnconfirmed   = "no heartbeat or end confirms the last number before the next recording"
 	labelOutside       = "no packet in the period"
 	labelAccepted      = "accepted"
 	labelDiscontinuity = "possible restart"
 	labelUnknownSender = "from an unknown sender"
-	labelBlind         = "an outage may hide messages"
+	labelOutage        = "an outage may hide messages"
 	labelLoss          = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
+// labels has the order in which the reasons are printed, the most important one first.
+var labels = []string{labelLoss, labelOutage, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelUnconfirmed, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelUnknownSender}
 
 // VerdictLine is the last line of capture, import and sessions.
 func VerdictLine(list []store.Summary) string {
@@ -55,12 +56,13 @@ func VerdictLine(list []store.Summary) string {
 // Contents says in one line what recordings hold, and why they are not complete.
 func Contents(list []verify.Recording) string { return describe(list, FullClause) }
 
-// IntactFiles is Summary for intact recordings from files. Nearly every file lacks the start
-// or the end of its session, so that must not sound like a fault.
+// IntactFiles is Summary for recordings from capture files that are intact: they have no known fault, but are not proved
+// complete. Nearly every file lacks the start or the end of its session, so that must not sound like a fault.
 func IntactFiles(list []verify.Recording) string {
 	seen := map[string]bool{}
 	for _, r := range list {
-		if seen[r.Channel] && r.NeverRecorded > 0 { // An outage may have split one session.
+		// If a later recording of a channel lacks its start, an outage may have split one session. That is reported plainly.
+		if seen[r.Channel] && r.NeverRecorded > 0 {
 			return Summary(list)
 		}
 		seen[r.Channel] = true
@@ -83,7 +85,9 @@ func IntactFiles(list []verify.Recording) string {
 // Findings lists why a recording is not complete. It counts the lost messages, and does not name them.
 func Findings(info store.Info) []string {
 	_, findings := Parts([]verify.Recording{{Summary: store.Summary{Info: info}}}, FullClause)
-	return strings.Split(Counted(info.Missing-info.Awaited, "message", " lost")+findings, "; ")[1:]
+	lost := info.Missing - info.Awaited // The awaited messages are still being requested.
+	clauses := Counted(lost, "message", " lost") + findings
+	return strings.Split(clauses, "; ")[1:] // Nothing precedes the first "; ".
 }
 
 // maxSummary is the most characters that Summary returns.
@@ -133,7 +137,7 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 	if len(list) != 1 {
 		contents += " in " + term.Count(len(list), "recording")
 	} else if sum.Messages > 0 {
-		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
+		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1) // HeadSeq is exclusive.
 	}
 	findings += Counted(sum.Unsequenced, "unsequenced packet", "") + Counted(sum.UnsequencedLost, "unsequenced packet", " lost")
 	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + Counted(sum.Awaited, "message", " still requested")
@@ -144,7 +148,8 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 	return contents, findings
 }
 
-// eachReason calls add for the doubts of a recording, and for what is not proved about it.
+// eachReason calls add for what is not proved about a recording, and for its doubts. A doubt is a place where messages may
+// be missing although no numbers are, such as a possible restart of the venue. It is open until it is accepted.
 func eachReason(r verify.Recording, add func(label, detail string)) {
 	for _, d := range r.Doubts {
 		switch {
@@ -156,12 +161,14 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 			add(labelAccepted, d.Describe())
 		}
 	}
+	// The verdict may be about a period. A side of it that is zero means the start or the end of the whole session.
+	// HasStart and HasEnd say that a stored packet, or the bound of the session, proves that side.
 	period := r.PeriodOrZero()
 	if period.From.IsZero() && r.NeverRecorded > 0 {
 		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
 	}
-	if len(r.Blind) > 0 {
-		add(labelBlind, "")
+	if len(r.Blind) > 0 { // No packets cover these times.
+		add(labelOutage, "")
 	}
 	if period.IsOutside {
 		add(labelOutside, "")
@@ -172,9 +179,9 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	switch {
 	case period.IsRunning:
 		add(labelRunning, "")
-	case period.HasEnd:
+	case period.HasEnd: // The end is proved, so there is nothing to add.
 	case period.IsUnconfirmed:
-		add(labelChange, "")
+		add(labelUnconfirmed, "")
 	case !period.To.IsZero():
 		add(labelNoAfter, "")
 	case r.State == store.Live:

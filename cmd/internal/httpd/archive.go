@@ -44,8 +44,8 @@ type answer struct {
 	expires time.Time
 }
 
-// nextAge returns how long the answer after a is reused. It takes the lower cost,
-// because the first answer also fills caches, which says nothing about the next.
+// nextAge returns how long the answer after a is reused. It takes the lower of their two costs,
+// because one answer may be slow only for filling caches. The very first answer is therefore reused for minAnswerAge.
 func (a answer) nextAge(cost time.Duration) time.Duration {
 	return min(max(costFactor*min(cost, a.cost), minAnswerAge), maxAnswerAge)
 }
@@ -115,10 +115,13 @@ func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 	return len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 }
 
-// recordings answers /recordings: the list, the disk and its forecast, and the chain of statements.
+// recordings answers /recordings: the list, the disk and its forecast, and the signed statements for auditors.
 func (c *console) recordings(query url.Values) (any, error) {
-	hidesChannels := len(c.Channels) > 0 // That needs the Views.
-	all, err := c.Archive.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) }})
+	// A cached description is enough for most recordings. The forecast needs the recent ones loaded as Views, and the
+	// filter by channel needs all of them.
+	hidesChannels := len(c.Channels) > 0
+	needsView := func(x *store.CachedInfo) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) }
+	all, err := c.Archive.Load(store.Query{NeedsView: needsView})
 	if err != nil {
 		return nil, refusal{err, http.StatusServiceUnavailable}
 	}
@@ -156,9 +159,11 @@ func (c *console) archiveName() string {
 	return name
 }
 
+// commander writes the command lines that the page offers for this archive.
 func (c *console) commander() moment.Commander { return term.Commander("--archive", c.archiveName()) }
 
-// newestOf keeps the newest recordings of each listClass, ordered by name, and counts the others in omitted.
+// newestOf keeps the newest recordings of each class (ordinary, live, held, flawed), so that many good recordings cannot
+// push an older fault off the list. It orders them by name, and counts the others in omitted.
 func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
 	const maxListed = 500 // of each listClass
 	slices.SortStableFunc(infos, func(a, b store.Info) int {
@@ -170,7 +175,7 @@ func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
 }
 
 func storedClass(i store.Info) listClass {
-	if i.Hold != nil && i.Verdict.Sound() {
+	if i.Hold != nil && i.Verdict.Sound() { // A flawed recording is listed as flawed, even under a legal hold.
 		return classHeld
 	}
 	return classOf(i.IsPruned(), i.Verdict, i.State)
@@ -182,12 +187,12 @@ func (c *console) audit(url.Values) (any, error) {
 	if err != nil {
 		return nil, refusal{fmt.Errorf("the audit log cannot be read: %w", err), http.StatusServiceUnavailable}
 	}
-	if len(c.Channels) > 0 {
+	if hidesChannels := len(c.Channels) > 0; hidesChannels {
 		shown := map[string]bool{}
 		for _, v := range c.Archive.Resident().Views() {
 			shown[v.Ref().String()] = isIn(c.Channels, v)
 		}
-		// An entry without a recording may name hidden ones in its reason.
+		// This also drops the entries without a recording, because their reason may name hidden ones.
 		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
 	}
 	return log.Recent(), nil
@@ -201,15 +206,15 @@ func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	if !valid {
 		return s, badQueryf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
 	}
-	if !store.MeansTime(name) {
-		name = ref.Exact()
+	if !store.MeansTime(name) { // It is neither a date nor "latest".
+		name = ref.Exact() // With its @TAKE, a name matches only one of the recordings of a session.
 	}
 	spans, err := span.Named(c.Archive, span.Request{Names: []string{name}, Now: time.Now().In(c.Zone), Check: store.FilesOnly})
 	spans = slices.DeleteFunc(spans, func(s span.Span) bool { return s.Channel() != ref.Channel || !isIn(c.Channels, s.View) })
 	switch {
 	case err != nil && !errors.Is(err, store.ErrNotFound):
 		return s, refusal{err, http.StatusServiceUnavailable}
-	case len(spans) == 0: // The error would list hidden recordings.
+	case len(spans) == 0: // err is not passed on, because its text may list hidden recordings.
 		return s, refusal{fmt.Errorf("there is no recording %v; /recordings lists the names", ref), http.StatusNotFound}
 	}
 	at, _ := span.ParseTime(query.Get("at"))
@@ -218,7 +223,9 @@ func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	}
 	s = spans[0]
 	for _, later := range spans[1:] {
-		if f := later.Frame(); !f.First.After(later.Instant(at, f)) {
+		frame := later.Frame() // the times of its first and last message
+		hasBegun := !frame.First.After(later.Instant(at, frame))
+		if hasBegun {
 			s = later
 		}
 	}

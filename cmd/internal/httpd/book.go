@@ -25,17 +25,18 @@ const (
 	lookSlice    = 2 * time.Second // After this time a request stops, if the next one can continue its work.
 )
 
-// bookAnswer is the answer of /book. Without a symbol, it has no Look.
+// bookAnswer is the answer of /book.
 type bookAnswer struct {
-	*books.Look
-	Recording string    `json:"recording"`
-	FirstTime time.Time `json:"first_time"` // of the venue
-	LastTime  time.Time `json:"last_time"`
+	*books.Look           // the book of one symbol at one time; nil if the request names no symbol
+	Recording   string    `json:"recording"`
+	FirstTime   time.Time `json:"first_time"` // Both times are by the venue's clock.
+	LastTime    time.Time `json:"last_time"`
 
 	Symbols  []string  `json:"symbols,omitzero"`   // the books with the most levels come first
 	RankedAt time.Time `json:"ranked_at,omitzero"` // the time of those levels, unless it is the end
 }
 
+// serveBook answers with the symbols, with one book, or, if neither is requested, only with the times of the recording.
 func (c *console) serveBook(w http.ResponseWriter, r *http.Request, s span.Span) error {
 	v := s.View
 	query := r.URL.Query()
@@ -74,6 +75,7 @@ func (c *console) serveBook(w http.ResponseWriter, r *http.Request, s span.Span)
 	return nil
 }
 
+// lookAtBooks runs use through console.look, which admits one reader of messages at a time, for at most lookLimit.
 func (c *console) lookAtBooks(ctx context.Context, v *store.View, rec *books.Recording, use func(context.Context) error) error {
 	return c.look(ctx, func(ctx context.Context) error { return boundedLook(ctx, v, rec, use) })
 }
@@ -81,7 +83,8 @@ func (c *console) lookAtBooks(ctx context.Context, v *store.View, rec *books.Rec
 // listSymbols ranks the books by their levels at the end of the recording. After a whole
 // trading day all books are empty, so it then ranks them at the middle.
 func (a *bookAnswer) listSymbols(ctx context.Context, rec *books.Recording) error {
-	looks, err := rec.Overview(ctx, 0)
+	const atEnd = 0
+	looks, err := rec.Overview(ctx, atEnd)
 	if err != nil {
 		return err
 	}
@@ -117,24 +120,25 @@ func hasLevels(ranked []books.Look) bool {
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look func(context.Context) error) error {
 	ctx, giveWay := context.WithCancel(ctx)
 	defer giveWay()
-	stored := len(books.Checkpoints(v))
+	checkpointsBefore := len(books.Checkpoints(v))
 	checked := time.Now()
 	percent := 0.0
-	advanced := func() bool { return rec.TimesStored || len(books.Checkpoints(v)) > stored }
+	// The next attempt can reuse two things: an index of the venue's times, and new checkpoints.
+	hasStoredWork := func() bool { return rec.TimesStored || len(books.Checkpoints(v)) > checkpointsBefore }
 	rec.Progress = func(done, total uint64) {
 		percent = 100 * float64(done) / float64(total)
 		if time.Since(checked) > lookSlice {
 			checked = time.Now()
-			if advanced() {
+			if hasStoredWork() {
 				giveWay()
 			}
 		}
 	}
 	err := look(ctx)
 	switch {
-	case err == nil || !errors.Is(err, ctx.Err()):
+	case err == nil || !errors.Is(err, ctx.Err()): // The work was not interrupted.
 		return err
-	case advanced():
+	case hasStoredWork():
 		return fmt.Errorf("the books of %v are being built, and %.0f%% of it is read; %w", v.Ref(), percent, errLater)
 	}
 	return fmt.Errorf("this book needs more than %v; use `moldtape book`", lookLimit)

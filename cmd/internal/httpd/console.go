@@ -26,12 +26,13 @@ import (
 const maxViewers = 24
 
 const (
-	// A large or expensive status is sent less often. The page waits longer than maxEventAge; see silenceMillis in node.js.
+	// An event is one status of the node, sent to the page through /events. A large or expensive status is sent less often.
+	// maxEventAge must stay below silenceMillis in node.js, after which the page takes the node for lost.
 	eventBytesPerSecond = 40_000
 	maxEventAge         = 5 * time.Second
 
-	eventTimeout = 10 * time.Second // A viewer that accepts no data for this time is dropped.
-	policy       = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'"
+	eventTimeout  = 10 * time.Second // A viewer that accepts no data for this time is dropped.
+	contentPolicy = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'"
 )
 
 //go:embed static
@@ -40,10 +41,10 @@ var static embed.FS
 // ConsoleConfig describes what a console shows.
 type ConsoleConfig struct {
 	Status    func(context.Context) (any, error) // returns what /status encodes
-	Archive   *store.Archive                     // nil for a relay
+	Archive   *store.Archive                     // nil for a relay, which only passes on the live books of another node
 	Channels  []string                           // whose recordings are shown; empty means all
 	Retention *retention.Rules                   // nil if this process prunes nothing
-	Evidence  *evidence.Watcher                  // shares its cache with the metrics; may be nil
+	Evidence  *evidence.Watcher                  // reads the signed statements, and shares its cache with the metrics; may be nil
 
 	Zone *time.Location // of all times that the page shows or reads; nil means the system's
 
@@ -64,12 +65,12 @@ type SchemaSource func(v *store.View, note func(string)) ([]*fields.Schema, erro
 type console struct {
 	ConsoleConfig
 	ctx     context.Context
-	answers *lru.Cache[string, answer]
-	reading *semaphore.Weighted // held by the one request that reads the archive
-	looking *semaphore.Weighted // held by the one request that reads messages; see look
+	answers *lru.Cache[string, answer] // encoded responses by their URL, which all viewers share for a while
+	reading *semaphore.Weighted        // held by the one request that reads the archive's lists and counts
+	looking *semaphore.Weighted        // held by the one request that reads messages, which can take seconds
 
 	eventMu sync.Mutex
-	event   answer
+	event   answer // the newest one
 }
 
 // ConsoleHandler serves the console, and passes all other requests to next.
@@ -81,6 +82,7 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	}
 	c.Zone = cmp.Or(c.Zone, time.Local)
 	c.answers, _ = lru.New[string, answer](2 * maxViewers) // It fails only for sizes below 1.
+	// These count the admitted requests, including the waiting ones: event streams, readers of lists, and readers of messages.
 	viewers := semaphore.NewWeighted(maxViewers)
 	readers := semaphore.NewWeighted(maxViewers)
 	looks := semaphore.NewWeighted(maxLooks)
@@ -101,7 +103,7 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	}
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Add("Content-Security-Policy", policy) // A policy from http_config applies too.
+		w.Header().Add("Content-Security-Policy", contentPolicy) // A policy from http_config applies too.
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-cache")
@@ -154,7 +156,8 @@ func (c *console) withBooks(serve http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// serveEvents always sends the current event, so a slow viewer skips some and nothing is queued.
+// serveEvents sends the status as server-sent events until the viewer leaves; a HEAD request gets only the headers.
+// It always sends the current event, so a slow viewer skips some and nothing is queued.
 func (c *console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx holds the events back.
@@ -191,7 +194,9 @@ func (c *console) currentEvent() answer {
 			body = fmt.Appendf(nil, "event: problem\ndata: %s\n\n", data)
 		}
 	})
-	age := max(c.event.nextAge(cost), time.Duration(len(body))*time.Second/eventBytesPerSecond)
+	ageForCPU := c.event.nextAge(cost)
+	ageForSize := time.Duration(len(body)) * time.Second / eventBytesPerSecond
+	age := max(ageForCPU, ageForSize)
 	c.event = answer{body: body, cost: cost, expires: time.Now().Add(min(age, maxEventAge))}
 	return c.event
 }

@@ -29,16 +29,16 @@ type daysAnswer struct {
 
 type gridCell struct {
 	verify.Cell
-	Text     string            `json:"text"`
+	Text     string            `json:"text"`     // the count of messages, and the reasons for the verdict
 	Commands map[string]string `json:"commands"` // by their verb
 }
 
 // A meaning explains a state, and names the commands that help.
 type meaning struct {
 	Word  string   `json:"word"`
-	Tone  string   `json:"tone"`
+	Tone  string   `json:"tone"` // selects the colour
 	Text  string   `json:"text"`
-	Verbs []string `json:"verbs"`
+	Verbs []string `json:"verbs"` // the keys of gridCell.Commands that the page offers
 }
 
 var (
@@ -76,9 +76,10 @@ func (c *console) days(query url.Values) (any, error) {
 	if err != nil {
 		return nil, refusal{err, http.StatusServiceUnavailable}
 	}
-	_, notLocal := c.Archive.Disk()
-	a := daysAnswer{States: verify.States, Meanings: meanings, IsBucket: notLocal != nil}
-	command := term.Commander("--archive", c.archiveName(), "--tz", c.Zone.String()) // The zone decides the dates without hours.
+	_, diskErr := c.Archive.Disk() // It fails if the archive is no local directory.
+	a := daysAnswer{States: verify.States, Meanings: meanings, IsBucket: diskErr != nil}
+	// The commands need the zone, because it decides where a date begins for a channel without trading hours.
+	command := term.Commander("--archive", c.archiveName(), "--tz", c.Zone.String())
 	for _, cell := range slices.DeleteFunc(cells, func(cell verify.Cell) bool { return !isIn(c.Channels, cell) }) {
 		name := path.Join(cell.Channel, cell.Date)
 		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SOURCE")}

@@ -39,14 +39,14 @@ type Document struct {
 	Relay    string                   `json:"relay,omitempty"`  // the upstream of a node that has no archive
 	Omitted  Omitted                  `json:"omitted,omitzero"` // the recordings that only /status?all lists
 
-	// The role selects which of these is "channels" in JSON.
+	// The role selects which of these is "channels" in JSON. A channel's Sessions are its recordings.
 	Captured []capture.Status           `json:"-"`
 	Served   []retransmit.ServedChannel `json:"-"`
 
-	Problems []health.Problem `json:"-"` // see health.Node
+	Problems []health.Problem `json:"-"` // that the process has found itself, such as a failed reload
 
-	found  findings // of the last scan of the archive
-	number uint64   // counts the documents of a server from 1
+	found  findings // what the last background scan has found in the stored data: holes, faults and unproved days
+	number uint64   // counts the documents of a server from 1, so that each is encoded only once
 }
 
 // Judge sets Health, which lists the problems that the other fields show. Captured channels keep the order of the configuration.
@@ -75,7 +75,8 @@ func servedFacts(c retransmit.ServedChannel) health.Channel {
 	return facts
 }
 
-// only returns the status of a channel with its units, and with the problems of the node itself.
+// only returns the status of one channel, and the problems of the node itself. A channel includes its units, which are named
+// as in "cboe.3".
 func (d Document) only(channel string) *Document {
 	isOther := func(name string) bool { return !strings.HasPrefix(name+".", channel+".") }
 	d.Captured = slices.DeleteFunc(slices.Clone(d.Captured), func(c capture.Status) bool { return isOther(c.Channel) })
@@ -88,7 +89,7 @@ func (d Document) only(channel string) *Document {
 // maxListed limits the served recordings of each channel and listClass. A capture limits its own list.
 const maxListed = 10
 
-// brief returns a copy whose size does not depend on the number of recordings.
+// brief returns a copy whose size does not depend on the number of recordings. Omitted counts those that it leaves out.
 func (d Document) brief() *Document {
 	d.Served = slices.Clone(d.Served)
 	for i, c := range d.Served {
@@ -96,6 +97,7 @@ func (d Document) brief() *Document {
 	}
 	d.Captured = slices.Clone(d.Captured)
 	for i, c := range d.Captured {
+		// With the whole length as the limit, only pruned recordings are left out.
 		d.Captured[i].Sessions = shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
 		d.Captured[i].LineCopies = shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
 	}
@@ -132,7 +134,7 @@ func (d *Document) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, d.jsonForm())
 }
 
-// worstState returns "ended" for a capture whose channels have all ended or stopped.
+// worstState returns the value for State. It is "ended" for a capture whose channels have all ended or stopped.
 func (d *Document) worstState() string {
 	if d.Error != "" || slices.ContainsFunc(d.Served, func(c retransmit.ServedChannel) bool { return c.State != retransmit.ServedOK }) {
 		return capture.StateDegraded

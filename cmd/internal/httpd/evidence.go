@@ -13,11 +13,12 @@ import (
 // statements describes the chain of signed statements in /recordings.
 type statements struct {
 	Statements int       `json:"statements"`
-	Signed     time.Time `json:"signed,omitzero"`  // the newest statement
-	Stamped    time.Time `json:"stamped,omitzero"` // the newest timestamp
-	Problem    string    `json:"problem,omitempty"`
-	Unchecked  string    `json:"unchecked,omitempty"`
+	Signed     time.Time `json:"signed,omitzero"`     // the newest statement
+	Stamped    time.Time `json:"stamped,omitzero"`    // the newest timestamp
+	Problem    string    `json:"problem,omitempty"`   // why the chain is broken or cannot be read
+	Unchecked  string    `json:"unchecked,omitempty"` // why no statements are shown although the archive has some
 
+	// These say that the newest statement or timestamp is older than an auditor accepts.
 	IsSignedOverdue  bool `json:"signed_overdue"`
 	IsStampedOverdue bool `json:"stamped_overdue"`
 }
@@ -32,10 +33,10 @@ func statementsOf(s evidence.Status) statements {
 
 // listing describes the last statement that lists messages of a recording.
 type listing struct {
-	Statement uint64    `json:"statement"`
+	Statement uint64    `json:"statement"` // its number in the chain
 	Signed    time.Time `json:"signed"`
 	Stamped   time.Time `json:"stamped,omitzero"`
-	Unlisted  uint64    `json:"unlisted"` // held or pruned messages that no statement lists
+	Unlisted  uint64    `json:"unlisted"` // messages that no statement lists, including those that retention has deleted
 }
 
 // listingOf returns nil if no statement lists the recording.
@@ -45,5 +46,6 @@ func listingOf(s evidence.Status, info store.Info) *listing {
 		return nil
 	}
 	stored := info.Messages + info.PrunedMessages
-	return &listing{l.Statement, l.Signed.UTC(), l.Stamped.UTC(), stored - min(stored, l.Messages)}
+	unlisted := stored - min(stored, l.Messages)
+	return &listing{l.Statement, l.Signed.UTC(), l.Stamped.UTC(), unlisted}
 }

@@ -45,6 +45,7 @@ type guard struct {
 	known               *lru.Cache[loginSum, struct{}] // The toolkit has cached these logins, so they need no bcrypt.
 }
 
+// A loginSum is the hash of USER:PASSWORD, so that the cache holds no password.
 type loginSum [sha256.Size]byte
 
 func newGuard(p *Port, next http.Handler) *guard {
@@ -60,7 +61,8 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	// A request for events or books may last all day. It is registered, so that a new list of networks can end it.
+	// A request for events or books may last all day. Enter registers its connection, so that a reload can close it
+	// if the client's network is no longer allowed.
 	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.Access().Enter(conn) {
 		defer g.Access().Leave(conn)
 	}
@@ -76,7 +78,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), anonymousKey{}, true)))
 	case !isAllowed:
 		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow or the key allow", client))
-	case g.Security.admitsNobody:
+	case g.Security.admitsNobody: // The toolkit would read an empty list of users as "admit everybody".
 		g.refuse(w, http.StatusUnauthorized, "the file http_config of this node admits nobody")
 	default:
 		g.logIn(w, r)
@@ -103,11 +105,12 @@ func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	g.checkPassword.ServeHTTP(w, r)
-	if w.Header().Get("WWW-Authenticate") != "" {
+	if w.Header().Get("WWW-Authenticate") != "" { // The toolkit has refused the login.
 		g.refused.Add(1)
 	}
 }
 
+// serveLoggedIn gets the requests that the toolkit has admitted.
 func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
 	login, _ := loginOf(r)
 	g.known.Add(login, struct{}{})
@@ -119,7 +122,8 @@ func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
 func (g *guard) sharesMessages(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	isFromOtherSite := site == "cross-site" || site == "same-site" // Another port of the host is the same site.
-	isLocal := g.IsLocal && !isProxied(r)
+	isLocal := g.IsLocal && !isProxied(r)                          // IsLocal says that the port listens on loopback.
+	// SharesMessages is set if the port has passwords, or the key http_messages allows it.
 	return !isFromOtherSite && (g.SharesMessages || isLocal)
 }
 

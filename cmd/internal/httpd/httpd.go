@@ -34,8 +34,8 @@ import (
 
 const (
 	maxAge          = 50 * time.Millisecond // of a status that is served
-	describeTimeout = 5 * time.Second
-	diskEvery       = 2 * time.Second
+	describeTimeout = 5 * time.Second       // how long a request waits for a new status
+	diskEvery       = 2 * time.Second       // how often the free space is measured
 )
 
 // Config describes a node.
@@ -50,10 +50,10 @@ type Config struct {
 
 	Live http.Handler // nil unless the node serves order books
 
-	Archive   *store.Archive   // nil for a relay
+	Archive   *store.Archive   // nil for a relay, which only passes on the live books of another node
 	Channels  []string         // whose recordings are served; empty means all
 	Retention *retention.Rules // nil if the node prunes nothing
-	Captures  bool             // the node records, so its status also names the closed days whose hours are not proved
+	Captures  bool             // the node records, so its status also names past days on which an outage may hide messages
 
 	// These are as in ConsoleConfig.
 	Zone    *time.Location
@@ -69,7 +69,7 @@ type Config struct {
 type server struct {
 	Config
 	disk    atomic.Pointer[store.Space]
-	monitor archiveMonitor
+	monitor archiveMonitor // scans the stored data for holes and faults; its results are the "findings"
 
 	// The holder of turn owns last and expires. Unlike with a mutex, a request can stop waiting.
 	turn    *semaphore.Weighted
@@ -164,7 +164,7 @@ func (s *server) event(ctx context.Context) (any, error) {
 type liveness struct {
 	Status   string          `json:"status"` // ok, degraded or stopping
 	Error    string          `json:"error,omitempty"`
-	Channels []channelHealth `json:"channels,omitempty"` // that have failed or cannot store
+	Channels []channelHealth `json:"channels,omitempty"` // only those that have failed or cannot store
 }
 
 type channelHealth struct {
@@ -186,12 +186,15 @@ func (s *server) health(ctx context.Context) (h liveness, code int) {
 	if err != nil {
 		return liveness{Status: "stopping", Error: err.Error()}, http.StatusServiceUnavailable
 	}
+	// An outage here is a problem that keeps the process from its job: an unreadable archive, a failed channel, or a disk
+	// that is slow or stores nothing.
 	for _, c := range d.Captured {
 		if slices.ContainsFunc(c.Facts().Problems, health.Problem.IsOutage) {
 			h.Channels = append(h.Channels, channelHealth{c.Channel, c.State, c.Error, c.Storage})
 		}
 	}
-	if slices.ContainsFunc(d.Health.Problems, func(g health.Group) bool { return g.Cases[0].IsOutage() }) {
+	isOutage := func(g health.Group) bool { return g.Cases[0].IsOutage() } // The first case is the most urgent one.
+	if slices.ContainsFunc(d.Health.Problems, isOutage) {
 		return liveness{"degraded", d.Error, h.Channels}, http.StatusServiceUnavailable
 	}
 	return liveness{Status: "ok"}, http.StatusOK
@@ -199,7 +202,7 @@ func (s *server) health(ctx context.Context) (h liveness, code int) {
 
 func (s *server) healthz(w http.ResponseWriter, r *http.Request) {
 	h, code := s.health(r.Context())
-	if isAnonymous(r) {
+	if isAnonymous(r) { // A probe without a login must not learn the names of channels, or errors.
 		h = liveness{Status: h.Status}
 	}
 	WriteJSON(w, code, h)

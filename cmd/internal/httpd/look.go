@@ -16,12 +16,12 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A look is the work of a request that reads stored messages: a book, a moment, a pcap or a short timeline.
+// A look is the work of a request that reads stored messages: /book, /moment, /pcap, or /timeline for a short window.
 // It can take seconds of CPU time, while the same process may be capturing. So looks run one at a time and at a low
 // priority, and these constants bound them. This file also turns the errors of all handlers into HTTP statuses.
 const (
 	maxLooks = 8         // One runs, and the others wait.
-	maxRead  = 5_000_000 // messages in the period of a look
+	maxRead  = 5_000_000 // the most messages that the period of a look may have
 
 	// These two together stay below the write timeout of the server.
 	lookWait  = 4 * time.Second  // how long a look waits for its turn
@@ -44,8 +44,8 @@ func badQueryf(format string, args ...any) error {
 	return refusal{fmt.Errorf(format, args...), http.StatusBadRequest}
 }
 
-// look runs one job at a time, at a low priority, and for a limited time. It does not
-// take c.reading, because a look can take seconds.
+// look runs one job at a time, at a low priority, and for a limited time. It does not take c.reading,
+// the lock of the cheap requests such as /recordings, because they would then wait for seconds.
 func (c *console) look(ctx context.Context, job func(context.Context) error) (err error) {
 	waiting, cancel := context.WithTimeout(ctx, lookWait)
 	defer cancel()
@@ -56,7 +56,7 @@ func (c *console) look(ctx context.Context, job func(context.Context) error) (er
 	ctx, stop := context.WithTimeout(ctx, lookLimit)
 	defer stop()
 	store.WithLowPriority(func() {
-		// The server recovers only on the goroutine of the request, and a bug must not end a capture.
+		// This runs on another goroutine, where net/http would not recover a panic. A bug here must not end a capture.
 		defer func() {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("moldtape has a bug; please report it: %v", p)
@@ -104,7 +104,8 @@ func writeError(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), code)
 }
 
-// typedTime reads the parameter "at" as the commands read --at.
+// typedTime reads the parameter "at" as the commands read --at. A bare time such as 09:30 gets its date from the span, or
+// from f, the times of its first and last message.
 func typedTime(text string, s span.Span, f span.Frame) (time.Time, error) {
 	typed, ok := span.ParseTime(text)
 	at := s.Instant(typed, f)

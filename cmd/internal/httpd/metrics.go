@@ -68,7 +68,7 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
 	e.counter("http_refused_total", "HTTP requests refused for their host name, address or password.", d.node.Port.refused.Load())
 	e.problems(d.Health)
-	if d.Role == RoleRetransmit && d.Relay == "" {
+	if d.Role == RoleRetransmit && d.Relay == "" { // A relay has no archive.
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}
 	if d.Disk != nil {
@@ -111,6 +111,8 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
+// problems sends each current problem twice: by where it is, and counted by its suspected cause. The keys of both maps
+// are problems with only the fields that become labels, because Prometheus refuses a series that is sent twice.
 func (e emitter) problems(r *health.Report) {
 	places := map[health.Problem]bool{} // Two peers of a channel share one series.
 	causes := map[health.Problem]float64{}
@@ -136,7 +138,8 @@ func (e emitter) clock(c store.Clock) {
 	}
 }
 
-// evidence sends nothing for what a node does not use, so that no alert expects it.
+// evidence describes the signed statements for auditors, and their timestamps. It sends nothing for what a node does not
+// use, so that no alert expects it.
 func (e emitter) evidence(s *evidence.Status, node *Config) {
 	usesStatements := node.Signs || s.Statements > 0 || s.Problem != ""
 	if !usesStatements {
@@ -195,7 +198,7 @@ func (e emitter) captured(c *capture.Status) {
 		open = *c.Open
 	}
 	e.gauge("open_gap_messages", "Messages missing in open gaps.", float64(open.Messages))
-	e.histogram("repair_seconds", "Time from the start of a gap until it was filled.", &c.Measured.Repair, buckets{17, 36})
+	e.histogram("repair_seconds", "Time from the start of a gap until it was filled.", &c.Measured.Repair, repairBuckets)
 	e.flag("storage_up", "1 if received messages can be stored.", !c.Storage.Failing())
 	for i, l := range c.Lines {
 		e.with("line", l.Line).line(l, &c.Measured.Lines[i].Skew)
@@ -204,7 +207,7 @@ func (e emitter) captured(c *capture.Status) {
 		e.with("server", v.Addr).venue(v)
 	}
 	for _, s := range c.Sessions {
-		if s.Timing != nil { // A closed session no longer changes.
+		if isOpen := s.Timing != nil; isOpen { // Only an open recording has a Timing, and only its lag can change.
 			e := e.with("session", s.Session.String()).with("take", strconv.Itoa(s.Take))
 			e.gauge("watermark_lag_seconds", "Age of the oldest message that waits for a sync or for a gap.", s.LagSeconds)
 		}
@@ -233,13 +236,13 @@ func (e emitter) venue(v receiver.VenueStatus) {
 }
 
 func (e emitter) line(l capture.LineStatus, skew *measure.Histogram) {
-	if l.State != capture.LineStandby {
+	if l.State != capture.LineStandby { // A standby line is expected to be silent, so it must raise no alert.
 		e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
 	}
 	e.counter("line_packets_total", "Packets received on the line.", l.Packets)
 	e.counter("line_lost_total", "Messages that the line skipped and did not deliver within a second.", l.Lost)
 	e.counter("line_inexact_packets_total", "Packets without a usable time of the card or switch that the key timestamps names.", l.Inexact)
-	e.histogram("line_skew_seconds", "Delay of packets that arrived on another line first.", skew, buckets{8, 30})
+	e.histogram("line_skew_seconds", "Delay of packets that arrived on another line first.", skew, skewBuckets)
 	if l.Latency != nil {
 		e.gauge("line_latency_seconds", "Median of arrival minus the venue's send time in the newest measured second.", l.Latency.P50)
 	}
@@ -291,6 +294,11 @@ func (e emitter) flag(name, help string, on bool) {
 
 // buckets are the powers of two from 2^from to 2^to nanoseconds.
 type buckets struct{ from, to int }
+
+var (
+	repairBuckets = buckets{17, 36} // 131 µs to 69 s
+	skewBuckets   = buckets{8, 30}  // 256 ns to 1.07 s
+)
 
 func (e emitter) histogram(name, help string, h *measure.Histogram, b buckets) {
 	counts := map[float64]uint64{}

@@ -20,10 +20,10 @@ import (
 // Package moment does the work. A client that may not read market data gets the figures, but no messages and no books.
 
 const (
-	maxAround    = time.Hour
-	listedAround = 50  // messages on each side, so that most steps of the page need no request
-	momentSteps  = 125 // Each second has its own step, up to a minute on each side.
-	momentDepth  = 10
+	maxAround    = time.Hour // the longest period on each side of the moment
+	listedAround = 50        // messages on each side, so that the user can mostly move to the next one without a request
+	momentSteps  = 125       // intervals into which the period is divided; up to a minute on each side, that is one a second
+	momentDepth  = 10        // price levels on each side of a book
 )
 
 var defaultAround = moment.DefaultAround.String()
@@ -49,6 +49,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, s span.Spa
 		a.Withheld = errWithheld.Error()
 	}
 	var notes []string
+	// c.look admits one reader of messages at a time, at a low priority.
 	err = c.look(r.Context(), func(ctx context.Context) (err error) {
 		q.Schemas, err = c.Schemas(v, func(note string) { notes = append(notes, note) })
 		if err != nil {
@@ -83,6 +84,7 @@ func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, er
 		At: at, Around: around, Symbol: query.Get("symbol"),
 		Seq: moldcast.Seq(seq), Last: listedAround, Next: listedAround, Depth: momentDepth, MaxRead: maxRead,
 		Zone: c.Zone, Command: c.commander(), Steps: momentSteps,
+		// Building books may take long. boundedLook then stores its progress, and makes the client try again.
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			rec, err := c.Opener.Open(v)
 			if err != nil {

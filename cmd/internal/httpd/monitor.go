@@ -18,8 +18,11 @@ import (
 const holesMatterFor = 7 * 24 * time.Hour
 
 const (
-	scanWait  = 500 * time.Millisecond
-	scanEvery = time.Minute // also without requests
+	scanWait  = 500 * time.Millisecond // how long a request waits for the scan that it has started
+	scanEvery = time.Minute            // how often a scan starts if there are no requests
+
+	// After a scan, the next one waits this many times as long as it took, but at most a minute.
+	pauseFactor = 20
 
 	// judgingTime limits how long one scan reads closed days, for example from a slow bucket. The next scan continues.
 	judgingTime = time.Minute
@@ -34,10 +37,10 @@ type verdictCounts struct {
 // findings are the result of a scan. The zero value reports nothing.
 type findings struct {
 	counts      map[string]*verdictCounts     // by channel
-	recordings  map[string][]health.Recording // by the channel without its unit
-	days        map[string][]health.Problem   // the unproved days, by the channel without its unit
+	recordings  map[string][]health.Recording // by base channel: "cboe" for its unit "cboe.3"
+	days        map[string][]health.Problem   // the days on which an outage may hide messages, by base channel
 	statements  *evidence.Status
-	brokenChain string
+	brokenChain string // why the chain of statements is broken, or ""
 }
 
 // An archiveMonitor scans the archive in the background, for the part of /status and /metrics that concerns stored data:
@@ -62,7 +65,7 @@ func (s *archiveMonitor) latest(archive *store.Archive, channels []string) findi
 			began := time.Now()
 			s.run(archive, channels)
 			// The pause limits the work that frequent scrapes of a large archive cause.
-			time.AfterFunc(min(20*time.Since(began), time.Minute), func() { s.busy.Store(false) })
+			time.AfterFunc(min(pauseFactor*time.Since(began), time.Minute), func() { s.busy.Store(false) })
 		}()
 		<-waiting.Done()
 	}
@@ -84,7 +87,7 @@ func (s *archiveMonitor) run(archive *store.Archive, channels []string) {
 	found := findingsOf(all, channels)
 	found.statements = new(s.evidence.Status(archive))
 	found.brokenChain = found.statements.Problem
-	found.days = s.published().days
+	found.days = s.published().days // Those of the last scan stay until the days are judged again.
 	s.found.Store(new(found))
 
 	if s.days != nil {
@@ -103,7 +106,9 @@ func findingsOf(all store.Recordings, channels []string) findings {
 	for _, v := range all.Views {
 		info := v.Info()
 		// A fault counts at any age, because an operator can settle it, and it may be all that is left of a recording.
+		// A void recording is from an unknown sender, deleted or redundant.
 		matters := isRecent(info) && !info.IsVoid() || info.Fault != ""
+		// A line copy has one line as it was received. Only the merged recording of all lines shows what is lost.
 		if !matters || info.LineCopy || !isIn(channels, v) {
 			continue
 		}
@@ -120,7 +125,7 @@ func findingsOf(all store.Recordings, channels []string) findings {
 }
 
 // unprovedDays returns the recent closed days on which an outage or a silence may hide messages, by channel.
-// Such a day has no hole, so without this the problem would leave the status at the close.
+// Such a day has no hole, so without this the problem would vanish from the status when the trading hours end.
 func (s *archiveMonitor) unprovedDays(archive *store.Archive, all store.Recordings) map[string][]health.Problem {
 	ctx, cancel := context.WithTimeout(context.Background(), judgingTime)
 	defer cancel()

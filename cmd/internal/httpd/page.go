@@ -14,10 +14,10 @@ import (
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
 const maxFullLists = 4
 
-// maxChannelPages limits the requests for /status?channel at one time, because they share no bytes.
+// maxChannelPages limits the requests for /status?channel at one time, because each is encoded separately.
 const maxChannelPages = 32
 
-// page serves the status in one format. Clients share the bytes, so a flood
+// page returns a handler that serves the status in one format. Clients share the bytes, so a flood
 // costs little CPU time, and a client that does not read costs little memory.
 func (s *server) page(contentType string, render func(*Document) ([]byte, error)) http.HandlerFunc {
 	latest := &rendering{render: render}
@@ -42,7 +42,7 @@ type rendering struct {
 	render func(*Document) ([]byte, error)
 
 	mu     sync.Mutex
-	number uint64 // of the Document
+	number uint64 // of the Document in body; each new Document has a higher one
 	body   []byte
 	err    error
 }
@@ -58,7 +58,7 @@ func (r *rendering) of(d *Document) ([]byte, error) {
 	return r.body, r.err
 }
 
-// statusPage lists all recordings only on request, and only for a few clients at a time.
+// statusPage serves /status. It lists all recordings only with ?all, and only for a few clients at a time.
 func (s *server) statusPage() http.HandlerFunc {
 	all := limit(semaphore.NewWeighted(maxFullLists), s.page("application/json", encodeStatus))
 	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encodeStatus(d.brief()) })
@@ -80,6 +80,7 @@ func encodeStatus(d *Document) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
+// channelPage serves /status?channel=NAME. Its page is used only once, because the next request may name another channel.
 func (s *server) channelPage(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	s.page("application/json", func(d *Document) ([]byte, error) {

@@ -23,7 +23,8 @@ import (
 // This file serves /pcap, with which a user of the console downloads the packets of a short period.
 
 // A pcap is complete in memory before its first byte is sent. So an error is never taken for a
-// file, a cut download is shorter than its Content-Length, and a slow client delays no other look.
+// file, a cut download is shorter than its Content-Length, and a slow client does not hold console.look, which admits
+// only one reader of messages at a time.
 const (
 	maxDownloads    = 2
 	maxPcapBytes    = 64 << 20
@@ -34,7 +35,7 @@ var errLargePcap = errors.New("the pcap is too large")
 
 func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span) error {
 	v := s.View
-	if !mayReadMessages(r) {
+	if !mayReadMessages(r) { // Market data is licensed, so not every client that may see the status gets it.
 		return refusal{errWithheld, http.StatusForbidden}
 	}
 	period, err := parseWindow(r.URL.Query())
@@ -51,7 +52,7 @@ func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span)
 	}
 	file := os.NewFile(uintptr(fd), "pcap")
 	defer file.Close()
-	part := c.partOf(v, period)
+	part := c.partOf(v, period) // It has the name of the file, and the command that exports the same period.
 	err = c.look(r.Context(), func(ctx context.Context) error {
 		return writePcap(ctx, v, period, &boundedWriter{file, maxPcapBytes})
 	})

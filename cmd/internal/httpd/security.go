@@ -36,7 +36,7 @@ type Security struct {
 	// admit everybody. So it gets this copy in memory, which never changes.
 	frozen *os.File
 
-	// Digest changes with the file, and with the authorities of client certificates.
+	// Digest changes with the file, and with the authorities of client certificates. A reload reopens the port if it differs.
 	Digest [sha256.Size]byte
 }
 
@@ -97,7 +97,7 @@ func peekSecurity(name string) (_ Security, text []byte, err error) {
 		return Security{}, nil, faultIn(name, err)
 	}
 	s := Security{HasTLS: file.TLSConfig.IsEnabled(), admitsNobody: listsNobody(file, keys)}
-	s.HasPasswords = len(file.Users) > 0 || s.admitsNobody
+	s.HasPasswords = len(file.Users) > 0 || s.admitsNobody // A port that admits nobody counts as protected.
 	s.ignored = ignoredProtection(text, file, keys)
 	return s, text, nil
 }
@@ -105,7 +105,7 @@ func peekSecurity(name string) (_ Security, text []byte, err error) {
 // ignoredProtection describes a protection that the file names and the toolkit would silently not apply, or returns "".
 func ignoredProtection(text []byte, file toolkit.Config, keys map[string]any) string {
 	documents := yaml.NewDecoder(bytes.NewReader(text))
-	_ = documents.Decode(new(yaml.Node)) // The caller has checked the first one.
+	_ = documents.Decode(new(yaml.Node)) // This skips the first document, which the caller has checked.
 	if err := documents.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return "the file has a second document; remove the line ---"
 	}
@@ -192,7 +192,7 @@ var (
 		`failed to read \w+( \(\S+\).*)?|unknown (cipher|curve|TLS version)|[iI]nvalid ClientAuth|HTTP header .*|invalid value for [\w-]+)`)
 )
 
-// faultIn repeats only what is known to be harmless. The libraries quote values, keys and
+// faultIn describes an error in the file, and repeats only what is known to be harmless. The libraries quote values, keys and
 // aliases, and a typing error can make a password any of them.
 func faultIn(name string, err error) error {
 	text := err.Error()

@@ -29,7 +29,7 @@ const (
 )
 
 const (
-	maxConns     = 1024
+	maxConns     = 1024     // without those of Port.Clients
 	maxUnsent    = 64 << 10 // bytes in a socket
 	maxHeader    = 8 << 10
 	readTimeout  = 5 * time.Second
@@ -44,14 +44,14 @@ const (
 type Port struct {
 	Listener net.Listener // of TCP
 	Security Security
-	Allow    []netip.Prefix // nil means admit.DefaultAllow
+	Allow    []netip.Prefix // the networks of the clients; nil means all private networks
 	Hosts    []string       // the DNS names of the node; a port is ignored
-	Clients  int            // This many more connections are accepted, for book clients.
+	Clients  int            // This many more connections are accepted, for the clients of /live.
 	Log      *slog.Logger
 
 	// Messages and pcaps are served only if one of these is set.
-	SharesMessages bool // with every client that passes the other checks
-	IsLocal        bool // The port is on loopback, and no proxy is known. It shares them with the users of this host.
+	SharesMessages bool // Every client that passes the other checks gets them.
+	IsLocal        bool // The port is on loopback, and no proxy is known. The users of this host get them.
 
 	refused atomic.Uint64
 	access  *retransmit.Access
@@ -59,7 +59,7 @@ type Port struct {
 }
 
 // Access returns the allowed networks, which start as Allow. To change them while the port serves, change the
-// result, and not Allow. It knows the connections that have a running request.
+// result, and not Allow. It also knows the connections with a running request, and closes those that a change excludes.
 func (p *Port) Access() *retransmit.Access {
 	p.once.Do(func() { p.access = retransmit.NewAccess(p.Allow, nil) })
 	return p.access
@@ -74,7 +74,7 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	if warning := p.Security.Warning(); warning != "" {
 		p.Log.Warn(warning)
 	}
-	// The pages of other sites must change nothing. Package live checks the Origin of its clients.
+	// The pages of other sites must change nothing. This protection skips GET, so the WebSocket /live checks the Origin itself.
 	g := newGuard(p, http.NewCrossOriginProtection().Handler(h))
 	s := &http.Server{
 		Handler:     http.HandlerFunc(g.serveLoggedIn),
@@ -111,7 +111,7 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	return nil
 }
 
-// limitedListener leaves further connections in the kernel's queue.
+// limitedListener limits the rate and the number of connections. Further ones wait in the kernel's queue.
 func (p *Port) limitedListener() net.Listener {
 	accepts := rate.NewLimiter(requestRate, requestRate)
 	if p.Security.HasTLS {
@@ -143,7 +143,7 @@ func connLimit(clients int) int {
 }
 
 // limitUnsent keeps the kernel from queueing megabytes of old events and books for a slow
-// client. Without the option, the connection only needs more memory.
+// client. It ignores errors, because without the option the connection only needs more memory.
 func limitUnsent(c *net.TCPConn) {
 	socket, err := c.SyscallConn()
 	if err != nil {

@@ -13,10 +13,10 @@ type listClass int
 
 const (
 	classOrdinary listClass = iota
-	classLive
-	classHeld
-	classFlawed
-	classPruned // These are only counted.
+	classLive               // still being written
+	classHeld               // under a legal hold, which forbids deletion
+	classFlawed             // incomplete or unverified
+	classPruned             // deleted by retention; these are only counted, and never listed
 )
 
 func classOf(isPruned bool, verdict store.Verdict, state store.State) listClass {
@@ -38,7 +38,8 @@ type Omitted struct {
 	Flawed int `json:"flawed"` // the part of Older that is incomplete or unverified
 }
 
-// shorten returns a copy of list with only the last n recordings of each class. It adds the others to omitted.
+// shorten returns a copy of list with only the last n recordings of each class. It counts the others in omitted.
+// The list must have the oldest recording first.
 func shorten[T any](list []T, n int, classOf func(T) listClass, omitted *Omitted) []T {
 	kept := []T{}
 	counts := map[listClass]int{}

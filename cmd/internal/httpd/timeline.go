@@ -26,13 +26,14 @@ import (
 // timelineAnswer is the answer of /timeline.
 type timelineAnswer struct {
 	report.Timeline
-	Lines    report.Lines    `json:"lines"` // always in whole seconds
-	Commands moment.Commands `json:"commands"`
-	Days     []hours.Day     `json:"days"` // of the recording, but at most those of its last year
+	Lines    report.Lines    `json:"lines"`    // the lag and the losses of each copy of the feed, always in whole seconds
+	Commands moment.Commands `json:"commands"` // that export or replay the window
+	Days     []hours.Day     `json:"days"`     // the trading days of the recording, but at most those of its last year
 }
 
 func (c *console) timelineOf(s span.Span, w report.Window) timelineAnswer {
 	v := s.View
+	// If the request has named a date, that trading day is the default window. Otherwise s.Day is zero.
 	w.From, w.To = cmp.Or(w.From, s.Day.Begin), cmp.Or(w.To, s.Day.End)
 	a := v.Activity()
 	const year = moldcast.Stamp(366 * 24 * time.Hour)
@@ -55,7 +56,8 @@ func (c *console) partOf(v *store.View, w report.Window) moment.Part {
 	return moment.Part{Ref: v.Ref(), Flags: flags, File: moment.PcapName(v.Ref(), named.In(c.Zone))}
 }
 
-// serveTimeline runs a short window within the limits of console.look. The others read no messages, so viewers share them.
+// serveTimeline answers a short window through console.look, which admits one reader of messages at a time; looks limits
+// how many requests may wait for that. A longer window reads no messages, and all viewers share its answer.
 func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		window, err := parseWindow(r.URL.Query())
@@ -77,7 +79,7 @@ func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 	}
 }
 
-// shortTimeline answers with whole seconds if it cannot count the messages.
+// shortTimeline reads the messages, to count them in steps below a second. If that fails, it answers with whole seconds.
 func (c *console) shortTimeline(window report.Window) spanHandler {
 	return func(w http.ResponseWriter, r *http.Request, s span.Span) error {
 		v := s.View
@@ -105,7 +107,7 @@ func parseWindow(query url.Values) (w report.Window, err error) {
 			continue
 		}
 		err := t.UnmarshalText([]byte(text))
-		fitsStamp := time.Unix(0, t.UnixNano()).Equal(*t)
+		fitsStamp := time.Unix(0, t.UnixNano()).Equal(*t) // The archive's times are nanoseconds in an int64.
 		if err != nil || !fitsStamp {
 			return w, badQueryf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
 		}

@@ -15,7 +15,10 @@ import {dateTime} from './time.js';
 /** @import {Child} from './dom.js' */
 /** @import {Place} from './place.js' */
 
+// "#" marks a column of numbers. A hold is a legal hold, which forbids deletion.
 const recordingTable = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
+
+/** what the user has typed into the search field */
 let filter = '';
 
 /**
@@ -38,7 +41,10 @@ export function archiveView(here) {
   ];
 }
 
-/** @param {api.Omitted} omitted */
+/**
+ * Says what the node has left out of a long list. Pruned recordings are those that retention has deleted.
+ * @param {api.Omitted} omitted
+ */
 function omittedHint({pruned, older, flawed}) {
   if (pruned + older === 0) return null;
   return h(
@@ -53,7 +59,7 @@ function omittedHint({pruned, older, flawed}) {
 /** @param {api.Recording[]} recordings */
 function recordingTiles(recordings) {
   const held = recordings.filter(r => r.hold).length;
-  const incomplete = recordings.filter(r => r.tone === 'bad').length;
+  const incomplete = recordings.filter(r => r.tone === 'bad').length; // The node chooses the colour of each verdict.
   const unverified = recordings.filter(r => r.verdict === 'unverified').length;
   const size = sum(recordings, r => r.bytes_disk);
   const messages = sum(recordings, r => r.messages);
@@ -78,6 +84,7 @@ function forecastTiles({bytes_per_day: growth, seconds_until_full: secondsLeft, 
 }
 
 /**
+ * Draws how the disk is used. The reserve is the free space below which a capture stores nothing.
  * @param {api.Disk} disk
  * @param {number} archiveBytes
  */
@@ -103,7 +110,7 @@ function diskBar({size_bytes: size, free_bytes: free, reserve_bytes: reserve}, a
 
 /**
  * @param {api.Recording[]} recordings
- * @param {api.Statements} chain
+ * @param {api.Statements} chain the state of the signed statements, which list the stored messages for auditors
  */
 function recordingsCard(recordings, chain) {
   const matching = recordings.filter(r => {

@@ -29,6 +29,7 @@ export function evidenceWord({evidence}, chain) {
     const word = evidence.stamped ? 'stamped' : 'signed only';
     return evidence.unlisted > 0 ? `${word}, in part` : word;
   }
+  // No statement was found for the recording. That proves nothing if the chain is broken, or was not read ("unchecked").
   if (chain.problem || chain.unchecked) return 'not known';
   return chain.statements > 0 ? 'not yet' : '–';
 }
@@ -87,7 +88,10 @@ export function statementsCard({statements, signed, stamped, problem, unchecked,
   );
 }
 
-/** @type {(breaks: api.Audit['breaks']) => Tone} */
+/**
+ * A break that a repair has acknowledged stays in the log, but is no longer an alarm.
+ * @type {(breaks: api.Audit['breaks']) => Tone}
+ */
 const toneOfBreaks = breaks => (breaks.every(b => b.acknowledged) ? 'warn' : 'bad');
 
 export function auditCard() {

@@ -19,12 +19,12 @@ import {clock, date, exact, isExact, iso, unixSecond} from './time.js';
 /** @import {Place} from './place.js' */
 
 /**
- * This is the place with its defaults. An empty "at" means the end of the recording.
+ * These are the parameters of the URL with their defaults. An empty "at" means the end of the recording.
  * @typedef {{view: 'book', recording: string, symbol: string, at: string}} BookPlace
  */
 
 /**
- * A state is the line above the book. Levels that are not valid are shown faintly.
+ * A state is the status line above the book. Unless `isValid` is set, the book may be wrong or old, and is shown faintly.
  * @typedef {{tone: Tone, word: string, text: string, isValid?: boolean}} State
  */
 
@@ -40,12 +40,13 @@ import {clock, date, exact, isExact, iso, unixSecond} from './time.js';
 
 const depth = 10;
 const symbolsPerPage = 16;
-const triesPerChannel = 3;
-const symbolsReloadMillis = 5000;
+const triesPerChannel = 3; // see defaultRecording
+const symbolsReloadMillis = 5000; // while a recording has no symbol yet
+const closedMaxAgeMillis = 30_000; // of the times of a recording that no longer grows
 const tradeTable = table("Venue's time", '#Price', '#Size', 'Kind');
 const protocols = 'Books need Nasdaq ITCH 5.0, Cboe PITCH, NYSE Pillar Integrated, CME MDP 3.0, or IEX DEEP+, DEEP or TOPS.';
 
-/** @type {Partial<Record<string, State>>} by the state of a frame */
+/** @type {Partial<Record<string, State>>} by the state that the node names in each WebSocket frame */
 const liveStates = {
   loading: {tone: 'idle', word: 'Loading', text: 'The node is building the books of the day.'},
   live: {tone: 'good', word: 'Live', text: '', isValid: true},
@@ -102,6 +103,7 @@ export function bookView(status, here) {
 }
 
 /**
+ * A relay is a node without an archive, which passes on the live books of another node.
  * @param {Place} here
  * @returns {Content}
  */
@@ -120,9 +122,10 @@ function defaultRecording(recordings) {
   const failed = recordings.filter(r => bookless.has(r.name));
   const candidates = recordings.filter(r => {
     const isGivenUp = failed.filter(other => other.channel === r.channel).length >= triesPerChannel;
-    return !r.stranger && !bookless.has(r.name) && !isGivenUp;
+    const isFromUnknownSender = r.stranger;
+    return !isFromUnknownSender && !bookless.has(r.name) && !isGivenUp;
   });
-  const withoutLoss = candidates.find(r => r.missing === r.awaited);
+  const withoutLoss = candidates.find(r => r.missing === r.awaited); // Awaited messages are still being requested.
   return (withoutLoss ?? candidates.at(0))?.name;
 }
 
@@ -133,6 +136,7 @@ function defaultRecording(recordings) {
 function fromArchive(place) {
   const archive = loadArchive();
   if (!archive.data) return {controls: missingArchive(archive.error)};
+  // A line copy has one line of a feed as it was received. Books come from the merged recording.
   const recordings = newestFirst(archive.data.recordings).filter(r => !r.line_copy && r.messages > 0);
   const names = recordings.map(r => r.name).filter(name => !bookless.has(name));
   const isReplaced = bookless.has(place.recording ?? '');
@@ -145,7 +149,8 @@ function fromArchive(place) {
   const info = recordings.find(r => r.name === recording);
   const isGrowing = info?.state === 'live';
   const {data: span, error} = spanOf(recording, isGrowing);
-  if (error?.includes('order books need')) {
+  const hasNoBooks = error?.includes('order books need'); // This is the text of books.ErrNoBooks in the node.
+  if (hasNoBooks) {
     bookless.add(recording);
     return fromArchive(place); // It now chooses another recording.
   }
@@ -170,8 +175,8 @@ function fromArchive(place) {
  */
 function spanOf(recording, isGrowing) {
   const url = `book?${queryOf({recording})}`;
-  const loaded = loadSpan(url, isGrowing ? liveMaxAge : 30_000);
-  return loaded.url === url ? loaded : {};
+  const loaded = loadSpan(url, isGrowing ? liveMaxAge : closedMaxAgeMillis);
+  return loaded.url === url ? loaded : {}; // Until the answer arrives, a loader returns that of its previous URL.
 }
 
 /** @type {(error: string | undefined, recording: string) => string} */
@@ -347,9 +352,10 @@ function pastSource(here) {
     const isSameBook = book?.symbol === symbol && book.recording === recording;
     return {book: isSameBook ? book : null, state: {tone: 'idle', word: 'Loading', text: 'The node reads the recording.'}};
   }
-  if (reloadAt) return {state: {tone: 'idle', word: 'Loading', text: sentence(error)}};
+  const willRetry = Boolean(reloadAt); // The node is busy or unreachable.
+  if (willRetry) return {state: {tone: 'idle', word: 'Loading', text: sentence(error)}};
   if (!book) return {state: {tone: 'warn', word: 'No book', text: errorText(error, recording)}};
-  if (at && !isExact(at)) replace({...here, at: book.at});
+  if (at && !isExact(at)) replace({...here, at: book.at}); // The URL gets the exact form of a typed time.
   const text = `This is the book of ${date(book.at)} at ${exact(book.at)}, by the venue's clock.`;
   return {book, state: {tone: 'info', word: 'Recorded', text, isValid: true}};
 }
@@ -364,7 +370,8 @@ function stateOf({state, book, isIntact}) {
   /** @type {(tone: Tone, status: string, remark: string) => State} */
   const amended = (tone, status, remark) => ({tone, word: `${state.word}, ${status}`, text: `${remark} ${state.text}`});
   if (book.status === 'degraded') {
-    // Most capture files begin within a session. That is no reason for an alarm.
+    // Most capture files begin within a session, so the fault says that the messages from 1 on are missing.
+    // That is no reason for an alarm.
     const isOnlyLateJoin = isIntact && state.isValid && book.fault?.startsWith('the messages 1..');
     if (!isOnlyLateJoin) return amended('bad', 'degraded', `The levels may differ from the venue's: ${book.fault}.`);
     const text = 'The recording begins within the session, so the levels lack older orders.';

@@ -25,7 +25,7 @@ import {brief, clock, date, dayMillis, offsetAt} from './time.js';
 /**
  * @typedef {object} Markers
  * @property {number} [position] of a replay; the time before it is shaded.
- * @property {number} [moment]
+ * @property {number} [moment] the time that the view Moment is about
  */
 
 /**
@@ -44,9 +44,9 @@ const minDragPixels = 6;
 
 /** All charts share the pointer, so that they mark the same time. */
 export const pointer = {
-  /** @type {number | null} */
+  /** @type {number | null} the time below the pointer, or null outside the charts */
   time: null,
-  /** @type {number | null} */
+  /** @type {number | null} the time at which the button was pressed, while it is down */
   dragFrom: null,
 };
 
@@ -70,7 +70,8 @@ export const imageAttrs = label => ({tabindex: null, role: 'img', 'aria-label': 
  * @param {number[]} rates
  */
 export function sparkline(rates = []) {
-  const most = 1.15 * Math.max(1, ...rates);
+  const most = 1.15 * Math.max(1, ...rates); // It leaves some room above the highest rate.
+  // The curve is drawn in its own units, 1 for each rate and 20 for the height. The browser stretches it.
   const width = Math.max(10, rates.length - 1);
   const first = width + 1 - rates.length;
   const points = rates.map((rate, i) => `${first + i},${(20 - (20 * rate) / most).toFixed(1)}`).join(' ');
@@ -239,6 +240,7 @@ export function timeAxis({from, to}, {x, width}, y) {
     const local = n * interval;
     // Daylight saving time may begin or end within the period. Ticks of an hour or less stay round anyway.
     const time = local - (interval > hourMillis ? offsetAt(local - offset) : offset);
+    // A label is centred on its tick, so the right edge would cut off one that is too near.
     const hasRoom = x(time) < width - 0.4 * labelWidth(interval);
     ticks.push(h('path.grid', {d: `M${x(time)},${y}v5`}));
     if (hasRoom) ticks.push(h('text.middle', {x: x(time), y: y + 18}, tickLabel(time, interval)));

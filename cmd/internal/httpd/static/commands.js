@@ -15,7 +15,7 @@ function quoted(word) {
 /**
  * Writes a command for the archive of the node.
  * @param {string} verb
- * @param {string} recording may be empty.
+ * @param {string} recording is empty for a command about the whole archive.
  * @param {string[]} moreFlags
  */
 export function command(verb, recording = '', ...moreFlags) {
@@ -26,7 +26,8 @@ export function command(verb, recording = '', ...moreFlags) {
 }
 
 /**
- * Copies the command before a button. A page without TLS has no navigator.clipboard.
+ * Copies the command that stands before the clicked button. It uses execCommand, because a page without TLS
+ * has no navigator.clipboard.
  * @param {{target: Element}} click
  */
 function copy({target}) {
@@ -46,8 +47,8 @@ export function offer(verb, line) {
 
 /**
  * @param {'period' | 'recording'} what
- * @param {api.Commands | null} commands
- * @param {boolean} hasHoles
+ * @param {api.Commands | null} commands is null or empty if there is nothing to export.
+ * @param {boolean} hasHoles whether messages are missing in it
  */
 export function commandsCard(what, commands, hasHoles) {
   const title = `Export or replay this ${what}`;

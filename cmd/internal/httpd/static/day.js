@@ -1,4 +1,6 @@
 // The view Day shows the timeline of a recording, the quality of its lines, and what was missing in it.
+// The lines are the redundant copies of a feed. A gap is a range of missing messages that the capture still requests,
+// and a hole is one that it has given up. A late span is a time in which one line lagged behind the others.
 // The URL has the recording, and the zoom as "from" and "to". A click on a chart leads to the view Moment.
 
 import {pointedTime, pointer} from './chart.js';
@@ -20,6 +22,7 @@ import {axisButton, eventClass, loadTimeline, stepName, timeline} from './timeli
 /** @import {Time} from './time.js' */
 /** @import {Timeline} from './timeline.js' */
 
+const lateMarginMillis = 3000; // is shown on each side of a late span
 const eventColumns = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
 
 /** @type {Partial<Record<string, string>>} */
@@ -68,7 +71,7 @@ export function dayView(status, here) {
   const gestures = {ondrag: (a, b) => go(zoomed(data, a, b))};
   if (!isReplay) gestures.onpick = (time, perPixel) => go(momentNear(data, time, perPixel));
   /** @type {(span: api.LateSpan) => Target} */
-  const targetOfLate = span => (isReplay ? zoomedAround(data, span, 3000) : momentOfSpan(data.recording, span));
+  const targetOfLate = span => (isReplay ? zoomedAround(data, span, lateMarginMillis) : momentOfSpan(data.recording, span));
   const hasMessages = data.messages.some(n => n > 0);
   const hasHoles = data.missing.some(n => n > 0);
   return [
@@ -164,7 +167,10 @@ function controls(data, {onpick}) {
  */
 const roundUnit = most => clamp(10 ** Math.floor(Math.log10(most)), 0.001, 1000);
 
-/** @type {(time: number, precision: number) => number} */
+/**
+ * Rounds a time to a power of ten that is no coarser than the precision, so that URLs have short numbers.
+ * @type {(time: number, precision: number) => number}
+ */
 export const rounded = (time, precision) => Math.round(time / roundUnit(precision)) * roundUnit(precision);
 
 /**
@@ -196,7 +202,8 @@ const zoomedAround = (data, {from, to}, marginMillis) =>
  * @returns {Target}
  */
 function momentOfSpan(recording, {from, to}) {
-  const at = millis(from) + Math.min((millis(to) - millis(from)) / 2, 2000);
+  const maxOffsetMillis = 2000; // With 4 s on each side, the beginning of the span stays in view.
+  const at = millis(from) + Math.min((millis(to) - millis(from)) / 2, maxOffsetMillis);
   return {view: 'moment', recording, at: iso(at), around: '4s'};
 }
 
@@ -215,7 +222,8 @@ export function momentNear(data, time, perPixel) {
   if (isCoarse && hit) return momentOfSpan(data.recording, hit);
   const at = clamp(rounded(time, perPixel), millis(data.first_time), millis(data.last_time));
   const half = (data.to - data.from) / 2;
-  return {view: 'moment', recording: data.recording, at: iso(at), around: half < 1000 && `${half}ms`};
+  const around = half < 1000 && `${half}ms`; // A closer zoom is kept. Otherwise the view's default of 1 s applies.
+  return {view: 'moment', recording: data.recording, at: iso(at), around};
 }
 
 /** @type {(event: api.Event) => bigint} */

@@ -43,7 +43,7 @@
 /** @type {(name: string, attrs?: Attrs | null, ...children: Child[]) => Tag} */
 export const h = (name, attrs, ...children) => ({name, attrs: attrs ?? {}, children});
 
-/** @type {WeakMap<Node, string>} the identity of each node that patch has created */
+/** @type {WeakMap<Node, string>} the name, key and position by which patch recognises each node that it has created */
 const identities = new WeakMap();
 
 /** @type {WeakMap<Element, Record<string, unknown>>} the attributes that patch has set last */
@@ -73,6 +73,7 @@ export function patch(parent, children) {
   });
   for (const node of unused.values()) node.remove();
 
+  // Put the nodes in order. One that is already in its place is not moved, because a move would take its focus.
   let next = parent.firstChild;
   for (const node of nodes) {
     if (node === next) next = next.nextSibling;
@@ -133,6 +134,9 @@ function applyAttrs(element, attrs) {
     else element.setAttribute(name, String(value));
   }
 }
+
+// These are the building blocks of the views. A pill is a coloured label, sub is faint secondary text, a note is a
+// coloured paragraph, a tile shows one figure, and a card is a box with a title and its tools.
 
 /** @type {(tone: Tone, text: string) => Tag} */
 export const pill = (tone, text) => h('span.pill', {class: tone}, text);

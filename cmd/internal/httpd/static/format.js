@@ -45,7 +45,7 @@ export const errorText = (error, recording) => (error.startsWith(recording) ? `$
  * @param {api.Session} recording
  */
 export function nameOf(channel, {session, take}) {
-  // Without a take, the node would read such a session as a time.
+  // Take 1 is normally left out. But the node would read a name such as itch/latest as a time, unless it has a take.
   const looksLikeTime = /^(latest|yesterday|\d{4}-\d\d-\d\d)$/.test(session);
   return take > 1 || looksLikeTime ? `${channel}/${session}@${take}` : `${channel}/${session}`;
 }
@@ -84,7 +84,8 @@ export function duration(seconds) {
 }
 
 /**
- * Is like duration, but keeps the microseconds of a long time, because a clock that counts TAI adds 37 s to each latency.
+ * Is like duration, but keeps the microseconds of a time above a second. A clock that counts TAI (atomic time, 37 s
+ * ahead of UTC) adds 37 s to each latency, and three digits would then hide the real value.
  * @type {(seconds: number) => string}
  */
 export const delay = seconds => (Math.abs(seconds) < 1 ? duration(seconds) : `${seconds.toFixed(6)}\u00a0s`);

@@ -15,7 +15,9 @@ import {date, dateTime, dayMillis} from './time.js';
 /** @import {Place} from './place.js' */
 
 /**
- * In a week, `dates` has the cells of whole dates, and `cells` only those of channels.
+ * The node sends a cell for each channel and date, and one without a channel for each date as a whole.
+ * A week has the former in `cells` and the latter in `dates`. `meanings` has the word, the colour and the advice for
+ * each state of a cell; its `verbs` are the commands that would help.
  * @typedef {api.Days & {today: string, dates: api.Cell[]}} Week
  */
 
@@ -40,6 +42,7 @@ const addDays = (day, n) => new Date(Date.parse(day) + n * dayMillis).toISOStrin
  */
 export function gridCard(here, newest) {
   const {status} = node;
+  // The node's clock is preferred to the browser's, but the status of a replay has no such time.
   const today = date(status && status.role !== 'replay' ? status.time : Date.now());
   const {data, error} = load(`days?${queryOf({until: here.until ?? today})}`, maxAgeMillis);
   if (!data) return card('Days', null, error ? note('bad', sentence(error)) : empty('The verdicts are loading.'));
@@ -176,6 +179,7 @@ function rowsOf({cells, dates, states, meanings}) {
   /** @type {(cell: api.Cell | undefined, dateIndex: number) => number} */
   const rank = (cell, dateIndex) => {
     const needsAction = cell && meanings[cell.state].verbs;
+    // The state decides first, and then the later date. All cells that need no action share the last rank.
     return needsAction ? states.indexOf(cell.state) * dates.length - dateIndex : states.length * dates.length;
   };
   const channels = new Set(cells.map(cell => cell.channel ?? ''));
@@ -198,9 +202,10 @@ function rowsOf({cells, dates, states, meanings}) {
 function channelBlocks(week, here) {
   const rows = rowsOf(week);
   const isRoomy = rows.length <= maxRoomyChannels;
-  const blockWidth = isRoomy ? 380 : 200;
+  const blockWidth = isRoomy ? 380 : 200; // in pixels
   const maxBlocks = Math.max(1, Math.floor((mainWidth() - 18) / blockWidth));
-  const rowsPerBlock = Math.max(7, Math.ceil(rows.length / maxBlocks));
+  const minRowsPerBlock = 7;
+  const rowsPerBlock = Math.max(minRowsPerBlock, Math.ceil(rows.length / maxBlocks));
 
   /** @type {(cell?: api.Cell) => Child} */
   const drawCell = cell => {
@@ -238,6 +243,7 @@ function details(week, here) {
   const links = cell.recordings?.map(recording =>
     h('a', {href: href({view: 'day', recording, from: cell.begin, to: cell.end})}, `Open this day of ${recording}`),
   );
+  // is_current says that the last run of `verify` still applies to the day as it is now.
   const lastCheck = [
     cell.is_current && sentence(cell.text),
     `The last check was at ${dateTime(cell.verified)}. `,

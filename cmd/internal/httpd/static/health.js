@@ -8,11 +8,11 @@ import {count, sentence} from './format.js';
 /** @import {Child, Tone} from './dom.js' */
 
 /**
- * A verdict is the banner at the top of each view.
+ * A Verdict is the banner at the top of each view, which judges the node as a whole.
  * @typedef {{tone: Tone, title: string, detail: Child}} Verdict
  */
 
-/** @type {Partial<Record<string, Tone>>} */
+/** @type {Partial<Record<string, Tone>>} by the verdict of one recording, which says whether it has all messages */
 const verdictTones = {complete: 'good', intact: 'idle', unverified: 'warn'};
 
 /** @type {Partial<Record<string, Tone>>} */
@@ -24,7 +24,7 @@ export const verdictTone = verdictOfRecording => verdictTones[verdictOfRecording
 /** @type {(severity: string) => Tone} */
 export const severityTone = severity => severityTones[severity] ?? 'warn';
 
-/** @type {(text: string) => string} */
+/** @type {(text: string) => string} a sentence without its full stop */
 export const heading = text => sentence(text).slice(0, -'. '.length);
 
 /**
@@ -42,6 +42,7 @@ export function adviceOf(group) {
  */
 export function nodeVerdict({health, relay, live}) {
   const worst = health.problems.find(group => group.severity === health.severity);
+  // A relay only passes on the live books of the node at the URL `relay`, so it has no recordings to report on.
   if (relay && !worst) {
     return {tone: 'idle', title: `Relaying to ${count(live?.clients ?? 0, 'client')}`, detail: `The books come from ${relay}`};
   }

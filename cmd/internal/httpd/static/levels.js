@@ -7,7 +7,7 @@ import {dollars, number} from './format.js';
 /** @import {Child} from './dom.js' */
 
 /**
- * A level is marked if its size has changed.
+ * `change` is the size minus that in an earlier book. A level with a change is highlighted.
  * @typedef {api.Level & {change?: number}} Level
  */
 
@@ -89,6 +89,7 @@ const bar = (side, {size}, most) =>
  */
 function withChanges(side, book, before, depth) {
   const oldSizes = new Map(before[side].map(({price, size}) => [price, size]));
+  // Each old price starts at 0, and keeps that size unless the new book has it too.
   const sizes = new Map(before[side].map(({price}) => [price, 0]));
   for (const {price, size} of book[side]) sizes.set(price, size);
   return bestLevels(side, sizes, depth).map(({price, size}) => ({price, size, change: size - (oldSizes.get(price) ?? 0)}));

@@ -1,5 +1,7 @@
 // This module shows the quality of the lines, which are the redundant copies A and B of a feed:
 // their lag behind each other, their latency, and their losses. The view Day gets a chart, and the view Moment a table.
+// The node divides a period into steps of whole seconds, and gives a spread (a median and a maximum) for each step.
+// A late span is a run of seconds in which one line lagged clearly behind the others.
 
 import {band, frame, gridLine, imageAttrs, lane, laneHeight, laneMark, left, timeAxis} from './chart.js';
 import {card, empty, h, note, pill, sub, table} from './dom.js';
@@ -28,7 +30,7 @@ const titles = {lag: 'Lag behind the first line', latency: 'Latency: arrival min
 const lateTable = table('From', 'To', 'Line', '#Duration', '#Median lag', '#Maximum lag');
 
 /** @type {(lineIndex: number) => string} */
-const colour = lineIndex => `line-${lineIndex % 4}`;
+const colour = lineIndex => `line-${lineIndex % 4}`; // The style sheet has four colours.
 
 /** @type {(report: api.Lines) => Measure[]} the measures that at least one line has */
 const measuresOf = report => allMeasures.filter(measure => report.lines.some(line => line.total[measure]));
@@ -47,7 +49,7 @@ export function firstShare(lines, line) {
 }
 
 /**
- * Draws the lines on the time axis of a timeline: a panel for each measure, and a lane of losses for each line.
+ * Draws the lines on the time axis of a timeline: a panel for each measure, and a strip of losses for each line.
  * @param {Timeline} data
  * @param {Gestures} gestures
  * @param {(span: api.LateSpan) => Target} targetOf returns where a click on a late span leads.
@@ -140,6 +142,7 @@ function panel(report, measure, {x, width}, panelY) {
       const spread = step[measure];
       if (!spread) return '';
       const continues = i > 0 && steps[i - 1][measure];
+      // In an SVG path, V draws a vertical line, M jumps to a point, and H draws a horizontal line.
       const start = continues ? 'V' : `M${x(stepStart(report, i))},`;
       return `${start}${y(decadeOf(spread[field]))}H${x(stepStart(report, i + 1)).toFixed(1)}`;
     });
@@ -229,7 +232,7 @@ export function secondsCard(report) {
         h('span', null, clock(stepStart(report, i))),
         step.late ? pill('late', `${line} is late`) : line,
         number(step.packets),
-        step.lag ? number(step.first) : '–',
+        step.lag ? number(step.first) : '–', // Without a lag, no other line was there to be compared with.
         h(step.lost > 0 ? 'span.warn' : 'span.zero', null, number(step.lost)),
         ...measures.flatMap(measure => spreadCells(step[measure])),
       );

@@ -17,17 +17,17 @@ import {queryOf} from './place.js';
  * @typedef {object} Subscription is what is known of a symbol. It outlasts its sockets.
  * @property {string} url
  * @property {string} symbol
- * @property {boolean} hasArchive
+ * @property {boolean} hasArchive whether the node can be asked for earlier trades
  * @property {api.Frame | null} frame the last one
  * @property {LiveBook | null} book
  * @property {api.Trade[]} trades the oldest first
  * @property {string} problem why the connection is interrupted
- * @property {number} backoffMillis
+ * @property {number} backoffMillis about how long the next attempt to connect waits
  * @property {WebSocket} [socket]
  * @property {number} [timer] waits either for the next frame, or for the next attempt to connect.
  */
 
-const silenceMillis = 4000;
+const silenceMillis = 4000; // After this time without a frame, the connection counts as dead.
 const firstBackoffMillis = 500;
 const maxBackoffMillis = 15000;
 const maxTrades = 10;
@@ -62,10 +62,12 @@ function open(s) {
   s.socket.onmessage = event => {
     const frame = /** @type {api.Frame} */ (parse(event.data));
     frames++;
-    if (frame.frame !== frames) {
+    const isInSequence = frame.frame === frames; // Each connection numbers its frames from 1.
+    if (!isInSequence) {
       retry(s, `Frame ${frames} is missing`);
       return;
     }
+    // The old book stays on the page until the new connection works.
     if (frames === 1) {
       s.book = null;
       s.trades = [];
@@ -167,7 +169,7 @@ function apply(book, update) {
 }
 
 /**
- * Adds the trades from before the login. The archive is read after the snapshot,
+ * Adds the trades from before the connection was opened. The archive is read after the snapshot,
  * so no trade lies between its trades and those of the connection.
  * @param {Subscription} s
  * @param {string} recording
@@ -177,7 +179,8 @@ async function loadEarlierTrades(s, recording) {
   /** @type {Result<api.BookAt>} */
   const {data: stored} = await request(`book?${queryOf({recording, symbol: s.symbol, depth: 1})}`);
   const hasReconnected = s.socket !== socket;
-  if (!stored || !s.frame || hasReconnected) return; // The list then begins at the login.
+  if (!stored || !s.frame || hasReconnected) return; // The list then has only the live trades.
+  // The archive may also have trades that the connection has delivered since, so only older ones are added.
   const firstLive = s.trades.length > 0 ? BigInt(s.trades[0].seq) : BigInt(s.frame.seq) + 1n;
   const earlier = stored.trades.filter(trade => BigInt(trade.seq) < firstLive);
   s.trades = [...earlier, ...s.trades].slice(-maxTrades);

@@ -36,6 +36,7 @@ function currentVerdict() {
 
 /** @param {api.Status} status */
 function roleOf(status) {
+  // `moldtape console` reports the role retransmit, but serves no requests, no recovery streams and no relayed books.
   const isOnlyConsole = status.role === 'retransmit' && !status.requests && !status.streams && !status.relay;
   return isOnlyConsole ? 'console' : status.role;
 }
@@ -56,7 +57,7 @@ function viewsOf(status) {
   /** @type {View} */
   const book = {name: 'book', title: 'Book', draw: here => bookView(status, here)};
   const moment = {name: 'moment', title: 'Moment', draw: momentView};
-  if (status.relay) return [book, now];
+  if (status.relay) return [book, now]; // A relay only passes on live books, and has no archive.
   const hasBooks = Boolean(status.live);
   return hasBooks ? [now, day, moment, book, archive] : [now, day, moment, archive];
 }
@@ -82,7 +83,7 @@ function drawPage() {
   const verdict = currentVerdict();
   const views = status ? viewsOf(status) : [];
   const shown = views.find(view => view.name === here.view) ?? views.at(0);
-  if (shown?.name !== 'book') unfollow();
+  if (shown?.name !== 'book') unfollow(); // This closes the WebSocket of the live book.
 
   const tabs = views.map(view => {
     const link = href({view: view.name, recording: here.recording});

@@ -1,6 +1,7 @@
-// This module lets the user step through the messages of a moment, and shows the book after each one.
-// The URL has the selected message as "seq". The messages of an SBE packet share their sequence number,
-// so "part" counts them from 0.
+// This module lets the user step through the messages around a chosen time (the moment), and shows the book after each one.
+// The node sends only some messages of the period. Its flags `earlier` and `later` say that the period has more.
+// The URL has the selected message as "seq". In an SBE feed such as CME's, all messages of a packet share
+// one sequence number, so "part" counts them from 0.
 
 import {button, buttons, card, empty, h, isNarrowScreen, keys, sub, table} from './dom.js';
 import {clamp, dollars, duration, number} from './format.js';
@@ -56,6 +57,7 @@ addEventListener('keydown', event => {
  * @param {api.Moment} moment
  */
 function isAfterMoment(message, here, moment) {
+  // The user has chosen the moment either by a sequence number or by a time.
   return isSeq(here.at) ? BigInt(message.seq) > BigInt(here.at) : nanos(message.time) > nanos(moment.at);
 }
 
@@ -109,6 +111,7 @@ export function messagesCard(here, moment) {
   const attrs = {class: 'messages', role: 'grid', tabindex: 0, onkeydown: keys({ArrowUp: previous, ArrowDown: next})};
   const list = messageTable.of(rowsAround(selected, here, moment), attrs);
 
+  // The user has typed a sequence number and has not stepped yet, but another message is selected.
   const isWantedMissing = isSeq(here.at) && !here.seq && message.seq !== here.at;
   const details = h(
     'div.chosen',

@@ -25,7 +25,7 @@ import {loadTimeline, timeline} from './timeline.js';
 /** @import {Place, Target} from './place.js' */
 
 /**
- * This is the place with its defaults. "at" is empty until the user chooses a time.
+ * A place is the parameters of the URL, here with their defaults. "at" is empty until the user chooses a time.
  * @typedef {Place & {recording: string, at: string, around: string}} MomentPlace
  */
 
@@ -118,9 +118,11 @@ function describes({query, moment}, here) {
 function queryFor(here) {
   const {recording, at, around, symbol, seq} = here;
   if (!shown || !describes(shown, here)) return {recording, at, around, symbol, seq};
+  // The shown answer is for the right period, so only the selected message can call for another one.
   if (!needsMoreMessages(shown.moment, seq)) return shown.query;
   // While the user steps on, the open request is kept. Otherwise each answer would be outdated when it arrives.
   if (requested && requested !== shown.query) return requested;
+  // If the answer is already centred on this message, asking again would bring nothing new.
   return shown.query.seq === seq ? shown.query : {...shown.query, seq};
 }
 
@@ -133,6 +135,8 @@ function loadMoment(here, info) {
   requested = queryFor(here);
   const url = `moment?${queryOf(requested)}`;
   const loaded = load(url);
+  // Until the answer arrives, the loader returns that of its previous URL. It repeats a request at the time reloadAt,
+  // which it sets if the node was busy or unreachable.
   const {data, error, reloadAt} = loaded.url === url ? loaded : {};
   if (error) return {problem: reloadAt ? note('idle', sentence(error)) : note('warn', errorText(error, here.recording))};
   if (data) {
@@ -140,7 +144,7 @@ function loadMoment(here, info) {
     const isStillGrowing = info?.state === 'live' && millis(data.to) > millis(info.last_time ?? 0);
     if (isStillGrowing) loaded.reloadAt ??= performance.now() + growingReloadMillis;
   }
-  if (shown?.query.recording !== here.recording) return {};
+  if (shown?.query.recording !== here.recording) return {}; // An answer about another recording must not stay.
 
   const {moment} = shown;
   const isCurrent = describes(shown, here);
@@ -156,6 +160,7 @@ function loadMoment(here, info) {
  */
 function pcapLink(recording, {from, to, stored, withheld}) {
   const url = `pcap?${queryOf({recording, from, to})}`;
+  // The node withholds market data from a client that may see only figures.
   return !withheld && stored > 0 && h('a.button.end', {href: url}, 'Download the pcap');
 }
 
@@ -357,7 +362,10 @@ function eventsCard(here, {from, to, events, omitted_events: omitted}) {
   );
 }
 
-/** @param {api.Moment} moment */
+/**
+ * Shows the book at the start of the period, at the moment, and at the end.
+ * @param {api.Moment} moment
+ */
 function threeBooks({symbol, books, from, at, to}) {
   if (!books) return null;
   const depth = 5;

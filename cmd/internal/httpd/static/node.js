@@ -3,13 +3,17 @@
 
 /** @import * as api from '../api.d.ts' */
 
-const silenceMillis = 8000; // The node sends its status more often; see maxEventAge in console.go.
+// After this time without a status, the page connects again. It must exceed maxEventAge in console.go.
+const silenceMillis = 8000;
 const retryMillis = 1000;
 const reloadAfterErrorMillis = 2000;
 const requestTimeoutMillis = 30000;
-const keptRates = 60;
+const keptRates = 60; // for each curve in node.rates
 
-/** Data that may grow is loaded again at this age. A status arrives at most once a second, and each one redraws. */
+/**
+ * Data that may grow is loaded again at this age, in milliseconds. The age is checked at each redraw, which a status
+ * causes at most once a second. So a value just below 2 s reloads at every second status.
+ */
 export const liveMaxAge = 1900;
 
 export const node = {
@@ -214,7 +218,7 @@ export function costlyLoader() {
     const isTemporary = error && (httpStatus === 503 || !httpStatus);
     if (isTemporary) {
       last.reloadAt = performance.now() + retryMillis;
-      setTimeout(redraw, retryMillis + 1);
+      setTimeout(redraw, retryMillis + 1); // The view then calls the loader, just after reloadAt.
     }
     isLoading = false;
     redraw();

@@ -1,5 +1,7 @@
 // The view Now shows the problems of a node, its channels, and its clients. A few channels are shown with their details.
 // More of them get a tile each, which leads to the details of that channel; the URL then has it as "channel".
+// A node either captures channels or serves stored ones. A line is one of the redundant copies of a feed. An open gap
+// has missing messages that are still requested, and a hole has lost ones. The API calls recordings "sessions".
 
 import {sparkline} from './chart.js';
 import {command} from './commands.js';
@@ -48,13 +50,15 @@ export function nowView(status, here) {
   const {requests, streams, health} = status;
   const chosen = health.channels.filter(c => c.channel === here.channel);
   if (chosen.length > 0) {
-    const back = channelLink('', {class: 'back'}, `← All ${count(health.channels.length, 'channel')}`);
-    return [back, problemList(problemsOf(chosen[0].channel, health.problems), true), detailsCard(status, chosen)];
+    const noChannel = '';
+    const back = channelLink(noChannel, {class: 'back'}, `← All ${count(health.channels.length, 'channel')}`);
+    const problems = problemsOf(chosen[0].channel, health.problems);
+    return [back, problemList(problems, {isOpen: true}), detailsCard(status, chosen)];
   }
   const isDetailed = health.channels.length <= maxDetailedChannels;
   const totals = status.role === 'capture' ? captureTiles(status) : servedTiles(status);
   return [
-    problemList(health.problems, isDetailed),
+    problemList(health.problems, {isOpen: isDetailed}),
     isDetailed ? [totals, detailsCard(status, health.channels)] : [channelTiles(status), totals],
     requests && clientsCard(requests),
     streams && streams.readers > 0 && readersCard(streams),
@@ -82,6 +86,7 @@ function withFigures(channels, figures) {
  */
 function detailsCard(status, channels) {
   if (status.role === 'capture') return capturedCard(withFigures(channels, status.channels), status.health.problems);
+  // A relay only passes on live books, and has no recordings.
   return !status.relay && servedCard(withFigures(channels, status.channels), status.omitted?.older ?? 0);
 }
 
@@ -97,7 +102,7 @@ const counter = (n, tone) => h('span', {class: n === 0 ? 'zero' : tone}, number(
 /** @type {(channel: api.CapturedChannel) => number} */
 const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
 
-/** @type {(recording: api.Session) => string} */
+/** @type {(recording: api.Session) => string} durable_seq is the first number that is not yet on disk. */
 const lastOnDisk = s => (BigInt(s.durable_seq) > BigInt(s.first_seq) ? String(BigInt(s.durable_seq) - 1n) : '–');
 
 /**
@@ -113,7 +118,8 @@ function countsText(counts) {
 }
 
 /**
- * Keeps the cases of one channel. The title replaces the headline, which speaks of all channels.
+ * The node groups similar problems, and each one is a "case" of its group. This keeps the cases of one channel.
+ * The group's title replaces its headline, because the headline speaks of all channels.
  * @param {string} channel
  * @param {api.ProblemGroup[]} groups
  */
@@ -125,9 +131,9 @@ function problemsOf(channel, groups) {
 
 /**
  * @param {api.ProblemGroup[]} groups
- * @param {boolean} isOpen whether the cases are visible at first
+ * @param {{isOpen: boolean}} options whether the cases are visible at first
  */
-function problemList(groups, isOpen) {
+function problemList(groups, {isOpen}) {
   const entries = groups.map(group => problemEntry(group, isOpen && group.severity !== 'notice'));
   return entries.length > 0 && h('section.card.problems', {key: isOpen, 'aria-label': 'Problems'}, entries);
 }
@@ -287,7 +293,7 @@ function lineRow(channel, line, problems) {
 
 /** @param {api.CapturedLine} line */
 function lineFacts(line) {
-  const expected = line.messages - line.repeated + line.lost;
+  const expected = line.messages - line.repeated + line.lost; // the distinct messages that it should have delivered
   const missed = line.lost > 0 ? `missed ${number(line.lost)} (${percent(line.lost / expected)})` : 'missed 0';
   if (line.state !== 'live') return [line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet', missed];
   const facts = [missed];

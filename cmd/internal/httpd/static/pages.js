@@ -31,7 +31,7 @@ export function paged(name, list, draw, size = isNarrowScreen() ? 5 : 10) {
       redraw();
     };
     const exists = to >= 0 && to <= lastPage;
-    return button(text, turn, {disabled: exists ? null : ''});
+    return button(text, turn, {disabled: exists ? null : ''}); // null removes the attribute, and '' sets it.
   };
   const position = sub(`${number(first + 1)}–${number(first + shown.length)} of ${number(list.length)}`);
   return [draw(shown), h('div.pages', null, position, turnButton('Previous', page - 1), turnButton('Next', page + 1))];

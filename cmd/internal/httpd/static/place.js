@@ -11,7 +11,7 @@
  */
 
 /**
- * A link leaves out the values that are false, empty or 0.
+ * A target is a place to which a link leads. The link leaves out the values that are false, empty or 0.
  * @typedef {string | number | false | null | undefined} Value
  * @typedef {Partial<Record<Name, Value>>} Target
  */
@@ -51,7 +51,7 @@ export function replace(target) {
  */
 export function leadsTo(target) {
   const onclick = () => {
-    const isCopying = !getSelection()?.isCollapsed;
+    const isCopying = !getSelection()?.isCollapsed; // Selecting text in the row ends with a click too.
     if (isCopying) return;
     go(target);
     scrollTo(0, 0);

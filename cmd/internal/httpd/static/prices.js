@@ -1,5 +1,5 @@
-// This module draws the bid, the ask and the trades of a symbol during the period of a moment.
-// A point of the node may stand for many messages, so it has a lowest, a highest and a last price.
+// This module draws the bid, the ask and the trades of a symbol in the view Moment.
+// The node sends points in time. One may stand for many messages, so it has a lowest, a highest and a last price.
 
 import {band, frame, gridLine, imageAttrs, roundStep, timeAxis, top} from './chart.js';
 import {h} from './dom.js';
@@ -48,6 +48,7 @@ function ticksOf(low, high) {
   // The axis of a constant price needs a height too: a cent, or less for a small price.
   const leastInterval = high === 0 ? 0.01 : Math.min(Math.abs(high) / 1e4, 0.01);
   const interval = roundStep(Math.max((high - low) / 5, leastInterval));
+  // A tenth of an interval keeps the curves off the edges of the plot.
   const first = Math.floor(low / interval - 0.1);
   const last = Math.ceil(high / interval + 0.1);
   return Array.from({length: last - first + 1}, (_, i) => (first + i) * interval);
@@ -65,7 +66,7 @@ function plot(points, ticks, {x, width}) {
   const y = price => (top + (plotHeight * (highest - price)) / (highest - lowest)).toFixed(1);
   /** @type {(point: Point, range: api.PriceRange) => string} a vertical line from the lowest price to the highest */
   const stroke = (point, {low, high}) => (low === null || high === null ? '' : `M${x(point.from)},${y(low)}V${y(high)}`);
-  /** @param {'bid' | 'ask'} side */
+  /** @param {'bid' | 'ask'} side Its curve is an SVG path of stairs: M jumps, V draws vertically, and H horizontally. */
   const curve = side => {
     const stairs = points.map((point, i) => {
       const {last} = point[side];
@@ -75,6 +76,7 @@ function plot(points, ticks, {x, width}) {
     });
     return stairs.join('');
   };
+  // A book is degraded if it may differ from the venue's, for example after lost messages.
   const degraded = points.filter(point => point.degraded);
   return [
     ticks.map(price => gridLine(dollars(price), y(price), width)),

@@ -9,15 +9,16 @@ import {go} from './place.js';
 /** @import {Loader} from './node.js' */
 /** @import {Target} from './place.js' */
 
-const maxChoices = 500;
+const maxChoices = 500; // in the menu of recordings
 
 /** @type {Loader<api.Archive>} */
 const load = loader();
 let url = 'recordings';
 
+/** Returns the last answer at once, as `data` or `error`, and requests a newer one if it is old. */
 export const loadArchive = () => load(url, liveMaxAge);
 
-/** Adds the pruned and the older recordings to all views. */
+/** By default, the node leaves out older recordings and those that retention has deleted. This adds them to all views. */
 export function listAll() {
   url = 'recordings?all';
   redraw();
@@ -32,7 +33,8 @@ export function missingArchive(error) {
 }
 
 /**
- * Puts the live recordings first. They keep their order, because their last times change with each message.
+ * Sorts by the time of the last message, but puts the live recordings first. Those keep their order,
+ * because their last times change with each message, and their rows would jump.
  * @template {{state: string, last_time: api.Time | null}} T
  * @param {T[]} recordings
  */

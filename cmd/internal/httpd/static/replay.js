@@ -98,6 +98,7 @@ function progressTiles(status, {position, end}) {
 
 /** @param {api.ReplayStatus} status */
 function speedTile({pace, speed}) {
+  // The pace decides what speed means: messages per second for "rate", and otherwise a multiple of the recorded pace.
   if (pace === 'max') return tile('Speed', 'maximum', 'without pacing');
   if (pace === 'rate') return tile('Speed', `${number(speed)}/s`, 'messages');
   return tile('Speed', `${Number(speed.toPrecision(4))}×`, 'of the recorded pace');
@@ -110,7 +111,7 @@ function speedTile({pace, speed}) {
  */
 function controls({state, pace, speed}, {start, end, position}) {
   const isPaused = state === 'paused';
-  const stride = Math.max(1000, (end - start) / 100);
+  const stride = Math.max(1000, (end - start) / 100); // An arrow key moves by 1 %, but at least by a second.
   /** @param {number} time */
   const seek = time => send('seek', {time: iso(clamp(time, start, end))});
   const toggle = () => send(isPaused ? 'resume' : 'pause');
@@ -172,16 +173,19 @@ function timelineCard(status, progress, here) {
 function recordingsCard(status) {
   /** @param {api.ReplayedSession} s */
   const row = s => {
-    const state = s.state === 'playing' ? status.state : s.state; // All recordings wait or stop together.
+    const state = s.state === 'playing' ? status.state : s.state; // The recordings pause and wait only together.
     const statePill = pill(state === 'playing' ? 'good' : 'idle', state);
-    const last = String(BigInt(s.end_seq) - 1n);
+    const last = String(BigInt(s.end_seq) - 1n); // end_seq is exclusive.
     return recordingTable.row(null, s.session, statePill, s.as_session, s.lines.join(', '), s.first_seq, s.next_seq, last);
   };
   const list = paged('replayed', status.sessions, page => recordingTable.of(page.map(row)));
   return card('Recordings', null, list);
 }
 
-/** @param {api.ImpairedLine[]} lines */
+/**
+ * Impairments are faults that the replay adds on purpose to a line (one copy of the feed), to test a receiver.
+ * @param {api.ImpairedLine[]} lines
+ */
 function impairmentsCard(lines) {
   const list = paged('impairments', lines, page => impairmentTable.of(page.map(impairmentRow)));
   return card('Impairments', sub('The numbers count packets.'), list);

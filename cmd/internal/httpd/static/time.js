@@ -49,10 +49,10 @@ export function iso(time) {
   const micros = Math.round(millis(time) * 1000);
   const toTheMilli = new Date(Math.floor(micros / 1000)).toISOString();
   const rest = String(micros % 1000).padStart(3, '0');
-  return toTheMilli.replace('Z', `${rest}Z`).replace(/\.?(000)+Z/, 'Z');
+  return toTheMilli.replace('Z', `${rest}Z`).replace(/\.?(000)+Z/, 'Z'); // Groups of zeros at the end are dropped.
 }
 
-/** @param {Time} time */
+/** @param {Time} time Returns the zone's offset from UTC that applies then. It changes with daylight saving time. */
 const ruleAt = time => nodeZone.offsets.findLast(rule => 1000 * rule.since <= millis(time)) ?? nodeZone.offsets[0];
 
 /** @type {(time: Time) => number} in milliseconds east of UTC */
@@ -61,7 +61,7 @@ export const offsetAt = time => 1000 * ruleAt(time).seconds;
 /** @type {(time: Time) => string} an abbreviation such as EDT */
 export const zoneAt = time => ruleAt(time).name;
 
-/** @type {(time: Time) => string} */
+/** @type {(time: Time) => string} the ISO text of the node's wall clock; its final Z does not mean UTC. */
 const local = time => new Date(new Date(time).getTime() + offsetAt(time)).toISOString();
 
 /** @type {(time: Time) => string} */
@@ -74,13 +74,13 @@ export const dateTime = time => (time ? `${date(time)} ${clock(time)}` : '–');
  * Returns the first characters of HH:MM:SS.nnnnnnnnn.
  * @param {Time} time
  */
-export function clock(time, length = 8) {
+export function clock(time, length = 'HH:MM:SS'.length) {
   const text = typeof time === 'string' ? time : iso(time);
   return `${local(text).slice(11, 19)}.${fractionOf(text)}`.slice(0, length);
 }
 
 /** @type {(time: Time) => string} the time of day, with all nine digits */
-export const exact = time => clock(time, 18);
+export const exact = time => clock(time, 'HH:MM:SS.nnnnnnnnn'.length);
 
 /** @type {(time: Time) => string} the time of day, without the groups of zeros at its end */
 export const brief = time => exact(time).replace(/\.?(000)+$/, '');
