@@ -20,7 +20,8 @@ import (
 //
 // A normal recording is the merged result of all lines. With record_lines, a capture also stores each line as a raw
 // recording: every datagram as it arrived, with that line's own losses and delays. A raw recording knows nothing of
-// sessions or of the venue's sequence numbers. So the part of it that belongs to a stream is found by time.
+// sessions or of the venue's sequence numbers: it numbers its datagrams, and stores each as one message. So the part of it
+// that belongs to a stream (a recording that the user has selected for the replay) is found by time.
 
 const (
 	// lineMargin extends the period of a recording on its lines. It covers what left no
@@ -50,18 +51,18 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 		if err != nil {
 			return nil, fmt.Errorf("%v: %w", s.View.Ref(), err)
 		}
-		for _, c := range found {
-			c.Lines, err = s.addressOf(c.View)
+		for _, line := range found {
+			line.Lines, err = s.addressOf(line.View)
 			if err != nil {
 				return nil, err
 			}
-			c.Session = c.View.Ref().Session
-			c.uncorrected = true
-			if i := slices.IndexFunc(lines, func(o Stream) bool { return o.View == c.View }); i < 0 {
-				lines = append(lines, c)
-			} else { // Units and consecutive sessions share their lines.
+			line.Session = line.View.Ref().Session
+			line.uncorrected = true
+			if i := slices.IndexFunc(lines, func(o Stream) bool { return o.View == line.View }); i < 0 {
+				lines = append(lines, line)
+			} else { // Several streams, such as consecutive sessions, came on this line. It is sent once, for all their ranges.
 				r := &lines[i].Range
-				r.First, r.Next = min(r.First, c.Range.First), max(r.Next, c.Range.Next)
+				r.First, r.Next = min(r.First, line.Range.First), max(r.Next, line.Range.Next)
 			}
 		}
 	}
@@ -69,13 +70,14 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 }
 
 // addressOf returns the addresses to which the raw recording of one line of s goes.
-func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
-	line := lineOf(lineCopy)
+func (s *Stream) addressOf(raw *store.View) ([]netip.AddrPort, error) {
+	line := lineOf(raw) // 0 is A
+	goesToRecordedGroups := s.recordedLines > 0
 	switch {
-	case s.recordedLines > 0:
-		return recordedGroups(lineCopy)
+	case goesToRecordedGroups:
+		return recordedGroups(raw)
 	case line >= len(s.Lines):
-		return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, lineCopy.Ref(), moldcast.LineName(line))
+		return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, raw.Ref(), moldcast.LineName(line))
 	}
 	return s.Lines[line : line+1], nil
 }
@@ -104,11 +106,12 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if isRaw(s.View) && !s.Range.Empty() {
+	if isRaw(s.View) && !s.Range.Empty() { // The user has selected a line itself.
 		found = append(found, s)
 	}
 	for line := range uint32(max(2, s.recordedLines)) {
-		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), line+1)
+		unit := line + 1 // Line A is stored as unit 1 of the channel, and line B as unit 2.
+		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), unit)
 		// If the user has selected this line too, it gets its own call of find.
 		if isRaw(s.View) && slices.ContainsFunc(l.replayed, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
 			continue
@@ -118,7 +121,7 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 			return nil, err
 		}
 		for _, v := range views {
-			if !isRaw(v) || v.Feed().Unit != line+1 {
+			if !isRaw(v) || v.Feed().Unit != unit {
 				continue
 			}
 			first, firstErr := cutPoint(v, p.from, p.endsAtFrom)
@@ -148,7 +151,7 @@ func (l *lineFinder) viewsNear(channel string, from, to moldcast.Stamp) (views [
 		if i.Channel != channel || daysApart {
 			continue
 		}
-		if err := v.Refresh(); err != nil { // The query returns a recording that cannot be read without an error.
+		if err := v.Refresh(); err != nil { // Load includes unreadable recordings, and does not report their errors.
 			return nil, err
 		}
 		views = append(views, v)
@@ -165,9 +168,9 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 		return p, err
 	}
 	p = period{from: first - lineMargin, to: last + lineMargin}
-	previousEnd := first - 2*lineMargin
+	previousEnd := first - 2*lineMargin // the latest end of an earlier recording; one that ended before this time does not matter
 	for _, v := range views {
-		// Sessions that overlap for longer than a lag were sent side by side.
+		// A recording that overlaps ours for longer than maxLineLag was sent alongside it, and so does not bound the period.
 		begin, end := packetSpan(v)
 		follows := begin > first && begin > last-maxLineLag
 		precedes := begin < first && end < first+maxLineLag
@@ -179,7 +182,7 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 			previousEnd = end
 		}
 	}
-	// The user's selection, by time or by number, narrows the period.
+	// The user's selection, by time or by number, narrows the period. Since and Until are 0 unless it is by time.
 	held, r := s.View.Extent(), s.Range
 	if s.Since > p.from {
 		p.from, p.endsAtFrom = s.Since, nil
@@ -214,8 +217,8 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	return first, last
 }
 
-// cutPoint returns the number of the first datagram of a line at or after t. If a recording has ended at t, the line may
-// still deliver its packets for up to maxLineLag. The result then lies behind the last of those.
+// cutPoint returns the number of the first datagram of a line at or after t. If ended is not nil, that recording has ended
+// at t, but the line may still deliver its packets for up to maxLineLag. The result then lies behind the last of them.
 func cutPoint(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
 	q, err := span.RecordedSeqAt(line, 0, t)
 	if err != nil || ended == nil || isRaw(ended) {
@@ -229,7 +232,7 @@ func cutPoint(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.S
 	for c := line.Cursor(q); ; {
 		p, err := c.Next()
 		if err != nil || p.Time >= t+maxLineLag {
-			return q, nil // The replay reports a hole or an error.
+			return q, nil // If err is a hole or a failure, the replay reports it when it gets there.
 		}
 		if framing.Parse(p.Msgs.Next(), &packet) == nil && belongs(&packet, ended) {
 			q = p.First + 1
@@ -241,13 +244,17 @@ func cutPoint(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.S
 // may have the same session name, so the sequence numbers and the messages are compared too.
 func belongs(p *feed.Packet, v *store.View) bool {
 	otherSession := p.Session != (moldcast.Session{}) && p.Session != v.Ref().Session
-	if p.Unit != v.Feed().Unit || otherSession || p.First == 0 {
+	isUnnumbered := p.First == 0
+	if p.Unit != v.Feed().Unit || otherSession || isUnnumbered {
 		return false
 	}
 	head := v.Extent().Next
 	if p.Kind != moldcast.Data {
+		// A heartbeat or an end carries the number after the last message, which some feeds wrap to 32 bits (OnWire). The
+		// number 1 proves nothing, because the next session begins with it too.
 		return head > 1 && (p.First == head || p.First == feed.OnWire(head))
 	}
-	c, _ := compare.Messages(v, p.First, p.Msgs, true)
-	return c.Same > 0 && c.Different == 0 && !p.Reset
+	const mayReadDisk = true
+	c, _ := compare.Messages(v, p.First, p.Msgs, mayReadDisk)
+	return c.Same > 0 && c.Different == 0 && !p.Reset // A sequence reset begins the next recording.
 }

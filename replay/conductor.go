@@ -16,6 +16,10 @@ const (
 // The conductor is the main loop of a replay. It takes items (packets, holes, heartbeats and ends) from the read-ahead,
 // waits until each is due, and sends it. In between, it runs the user's commands, such as pause and seek.
 //
+// A stream is one recording with its destination, and a hole is a range of messages that the recording lacks. The
+// read-ahead is the goroutine that reads all streams, and passes their items on in chunks, ordered by time. A loop is one
+// pass through all streams; see Config.Loop.
+//
 // One goroutine with a thread of its own owns the conductor. It never reads the disk, because that would make packets late.
 // Other goroutines reach it only through Player.commands, and see its progress in Player.status.
 //
@@ -25,27 +29,27 @@ type conductor struct {
 	player   *Player
 	cfg      *Config
 	clock    Waiter
-	schedule *pace.Schedule
-	limiter  pace.Limiter
-	startAt  moldcast.Instant
+	schedule *pace.Schedule   // the clock of the replay: it says when a recorded time is due
+	limiter  pace.Limiter     // bounds the rate at which a late replay catches up
+	startAt  moldcast.Instant // No packet is due before it.
 
 	ahead   *readAhead
 	chunk   chunk
 	items   []item // the part of chunk that is not played yet
 	drained bool   // no further chunk follows
 
-	outlets []*outlet
+	outlets []*outlet                          // by stream: its state of sending
 	now     moldcast.Instant                   // when the current runOnce began
 	beats   ordered.Earliest[moldcast.Instant] // by stream: the earliest time at which a heartbeat may be due
-	delays  ordered.Earliest[moldcast.Instant] // by stream: when its impaired lines have a delayed packet to send
+	delays  ordered.Earliest[moldcast.Instant] // by stream: when a packet that was delayed on purpose (impaired) is due
 	ended   int                                // how many streams have ended in this loop
 
-	batch         [][]byte
+	batch         [][]byte                    // the datagrams of the next Send
 	dues          [batchSize]moldcast.Instant // when each packet of batch was due
 	controlPacket []byte                      // the buffer for a heartbeat or End of Session
 
 	status  Status
-	steps   steps
+	steps   steps         // what the user has requested from a paused replay, and is not sent yet
 	settled chan struct{} // closed when the commands and steps have taken effect; nil if no Player.Settled waits
 
 	loggedPauseEnd moldcast.Stamp // the recorded time at which the last logged pause ends
@@ -59,7 +63,7 @@ type conductor struct {
 type tally struct {
 	counts              Report
 	timing              timingMeter
-	holesMet            int
+	holesMet            int              // for maxLogs; unlike counts.Holes, it includes those that were waited for
 	passed, total       float64          // sequence numbers of all streams in this loop, for Status.Percent
 	firstSent, firstDue moldcast.Instant // when the first packet was sent, and when it was due
 }
@@ -84,14 +88,14 @@ func (c *conductor) run() (err error) {
 		if o.lines == nil {
 			continue
 		}
-		o.lines.settle()
-		if err := o.lines.advance(moldcast.Never); err != nil {
+		o.lines.settle()                                        // releases those that wait for reordering
+		if err := o.lines.advance(moldcast.Never); err != nil { // By Never, all delayed ones are due.
 			c.counts.SendErrors++
 		}
 		c.scheduleLines(o)
 	}
 	c.ahead.close()
-	if err == ErrInterrupted && c.status.Over() {
+	if err == ErrInterrupted && c.status.Over() { // All was played. Only the repetition of End of Session was cut short.
 		return nil
 	}
 	return err
@@ -113,25 +117,25 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		o := &outlet{stream: i, sender: s.Sender, window: (*c.player.windows.Load())[i], next: s.Range.First}
 		c.outlets = append(c.outlets, o)
 		c.total += float64(s.Range.Len())
-		o.lines, _ = s.Sender.(*Impaired)
+		o.lines, _ = s.Sender.(*Impaired) // nil for a plain socket
 		c.beats.Set(i, now)
 		c.findOtherTakes(o, &s)
 		o.venue, _ = s.newEncoder() // New has checked the feed.
-		if o.venue == nil {
+		if o.venue == nil {         // MoldUDP64, which needs no encoder
 			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
 		} else {
-			o.recordedEnd, _ = s.View.Ended()
+			o.recordedEnd, _ = s.View.Ended() // Another feed sends an end only where the venue has sent one.
 		}
 	}
 	c.restartReadAhead(c.beginning)
 }
 
-// findOtherTakes finds the streams that share the session name of s because the recorded sender restarted. Only one of
-// these takes may send at a time, and only the last one ends the session.
+// findOtherTakes finds the other takes of s. Each restart of the recorded sender begins a new take under the same session
+// name, and each take is a stream. Only one of them may send at a time, and only the last one ends the session.
 func (c *conductor) findOtherTakes(o *outlet, s *Stream) {
 	for i := range c.cfg.Streams {
 		switch other := &c.cfg.Streams[i]; {
-		case !s.takesTurnsWith(other):
+		case !s.takesTurnsWith(other): // It is another session.
 		case other.Begins < s.Begins:
 			o.earlier = append(o.earlier, (*c.player.windows.Load())[i])
 		case other.Begins > s.Begins:
@@ -140,7 +144,7 @@ func (c *conductor) findOtherTakes(o *outlet, s *Stream) {
 	}
 }
 
-// beginning returns where a stream starts in each loop. It is an origin.
+// beginning returns the sequence number and the recorded time at which a stream starts in each loop.
 func (c *conductor) beginning(stream int) (moldcast.Seq, moldcast.Stamp, error) {
 	s := &c.cfg.Streams[stream]
 	return s.Range.First, s.Since, nil
@@ -189,16 +193,16 @@ func (c *conductor) runOnce() (done bool, err error) {
 		return true, err
 	case it != nil && (due <= now || c.playsAtOnce(it)):
 		return false, c.play(it, now)
-	case c.drained && c.ahead.err != nil:
+	case c.drained && c.ahead.err != nil: // All that was read before the error is played.
 		return true, c.ahead.err
-	case !c.drained || !c.lingered():
+	case !c.drained || !c.lingered(): // Items remain, or a stream still repeats its End of Session.
 		c.logLongPause(it, now, due)
 		c.clock.Until(min(due, c.delays.Time(), c.beats.Time(), c.nextStatus(now, due)), c.player.wake)
-	case c.status.Over():
+	case c.status.Over(): // This was the last loop.
 		return true, nil
 	default:
 		c.status.Loop++
-		c.player.newWindows(c.status.Loop)
+		c.player.newWindows(c.status.Loop) // A window tracks what a stream has published, in order to answer requests.
 		c.beginLoop(now)
 	}
 	return false, nil
@@ -223,8 +227,8 @@ func (c *conductor) nextStatus(now, due moldcast.Instant) moldcast.Instant {
 	return now.Add(time.Second)
 }
 
-// playsAtOnce reports whether an item need not wait for its time, because it sends nothing or the user has requested a
-// step.
+// playsAtOnce reports whether an item need not wait for its time, because it sends nothing or the user has requested a step.
+// An omitted item stands for what cannot be converted to MoldUDP64.
 func (c *conductor) playsAtOnce(it *item) bool {
 	return it.kind == hole || it.kind == omitted || c.steps != steps{}
 }
@@ -232,13 +236,14 @@ func (c *conductor) playsAtOnce(it *item) bool {
 // update starts or stops the clock, and publishes the status. It returns the next
 // item, or nil if none is ready.
 func (c *conductor) update(now moldcast.Instant) (next *item) {
-	s, full := &c.status, c.ahead.full.Load()
+	s := &c.status
+	full := c.ahead.full.Load() // The read-ahead has once read all that it can, so playing may begin.
 	if full && c.fetch() {
 		next = &c.items[0]
 		s.Waiting = false
 		c.moveTo(c.outlets[next.stream], next.First)
 	}
-	if !s.Paused || c.drained {
+	if !s.Paused || c.drained { // Steps apply only to a paused replay that has items left.
 		c.steps = steps{}
 	}
 	if full && !s.Paused && !s.Waiting {
@@ -247,7 +252,7 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 		c.schedule.Pause(now)
 	}
 	s.Position = c.position(now)
-	if s.Position == 0 && s.Paused {
+	if s.Position == 0 && s.Paused { // It was paused before the first packet.
 		s.Position = c.player.firstTime()
 	}
 	s.Percent = 100 * c.passed / max(c.total, 1)
@@ -272,7 +277,7 @@ func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
 
 // moveTo sets the position of a stream.
 func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
-	c.passed += float64(int64(seq - o.next))
+	c.passed += float64(int64(seq - o.next)) // negative after a seek backwards
 	o.next = seq
 	o.window.position.Store(uint64(seq))
 }
@@ -290,8 +295,9 @@ func (c *conductor) fetch() bool {
 	select {
 	case c.chunk = <-c.ahead.ready:
 		c.items = c.chunk.items
-		c.drained = c.chunk.items == nil
+		c.drained = c.chunk.items == nil // The channel is closed.
 	default:
+		// The disk is too slow. The flag makes the read-ahead pass on even a partial chunk. Each such spell counts once.
 		if !c.ahead.starving.Swap(true) && c.schedule.Running() {
 			c.counts.Starved++
 		}
@@ -317,9 +323,9 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 		return c.end(o, it.First)
 	case it.kind == omitted:
 		c.counts.Unconverted++
-	case o.venue != nil:
+	case o.venue != nil: // Only heartbeats remain. A feed other than MoldUDP64 sends the recorded datagram.
 		return c.sendRecorded(o, it)
-	case !c.status.Paused:
+	case !c.status.Paused: // MoldUDP64 makes its own heartbeat at the recorded time.
 		c.heartbeat(o, it.First, now)
 	}
 	return nil
@@ -336,7 +342,7 @@ func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 		if i > 0 && (!fitsBatch || due > now || c.limiter.Release(due) > now) {
 			break
 		}
-		c.dues[i] = min(due, now)
+		c.dues[i] = min(due, now) // A step sends a packet before it is due.
 		c.limiter.Sent(c.dues[i], now)
 		c.schedule.Sent(it.time, max(1, int(it.Len())))
 		c.batch = append(c.batch, it.data)
@@ -401,7 +407,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		}
 		c.counts.Messages += it.Len()
 		c.counts.Bytes += uint64(it.size)
-		if it.Empty() {
+		if it.Empty() { // The packet has no numbered message.
 			c.counts.Unsequenced++
 		}
 		c.timing.add(dues[i], sent)
@@ -425,7 +431,7 @@ func (c *conductor) report() Report {
 	r := c.counts
 	r.Losses = c.player.losses()
 	r.Impaired = c.player.Impaired()
-	if c.status.Waiting {
+	if c.status.Waiting { // The hole was never filled, and handleHole has not counted it.
 		r.Holes++
 	}
 	c.timing.fill(&r)

@@ -19,7 +19,8 @@ import (
 	"github.com/moldtape/moldtape/store/steady"
 )
 
-// controlCursor is a *store.ControlCursor, except in tests.
+// A controlCursor reads the recorded control packets: heartbeats and others without messages. It is a *store.ControlCursor,
+// except in tests.
 type controlCursor interface {
 	Next() (moldcast.ControlPacket, error)
 }
@@ -35,12 +36,15 @@ type Sender interface {
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
-	Servers string           // the channel whose own request servers answer for the stream; "" for the shared ones
+	Servers string           // the channel whose own servers answer retransmission requests; "" for the shared servers
 	Sender  Sender
 	View    *store.View    // the recording
 	Range   moldcast.Range // the messages to publish; only a native stream may have none
 	Convert bool           // send MoldUDP64, whatever the feed of the recording is
-	Cuts    impair.Script  // A packet is split where one of these faults begins or ends, so that drop= loses exactly its messages.
+
+	// Cuts are the faults that the user has scripted by sequence number. A packet is split where one of them begins or ends,
+	// so that drop= loses exactly the messages that it names.
+	Cuts impair.Script
 
 	// Since and Until limit which control packets (heartbeats and the like) a native stream sends before its first message
 	// and after its last one. With 0, all of them are sent, or none if Range omits messages on that side.
@@ -51,12 +55,12 @@ type Stream struct {
 	Begins moldcast.Stamp
 
 	recordedLines int  // how many lines were recorded, if the stream goes to their groups; else 0
-	uncorrected   bool // the recorded times are used as they are
+	uncorrected   bool // The recorded times are used as they are, even if their clock has jumped.
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
-	open     steady.Opener
+	open     steady.Opener // reads the messages from a sequence number on
 	controls func(from moldcast.Seq) controlCursor
-	seqAt    func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
+	seqAt    func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) // finds the first message at or after t
 }
 
 // StreamOf returns the stream that plays the selected part of a recording under its recorded session name.
@@ -71,13 +75,15 @@ func StreamOf(part span.Span) Stream {
 
 // takesTurnsWith reports whether two streams are takes of one session, which are sent one after the other; see Begins.
 func (s *Stream) takesTurnsWith(o *Stream) bool {
-	return min(s.Begins, o.Begins) > 0 && s.Session == o.Session && s.View.Ref().Channel == o.View.Ref().Channel
+	bothSelectedByDate := min(s.Begins, o.Begins) > 0
+	return bothSelectedByDate && s.Session == o.Session && s.View.Ref().Channel == o.View.Ref().Channel
 }
 
 // bind sets the functions through which s reads its View. Tests set them directly, and need no archive.
 func (s *Stream) bind() {
 	v := s.View
-	if s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
+	reachesNewest := s.Range.Next >= v.Extent().Next
+	if reachesNewest && v.Info().State == store.Live {
 		// The recording still grows. Control packets that arrive from now on follow messages that are not in Range.
 		s.Until = moldcast.MinNonZero(s.Until, moldcast.StampOf(time.Now()))
 	}
@@ -117,7 +123,7 @@ type Config struct {
 	Streams []Stream
 
 	Pace    pace.Config
-	CatchUp float64        // see pace.NewLimiter; default 2
+	CatchUp float64        // how many times faster than its schedule a late replay may send; default 2
 	StartAt moldcast.Stamp // earliest wall time of the first packet
 	Paused  bool           // the replay waits for Resume or a step
 	Loop    int            // times to play; default 1; see LoopSession
@@ -128,14 +134,14 @@ type Config struct {
 	Heartbeat time.Duration // real silence before a heartbeat; default 1 s
 	Linger    time.Duration // how long End of Session is repeated
 
-	Answers       bool   // the replay has a server, so native streams linger too
-	RequestWindow uint64 // a RetransmitWindow serves only this many of the newest messages; 0 is all
+	Answers       bool   // A server answers retransmission requests, so native streams also stay alive for Linger.
+	RequestWindow uint64 // requests are answered only for this many of the newest messages; 0 is all
 
 	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB
 	SendRetry time.Duration // how long a failing Sender is retried; default 5 s
-	Spin      Spin
-	Waiter    Waiter       // nil: NewWaiter(Spin)
-	Log       *slog.Logger // nil: silent
+	Spin      Spin          // how the Waiter uses busy waiting
+	Waiter    Waiter        // the clock, which waits for the due times; nil: NewWaiter(Spin)
+	Log       *slog.Logger  // nil: silent
 }
 
 // ErrConfig is wrapped by the errors for a wrong Config.
@@ -161,7 +167,7 @@ func (c *Config) validate() error {
 	fault := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 	}
-	if len(c.Streams) > math.MaxUint16 {
+	if len(c.Streams) > math.MaxUint16 { // An item has the index of its stream in 16 bits.
 		return fault("%d streams, want 1..%d", len(c.Streams), math.MaxUint16)
 	}
 	for i, s := range c.Streams {

@@ -15,6 +15,9 @@ import (
 // maxCommands bounds the commands that wait for the conductor. More callers block.
 const maxCommands = 256
 
+// noStream tells seek that all streams move by time, and none to a sequence number.
+const noStream = -1
+
 // command runs f on the conductor's thread, unless the replay is over.
 func (p *Player) command(f func(*conductor)) {
 	select {
@@ -55,8 +58,8 @@ type steps struct{ packets, messages int }
 // Step pauses and sends the next packet at once.
 func (p *Player) Step() { p.StepPackets(1) }
 
-// StepPackets pauses and sends the next n packets of this loop at once. The end of
-// a stream counts as one.
+// StepPackets pauses and sends the next n packets at once. The end of a stream (one recording of the replay) counts as one.
+// Steps do not carry over into the next repetition of a looped replay.
 func (p *Player) StepPackets(n int) {
 	p.command(func(c *conductor) {
 		c.status.Paused = true
@@ -79,7 +82,7 @@ func (p *Player) SeekBy(d time.Duration) {
 		if from == 0 {
 			from = p.firstTime()
 		}
-		c.seek(from+moldcast.Stamp(d), -1, 0)
+		c.seek(from+moldcast.Stamp(d), noStream, 0)
 	})
 }
 
@@ -91,23 +94,20 @@ func (p *Player) firstTime() moldcast.Stamp {
 	return moldcast.StampOf(p.first)
 }
 
-// SeekTo moves to the first messages at or after t. It has no effect
-// when the loop has ended. After a step of the recorded clock, some
-// times occur twice. A seek forwards then finds the next occurrence, and a seek
-// backwards finds the first.
-func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
+// SeekTo moves to the first messages at or after t. It has no effect once all streams have ended. If the recorded clock
+// was set back, some times occur twice. A seek forwards then finds the next occurrence, and a seek backwards the first.
+func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(noStream, 0, t) }
 
 // SeekSeq moves one stream to the message seq, and the others to the time t of that message, as span.TimeOf returns it.
 func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 	p.command(func(c *conductor) { c.seek(t, stream, seq) })
 }
 
-// seek restarts the read-ahead at the recorded time t. If stream is not -1, that stream restarts at seq instead. The search
-// for t reads the disk, so it is left to the read-ahead's goroutine.
+// seek restarts the read-ahead, the goroutine that reads the recordings, at the recorded time t. Unless stream is noStream,
+// that stream restarts at seq instead. The search for t reads the disk, so it is left to the read-ahead.
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
-	planned := c.player.firstTime()
-	if c.firstTime == 0 {
-		c.firstTime = planned
+	if c.firstTime == 0 { // Nothing was sent yet.
+		c.firstTime = c.player.firstTime()
 	}
 	hasTimes := c.counts.Packets > 0 || c.firstTime != 0
 	if !hasTimes || c.status.Ended {
@@ -117,6 +117,7 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	position := c.position(now)
 	// A recorded time may occur twice. So a seek backwards searches from the start, and one forwards from the position.
 	backwards := t <= cmp.Or(position, c.firstTime)
+	// A seek to the first packet or before it needs no search. Each stream begins as it does at the start of the replay.
 	rewind := backwards && stream < 0 && t <= c.firstTime
 	if rewind {
 		t = c.firstTime
@@ -124,12 +125,13 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	c.schedule.Pause(now)
 	c.schedule.Seek(now, t)
 	from := make([]moldcast.Seq, len(c.outlets))
-	for i, o := range c.outlets {
+	for i, o := range c.outlets { // An outlet is the sending state of one stream.
 		if backwards {
 			c.moveTo(o, c.cfg.Streams[i].Range.First)
 		}
 		from[i] = o.next
 		o.afterSeek = true
+		// A stream that has ended, or was about to, plays again and needs heartbeats.
 		o.ending = false
 		o.window.ended.Store(false)
 		c.beats.Set(i, now)

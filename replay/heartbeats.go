@@ -9,17 +9,18 @@ import (
 )
 
 // recordedHeartbeats lets a MoldUDP64 stream send its heartbeats at the times at which the venue sent them. The archive
-// stores heartbeats apart from the messages, so a track merges them back in: it calls before for each of its items.
+// stores heartbeats apart from the messages, so the reader of a recording merges them back in: it calls before for each of
+// its items (a packet, a range of missing messages, or the end).
 //
-// Only one heartbeat is read ahead, because a busy feed has few, and the next may lie in a distant segment.
+// Only one heartbeat is read ahead, because a busy feed has few, and the next may lie in a distant file of the archive.
 type recordedHeartbeats struct {
-	src     controlCursor   // nil if there are no more
-	copies  feed.CopyFilter // Each recorded line has delivered its own copy of a heartbeat.
-	control moldcast.ControlPacket
-	pending bool // control was read and is not used yet
+	src     controlCursor          // nil if there are no more
+	copies  feed.CopyFilter        // drops the duplicates that arise because lines A and B both deliver each heartbeat
+	control moldcast.ControlPacket // the last one read from src, which also has other kinds than heartbeats
+	pending bool                   // control was read and is not used yet
 
 	begun  bool           // the stream has had an item
-	latest moldcast.Stamp // time of the newest item
+	latest moldcast.Stamp // time of the newest item or heartbeat; an older heartbeat is skipped
 }
 
 // before returns the time of the next heartbeat if that belongs before the item e. Call it with the same item until due is

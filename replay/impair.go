@@ -15,7 +15,7 @@ import (
 type Link struct {
 	Name string       // such as "A"
 	Next Sender       // the socket behind the impairment
-	Line *impair.Line // nil: not impaired
+	Line *impair.Line // the impairment, which decides the fate of each packet; nil for none
 
 	label LineReport // the names for the report, without counts; Connect sets it for an impaired line
 }
@@ -44,14 +44,14 @@ type Outcome struct {
 // Impaired is the Sender of one stream that has several lines, or impaired ones. Heartbeats and End of Session are never
 // impaired. Only the conductor, which is the sending goroutine of a Player, may use it.
 type Impaired struct {
-	links   []*link
+	links   []*link // one for each line
 	note    func(Outcome)
 	now     moldcast.Instant // the conductor sets it before each use
 	offered int              // how many packets of a failed Send the lines already have; its repetition must not offer them again
 
 	// The conductor sets these before each Send, so that Impaired knows the messages of each packet without parsing it.
-	window *RetransmitWindow
-	items  []item
+	window *RetransmitWindow // tracks what the stream has published, in order to answer requests
+	items  []item            // describe the packets of the batch, in the same order
 }
 
 // A link is a Link together with its queue of packets to send.
@@ -68,7 +68,7 @@ func NewImpaired(links []Link, note func(Outcome)) *Impaired {
 	s := &Impaired{note: note}
 	for _, l := range links {
 		if l.Line == nil {
-			l.Line = impair.New(impair.Config{})
+			l.Line = impair.New(impair.Config{}) // It lets every packet pass.
 		}
 		s.links = append(s.links, &link{Link: l})
 	}
@@ -96,15 +96,15 @@ func (s *Impaired) Send(batch [][]byte) (int, error) {
 // offer puts one packet on all lines. It records in the window whether any line delivers it, because otherwise the receiver
 // has to request it.
 func (s *Impaired) offer(packet []byte, messages moldcast.Range) {
-	passed := false
+	isDelivered := false
 	for _, l := range s.links {
 		fate := l.Line.OfferMessages(s.now, messages, packet, l.enqueue)
-		passed = passed || fate.Lost == impair.NotLost
-		if s.note != nil && fate != (impair.Fate{}) {
+		isDelivered = isDelivered || fate.Lost == impair.NotLost
+		if s.note != nil && fate != (impair.Fate{}) { // The zero Fate is that of an untouched packet.
 			s.note(Outcome{l.Name, l.Line.Counters().Offered, s.window.session, messages.First, int(messages.Len()), fate})
 		}
 	}
-	s.window.offered(messages, passed)
+	s.window.offered(messages, isDelivered)
 }
 
 // emitControl first sends the packets that are due, and then one heartbeat or End of Session.
@@ -125,7 +125,7 @@ func (s *Impaired) copyCounters() {
 	}
 }
 
-// Impaired returns what the impairments of Connect have done so far.
+// Impaired returns, for each impaired line that Connect has opened, how many packets it has lost, delayed and so on.
 func (p *Player) Impaired() (lines []LineReport) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,7 +135,7 @@ func (p *Player) Impaired() (lines []LineReport) {
 			continue
 		}
 		for _, l := range sender.links {
-			if l.label.Impairment != "" {
+			if l.label.Impairment != "" { // A line without an impairment is not reported.
 				lines = append(lines, l.report(l.counters))
 			}
 		}
@@ -155,7 +155,7 @@ func (s *Impaired) settle() {
 	}
 }
 
-// advance sends the packets that are due. It keeps those that a Sender refuses.
+// advance sends the packets that are due at now. Those that a socket refuses stay queued for the next call.
 func (s *Impaired) advance(now moldcast.Instant) (err error) {
 	s.now = now
 	for _, l := range s.links {

@@ -9,11 +9,13 @@ import (
 // that venue's other recordings store single messages, which is what its Protocol expects. This file unpacks each datagram
 // with the venue's framing before its messages are detected or selected.
 
+// packetInstrument is the field of a packet's header that has the id of the instrument which all its messages are about.
 var packetInstrument = field{"packet_instrument", 4, unsigned}
 
-// loopHeaders has the packet headers without which a snapshot cannot be used.
+// loopHeaders has, by feed, the packet headers that are shown with each message, because a snapshot cannot be used without
+// them.
 var loopHeaders = map[string]*layout{
-	"coinbase": headerOf(false,
+	"coinbase": headerOf(littleEndianFields,
 		sendingTime, field{"packet_seq", 8, unsigned}, field{"packet_channel", 2, unsigned},
 		field{"packet_flags", 1, unsigned}, field{"packet_messages", 1, unsigned}, packetInstrument),
 }
@@ -21,18 +23,18 @@ var loopHeaders = map[string]*layout{
 // A loop says how to take a stored datagram apart.
 type loop struct {
 	framing feed.Loop
-	key     slot // in the datagram; it applies to the messages without a key of their own
+	key     slot // the instrument's id in the packet header; it applies to the messages without an id of their own
 }
 
-// detectLoop is Detect for a loop of the feed f.
+// detectLoop is Detect for a loop of the feed f: it finds the protocol that fits a sample of the stored datagrams.
 func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*Protocol, Calendar) {
 	venue, err := feed.Of(f)
-	if err != nil || venue.Properties().StoresDatagrams() {
+	if err != nil || venue.Properties().StoresDatagrams() { // The venue's Protocol expects whole datagrams anyway.
 		return Detect(f, sample, schemas...)
 	}
 	l := &loop{framing: feed.Loop{Venue: venue}}
 	var unpacked []moldcast.Piece
-	for _, piece := range sample { // Each has one datagram.
+	for _, piece := range sample { // Each piece holds one datagram as its only message.
 		var packet feed.Packet
 		piece.Msgs = l.framing.Messages(piece.Msgs.Next(), &packet)
 		piece.Header = packet.Header
@@ -44,7 +46,7 @@ func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*P
 	}
 	p := *ofVenue
 	p.loop = l
-	p.Timed = false
+	p.Timed = false // Protocol.Time reads a single message, and cannot read a stored datagram.
 	if header := loopHeaders[f.Name]; header != nil {
 		withHeader := *p.framing
 		withHeader.packet = header
@@ -59,14 +61,15 @@ func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*P
 func (s *Selector) selectInLoop(m *Message, visit func(*Message)) {
 	l, datagram := s.protocol.loop, entry{block: m.Data}
 	s.packetKey = datagram.number(&l.key)
+	instruments := &s.keys[0] // maps the id of an instrument to its meaning, which is mainly its symbol
 	m.Packet = m.Data
 	for messages := l.framing.Messages(m.Packet, &s.packet); messages.Len() > 0; {
-		known := s.keys[0].get(s.packetKey)
+		known := instruments.get(s.packetKey)
 		m.Data = messages.Next()
 		m.meaning = known
 		s.visitIfSelected(m, visit)
-		if s.packetKey != 0 && m.meaning != known {
-			s.keys[0].set(s.packetKey, m.meaning)
+		if s.packetKey != 0 && m.meaning != known { // The packet has an id, and the message has named a new symbol for it.
+			instruments.set(s.packetKey, m.meaning)
 			s.noteKey(known, m.meaning)
 		}
 	}

@@ -16,6 +16,7 @@ const (
 	PSX    Market = "PX"
 )
 
+// marketWord matches BX, PX or PSX, unless it is part of a longer word.
 var marketWord = regexp.MustCompile(`(?:^|[^A-Z])(BX|PS?X)(?:[^A-Z]|$)`)
 
 // MarketIn returns the market that is a word in the name of a file or a recording, or else Nasdaq.

@@ -3,24 +3,26 @@ package fields
 import "cmp"
 
 // A meaning is what a Selector has learned about one key. Most messages name no symbol, but only a key: a number such as a
-// locate code or an order id, which an earlier message has tied to a symbol. A meaning never changes, because printers
-// share it.
+// locate code or an order id, which an earlier message has tied to a symbol. A meaning is replaced and never modified,
+// because messages that wait to be printed still point to it.
 type meaning struct {
-	symbol                string
-	decimals              int
-	hasDecimals, selected bool
+	symbol      string
+	decimals    int // of the symbol's prices, if hasDecimals
+	hasDecimals bool
+	selected    bool // The user has selected the symbol.
 }
 
+// noMeaning is the meaning of an unknown key.
 var noMeaning = &meaning{}
 
 const (
-	// maxKeys bounds the memory of a space to about 150 MB. When it is full, all its keys become
-	// unknown. A unit of Cboe has far fewer open orders and trades.
+	// maxKeys bounds the memory of one meanings to about 150 MB. When it is full, its map is emptied. One sequence of Cboe's
+	// feed has far fewer open orders and trades.
 	maxKeys    = 1 << 21
-	recentKeys = 1 << 14
+	recentKeys = 1 << 14 // the size of the cache
 )
 
-// meanings maps the keys of one kind (one space) to their meanings.
+// meanings maps the keys of one kind, such as order ids, to their meanings.
 type meanings struct {
 	all map[uint64]*meaning
 	// recent is a direct-mapped cache, because lookups in the map would take a third of the time of a search in ITCH. It

@@ -6,12 +6,14 @@ import "regexp"
 // Feed Client Specification 2.5, and the Common Client Specification for the types below 100.
 var Pillar = newProtocol(Protocol{
 	Name: "NYSE Pillar Integrated", padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
+	// Most messages name their symbol only by an index. Each symbol has its own decimals for prices of the kind scaled.
 	symbolSize: 11, KeyName: "symbol index", keys: []string{"symbol_index"}, hasScales: true,
-	since: map[field]uint64{lastSeq: 1, lastSymbolSeq: 1}, // Only the first packet of a symbol's refresh has them.
+	// A message may end before these fields. Only the first packet of a symbol's refresh (snapshot) has them.
+	since: map[field]uint64{lastSeq: 1, lastSymbolSeq: 1},
 	// A value beyond these limits shows a message of another layout, which must not be decoded with this table.
 	possible: map[field]limit{
 		nanoseconds: belowSecond, printable: {most: 1}, pillarDecimals: {most: 9},
-		// Older versions have numbers in these places.
+		// Older versions of the feed have binary numbers where these characters are.
 		side: {pattern: regexp.MustCompile(`\A[BS]?\z`)}, condition1: {pattern: regexp.MustCompile(`\A[!-~]?\z`)},
 	},
 }, nil, pillarMessages)

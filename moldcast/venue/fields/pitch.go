@@ -10,7 +10,9 @@ import (
 // types with other layouts.
 var PITCH = newProtocol(Protocol{
 	Name: "Cboe PITCH", padding: " ", typeAt: 1, typeSize: 1, typeBase: 16,
+	// Most messages name no symbol, but only one of these ids, which an earlier message has tied to a symbol.
 	symbolSize: 8, keys: []string{"order", "trade_id"}, endsKey: "delete_order",
+	// Messages of older versions end before these fields.
 	since: map[field]uint64{pitchEpoch: 1, pitchCustomer: 1},
 	// A value beyond these limits shows a message of another layout, which must not be decoded with this table.
 	possible: map[field]limit{
@@ -22,7 +24,8 @@ var PITCH = newProtocol(Protocol{
 var (
 	belowSecond = limit{most: 999_999_999}
 	buyOrSell   = limit{pattern: regexp.MustCompile(`\A[BS]\z`)}
-	// Options and futures have an id of six letters and digits in place of the symbol.
+	// Options and futures have an id of six letters and digits in place of the symbol. So a text of six characters
+	// counts as a symbol only if it has no digit.
 	noInstrumentID = limit{pattern: regexp.MustCompile(`\A(.{0,5}|.{7,8}|\D{6})\z`)}
 )
 

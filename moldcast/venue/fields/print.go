@@ -13,7 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Message is what one line shows. See moldcast.Piece for the times.
+// A Message is a stored message on its way to a Printer or a Table. Arrival is when it was received. Time is its place on the
+// timeline of the recording, which can be earlier for a message that was Repaired (fetched after a loss).
 type Message struct {
 	Seq           moldcast.Seq
 	Time, Arrival moldcast.Stamp
@@ -21,11 +22,12 @@ type Message struct {
 	Data          []byte
 	Packet        []byte // set by a Selector: the header of the stored packet that has this SBE message
 
-	meaning *meaning
+	meaning *meaning // set by a Selector: the symbol that the id in the message stands for, and the decimals of its prices
 }
 
 // A Printer turns messages into lines of printable ASCII. A line accounts for every byte
-// of its message, except for the framing around SBE. A Printer belongs to one goroutine.
+// of its message, except for what a venue wraps around SBE (Simple Binary Encoding).
+// A Printer belongs to one goroutine.
 type Printer struct {
 	Protocol *Protocol // nil prints hex
 	JSON     bool
@@ -33,8 +35,8 @@ type Printer struct {
 	Channel  string // begins each line, unless it is empty
 
 	ourSecond, venueSecond cachedSecond // for our own times, and for those in the message
-	decoded                decoded
-	value                  Value
+	decoded                decoded      // reused for each message
+	value                  Value        // reused for each field
 }
 
 // Append appends the line of a message.
@@ -64,10 +66,10 @@ func (p *Printer) AppendContent(b []byte, m *Message) []byte {
 	}
 	d := &p.decoded
 	p.Protocol.decode(d, m)
-	m.meaning = cmp.Or(m.meaning, noMeaning) // No Selector has seen it.
+	m.meaning = cmp.Or(m.meaning, noMeaning) // It is nil if no Selector has seen the message.
 	p.value.Text = p.Protocol.appendCode(p.value.Text[:0], d.code)
 	b = p.text(p.column(b, `,"type":`), p.value.Text)
-	b = p.word(p.column(b, `,"name":`), cmp.Or(d.problem, d.root.name))
+	b = p.word(p.column(b, `,"name":`), cmp.Or(d.problem, d.root.name)) // If decoding failed, the reason replaces the name.
 	for i := range d.headers {
 		b = p.fields(b, &d.headers[i], m)
 	}
@@ -80,9 +82,9 @@ func (p *Printer) AppendContent(b []byte, m *Message) []byte {
 // appendCode appends a type as the venue writes it.
 func (p *Protocol) appendCode(b []byte, code uint64) []byte {
 	switch {
-	case code == noCode:
+	case code == noCode: // The message ends before its type.
 		return b
-	case p.typeBase == 0:
+	case p.typeBase == 0: // The types are letters.
 		return append(b, byte(code))
 	case p.typeBase == 16:
 		return fmt.Appendf(b, "0x%02X", code)
@@ -90,12 +92,14 @@ func (p *Protocol) appendCode(b []byte, code uint64) []byte {
 	return strconv.AppendUint(b, code, 10)
 }
 
+// undecoded appends the length and the bytes of a message whose fields cannot be read.
 func (p *Printer) undecoded(b, msg []byte) []byte {
 	b = strconv.AppendInt(p.key(b, "length"), int64(len(msg)), 10)
 	return p.hex(p.key(b, "hex"), msg)
 }
 
-// entry appends the fields and groups of an entry, and its other bytes with those of rest.
+// entry appends the fields and the repeating groups of an entry, which is a message or one element of a group. Bytes that no
+// field explains are shown as "extra", together with rest, the bytes that follow the entry.
 func (p *Printer) entry(b []byte, e *entry, m *Message, rest []byte) []byte {
 	b = p.fields(b, e, m)
 	for i, c := range e.contents {
@@ -103,8 +107,8 @@ func (p *Printer) entry(b []byte, e *entry, m *Message, rest []byte) []byte {
 			b = p.group(p.key(b, group.name), c.entries, m)
 		}
 	}
-	extra := e.block[min(e.end, len(e.block)):]
-	isPadding := len(e.block) <= e.size && len(bytes.Trim(extra, "\x00")) == 0
+	extra := e.block[min(e.end, len(e.block)):]                                // what follows the last known field
+	isPadding := len(e.block) <= e.size && len(bytes.Trim(extra, "\x00")) == 0 // zeros within the size that the schema gives
 	if isPadding {
 		extra = nil
 	}
@@ -132,7 +136,7 @@ func enclose(b []byte, start int, opening, closing string) []byte {
 	return append(b, closing...)
 }
 
-// fields leaves out null values.
+// fields appends the name and the value of each slot (field) of an entry. It leaves out null values.
 func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 	v := &p.value
 	for i := range e.slots {
@@ -140,7 +144,7 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 		e.read(v, s, m.meaning)
 		switch {
 		case v.Type == Null:
-		case s.kind == timeOfDay: // Each line of ITCH has one, and it needs no escapes.
+		case s.kind == timeOfDay: // a fast path: each line of ITCH has such a time, and it needs no escapes
 			b = p.quote(append(p.quote(p.label(b, s)), v.Text...))
 		case s.isUTF8 && p.JSON:
 			b = appendUnicode(p.label(b, s), string(v.Text))
@@ -196,6 +200,7 @@ func (p *Printer) quote(b []byte) []byte {
 	return b
 }
 
+// word appends a text of our own, which needs no escapes.
 func (p *Printer) word(b []byte, s string) []byte { return p.quote(append(p.quote(b), s...)) }
 
 func (p *Printer) hex(b, raw []byte) []byte { return p.quote(hex.AppendEncode(p.quote(b), raw)) }
@@ -247,6 +252,7 @@ type cachedSecond struct {
 	clock, zone string
 }
 
+// instant appends t in RFC 3339 with nanoseconds.
 func (p *Printer) instant(b []byte, last *cachedSecond, t time.Time) []byte {
 	if last.clock == "" || last.unix != t.Unix() {
 		t = t.In(p.Zone)

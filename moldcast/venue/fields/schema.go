@@ -17,7 +17,7 @@ import (
 
 // This file compiles the XML schema that a venue publishes for its feed in SBE (Simple Binary Encoding). ParseSchema reads
 // the XML into elements. A compiler then resolves the types and flattens each message into a layout: a list of slots, which
-// are fields at fixed offsets, followed by repeating groups and data of variable length.
+// are fields at fixed offsets, followed by repeating groups and data of variable length, which are called its parts.
 //
 // A schema comes from the user, so the compiler bounds its own work. A feature that would change what bytes mean and is not
 // supported is an error, because ignoring it would print wrong values.
@@ -27,10 +27,10 @@ type Schema struct {
 	ID, Version int
 
 	header    header
-	templates map[uint64]*layout
-	all       []*layout
+	templates map[uint64]*layout // the messages, by their id
+	all       []*layout          // the same, in the schema's order
 
-	hasInstruments bool // some field has one of the keyNames
+	hasInstruments bool // Some field has a name such as SecurityID, so messages can be selected by symbol.
 }
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
@@ -87,7 +87,8 @@ type element struct {
 	Children      []*element `xml:",any"`
 }
 
-// A presence can be given by a field and by its type. The greater one holds.
+// A presence says whether a field may be null, or is a constant. A field and its type can both give one, and then the later
+// one of the following list holds.
 type presence uint8
 
 const (
@@ -98,7 +99,7 @@ const (
 
 func (p *presence) UnmarshalXMLAttr(a xml.Attr) error {
 	*p = map[string]presence{"required": required, "optional": optional, "constant": constant}[a.Value]
-	return new(setting).UnmarshalXMLAttr(a)
+	return new(setting).UnmarshalXMLAttr(a) // only to refuse an unknown value
 }
 
 // A setting is an attribute that changes what bytes mean. So a value that is not supported is an error.
@@ -130,7 +131,7 @@ func (include) UnmarshalXML(*xml.Decoder, xml.StartElement) error {
 
 var errUnsupported = errors.New("not supported")
 
-// primitives have the null value that holds if an optional field names none.
+// primitives are SBE's basic types, each with the null value that applies if an optional field names none.
 var primitives = map[string]struct {
 	slot slot
 	null string
@@ -195,7 +196,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 		s.templates[l.code] = l
 		s.all = append(s.all, l)
 	}
-	if len(s.all) == 0 || len(s.templates) < len(s.all) {
+	if len(s.all) == 0 || len(s.templates) < len(s.all) { // Two messages with one id share an entry of the map.
 		return nil, errors.New("want at least one message, and another id for each")
 	}
 	s.hasInstruments = findInstruments(c.layouts)
@@ -205,7 +206,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 // within compiles an element. It enforces the limits, and adds the element's name to an error.
 func (c *compiler) within(e *element, compile func() error) error {
 	c.depth++
-	c.elements += 1 + len(e.Children) + c.textLength(e)/100
+	c.elements += 1 + len(e.Children) + c.textLength(e)/100 // Long texts are work too, so 100 bytes count as an element.
 	defer func() { c.depth-- }()
 	if err := c.check(e); err != nil {
 		return fmt.Errorf("%+.40q: %w", e.Name, err)
@@ -236,13 +237,13 @@ func (c *compiler) check(e *element) error {
 	return nil
 }
 
-// header compiles a composite type that must have some members.
+// header compiles the composite type that precedes a message, a group or data. It must have the given members.
 func (c *compiler) header(typeName string, members ...string) (*layout, error) {
 	l, err := c.value(element{Name: typeName, Type: typeName})
 	if err != nil {
 		return nil, err
 	}
-	l.partCounts = partCountsOf(l)
+	l.partCounts = partCountsOf(l) // Since SBE 2.0, a header may count the groups and data fields that follow.
 	for _, name := range members {
 		if l.slot(name).size == 0 {
 			return nil, fmt.Errorf("the type %s lacks the member %s", typeName, name)
@@ -260,7 +261,7 @@ func (c *compiler) layout(e *element) (*layout, error) {
 	}
 	l.size = max(l.size, int(e.BlockLength))
 	l.index(nil)
-	l.decimals = &slot{} // Only the prices of a table depend on their symbol.
+	l.decimals = &slot{} // none: an SBE price has its own exponent, instead of the decimals of its symbol
 	c.layouts = append(c.layouts, l)
 	return l, nil
 }
@@ -302,6 +303,7 @@ func (c *compiler) addGroup(l *layout, e *element) error {
 	return nil
 }
 
+// addData adds a field of variable length. Its part finds the bytes in a message, and its slot shows them as a text.
 func (c *compiler) addData(l *layout, e *element) error {
 	h, err := c.header(e.Type, "length")
 	if err != nil {
@@ -311,7 +313,7 @@ func (c *compiler) addData(l *layout, e *element) error {
 	if !strings.EqualFold(data.name, "varData") {
 		return fmt.Errorf("the type %s lacks the member varData at its end", e.Type)
 	}
-	h.size = data.offset
+	h.size = data.offset // The header is what precedes the data.
 	s := slot{name: l.taken.unique(e.Name), kind: text, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
 	s.isUTF8 = data.isUTF8
 	s.member = plainName(e.Name)
@@ -326,7 +328,7 @@ func (c *compiler) addField(l *layout, e element) error {
 	if err != nil {
 		return err
 	}
-	if e.Offset != nil {
+	if e.Offset != nil { // l.size is where the next field begins.
 		l.size = int(*e.Offset)
 	}
 	for _, s := range value.slots {
@@ -360,7 +362,7 @@ func (c *compiler) value(e element) (*layout, error) {
 // setReferred compiles an element that names its type: a field, a ref, an enum or a set.
 func (c *compiler) setReferred(l *layout, e *element) error {
 	name := cmp.Or(e.Type, e.EncodingType)
-	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name, Length: e.Length, Encoding: e.Encoding}
+	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name, Length: e.Length, Encoding: e.Encoding} // unless the schema declares the name
 	if declared := c.types[name]; declared != nil {
 		t = *declared
 	}
@@ -375,7 +377,7 @@ func (c *compiler) setReferred(l *layout, e *element) error {
 		return err
 	}
 	*l = *value
-	if e.EncodingType == "" {
+	if e.EncodingType == "" { // Only an enum or a set has one.
 		return nil
 	}
 	if len(l.slots) != 1 {
@@ -400,8 +402,8 @@ func (c *compiler) setNames(s *slot, e *element) error {
 	s.kind = enumerated
 	if e.XMLName.Local == "set" {
 		s.kind = set
-		s.nullable = false // All its bits may be set.
-		s.namesLength = len(s.appendSet(nil, math.MaxUint64))
+		s.nullable = false                                    // The usual null has all bits set, which is a valid value of a set.
+		s.namesLength = len(s.appendSet(nil, math.MaxUint64)) // the longest text that it can print
 	}
 	return nil
 }
@@ -457,7 +459,7 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	if err != nil {
 		return err
 	}
-	item := s
+	item := s // one element, in case the type is an array
 	if e.Length != nil {
 		s.size *= int(*e.Length)
 	}
@@ -465,7 +467,7 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	switch {
 	case s.kind == text:
 		s.null = nullCharacter(e.NullValue)
-	case e.Encoding != "":
+	case e.Encoding != "": // Bytes with a character encoding are a text too.
 		s.kind = text
 		s.padding = "\x00"
 	case s.size != item.size:
@@ -473,7 +475,7 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 		s.item = &item
 		s.nullable = false
 	case s.kind == instant:
-		s.nullable = true // CME uses the null value without saying so.
+		s.nullable = true // CME sends null times in fields that its schema does not mark as optional.
 	}
 	if e.Presence == constant {
 		err = s.setConstant(&item, cmp.Or(c.values[e.ValueRef], e.Text))
@@ -483,6 +485,8 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	return err
 }
 
+// setConstant makes s a field that takes no bytes of a message. Its value is kept as bytes, so that it is read like any other
+// field. item describes one element of s.
 func (s *slot) setConstant(item *slot, literal string) error {
 	if literal == "" {
 		return errors.New("the constant has no value, or the schema does not define its valueRef")
@@ -498,7 +502,8 @@ func (s *slot) setConstant(item *slot, literal string) error {
 	return err
 }
 
-// pairs are the composite types that are one value.
+// pairs are the composite types that are shown as one value, such as a mantissa with its exponent. The key lists the names of
+// their members in alphabetical order.
 var pairs = map[string]struct {
 	kind         kind
 	value, scale string
@@ -507,6 +512,7 @@ var pairs = map[string]struct {
 	"time unit":         {instant, "time", "unit"},
 }
 
+// setComposite gives l a slot for each member of a composite type, or a single slot if the type is one of the pairs.
 func (c *compiler) setComposite(l *layout, e *element) error {
 	if err := c.addChildren(l, e); err != nil {
 		return err
@@ -520,15 +526,15 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 	}
 	slices.Sort(members)
 	pair, isPair := pairs[strings.Join(members, " ")]
-	isTimeOfDay := strings.Contains(e.SemanticType+e.Name, "TimeOnly")
+	isTimeOfDay := strings.Contains(e.SemanticType+e.Name, "TimeOnly") // It has a time and a unit too, but does not count from 1970.
 	isInteger := slices.Contains([]kind{signed, unsigned, instant}, l.slot(pair.value).kind)
 	if isPair && isInteger && !isTimeOfDay {
 		s := *l.slot(pair.value)
 		s.name = ""
 		s.kind = pair.kind
 		s.scale = l.slot(pair.scale)
-		s.scale.offset -= s.offset
-		s.reach = l.size - s.offset
+		s.scale.offset -= s.offset  // It counts from the value, so it stays right wherever the field is placed.
+		s.reach = l.size - s.offset // The field accounts for the scale's bytes too.
 		l.slots = []slot{s}
 	}
 	return nil
@@ -546,7 +552,7 @@ func newNames() names {
 	}
 }
 
-// unique takes a name. If it is taken, it appends a number: time_2.
+// unique reserves a name and returns it. If the name is in use, the result has a number appended, as in time_2.
 func (taken names) unique(name string) string {
 	key := strings.ToLower(name)
 	taken[key]++

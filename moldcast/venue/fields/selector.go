@@ -16,8 +16,8 @@ import (
 // A Selector selects messages by type and symbol, for the flags --type and --symbol. It belongs to one goroutine.
 //
 // Many messages have no symbol, but a key: a locate code, a symbol index, a security id, or the id of an order or a trade.
-// A message with a symbol shows what its keys stand for. A message with a known key shows that for its other keys. So a
-// Selector must see the messages in order. In PITCH:
+// A message with a symbol ties its keys to that symbol, which is then their meaning. A message with a known key passes that
+// meaning on to its other keys. So a Selector must see the messages in order. In Cboe's PITCH:
 //
 //	add_order       order=7 symbol=AAPL   order 7 now stands for AAPL
 //	order_executed  order=7 trade_id=9    is about AAPL, and so is trade 9
@@ -36,10 +36,10 @@ type Selector struct {
 	keyless    map[string]bool // the symbols whose key is not known yet
 	keys       [2]meanings     // what is known about the keys, for each kind of key
 
-	decoded decoded
+	decoded decoded // the current message
 
-	packet    feed.Packet // the current one of a loop
-	packetKey uint64      // see loop.key
+	packet    feed.Packet // the current one, if the recording is a loop: whole datagrams with repeated snapshots
+	packetKey uint64      // the key in the header of that packet, or 0
 }
 
 // NewSelector returns an error if the types or symbols do not fit the protocol, which may be nil.
@@ -76,7 +76,8 @@ func NewSelector(p *Protocol, types, symbols []string) (*Selector, error) {
 // withoutFields stands in for an unknown protocol. All its messages are of one empty type.
 var withoutFields = newProtocol(Protocol{}, nil, []message{{}})
 
-// parseType accepts any number, so that undecoded messages can be selected.
+// parseType returns the code of a type. If the venue writes types as numbers (typeBase is not 0), it accepts any number, so
+// that undecoded messages can be selected.
 func (p *Protocol) parseType(name string) (uint64, error) {
 	var known []string
 	for _, l := range p.all {
@@ -97,22 +98,30 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 func (s *Selector) addSymbol(name string) {
 	s.leastMatch = noSymbol
 	s.symbols[name] = true
-	s.ids[idOfText([]byte(name))] = name != ""
-	if id, err := parseID(name); s.protocol.framing != nil && err == nil {
+	s.ids[idOfText([]byte(name))] = name != "" // A key that is a text is compared by its hash.
+	isSBE := s.protocol.framing != nil
+	if id, err := parseID(name); isSBE && err == nil { // The user has given a security id.
 		s.ids[id] = true
-	} else if s.protocol.KeyName != "" {
+	} else if s.protocol.hasDailyKeys() {
 		s.keyless[name] = true
 	}
 }
+
+// hasDailyKeys reports whether a key stands for its symbol all day, as a locate code does.
+func (p *Protocol) hasDailyKeys() bool { return p.KeyName != "" }
+
+// hasTransientKeys reports whether keys come and go, as order ids do. endsKey is the type of message that ends one.
+func (p *Protocol) hasTransientKeys() bool { return p.endsKey != "" }
 
 // Keyless returns the selected symbols for which no message has given a key yet. Such a key
 // holds all day, so Learn may be called for any messages, also for those after the range.
 func (s *Selector) Keyless() []string { return slices.Sorted(maps.Keys(s.keyless)) }
 
-// NeedsHistory reports whether Learn must be called for all messages before the range.
+// NeedsHistory reports whether Learn must be called for all messages before the range that is shown. Earlier messages give the
+// decimals of prices (hasScales), and the symbols of the open orders.
 func (s *Selector) NeedsHistory() bool {
 	p := s.protocol
-	return p.hasScales || p.endsKey != "" && len(s.symbols) > 0
+	return p.hasScales || p.hasTransientKeys() && len(s.symbols) > 0
 }
 
 // Learn notes the keys of a stored message that is outside of the range.
@@ -131,7 +140,7 @@ func (s *Selector) Select(m *Message, visit func(*Message)) {
 		s.selectInLoop(m, visit)
 		return
 	}
-	if s.protocol.framing == nil {
+	if s.protocol.framing == nil { // not SBE
 		s.visitIfSelected(m, visit)
 		return
 	}
@@ -143,9 +152,9 @@ func (s *Selector) Select(m *Message, visit func(*Message)) {
 type symbolMatch uint8
 
 const (
-	noSymbol symbolMatch = iota
-	otherSymbol
-	unknownSymbol
+	noSymbol      symbolMatch = iota // It is about no single instrument.
+	otherSymbol                      // Its symbol is not selected.
+	unknownSymbol                    // Its key has no meaning yet, or it cannot be decoded.
 	selectedSymbol
 )
 
@@ -153,6 +162,7 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	d := &s.decoded
 	s.protocol.decode(d, m)
 	v := s.leastMatch
+	// Without --symbol, the keys matter only if prices need the decimals of their symbol.
 	if v != selectedSymbol || s.protocol.hasScales {
 		var ofRoot symbolMatch
 		ofRoot, m.meaning = s.examine(&d.root)
@@ -163,7 +173,7 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 		v = max(v, unknownSymbol)
 	}
 	switch {
-	case len(s.codes) > 0 && !slices.Contains(s.codes, d.code):
+	case len(s.codes) > 0 && !slices.Contains(s.codes, d.code): // Its type is not selected.
 	case v == selectedSymbol:
 		visit(m)
 	case v == unknownSymbol:
@@ -175,15 +185,16 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 // first key.
 func (s *Selector) examine(e *entry) (symbolMatch, *meaning) {
 	id := cmp.Or(e.id(&e.key.slot), s.packetKey)
-	known := s.keys[e.key.space].get(id)
+	known := s.keys[e.key.space].get(id) // A space is a kind of key.
 	m := known
 	symbol := s.symbolIn(e)
-	isOther := len(symbol) > 0 && string(symbol) != m.symbol
-	if isOther || e.decimals.size > 0 {
-		m = &meaning{symbol: string(symbol), decimals: int(e.number(e.decimals)), hasDecimals: e.decimals.size > 0}
+	namesNewSymbol := len(symbol) > 0 && string(symbol) != m.symbol
+	hasDecimals := e.decimals.size > 0
+	if namesNewSymbol || hasDecimals {
+		m = &meaning{symbol: string(symbol), decimals: int(e.number(e.decimals)), hasDecimals: hasDecimals}
 		m.selected = s.symbols[strings.ToUpper(m.symbol)]
 	}
-	if m != known || s.protocol.endsKey != "" {
+	if m != known || s.protocol.hasTransientKeys() { // A known transient key may end here, or bring a second key.
 		s.bind(e, known, m)
 	}
 	e.match = s.matchOf(id, m)
@@ -199,7 +210,7 @@ func (s *Selector) examine(e *entry) (symbolMatch, *meaning) {
 
 func (s *Selector) matchOf(id uint64, m *meaning) symbolMatch {
 	// If each selected symbol has its key for the day, then an unknown key is of another symbol.
-	allKeysAreKnown := s.protocol.KeyName != "" && len(s.keyless) == 0
+	allKeysAreKnown := s.protocol.hasDailyKeys() && len(s.keyless) == 0
 	switch {
 	case m.selected || s.ids[id]:
 		return selectedSymbol
@@ -211,7 +222,7 @@ func (s *Selector) matchOf(id uint64, m *meaning) symbolMatch {
 	return unknownSymbol
 }
 
-// symbolIn joins the symbol of an entry and its suffix.
+// symbolIn returns the symbol that an entry names, if any. MEMX has BRK A in two fields, which are joined.
 func (s *Selector) symbolIn(e *entry) []byte {
 	symbol := bytes.TrimRight(e.raw(e.symbol), e.symbol.padding)
 	if e.suffix.size == 0 {
@@ -237,7 +248,7 @@ func (s *Selector) bind(e *entry, known, m *meaning) {
 
 // noteKey updates keyless and Rekeyed after a key has changed its meaning from known to m.
 func (s *Selector) noteKey(known, m *meaning) {
-	if s.protocol.KeyName == "" || m.symbol == known.symbol {
+	if !s.protocol.hasDailyKeys() || m.symbol == known.symbol {
 		return
 	}
 	name := strings.ToUpper(m.symbol)

@@ -30,13 +30,16 @@ type Table struct {
 	Columns []Column
 
 	selector *Selector
-	columnOf map[*slot]int
-	byPath   map[Column]int // Several versions of a schema share their columns.
-	taken    names
-	row      []Value
+	columnOf map[*slot]int  // A slot is a field of one layout, which describes a type of message or a group.
+	byPath   map[Column]int // by path and type, so that several versions of a schema share their columns
+	taken    names          // the names of the columns so far
+	row      []Value        // reused for each row
 
 	groupColumn, entryColumn int
 }
+
+// ownPath is the path of the columns that are no field of a message.
+const ownPath = "own"
 
 // The indexes of the first columns.
 const (
@@ -54,9 +57,9 @@ func NewTable(s *Selector) (*Table, error) {
 		return nil, fmt.Errorf("--type: no table or schema describes this type of %s; `moldtape cat` prints its bytes", s.protocol.Name)
 	}
 	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{}}
-	t.column("own", "seq", Unsigned)
-	t.column("own", "arrival", Instant)
-	t.addColumns(cmp.Or(s.protocol.framing, bareFraming).packet, "packet")
+	t.column(ownPath, "seq", Unsigned)
+	t.column(ownPath, "arrival", Instant)
+	t.addColumns(cmp.Or(s.protocol.framing, bareFraming).packet, "packet") // the fields of the packet header, if the feed stores one
 	for _, l := range layouts {
 		t.addColumns(l, "")
 	}
@@ -64,7 +67,8 @@ func NewTable(s *Selector) (*Table, error) {
 	return t, nil
 }
 
-// column returns the index of a column, which it adds if it is new.
+// column returns the index of a column, which it adds if it is new. The path names the groups that enclose the field, and so
+// tells fields with equal names apart.
 func (t *Table) column(path, name string, typ Type) int {
 	key := Column{path + "/" + name, typ}
 	if _, exists := t.byPath[key]; !exists {
@@ -80,9 +84,9 @@ func (t *Table) addColumns(l *layout, path string) {
 		t.columnOf[s] = t.column(path, s.name, typeOfKind[s.kind])
 	}
 	for _, p := range l.parts {
-		if p.group != nil {
-			t.groupColumn = t.column("own", "group", Text)
-			t.entryColumn = t.column("own", "entry", Unsigned)
+		if p.group != nil { // Any other part is a text of variable length, which is among the slots.
+			t.groupColumn = t.column(ownPath, "group", Text)
+			t.entryColumn = t.column(ownPath, "entry", Unsigned)
 			t.addColumns(p.group, path+"/"+p.group.name)
 		}
 	}
@@ -99,7 +103,7 @@ func (t *Table) Rows(m *Message, visit func(row []Value)) {
 	t.row[seqColumn] = Value{Type: Unsigned, Number: uint64(m.Seq)}
 	t.row[arrivalColumn] = instantOf(m.Arrival)
 	if len(d.headers) > 0 {
-		t.fill(&d.headers[0], m) // of the packet
+		t.fill(&d.headers[0], m) // The first header is that of the packet.
 	}
 	t.rows(&d.root, m, visit)
 }
@@ -115,6 +119,8 @@ func (t *Table) fill(e *entry, m *Message) {
 	}
 }
 
+// rows visits the rows of e, which is a message or an entry of a group. It then sets the columns of e to Null again, so that
+// they do not show in the rows of another group.
 func (t *Table) rows(e *entry, m *Message, visit func([]Value)) {
 	t.fill(e, m)
 	hasEntries := false

@@ -6,9 +6,9 @@ import (
 	"math"
 )
 
-// A Block describes an SBE message, or an entry of one of its groups, in one version of its schema. It serves code that
-// reads a few fields of very many messages, such as CME's books. That code looks up each Field by name once, and then reads
-// it straight from the bytes of each message.
+// A Block describes the fixed fields of a message in SBE (Simple Binary Encoding), or of an entry of one of its repeating
+// groups, in one version of its schema. It serves code that reads a few fields of very many messages, such as CME's
+// books. That code looks up each Field by name once, and then reads it straight from the bytes of each message.
 type Block struct {
 	layout  *layout
 	version uint64
@@ -40,7 +40,7 @@ func (b Block) MinSize() int { return b.layout.required }
 // Field returns the field with a name. If there is none, the result is always null.
 func (b Block) Field(name string) Field { return Field{b.layout.slot(name), b.version} }
 
-// A Group is a repeating group. Width and Count are fields of its header.
+// A Group is a repeating group. Width and Count are the fields of its header that give the size and the number of its entries.
 type Group struct {
 	Block
 	HeaderSize   int
@@ -50,7 +50,7 @@ type Group struct {
 // Groups returns the repeating groups that follow the block.
 func (b Block) Groups() (groups []Group) {
 	for _, p := range b.layout.parts {
-		if p.group != nil && p.since <= b.version {
+		if p.group != nil && p.since <= b.version { // Skip data of variable length, and groups that a later version has added.
 			groups = append(groups, Group{Block{p.group, b.version}, p.header.size, Field{slot: p.length}, Field{slot: p.count}})
 		}
 	}
@@ -80,11 +80,12 @@ func (f Field) Int(block []byte) int64 {
 	return n
 }
 
-// Billionths is Lookup for a decimal number with up to nine decimals.
+// Billionths is Lookup for a decimal number with up to nine decimals. It returns 1.5 as 1,500,000,000.
 func (f Field) Billionths(block []byte) (_ int64, exists bool) {
 	e := entry{block: block, version: f.version}
 	n, exists := f.Lookup(block)
-	return n * int64(math.Pow10(9+e.scaleOf(f.slot, 0))), exists
+	exponent := e.scaleOf(f.slot, 0) // 0 for a plain integer
+	return n * int64(math.Pow10(9+exponent)), exists
 }
 
 // Text returns a text without its padding.

@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file turns the bytes of one field into a Value, which a Printer or a Table then shows. An entry is a message, or one
+// element of a repeating group, together with its slots.
+
 // A slot is a field of a message type: its place in the message, and how its bytes are to be read.
 type slot struct {
 	name              string
@@ -20,20 +23,20 @@ type slot struct {
 	offset, size      int
 	reach             int // the bytes from offset that it accounts for, including an exponent or unit that follows the value
 	bigEndian, signed bool
-	padding           string
-	decimals          int
-	limit
+	padding           string // the bytes that may follow a text
+	decimals          int    // of a price with a fixed scale
+	limit                    // the values that it can have, if they are restricted
 
-	// Only SBE uses the rest.
+	// The rest is for fields from a schema in SBE (Simple Binary Encoding). Only since also occurs in our own tables.
 	since      uint64 // the first version that has it
 	constant   []byte // set if it is not on the wire
-	isVariable bool   // its bytes are those of a part
-	part       int
+	isVariable bool   // It has a variable length, so its bytes follow the fixed fields.
+	part       int    // if isVariable: its index in entry.contents
 	nullable   bool
-	null       uint64
+	null       uint64            // if nullable: the number that means "no value"
 	scale      *slot             // the exponent of a decimal, or the unit of an instant; its offset counts from ours
 	names      map[uint64]string // of the values of an enumeration, or of the bits of a set
-	member     string            // its name within the innermost composite type, as plainName gives it
+	member     string            // its name within the innermost composite type, in lower case and without underscores
 	coarseness int               // An instant without a scale counts units of 10^coarseness ns.
 	item       *slot             // of an array
 	isUTF8     bool
@@ -41,6 +44,7 @@ type slot struct {
 	namesLength int
 }
 
+// number reads raw as an integer. A signed one is extended to 64 bits.
 func (s *slot) number(raw []byte) uint64 {
 	n := number(raw, s.bigEndian)
 	if s.signed {
@@ -104,7 +108,8 @@ func (v *Value) Stamp() moldcast.Stamp { return moldcast.Stamp(v.time().Sub(time
 
 func (v *Value) time() time.Time { return time.Unix(int64(v.Number), v.nanos) }
 
-// read overwrites v, and reuses the memory of its text. The meaning is that of the message's key.
+// read sets v to the value of the field s, and reuses the memory of its text. m is what is known about the instrument of the
+// message: its symbol, and the decimals of its prices.
 func (e *entry) read(v *Value, s *slot, m *meaning) {
 	raw := e.raw(s)
 	n := s.number(raw)
@@ -120,12 +125,12 @@ func (e *entry) read(v *Value, s *slot, m *meaning) {
 		v.Text = append(v.Text, bytes.TrimRight(raw, s.padding)...)
 	case decimal, price2, price4, price8:
 		v.Text = appendDecimal(v.Text, n, s.signed, -e.scaleOf(s, -s.decimals))
-	case scaled:
+	case scaled: // a price with the decimals of its symbol
 		v.Text = appendDecimal(v.Text, n, s.signed, m.decimals)
 		v.nullUnless(m.hasDecimals)
-	case unscaled:
+	case unscaled: // the same price as an integer, which is shown only while those decimals are unknown
 		v.nullUnless(!m.hasDecimals)
-	case nameOfKey:
+	case nameOfKey: // not on the wire: the symbol that the message's index stands for
 		v.Text = append(v.Text, m.symbol...)
 		v.nullUnless(m.symbol != "")
 	case timeOfDay:
@@ -182,7 +187,7 @@ func (v *Value) setInstant(n uint64, signed bool, decimals int) {
 		v.Number = uint64(int64(n) / int64(perSecond))
 	}
 	fraction := int64(n - v.Number*perSecond)
-	v.nanos = fraction * int64(max(1e9/perSecond, 1)) / int64(max(perSecond/1e9, 1))
+	v.nanos = fraction * int64(max(1e9/perSecond, 1)) / int64(max(perSecond/1e9, 1)) // One of the two factors is 1.
 }
 
 func (v *Value) setFloat(n uint64, size int) {
@@ -198,7 +203,7 @@ func floatOf(n uint64, size int) float64 {
 	return math.Float64frombits(n)
 }
 
-// nameOf returns the number if the schema has no name for it.
+// nameOf returns the name of a value of an enumeration, or of a bit of a set. Without a name, it returns the number.
 func (s *slot) nameOf(n uint64) string {
 	if name, exists := s.names[n]; exists {
 		return name
@@ -206,6 +211,7 @@ func (s *slot) nameOf(n uint64) string {
 	return string(appendDecimal(nil, n, s.signed, 0))
 }
 
+// appendSet appends the names of the bits that are set in n, as in A|B.
 func (s *slot) appendSet(b []byte, n uint64) []byte {
 	for ; n != 0; n &= n - 1 {
 		b = append(b, s.nameOf(uint64(bits.TrailingZeros64(n)))...)
@@ -217,7 +223,7 @@ func (s *slot) appendSet(b []byte, n uint64) []byte {
 // zeros are enough for each exponent of 8 bits.
 var zeros = bytes.Repeat([]byte("0"), 130)
 
-// appendDecimal appends n with a point before its last decimals.
+// appendDecimal appends n divided by 10^decimals, exactly. 1250 is 12.50 with 2 decimals, and 125000 with -2.
 func appendDecimal(b []byte, n uint64, signed bool, decimals int) []byte {
 	if signed && int64(n) < 0 {
 		b = append(b, '-')
@@ -237,7 +243,8 @@ func appendDecimal(b []byte, n uint64, signed bool, decimals int) []byte {
 	return b
 }
 
-// appendTimeOfDay needs two digits for the hours, because 48 bits hold at most 78.
+// appendTimeOfDay appends ns since midnight as HH:MM:SS.NNNNNNNNN. Two digits suffice, because ITCH's 48 bits hold at most 78
+// hours.
 func appendTimeOfDay(b []byte, ns uint64) []byte {
 	seconds := ns / 1e9
 	b = append(appendTwoDigits(b, seconds/3600), ':')

@@ -13,7 +13,8 @@ import (
 //	stored on Wednesday at 11:00  09:30-10:00   applies from Thursday, because Wednesday has opened
 //	corrected, with a reason      a holiday     applies to the one date that a person has named
 //
-// The hours also decide where one date ends and the next begins.
+// The hours also decide where one date ends and the next begins. A Calendar holds such hours. Its Usual form omits the
+// holidays, and IsSet says whether it has hours at all.
 
 // A Day is the time that belongs to one date of a channel. Each instant lies in exactly one Day.
 type Day struct {
@@ -38,11 +39,11 @@ type Change struct {
 	First, Last string // dates, both included; without Last, it has no end
 
 	Stored     time.Time // when it was written
-	Archive    string    // tells the archives of a bucket apart
+	Archive    string    // the archive that has stored it; several archives may share one bucket of object storage
 	Source     string    // the configuration that has listed the channel, or ""
 	Correction string    // a person's reason, or ""
 
-	IsUndated bool // Version 1.1 has stored it, without First.
+	IsUndated bool // It was stored by moldtape 1.1, which wrote no First. Add derives one.
 }
 
 // IsCorrection reports whether a person has named the dates.
@@ -69,9 +70,10 @@ type History struct {
 // stored hours, nor closed by the new ones. So it cannot excuse an outage, or demand a day that is over.
 func (h *History) Add(c Change) {
 	if c.First == "" {
-		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
+		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // UTC, so that readers in all zones find the same date
 		c.First = before.DayAt(c.Stored).Date
-		for _, date := range []string{c.First, AddDays(c.First, 1), AddDays(c.First, 2)} { // After a change of the zone, a later date may have opened.
+		// If c changes the time zone, even one of the next two dates may have opened by the old hours.
+		for _, date := range []string{c.First, AddDays(c.First, 1), AddDays(c.First, 2)} {
 			if c.isTooLateFor(date, before.Stored(date)) {
 				c.First = AddDays(date, 1)
 			}
@@ -83,7 +85,9 @@ func (h *History) Add(c Change) {
 // isTooLateFor reports whether c was stored too late to apply to a date, which then keeps its old hours.
 func (c Change) isTooLateFor(date string, old Change) bool {
 	oldOpen, oldClose, hadHours := old.Usual().Period(date)
-	// A change of version 1.1 has no stored date, so it keeps its own rule. Any other would alter days that are already signed.
+	// An undated change keeps the rule of version 1.1, because another rule would alter daily reports that are already signed.
+	// By that rule, a date keeps hours that were stored before its close, once it has closed. If c only removes the hours, it
+	// keeps them once it has opened.
 	if c.IsUndated {
 		keptFrom := oldClose
 		if !c.IsSet() {
@@ -100,12 +104,12 @@ func (c Change) isTooLateFor(date string, old Change) bool {
 // Stored returns the change that applies to a date, or the zero value. The first
 // hours also apply to earlier dates.
 func (h History) Stored(date string) Change {
-	inForce := []Change{{}} // a stack; the last one applies
-	first := slices.IndexFunc(h.Changes, func(c Change) bool { return !c.IsCorrection() })
+	inForce := []Change{{}}                                                                // a stack, whose last change applies; its bottom is the zero value
+	first := slices.IndexFunc(h.Changes, func(c Change) bool { return !c.IsCorrection() }) // the first hours
 	for i, c := range h.Changes {
 		isAboutDate := i == first || c.covers(date)
 		switch {
-		case !isAboutDate, inForce[len(inForce)-1].outlasts(c, date):
+		case !isAboutDate, inForce[len(inForce)-1].outlasts(c, date): // c is ignored.
 		case c.IsSet(), c.IsCorrection():
 			inForce = append(inForce, c)
 		default: // c ends only the hours of its own archive, because another node of the bucket may still record the channel.
@@ -127,9 +131,9 @@ func (h History) On(date string) Calendar {
 	return h.Given
 }
 
-// Possible returns the hours in which the venue may have traded on a date, although On says otherwise. On a holiday, these
-// are the usual hours. For a day that version 1.1 has imported, the right hours are unknown, so the result has the last
-// ones that version 1.1 has stored.
+// Possible returns the hours in which the venue may have traded on a date, although On says otherwise. On a holiday, these are
+// the usual hours. For a date before the first hours, if those are undated, the right hours are unknown. The result then has
+// the last hours that version 1.1 has stored.
 func (h History) Possible(date string) Calendar {
 	stored := h.Stored(date)
 	isUnknown := stored.IsUndated && date < stored.First
@@ -147,15 +151,16 @@ func (h History) Day(date string) Day {
 	for back := 3; back >= 0; back-- { // A change of the zone and the close can move an end back by two days.
 		ends = append(ends, h.endOf(AddDays(date, -back)).UTC())
 	}
-	return Day{date, slices.MaxFunc(ends[:3], time.Time.Compare), slices.MaxFunc(ends, time.Time.Compare)}
+	begin := slices.MaxFunc(ends[:3], time.Time.Compare) // the latest end of the earlier dates
+	return Day{date, begin, slices.MaxFunc(ends, time.Time.Compare)}
 }
 
 // endOf returns the end of a date: midnight, or the usual close if the hours pass midnight.
 func (h History) endOf(date string) time.Time {
 	switch w := h.On(date).Week; {
-	case w.zone == nil:
+	case w.zone == nil: // The date has no hours.
 		return clockOn(date, day, h.Zone)
-	case w.open < 0:
+	case w.open < 0: // They open on the evening before.
 		return clockOn(date, w.close, w.zone)
 	default:
 		return clockOn(date, day, w.zone)
@@ -179,7 +184,7 @@ func (h History) Days(first, last time.Time) (days []Day) {
 	return days
 }
 
-// TradingDayBefore returns the last date with a period before another, or "" if the last month has none.
+// TradingDayBefore returns the last trading day before a date, or "" if the 31 days before it have none.
 func (h History) TradingDayBefore(date string) string {
 	for range 31 {
 		date = AddDays(date, -1)
@@ -190,7 +195,8 @@ func (h History) TradingDayBefore(date string) string {
 	return ""
 }
 
-// RemovedAt returns the end of the day on which the channel was last removed, up to a date. It is zero if it never was.
+// RemovedAt returns the end of the day on which the channel was last removed, up to a date. It is zero if it never was. A
+// change without hours is no removal while a configuration (Source) still lists the channel.
 func (h History) RemovedAt(date string) (end time.Time) {
 	for _, c := range h.Changes {
 		if isRemoval := !c.IsSet() && c.Source == ""; isRemoval && c.covers(date) {

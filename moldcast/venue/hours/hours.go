@@ -61,7 +61,7 @@ func (w *Week) becomeOvernight(listed [7]bool) error {
 	w.open -= day
 	nights := 0
 	for d := range listed {
-		w.trades[d] = listed[d] && listed[(d+6)%7]
+		w.trades[d] = listed[d] && listed[(d+6)%7] // (d+6)%7 is the weekday before d.
 		if w.trades[d] {
 			nights++
 		}
@@ -81,7 +81,7 @@ func parseDays(list string) (listed [7]bool, err error) {
 		if min(first, last) < 0 {
 			return listed, errors.New("want days such as Mon-Fri or Mon,Wed,Fri")
 		}
-		for i := range (last-first+7)%7 + 1 {
+		for i := range (last-first+7)%7 + 1 { // A range may pass Saturday, as in Fri-Mon.
 			listed[(first+i)%7] = true
 		}
 	}
@@ -128,7 +128,8 @@ func (h Holiday) MarshalText() ([]byte, error) { return []byte(h.String()), nil 
 
 func (h Holiday) String() string { return strings.TrimSpace(h.date + " " + h.close) }
 
-// A Calendar has the trading hours of a channel, and the units that it expects in them. The zero value has no trading day.
+// A Calendar has the trading hours of a channel (one recorded feed), and the units that must send in them. A unit is a part of
+// a feed with its own sequence numbers. The zero value has no trading day.
 type Calendar struct {
 	Week     Week      `json:"hours,omitzero"`
 	Holidays []Holiday `json:"holidays,omitempty"`
@@ -160,6 +161,7 @@ func (c Calendar) With(other Calendar) Calendar {
 	return c
 }
 
+// holidayOn returns the index of a date in c.Holidays, or -1.
 func (c Calendar) holidayOn(date string) int {
 	return slices.IndexFunc(c.Holidays, func(h Holiday) bool { return h.date == date })
 }
@@ -198,7 +200,8 @@ func (c Calendar) Period(date string) (from, to time.Time, trades bool) {
 	return clockOn(date, w.open, w.zone), clockOn(date, w.close, w.zone), true
 }
 
-// clockOn returns when the clocks of a zone show a time. A day on which they change does not have 24 hours.
+// clockOn returns when the clocks of a zone show a time on a date. It does not add the time to midnight, because a day on
+// which the clocks change does not have 24 hours.
 func clockOn(date string, clock time.Duration, zone *time.Location) time.Time {
 	midnight, _ := time.Parse(time.DateOnly, date)
 	return time.Date(midnight.Year(), midnight.Month(), midnight.Day(), 0, 0, int(clock/time.Second), 0, zone)
@@ -207,7 +210,7 @@ func clockOn(date string, clock time.Duration, zone *time.Location) time.Time {
 // OpenSince reports whether now lies in a period, and when that began. The calendar must be set.
 func (c Calendar) OpenSince(now time.Time) (since time.Time, isOpen bool) {
 	year, month, today := now.In(c.Week.zone).Date()
-	for _, d := range []int{today, today + 1} {
+	for _, d := range []int{today, today + 1} { // Tomorrow's period may open this evening.
 		from, to, _ := c.Period(time.Date(year, month, d, 0, 0, 0, 0, time.UTC).Format(time.DateOnly))
 		if !now.Before(from) && now.Before(to) {
 			return from, true

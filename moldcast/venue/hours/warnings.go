@@ -34,16 +34,17 @@ func (c Calendar) Warnings() (all []Warning) {
 	return all
 }
 
+// mistakeOfHoliday describes what is wrong with c.Holidays[i], or returns "".
 func (c Calendar) mistakeOfHoliday(i int) string {
 	h := c.Holidays[i]
-	switch _, _, trades := c.Usual().Period(h.date); {
+	switch _, _, trades := c.Usual().Period(h.date); { // whether the date would trade without the holiday
 	case !c.IsSet():
 		return "a channel without hours ignores them; set hours"
 	case c.holidayOn(h.date) != i:
 		return h.date + " is listed twice, and only the first one counts; remove one"
 	case !trades:
 		return h.String() + " is ignored, because no trading hours close on that day; correct the date, or remove it"
-	case h.close == "":
+	case h.close == "": // The whole day is closed, so there is no early close to check.
 	case parseClose(h.close) <= c.Week.open:
 		return h.String() + " is not after the open, so the whole day counts as closed; give the early close on a 24-hour clock"
 	case parseClose(h.close) >= c.Week.close:
