@@ -362,7 +362,8 @@ func (c *compiler) value(e element) (*layout, error) {
 // setReferred compiles an element that names its type: a field, a ref, an enum or a set.
 func (c *compiler) setReferred(l *layout, e *element) error {
 	name := cmp.Or(e.Type, e.EncodingType)
-	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name, Length: e.Length, Encoding: e.Encoding} // unless the schema declares the name
+	// The name is that of a primitive type, unless the schema declares it.
+	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name, Length: e.Length, Encoding: e.Encoding}
 	if declared := c.types[name]; declared != nil {
 		t = *declared
 	}

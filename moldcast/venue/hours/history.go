@@ -104,7 +104,8 @@ func (c Change) isTooLateFor(date string, old Change) bool {
 // Stored returns the change that applies to a date, or the zero value. The first
 // hours also apply to earlier dates.
 func (h History) Stored(date string) Change {
-	inForce := []Change{{}}                                                                // a stack, whose last change applies; its bottom is the zero value
+	// inForce is a stack, whose last change applies. Its bottom is the zero value.
+	inForce := []Change{{}}
 	first := slices.IndexFunc(h.Changes, func(c Change) bool { return !c.IsCorrection() }) // the first hours
 	for i, c := range h.Changes {
 		isAboutDate := i == first || c.covers(date)

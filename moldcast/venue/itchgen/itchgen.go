@@ -39,6 +39,9 @@ const (
 	depth      = 5   // New orders are less than this many cents from the middle.
 )
 
+// Every message begins with its type, the stock locate (the number of its symbol, from 1) at offset 1, and its time at
+// offset 5. The fields of its type follow at offset 11.
+
 // order is an open order.
 type order struct {
 	ref    uint64
@@ -51,7 +54,7 @@ type order struct {
 // market is the state of one symbol.
 type market struct {
 	middle uint32    // No bid is above it, and every offer is.
-	orders [64]int32 // open at each price; distant prices share an element
+	orders [64]int32 // counts the open orders at each price; prices 64 cents apart share an element
 }
 
 func (m *market) ordersAt(price uint32) *int32 { return &m.orders[price/cent%uint32(len(m.orders))] }
@@ -62,7 +65,7 @@ type Day struct {
 	Messages int
 	Seed     uint64
 	Symbols  int // named ZAA, ZAB and so on; default 200, at most 65,535
-	Orders   int // limit of open orders; default 4,096. About ten messages add one.
+	Orders   int // limit of open orders; default 4,096. The book grows by about one order in ten messages.
 
 	// TradesAtBest executes the best order of a side, instead of a random one. Each trade then reads all open orders.
 	TradesAtBest bool
@@ -73,12 +76,12 @@ type Day struct {
 type Generator struct {
 	day     Day
 	rng     *rand.Rand
-	done    int
-	ref     uint64
-	match   uint64
+	done    int    // how many messages were returned
+	ref     uint64 // the last order reference
+	match   uint64 // the last match number, which identifies a trade
 	now     time.Duration
 	markets []market // by stock locate - 1
-	live    []order
+	live    []order  // the open orders, roughly the oldest first
 	buf     [64]byte
 }
 
@@ -111,7 +114,7 @@ func (g *Generator) Next() ([]byte, bool) {
 	fields.PutITCHTime(m, g.now)
 	switch k.code {
 	case 'S':
-		m[11] = 'O'
+		m[11] = 'O' // the System Event "start of messages"
 	case 'A', 'F':
 		g.add(m)
 	default:
@@ -169,7 +172,7 @@ func (g *Generator) pick() kind {
 // add opens an order. Layout: order reference u64, side, shares u32, stock[8],
 // price u32, and for F the attribution[4].
 func (g *Generator) add(m []byte) {
-	// Most messages belong to a few symbols.
+	// The lower of two draws makes the first symbols the busiest.
 	locate := 1 + min(g.rng.IntN(len(g.markets)), g.rng.IntN(len(g.markets)))
 	g.ref += 1 + uint64(g.rng.IntN(8))
 	o := order{ref: g.ref, locate: uint16(locate), side: "BS"[g.rng.IntN(2)], shares: uint32(1+g.rng.IntN(10)) * 100}
@@ -181,7 +184,7 @@ func (g *Generator) add(m []byte) {
 	binary.BigEndian.PutUint32(m[20:], o.shares)
 	putStock(m[24:32], o.locate)
 	binary.BigEndian.PutUint32(m[32:], o.price)
-	if len(m) == 40 {
+	if len(m) == 40 { // the type F
 		copy(m[36:], "TAPE")
 	}
 }
@@ -210,7 +213,7 @@ func (g *Generator) withdraw(o *order) { *g.markets[o.locate-1].ordersAt(o.price
 
 // change fills in a message that changes an open order.
 func (g *Generator) change(m []byte) {
-	// Young orders change most.
+	// The higher of two draws favours young orders, which change most.
 	i := max(g.rng.IntN(len(g.live)), g.rng.IntN(len(g.live)))
 	o := &g.live[i]
 	if g.day.TradesAtBest && strings.IndexByte("ECP", m[0]) >= 0 {
@@ -272,7 +275,7 @@ func (g *Generator) bestBeside(best *order) *order {
 	return best
 }
 
-// putStock writes a synthetic symbol, padded with spaces.
+// putStock writes a synthetic symbol, padded with spaces: Z, and the locate in base 26 with at least two letters.
 func putStock(dst []byte, locate uint16) {
 	copy(dst, "ZAA     ")
 	n, last := int(locate-1), 2

@@ -57,7 +57,7 @@ type Trade struct {
 //	B gets RptSeq 22            B's levels become unknown, until messages state them again
 type Channel struct {
 	state
-	define   func(id int32) Definition
+	define   func(id int32) Definition // see NewChannel
 	listener Listener
 	byID     map[int32]*Instrument
 	byName   map[string]*Instrument
@@ -68,15 +68,17 @@ type state struct {
 	Instruments []*Instrument
 	Pending     []int32 // the ids of the instruments that have changed in the current event
 	IsInEvent   bool
-	HasImplied  bool           // some instrument has had an implied level
+	HasImplied  bool           // Some instrument has had an implied level: one that CME derives from orders in related instruments.
 	Time        moldcast.Stamp // of the last event
 
-	Losses int    // calls of Lose since the last reset
+	Losses int    // calls of Lose since the last reset; each instrument notes the count at its last entry
 	Loss   string // describes the last one
 
-	Products   map[Product]Status
-	Statuses   uint64 // counts the statuses, to give each its Order
-	LostStatus Status // makes all earlier ones unknown, because RptSeq does not show the loss of a status
+	Products map[Product]Status // the trading statuses that were stated for whole groups of instruments
+	Statuses uint64             // counts the statuses, to give each its Order
+	// LostStatus is the unknown status since the last loss. It overrides all earlier ones, because RptSeq does not show the
+	// loss of a status.
+	LostStatus Status
 }
 
 // NewChannel returns a Channel before packet 1. It calls define for an instrument whose first entry precedes its definition.
@@ -129,7 +131,7 @@ func (c *Channel) endEvent(m *Message) {
 	for _, id := range c.Pending {
 		i := c.byID[id]
 		i.IsPending = false
-		if !i.isSorted() {
+		if !i.isSorted() { // Within an event, the prices may be out of order.
 			c.misfit(i, m)
 		}
 		c.listener.Changed(i)
@@ -156,7 +158,7 @@ func (c *Channel) reset() {
 	for _, i := range c.Instruments {
 		i.RptSeq = 0
 		i.Losses = 0
-		i.fill(Level{})
+		i.empty()
 		c.markChanged(i)
 	}
 }
@@ -166,7 +168,7 @@ func (c *Channel) instrument(id int32, define func(int32) Definition) *Instrumen
 	i := c.byID[id]
 	if i == nil {
 		i = &Instrument{Definition: define(id)}
-		i.fill(Level{})
+		i.empty()
 		c.Instruments = append(c.Instruments, i)
 		c.name(i)
 		c.markChanged(i)
@@ -184,6 +186,7 @@ func (c *Channel) name(i *Instrument) {
 	c.index(i)
 }
 
+// index makes an instrument known by its id, its name, and its id as a text.
 func (c *Channel) index(i *Instrument) {
 	c.byID[i.ID] = i
 	c.byName[i.Name] = i
@@ -213,7 +216,7 @@ func (c *Channel) applyDefinition(m *Message) {
 func (c *Channel) applyEntry(m *Message, entry []byte) {
 	f := &m.template.entry
 	rptSeq := uint32(f.rptSeq.Int(entry))
-	if rptSeq == 0 { // Single orders have none.
+	if rptSeq == 0 { // Entries about single orders have no RptSeq, and change no level.
 		return
 	}
 	i := c.instrument(int32(f.id.Int(entry)), c.define)
@@ -221,11 +224,12 @@ func (c *Channel) applyEntry(m *Message, entry []byte) {
 	switch {
 	case m.kind == levels:
 		c.applyLevel(i, m, entry)
-	case m.kind == trades && m.flags&resent == 0: // A recovery of the venue repeats old trades.
+	case m.kind == trades && m.flags&resent == 0: // During its own recovery, the venue repeats old trades with the flag resent.
 		action := f.action.Int(entry)
 		price, _ := f.price.Billionths(entry)
+		id := max(f.tradeID.Int(entry), f.formerTradeID.Int(entry)) // Older schemas name the field differently.
 		c.listener.Traded(i, Trade{
-			Price: price, Size: uint64(max(f.size.Int(entry), 0)), ID: uint64(max(f.tradeID.Int(entry), f.formerTradeID.Int(entry))),
+			Price: price, Size: uint64(max(f.size.Int(entry), 0)), ID: uint64(id),
 			Aggressor: f.aggressor.Int(entry), Cancels: action != actionNew, Stands: action != actionDelete,
 		})
 	}
@@ -252,15 +256,15 @@ func (c *Channel) checkRptSeq(i *Instrument, m *Message, rptSeq uint32) {
 }
 
 func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
-	const emptyBook, firstImplied = 'J', 2
+	const emptyBook = 'J'
 	f := &m.template.entry
 	c.markChanged(i)
 	entryType := byte(f.side.Int(entry))
 	if entryType == emptyBook {
-		i.fill(Level{})
+		i.empty()
 	}
 	side := strings.IndexByte(Sides, entryType)
-	if side < 0 {
+	if side < 0 { // The entry is not about a level.
 		return
 	}
 	if side >= firstImplied {
@@ -283,9 +287,9 @@ func (c *Channel) Fault(i *Instrument) string {
 	switch {
 	case i.Losses != c.Losses:
 		return c.Loss
-	case slices.ContainsFunc(i.Lists[:2], List.hasUnknown):
+	case slices.ContainsFunc(i.Lists[:firstImplied], List.hasUnknown):
 		return "some levels are unknown, because " + i.Cause
-	case usesImplied && slices.ContainsFunc(i.Lists[2:], List.hasUnknown):
+	case usesImplied && slices.ContainsFunc(i.Lists[firstImplied:], List.hasUnknown):
 		return "only implied levels are unknown, because " + i.Cause
 	}
 	return ""
@@ -320,7 +324,8 @@ func (c *Channel) Save(schemas map[string]bool) []byte {
 	return b.Bytes()
 }
 
-// Load gives a new Channel the result of Save. It fails if that rests on other schemas, definitions or depths.
+// Load restores the result of Save into a new Channel. It fails if that state was built with other schemas, or with other
+// results of define.
 func (c *Channel) Load(content []byte, schemas map[string]bool) (ok bool) {
 	found := saved{State: &c.state}
 	if err := gob.NewDecoder(bytes.NewReader(content)).Decode(&found); err != nil {

@@ -12,7 +12,7 @@ import (
 const (
 	UsualDepth   = 10 // of a future
 	MaxDepth     = 25 // A deeper book would not fit into one packet of a snapshot.
-	impliedDepth = 2
+	impliedDepth = 2  // of the levels that CME derives from orders in related instruments
 )
 
 const one = 1e9 // in billionths
@@ -31,14 +31,14 @@ type Terms struct {
 	Symbol              string
 	Product             Product
 	Depth, ImpliedDepth int
-	MayBeImplied        bool
-	DisplayFactor       int64 // in billionths
+	MayBeImplied        bool  // The instrument can have implied levels.
+	DisplayFactor       int64 // turns a price on the wire into the quoted one; in billionths
 }
 
 // A Product names the instruments that open and close together. Without Asset, it is a whole group.
 type Product struct{ Group, Asset string }
 
-// Undefined returns what stands for the definition of an instrument. The depth 0 means UsualDepth.
+// Undefined returns the defaults for an instrument without a definition. Its symbol is its id. The depth 0 means UsualDepth.
 func Undefined(id int32, depth int) Definition {
 	return Definition{Terms: Terms{ID: id, Symbol: nameOf(id), Depth: cmp.Or(depth, UsualDepth), ImpliedDepth: impliedDepth, DisplayFactor: one}}
 }
@@ -47,18 +47,18 @@ func nameOf(id int32) string { return strconv.Itoa(int(id)) }
 
 // Quoted returns a price as traders quote it. Both are in billionths.
 func (t *Terms) Quoted(price int64) int64 {
-	return int64(math.Round(float64(price) / (one / float64(t.DisplayFactor)))) // This divisor is a whole number.
+	return int64(math.Round(float64(price) / (one / float64(t.DisplayFactor)))) // A factor such as 0.01 is no exact float, but its inverse is.
 }
 
 // IsDefinition reports whether the methods Definition and Total apply.
 func (m *Message) IsDefinition() bool { return m.kind == definition }
 
-// Total returns the number of definitions in a round of the loop, or 0.
+// Total returns how many definitions the channel has, or 0. CME repeats them all in a loop, and states the number there.
 func (m *Message) Total() int { return int(m.int("TotNumReports")) }
 
 // Definition returns a copy of the message's content.
 func (m *Message) Definition() Definition {
-	depths := map[string]int{}
+	depths := map[string]int{} // by feed type
 	for e := range slices.Chunk(m.entries, m.width) {
 		depths[m.template.entry.feedType.Text(e)] = min(int(uint8(m.template.entry.depth.Int(e))), MaxDepth)
 	}

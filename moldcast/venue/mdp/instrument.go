@@ -9,7 +9,10 @@ import (
 // Sides has the MDEntryType of each list of levels: bids, offers, implied bids and implied offers.
 const Sides = "01EF"
 
-// A Level is empty or unknown if its size is 0.
+// firstImplied is the index of the implied bids in Sides. The lists before it have the real orders.
+const firstImplied = 2
+
+// A Level is the sum of the orders at one price. Its Size is 0 if it is empty or unknown.
 type Level struct {
 	Price     int64 // in billionths, as on the wire; it may be 0 or negative
 	Size      uint64
@@ -24,12 +27,12 @@ type List []Level
 
 // The values of MDUpdateAction.
 const (
-	actionNew = iota
-	actionChange
-	actionDelete
-	actionDeleteThru
-	actionDeleteFrom
-	actionOverlay
+	actionNew        = iota // inserts a level
+	actionChange            // gives a level another size
+	actionDelete            // removes a level
+	actionDeleteThru        // empties the whole list
+	actionDeleteFrom        // removes a level and all better ones
+	actionOverlay           // overwrites a level, also its price
 )
 
 // apply applies an update to the level with an index, which counts from 0. It reports whether the update fits: a change or
@@ -70,9 +73,10 @@ func (l List) dropFirst(n uint) {
 	clear(l[kept:])
 }
 
-// isSorted reports whether the known prices, multiplied by sign, fall from level to level.
+// isSorted reports whether the known prices get worse from level to level, and none follows an empty level. sign is 1 for
+// bids, whose prices fall, and -1 for offers.
 func (l List) isSorted(sign int64) bool {
-	better := Level{IsUnknown: true}
+	better := Level{IsUnknown: true} // the last known level so far
 	for _, level := range l {
 		follows := better.IsUnknown || better.Size > 0 && sign*better.Price > sign*level.Price
 		if level.Size > 0 && !follows {
@@ -90,10 +94,10 @@ func (l List) hasUnknown() bool {
 }
 
 // An Instrument is the state of one book. Implied levels are those that CME derives from orders in related instruments.
-// RptSeq is the venue's counter of the instrument's updates. Only its Channel changes it.
+// RptSeq is the venue's counter of the instrument's updates. Only its Channel changes an Instrument.
 type Instrument struct {
 	Definition
-	HasOwnDefinition bool   // The definition is from the channel's incremental feed.
+	HasOwnDefinition bool   // The definition came in the channel's own updates, and was not supplied from elsewhere.
 	Name             string // is unique in the channel: the symbol, or else the id
 
 	Lists      [len(Sides)]List
@@ -114,6 +118,9 @@ func (i *Instrument) fill(level Level) {
 		i.Lists[side] = slices.Repeat(List{level}, depth)
 	}
 }
+
+// empty makes all levels known and empty.
+func (i *Instrument) empty() { i.fill(Level{}) }
 
 // markUnknown makes all levels unknown. Before the first entry, a book is known to be empty.
 func (i *Instrument) markUnknown(cause string) {
@@ -136,15 +143,15 @@ type Snapshot struct {
 	Lists   [len(Sides)]List
 	RptSeq  uint32
 	Time    moldcast.Stamp // of its last event, or 0
-	Status  uint8          // as in Status
+	Status  uint8          // CME's SecurityTradingStatus, or 0 if it is unknown
 	IsWhole bool           // All its levels are known.
 
-	firstRptSeq uint32
+	firstRptSeq uint32 // of its first entry in the recording; 0 if it has had none yet
 }
 
 // WithLater completes the snapshots of a channel from ones that were taken later in the same recording. A snapshot must
 // state each instrument's last RptSeq, but after a late join that is unknown until the instrument's first entry. The later
-// snapshots have seen that entry, so the number before it is used. WithLater changes now.
+// snapshots have seen that entry, so the number before it is used. WithLater modifies the slice now.
 func WithLater(now, later []Snapshot) []Snapshot {
 	indexOf := map[int32]int{}
 	for n, s := range now {
@@ -154,6 +161,7 @@ func WithLater(now, later []Snapshot) []Snapshot {
 		n, exists := indexOf[s.ID]
 		if !exists {
 			n = len(now)
+			// If its first entry is number 1, its book is known to be empty until then.
 			now = append(now, Snapshot{Definition: s.Definition, IsWhole: s.firstRptSeq == 1})
 		}
 		if now[n].firstRptSeq == 0 {

@@ -25,20 +25,23 @@ var le = binary.LittleEndian
 type kind uint8
 
 const (
-	other kind = iota // Its entries may still count for RptSeq.
-	unknown
+	other   kind = iota // It changes no book, but its entries may still raise RptSeq, the counter of an instrument's updates.
+	unknown             // No schema has the template.
 	malformed
 	heartbeat
 	definition
 
-	// The TransactTimes of these are in order, because they come from the matching engine.
+	// The remaining kinds come from the matching engine, so their TransactTimes are in order.
 	reset
 	status
 
-	// These are part of an event.
+	// The remaining kinds are also part of an event: one action of the matching engine, which may span messages.
 	levels
 	trades
 )
+
+func (k kind) isFromEngine() bool { return k >= reset }
+func (k kind) isInEvent() bool    { return k >= levels }
 
 // kinds has the names of the templates, without their numbers.
 var kinds = map[string]kind{
@@ -53,7 +56,7 @@ type template struct {
 	fields.Block
 	kind        kind
 	time, flags fields.Field
-	groups      []fields.Group // up to the one that the books need; none if they need none
+	groups      []fields.Group // the repeating groups up to the one that the books need; none if they need none
 	entry       entryFields    // of the last group
 }
 
@@ -93,10 +96,10 @@ type Message struct {
 	Time moldcast.Stamp // of the matching engine, or 0 if the message has another source
 
 	kind                  kind
-	flags                 int64
+	flags                 int64 // MatchEventIndicator
 	template              *template
-	whole, block, entries []byte
-	width                 int // of an entry; never 0
+	whole, block, entries []byte // all its bytes, its fixed fields, and the entries of the group that the books need
+	width                 int    // of an entry; never 0
 }
 
 // The bits of MatchEventIndicator.
@@ -109,7 +112,7 @@ const (
 // within an event have never existed at the venue.
 func (m *Message) LeavesEventOpen(wasOpen bool) bool {
 	endsEvent := m.flags&endOfEvent != 0 || m.kind == heartbeat
-	return !endsEvent && (wasOpen || m.kind >= levels)
+	return !endsEvent && (wasOpen || m.kind.isInEvent())
 }
 
 // A Parser cuts packets into messages. It belongs to one goroutine.
@@ -151,19 +154,19 @@ func (p *Parser) Next(m *Message) {
 		return
 	}
 	if len(m.block) < m.template.MinSize() || !m.findEntries(m.whole[blockEnd:]) {
-		return
+		return // m stays malformed.
 	}
 	m.kind = m.template.kind
 	m.flags = m.template.flags.Int(m.block)
-	if m.kind >= reset {
+	if m.kind.isFromEngine() {
 		m.Time = moldcast.Stamp(max(0, m.template.time.Int(m.block)))
 	}
 }
 
 // templateOf returns nil if no schema has the template.
 func (p *Parser) templateOf(header []byte) *template {
-	const maxTemplates = 1024
-	key := le.Uint64(header) >> 16 // without the length of the block
+	const maxTemplates = 1024      // Damaged packets could otherwise fill the cache with any number of versions.
+	key := le.Uint64(header) >> 16 // template, schema and version, without the length of the block
 	if t := p.templates[key]; t != nil {
 		return t
 	}
@@ -178,7 +181,8 @@ func (p *Parser) templateOf(header []byte) *template {
 	return p.templates[key]
 }
 
-// findEntries reports whether the groups are whole. CME has no group within another.
+// findEntries sets m.entries and m.width from the last of the template's groups, and reports whether all of them are complete.
+// CME has no group within another, so their sizes are simple products.
 func (m *Message) findEntries(rest []byte) bool {
 	for _, g := range m.template.groups {
 		count := int(uint16(g.Count.Int(rest)))

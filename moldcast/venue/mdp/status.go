@@ -18,10 +18,11 @@ const ReadyToTrade = 17
 // isHalted says for each code that states a status whether it stops trading. The other codes, such as 103 (no change),
 // leave the status as it is.
 var isHalted = map[uint8]bool{
-	2: true, 4: true, 15: true, 18: true, 21: true, 24: true, 26: true,
+	2: true, 4: true, 15: true, 18: true, 21: true, 24: true, 26: true, // such as halt (2), close (4) and pre-open (21)
 	ReadyToTrade: false, 25: false, 201: false, 202: false,
 }
 
+// nextStatus returns the Status for a code, with an Order above all earlier ones. It returns old if the code states no status.
 func (c *Channel) nextStatus(old Status, code int64) Status {
 	if _, isStated := isHalted[uint8(code)]; !isStated {
 		return old
@@ -30,6 +31,7 @@ func (c *Channel) nextStatus(old Status, code int64) Status {
 	return Status{uint8(code), c.Statuses}
 }
 
+// applyStatus applies a SecurityStatus message. Without a SecurityID, it is about an asset or a whole group.
 func (c *Channel) applyStatus(m *Message) {
 	code := m.int("SecurityTradingStatus")
 	if id := m.int("SecurityID"); id != 0 {
@@ -47,15 +49,16 @@ func (c *Channel) applyStatus(m *Message) {
 	}
 }
 
-// statusOf returns the Code that was stated last for an instrument, its asset or its group.
+// statusOf returns the Code that was stated last for an instrument, its asset or its group. It returns 0 if messages were lost
+// since, because c.LostStatus then has the highest Order.
 func (c *Channel) statusOf(i *Instrument) uint8 {
 	stated := []Status{c.LostStatus, i.Status, c.Products[i.Product], c.Products[Product{Group: i.Product.Group}]}
 	return slices.MaxFunc(stated, func(a, b Status) int { return cmp.Compare(a.Order, b.Order) }).Code
 }
 
 // IsHalted reports whether an instrument does not trade. Its status may be unknown, because only a definition names its
-// group. A crossed book is then taken to hold orders that wait for the open, unless all groups with a known status are
-// open.
+// group. A crossed book, whose best bid reaches its best offer, is then taken to hold orders that wait for the open,
+// unless some groups have a known status and all of those are open.
 func (c *Channel) IsHalted(i *Instrument, isCrossed bool) bool {
 	code := c.statusOf(i)
 	if code != 0 || !isCrossed {

@@ -1,18 +1,21 @@
 package recovery
 
 // This file has the messages of Cboe's Gap Request Proxy, for our client and our server. A client logs in over TCP and
-// requests a range of one unit. The response only accepts or refuses. The messages themselves come on a multicast group.
+// requests a range of one unit (a part of the feed with its own sequence numbers). The response only accepts or refuses.
+// The messages themselves come on a multicast group.
 //
-// See: Cboe US Equities/Options Multicast Depth of Book 2.41.66. A frame has the header of feed.Cboe, with unit and
-// sequence 0.
+// See: Cboe US Equities/Options Multicast Depth of Book 2.41.66. A frame has the header of the feed: size u16, count u8,
+// unit u8 and sequence u32, of which the last two are 0. Each message begins with its length and its type, a byte each.
 
 const (
 	cboeHeader = 8
 
+	// The types of messages.
 	cboeLogin, cboeLoginResponse, cboeGapRequest, cboeGapResponse = 1, 2, 3, 4
 )
 
-// cboeSizes has the least size of each type of message. Messages may grow.
+// cboeSizes has the least size of each type of message. Newer versions may append fields. The last six types
+// belong to the snapshots of spin.go, which use the same frames.
 var cboeSizes = map[byte]int{
 	cboeLogin: 22, cboeLoginResponse: 3, cboeGapRequest: 9, cboeGapResponse: 10,
 	cboeImageAvailable: 6, CboeOrders: 6, cboeSpinResponse: 11,
@@ -77,7 +80,7 @@ type (
 	// CboeLoginResponse answers a CboeLogin.
 	CboeLoginResponse struct{ Status CboeLoginStatus }
 
-	// CboeRequest requests messages. The range may cross the roll-over.
+	// CboeRequest requests messages. The range may cross the point at which the 32-bit sequence numbers return to 1.
 	CboeRequest struct {
 		Unit  uint8
 		First uint32
@@ -119,7 +122,7 @@ func ParseCboe(b []byte) ([]Message, error) {
 		messages = append(messages, parseCboeMessage(rest[:rest[0]]))
 		rest = rest[rest[0]:]
 	}
-	if unpadded(rest) != "" {
+	if unpadded(rest) != "" { // Padding is tolerated.
 		return nil, malformed("%d bytes follow the last message", len(rest))
 	}
 	return messages, nil

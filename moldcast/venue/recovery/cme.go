@@ -13,8 +13,9 @@ import (
 // a range of packets. The server sends those packets on the same connection, and then a Logout, which also carries any
 // refusal.
 //
-// The two directions have different formats. A client writes FIX text. A server writes packets of feed.CME, each after its
-// length as a u16. See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery".
+// The two directions have different formats. A client writes FIX text: fields TAG=VALUE that each end with the byte 1. The
+// last field is the checksum (tag 10). A server writes packets of the feed, each after its length as a u16.
+// See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery".
 
 const (
 	cmeHeader, cmeMessageHeader = 12, 10
@@ -29,7 +30,7 @@ type CMESchema string
 // The values of CMESchema. The empty one means CMERecovery.
 const (
 	CMERecovery CMESchema = "recovery" // futures and options since November 2024
-	CMECore     CMESchema = "core"
+	CMECore     CMESchema = "core"     // the schema of the feed itself
 )
 
 type cmeTemplates struct{ schema, version, logon, logout uint16 }
@@ -46,7 +47,7 @@ type CMEKind int
 
 // The values of CMEKind.
 const (
-	CMEOther   CMEKind = iota // of the connection, and safe to ignore
+	CMEOther   CMEKind = iota // It only concerns the connection, as a heartbeat does, and is safe to ignore.
 	CMELogon                  // either direction
 	CMELogout                 // either direction
 	CMERequest                // from a client
@@ -58,7 +59,7 @@ type CMEClientMessage struct {
 	Kind  CMEKind
 	Login Login // of a Logon
 
-	// Unknown is the tag 35 of a CMEOther that is neither a heartbeat nor a test request.
+	// Unknown is the FIX type (tag 35) of a CMEOther that is neither a heartbeat nor a test request.
 	Unknown string
 
 	// A request is for the packets First to Last, both included.
@@ -80,7 +81,7 @@ func SplitCMEClient(data []byte, atEOF bool) (int, []byte, error) {
 	if len(head) == maxFIX {
 		return 0, nil, malformed("a FIX message has no checksum within %d bytes", maxFIX)
 	}
-	return frame(data, len(data)+1, atEOF)
+	return frame(data, len(data)+1, atEOF) // The message needs more bytes.
 }
 
 // ParseCMEClient reads a frame of SplitCMEClient. It checks neither length nor
@@ -101,9 +102,9 @@ func ParseCMEClient(b []byte) (CMEClientMessage, error) {
 		return CMEClientMessage{Kind: CMELogon, Login: Login{User: fields["553"], Password: fields["554"]}}, nil
 	case "5":
 		return CMEClientMessage{Kind: CMELogout}, nil
-	case "V":
+	case "V": // Market Data Request
 		return parseCMERequest(fields)
-	case "0", "1":
+	case "0", "1": // heartbeat, test request
 		return CMEClientMessage{}, nil
 	}
 	return CMEClientMessage{Unknown: fields["35"]}, nil
@@ -167,7 +168,7 @@ func ParseCMEServer(b []byte) (CMEServerMessage, error) {
 	}
 	packet := b[2:]
 	message := packet[cmeHeader:]
-	template, schema := le.Uint16(message[4:]), le.Uint16(message[6:])
+	template, schema := le.Uint16(message[4:]), le.Uint16(message[6:]) // after the sizes of the message and of its block
 	body := message[cmeMessageHeader:]
 	m := CMEServerMessage{Seq: le.Uint32(packet), Sent: moldcast.Stamp(le.Uint64(packet[4:]))}
 	for _, s := range []CMESchema{CMERecovery, CMECore} {
@@ -184,7 +185,7 @@ func ParseCMEServer(b []byte) (CMEServerMessage, error) {
 		}
 	}
 	m.Packet = packet
-	if schema != CMERecovery.templates().schema {
+	if schema != CMERecovery.templates().schema { // The recovery schema has no market data, so its other messages stay CMEOther.
 		m.Kind = CMEData
 	}
 	return m, nil

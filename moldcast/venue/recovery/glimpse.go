@@ -14,6 +14,7 @@ import (
 //
 // See: GLIMPSE 5.0, sections 1 to 1.8. Package soup has its login and its frames. All integers are big-endian.
 
+// itchDirectory is the type of Stock Directory, the message that introduces a symbol.
 const itchDirectory = 'R'
 
 var be = binary.BigEndian
@@ -26,12 +27,13 @@ func SplitSoup(data []byte, atEOF bool) (int, []byte, error) {
 	return frame(data, 2+int(be.Uint16(data)), atEOF)
 }
 
-// Glimpse passes each message of a snapshot to emit, which must not keep it.
+// Glimpse passes each message of a snapshot to emit, which must not keep it. The image has all books as of one sequence
+// number, and the notices of a symbol are the newest recorded messages that describe it.
 func Glimpse(image *book.Image, emit func(message []byte)) {
 	for _, event := range image.Events {
 		emit(event)
 	}
-	var others [][]byte
+	var others [][]byte // They follow the whole directory.
 	for _, symbol := range image.Symbols {
 		for _, notice := range symbol.Notices {
 			if notice[0] == itchDirectory {
@@ -53,11 +55,12 @@ func Glimpse(image *book.Image, emit func(message []byte)) {
 	emit(fmt.Appendf(nil, "G%20d", uint64(image.Next)))
 }
 
+// appendITCHOrder appends an Add Order: of type A, or F if the order names its firm.
 func appendITCHOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	start := len(dst)
 	dst = append(dst, 'A')
-	dst = be.AppendUint16(dst, uint16(symbol.Key))
-	dst = append(dst, make([]byte, 2+6)...) // the tracking number and the time
+	dst = be.AppendUint16(dst, uint16(symbol.Key)) // the stock locate
+	dst = append(dst, make([]byte, 2+6)...)        // the tracking number and the time
 	fields.PutITCHTime(dst[start:], timeOfDay(o.Time))
 	dst = be.AppendUint64(dst, o.ID)
 	dst = append(dst, sideCodes[o.Side])

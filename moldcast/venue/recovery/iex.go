@@ -10,10 +10,12 @@ import (
 
 // This file has the request with which a client of IEX's gap fill fetches lost messages, for our client and our server.
 // There is no login, and a request has the same form on UDP and TCP. The answer consists of ordinary packets of feed.IEX.
-// See: IEX Transport Specification 1.26.
+// See: IEX Transport Specification 1.26. A request is:
+//
+//	version u8, type u8, protocol u16, channel u32, session u32, count u32, and count times: first u64, last u64
 
 const (
-	iexVersion, iexByMessages = 1, 1
+	iexVersion, iexByMessages = 1, 1 // The other type of request addresses bytes instead of messages.
 
 	iexRequestHeader, iexRangeSize, iexSegmentHeader = 16, 16, 40
 	iexMaxRanges                                     = (MaxFrame - iexRequestHeader) / iexRangeSize
@@ -81,7 +83,8 @@ func (r IEXRequest) Append(dst []byte) []byte {
 	return dst
 }
 
-// IEXSessionName returns the name that feed.IEX gives to a session.
+// IEXSessionName returns the name under which a session is recorded: its number as eight hex digits, and two more for the
+// channel, unless that is 1.
 func IEXSessionName(session, channel uint32) moldcast.Session {
 	var name moldcast.Session
 	hex.Encode(name[:], []byte{byte(session >> 24), byte(session >> 16), byte(session >> 8), byte(session), byte(channel)})

@@ -29,10 +29,10 @@ func (l Login) GoString() string { return l.String() }
 // MarshalText hides the password from JSON and from logs.
 func (l Login) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// loginWidths are in characters. The login of MoldUDP64 is that of GLIMPSE.
+// loginWidths are in characters. The default feed, MoldUDP64, has a login only for Nasdaq's snapshot service GLIMPSE.
 var loginWidths = map[string]struct{ user, password int }{CME: {100, 100}, moldcast.DefaultFeed: {6, 10}}
 
-// ParseLogin reads one line of a login file. Its errors quote no part of the line.
+// ParseLogin reads one line of a login file. Its errors quote no part of the line, because it has a password.
 func ParseLogin(feed, line string) (Login, error) {
 	var l Login
 	var form string
@@ -63,7 +63,7 @@ func ParseLogin(feed, line string) (Login, error) {
 	return l, nil
 }
 
-// fits reports whether a field of a width carries the text unchanged.
+// fits reports whether text is not empty, and survives unchanged in a padded field of that width.
 func fits(text string, width int) bool {
 	unprintable := strings.ContainsFunc(text, escape.IsUnprintable)
 	return text != "" && len(text) <= width && !unprintable && text == strings.TrimSpace(text)

@@ -12,7 +12,9 @@ import (
 // There is no login, because each request has the client's source ID. The response only accepts or refuses. The messages
 // themselves come on a multicast retransmission group, with a delivery flag that marks them as resent.
 //
-// See: Pillar Equities Common Client Specification 2.4p, sections 5.1 and 7. A frame has the header of feed.NYSE.
+// See: Pillar Equities Common Client Specification 2.4p, sections 5.1 and 7. A frame has the header of the feed: size
+// u16, delivery flag u8, count u8, sequence u32, seconds u32 and nanoseconds u32. Each message begins with its size and
+// its type, as u16.
 
 // The delivery flags on a retransmission group.
 const (
@@ -29,9 +31,11 @@ const (
 	nyseHeader, nyseMessageHeader, nyseIDSize = 16, 4, 10
 	nyseFlagOriginal                          = 11
 
+	// The types of messages.
 	nyseReset, nyseRequest, nyseResponse, nyseHeartbeatResponse, nyseUnavailable = 1, 10, 11, 12, 31
 )
 
+// nyseSizes has the size of each type of message. The last two are the requests for snapshots; see refresh.go.
 var nyseSizes = map[uint16]int{
 	nyseReset: 14, nyseRequest: 24, nyseResponse: 29, nyseHeartbeatResponse: 14, nyseUnavailable: 14,
 	NYSEMapping: 21, NYSERefresh: 20,
@@ -88,8 +92,8 @@ type (
 		SourceID string
 	}
 
-	// NYSERequest requests the messages First to Last, both included. If other bytes
-	// follow a zero byte, SourceID keeps them all. NYSE refuses such an ID.
+	// NYSERequest requests the messages First to Last, both included. NYSE refuses a source ID that has other bytes
+	// after a zero byte. A parsed SourceID keeps those bytes, so that our server can refuse it too.
 	NYSERequest struct {
 		Header      NYSEHeader
 		First, Last uint32
@@ -97,7 +101,7 @@ type (
 		Channel     NYSEChannel
 	}
 
-	// NYSEResponse repeats a request, except for its send time.
+	// NYSEResponse accepts or refuses a request, which it repeats except for its send time.
 	NYSEResponse struct {
 		Header  NYSEHeader
 		Request NYSERequest
@@ -157,7 +161,7 @@ func ParseNYSE(b []byte) ([]Message, error) {
 
 func parseNYSEMessage(h NYSEHeader, m []byte) Message {
 	switch kind := le.Uint16(m[2:]); {
-	case len(m) < nyseSizes[kind]:
+	case len(m) < nyseSizes[kind]: // It is too short, and becomes a NYSEOther.
 	case kind == nyseRequest && len(m) == nyseSizes[kind]:
 		return parseNYSERange(h, m[4:])
 	case kind == NYSERefresh, kind == NYSEMapping:
@@ -177,6 +181,7 @@ func parseNYSERange(h NYSEHeader, b []byte) NYSERequest {
 	return NYSERequest{h, le.Uint32(b), le.Uint32(b[4:]), parseSourceID(b[8:]), NYSEChannel{b[18], b[19]}}
 }
 
+// parseSourceID removes the padding. An ID with a zero byte within it is invalid, and is not trimmed further.
 func parseSourceID(b []byte) string {
 	id := bytes.TrimRight(b[:nyseIDSize], "\x00")
 	if bytes.IndexByte(id, 0) >= 0 {
@@ -250,16 +255,17 @@ func DescribeNYSE(m Message) string {
 	return fmt.Sprintf("type %d with %d bytes", le.Uint16(message[2:]), len(message))
 }
 
-// FillNYSE packs consecutive messages anew, so that each piece fills a packet of at most size bytes.
-// A piece has the times of its last message, because no message may be later than its packet.
+// FillNYSE regroups the messages of pieces (stored packets, or parts of them), so that each resulting piece fills a packet of
+// at most size bytes. It gets the times of its last message, because no message may be later than its packet.
 func FillNYSE(pieces []moldcast.Piece, size int) (filled []moldcast.Piece) {
 	var open moldcast.Piece // the last of filled
 	var used int            // bytes of its packet
 	for _, p := range pieces {
 		for seq := p.First; p.Msgs.Len() > 0; seq++ {
 			message := p.Msgs.Next()
-			hasRoom := used+len(message) <= size && open.Msgs.Len() < math.MaxUint8
-			if seq != open.Range().Next || !hasRoom {
+			hasRoom := used+len(message) <= size && open.Msgs.Len() < math.MaxUint8 // The header counts them in one byte.
+			isConsecutive := seq == open.Range().Next
+			if !isConsecutive || !hasRoom {
 				open = moldcast.Piece{First: seq}
 				used = nyseHeader
 				filled = append(filled, open)

@@ -17,15 +17,15 @@ import (
 // Which of them are needed depends on the feed, and on whether moldtape is the client or the server. So ParseOptions checks
 // only their form, and Check the rest.
 type Options struct {
-	Answers          []AnswerGroup
+	Answers          []AnswerGroup // answers=, which may be repeated
 	LoginFile        string
-	Product, Channel *uint32 // nil if not set
-	Schema           CMESchema
+	Product, Channel *uint32   // the venue's numbers for the feed; nil if not set
+	Schema           CMESchema // which templates a server of CME uses for Logon and Logout
 }
 
 // AnswerGroup is a multicast group that carries resent packets.
 type AnswerGroup struct {
-	Unit uint8 // 0 is every unit
+	Unit uint8 // the part of a Cboe feed whose packets it carries; 0 is every unit
 	Addr netip.AddrPort
 }
 
@@ -36,7 +36,8 @@ func (g AnswerGroup) String() string {
 	return fmt.Sprintf("%d@%v", g.Unit, g.Addr)
 }
 
-// ErrUnknownOption does not name the option, which may be the rest of a password with a comma.
+// ErrUnknownOption is returned without the option's name. If a user has wrongly put a password with a comma into the address,
+// that name would be a part of it.
 var ErrUnknownOption = errors.New("an option is unknown")
 
 // ParseOptions reads options that are separated by commas. A comma may come first.
@@ -133,6 +134,7 @@ func (o Options) String() string {
 	return b.String()
 }
 
+// has reports whether an option is set. String lists exactly those that are.
 func (o Options) has(key string) bool { return strings.Contains(o.String(), ","+key+"=") }
 
 // NYSEChannel returns the product and the channel, if both are set.
@@ -176,6 +178,7 @@ func HasLogin(feed string) bool {
 	return applies
 }
 
+// optionForms has all options, as an error shows them.
 var optionForms = []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"}
 
 // Missing returns the required options that are not set, in a form such as ",login=FILE".

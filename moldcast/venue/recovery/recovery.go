@@ -4,8 +4,8 @@
 // Clients and servers share it. Package feed reads and writes the resent packets.
 //
 // The Split functions cut a TCP stream into frames, for a bufio.Scanner. Its buffer
-// must hold MaxFrame bytes. Each Append method writes a whole frame. Numbers are
-// those on the wire: see feed.OnWire. All integers are little-endian, except Nasdaq's.
+// must hold MaxFrame bytes. Each Append method writes a whole frame. Sequence numbers are
+// those on the wire, which may wrap at 32 bits: see feed.OnWire. All integers are little-endian, except Nasdaq's.
 package recovery
 
 import (
@@ -36,15 +36,15 @@ var ErrMalformed = errors.New("malformed message")
 // Limits are what a venue publishes about its service. The value 0 means no limit.
 type Limits struct {
 	MaxMessages uint64        // in one request; IEX has no limit on TCP
-	Window      uint64        // the newest messages that it holds
-	MaxAge      time.Duration // of a message
+	Window      uint64        // how many of the newest messages can be requested
+	MaxAge      time.Duration // of a message that can be requested
 
-	// The requests of a login in a second, a minute and a day of the clock.
+	// How many requests one login may make. The counts restart with each second, minute and day of the clock.
 	PerSecond, PerMinute, PerDay int
 
 	LoginsPerDay, RejectsPerDay int
 
-	// NYSE counts refreshes, and each type of request for all symbols.
+	// NYSE also limits the requests for refreshes (snapshots), and for each type, those that name all symbols.
 	RefreshesPerDay, AllSymbolsPerDay int
 }
 
@@ -67,7 +67,7 @@ func malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
 }
 
-// frame is the result of a Split function that needs size bytes.
+// frame returns the results of a Split function for a frame of size bytes: the frame, or nothing while it is incomplete.
 func frame(data []byte, size int, atEOF bool) (int, []byte, error) {
 	switch {
 	case len(data) >= size:

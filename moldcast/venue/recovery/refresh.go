@@ -20,9 +20,11 @@ const (
 )
 
 const (
+	// The types of the messages in an answer, and the sizes of two.
 	nyseSymbolMapping, nyseRefreshHeader, nyseOrderRefresh = 3, 35, 106
 	nyseFullHeaderSize, nyseOrderRefreshSize               = 16, 43
 
+	// The delivery flags, which give the place of a packet in its answer.
 	nyseFlagOnly, nyseFlagFirst, nyseFlagPart, nyseFlagLast = 17, 18, 19, 20
 )
 
@@ -30,7 +32,7 @@ const (
 type NYSERefreshRequest struct {
 	Type   uint16
 	Symbol uint32      // its index; 0 means all
-	Base   NYSERequest // without a range, as the response repeats it
+	Base   NYSERequest // the source ID and the channel, in the form in which the response repeats them; it has no range
 }
 
 // Append implements Message.
@@ -40,16 +42,18 @@ func (m NYSERefreshRequest) Append(dst []byte) []byte {
 	dst = le.AppendUint32(dst, m.Symbol)
 	dst = appendText(dst, m.Base.SourceID, nyseIDSize, 0)
 	dst = append(dst, m.Base.Channel.Product, m.Base.Channel.Channel)
-	return append(dst, make([]byte, end-len(dst))...)
+	return append(dst, make([]byte, end-len(dst))...) // A mapping request has one more field, which stays 0.
 }
 
-// flag returns the delivery flag of a packet in the answer to m. NYSE's document gives 18 and 20
-// to all packets of the first and the last symbol. But one client accepts each of them only once.
+// flag returns the delivery flag of a packet in the answer to m. NYSE's document gives nyseFlagFirst and nyseFlagLast to all
+// packets of the first and the last symbol. But one known client accepts each flag only once, so only the first and the last
+// packet get them.
 func (m NYSERefreshRequest) flag(isFirst, isLast bool) byte {
+	isOneSymbol := m.Symbol != 0
 	switch {
-	case m.Symbol != 0 && isFirst && isLast:
+	case isOneSymbol && isFirst && isLast:
 		return nyseFlagOnly
-	case m.Symbol != 0:
+	case isOneSymbol:
 		return nyseFlagPart
 	case isLast:
 		return nyseFlagLast
@@ -70,7 +74,8 @@ func (p NYSEPacket) Append(dst []byte, h NYSEHeader) []byte {
 	return append(h.append(dst, p.Flag, p.Count, len(p.Messages)), p.Messages...)
 }
 
-// A NYSERefresher answers requests from one image.
+// A NYSERefresher answers requests from one image: all books as of one sequence number. The image has notices for each symbol,
+// which are the recorded messages with its mapping and status.
 type NYSERefresher struct {
 	image  *book.Image
 	orders [][]uint32 // for each symbol, indexes of image.Orders
@@ -102,7 +107,8 @@ func (r *NYSERefresher) Answer(request NYSERefreshRequest, emit func(NYSEPacket)
 		}
 	}
 	if request.Type == NYSEMapping {
-		emitPart(r.mappings(symbols), true, true)
+		const begins, ends = true, true // The mappings are the whole answer.
+		emitPart(r.mappings(symbols), begins, ends)
 		return
 	}
 	for i, symbol := range symbols {
@@ -146,6 +152,8 @@ func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
 	if packets == nil {
 		packets = []NYSEPacket{{}}
 	}
+	// Each packet begins with a refresh header, which says which packet of how many it is. The first header also has the last
+	// sequence numbers that the image includes: of the feed, and of the symbol.
 	numbers := le.AppendUint32(nil, LastOnWire(r.image.Next))
 	numbers = le.AppendUint32(numbers, symbol.Number)
 	for i := range packets {
@@ -155,7 +163,7 @@ func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
 		header = le.AppendUint16(header, uint16(len(packets)))
 		packets[i].Messages = slices.Concat(header, numbers, packets[i].Messages)
 		packets[i].Count++
-		numbers = nil // Only the first header is a full one.
+		numbers = nil
 	}
 	return packets
 }
@@ -165,12 +173,12 @@ func appendNYSEOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	dst = le.AppendUint16(dst, nyseOrderRefresh)
 	dst = le.AppendUint32(dst, uint32(o.Time/second))
 	dst = le.AppendUint32(dst, uint32(o.Time%second))
-	dst = le.AppendUint32(dst, symbol.Key)
-	dst = le.AppendUint32(dst, o.Number)
+	dst = le.AppendUint32(dst, symbol.Key) // its index
+	dst = le.AppendUint32(dst, o.Number)   // the symbol's sequence number
 	dst = le.AppendUint64(dst, o.ID)
-	dst = le.AppendUint32(dst, uint32(o.Price/symbol.Unit))
+	dst = le.AppendUint32(dst, uint32(o.Price/symbol.Unit)) // in the symbol's own scale
 	dst = le.AppendUint32(dst, o.Size)
 	dst = append(dst, sideCodes[o.Side])
 	dst = appendText(dst, firmOf(o), 5, ' ')
-	return append(dst, 0)
+	return append(dst, 0) // reserved
 }

@@ -8,13 +8,13 @@ type SnapshotService uint8
 // The values of SnapshotService.
 const (
 	NoSnapshots     SnapshotService = iota
-	SnapshotPorts                   // a TCP port for each unit
-	SnapshotRefresh                 // a group, on which the request server answers
-	SnapshotLoop                    // a group, on which the snapshots repeat without a request
+	SnapshotPorts                   // A client logs in at a TCP port, of which each unit (sequence) of the feed has one.
+	SnapshotRefresh                 // A client sends a request to the server for lost messages, which answers on a multicast group.
+	SnapshotLoop                    // The snapshots repeat on a multicast group, without a request.
 )
 
 var snapshotServices = map[string]SnapshotService{
-	moldcast.DefaultFeed: SnapshotPorts,
+	moldcast.DefaultFeed: SnapshotPorts, // MoldUDP64, with Nasdaq's GLIMPSE
 	Cboe:                 SnapshotPorts,
 	NYSE:                 SnapshotRefresh,
 	CME:                  SnapshotLoop,

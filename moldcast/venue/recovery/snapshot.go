@@ -10,7 +10,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
-// priceUnit is the price of 1 in ITCH and in the long messages of PITCH.
+// This file has what the encoders of snapshots share: glimpse.go for Nasdaq, spin.go for Cboe and refresh.go for NYSE. Each
+// turns an image, which has all order books as of one sequence number, into the messages of its venue.
+
+// priceUnit is what the number 1 means in a price of Nasdaq's ITCH, and in the long messages of Cboe's PITCH.
 const priceUnit = book.Dollar / 10_000
 
 const second = moldcast.Stamp(time.Second)
@@ -32,7 +35,7 @@ func timeOfDay(t moldcast.Stamp) time.Duration {
 	return time.Duration((hours*60+minutes)*60+seconds)*time.Second + time.Duration(local.Nanosecond())
 }
 
-// firmOf returns "" for an anonymous order.
+// firmOf returns the firm that has placed an order, or "" for an anonymous one.
 func firmOf(o *book.Order) string { return strings.TrimRight(string(o.Firm[:]), "\x00") }
 
 // A packer fills the bodies of packets with messages.
@@ -44,8 +47,8 @@ type packer struct {
 	body  []byte
 }
 
-// add appends a message, and sets its length, which is the first byte at Cboe and NYSE. The length may be too high in a
-// message that an image has kept, because the image drops the fields that a newer version has appended.
+// add appends a message, and corrects its length, which is the first byte at Cboe and NYSE. An image keeps recorded messages
+// without the fields that a newer version has appended, so the length within such a message may be too high.
 func (p *packer) add(message []byte) {
 	if len(p.body)+len(message) > p.room {
 		p.flush()

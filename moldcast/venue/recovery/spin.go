@@ -20,12 +20,14 @@ const (
 )
 
 const (
+	// The types of messages. That of a response is one above that of its request.
 	cboeImageAvailable, cboeSpinFinished, cboeDefinitionsFinished = 0x80, 0x83, 0x86
 	cboeSpinResponse, cboeDefinitionResponse                      = CboeOrders + 1, CboeDefinitions + 1
 	cboeTime, cboeAddLong, cboeAddExpanded                        = 0x20, 0x21, 0x2F
 
-	cboeDisplayed = 1    // a flag of an order
-	cboeMaxBlock  = 1400 // One client fails at 1,500 bytes.
+	cboeNumberSize = 6    // of a message with only its length, its type and a u32
+	cboeDisplayed  = 1    // a flag of an order
+	cboeMaxBlock   = 1400 // the most bytes of a frame; one known client fails at 1,500
 )
 
 // CboeSpinning refuses a CboeSpinRequest while another spin is running.
@@ -65,7 +67,7 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 	last := LastOnWire(image.Next)
 	block := CboeSpinRequest{CboeOrders, last}.AppendResponse(nil, len(image.Orders), CboeAccepted)
 	emit(block)
-	s := spinWriter{second: -1}
+	s := spinWriter{second: -1} // No Time message was written yet.
 	s.blocks.room = cboeMaxBlock - cboeHeader
 	s.blocks.emit = func(count byte, body []byte) {
 		block = appendCboeHeader(block[:0], count, len(body))
@@ -73,7 +75,7 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 		emit(block)
 	}
 	for _, symbol := range image.Symbols {
-		for _, notice := range symbol.Notices {
+		for _, notice := range symbol.Notices { // the recorded messages with its status
 			s.blocks.add(notice)
 		}
 	}
@@ -84,7 +86,7 @@ func Spin(image *book.Image, emit func(frame []byte)) {
 	if image.Time != 0 { // The feed's next messages count from this second.
 		s.setSecond(timeOfDay(image.Time))
 	}
-	s.blocks.add(le.AppendUint32([]byte{6, cboeSpinFinished}, last))
+	s.blocks.add(le.AppendUint32([]byte{cboeNumberSize, cboeSpinFinished}, last))
 	s.blocks.flush()
 }
 
@@ -101,7 +103,7 @@ func (s *spinWriter) setSecond(t time.Duration) {
 		return
 	}
 	s.second = t.Truncate(time.Second)
-	s.blocks.add(le.AppendUint32([]byte{6, cboeTime}, uint32(t/time.Second)))
+	s.blocks.add(le.AppendUint32([]byte{cboeNumberSize, cboeTime}, uint32(t/time.Second)))
 }
 
 func (s *spinWriter) addOrder(o *book.Order, symbol string) {
@@ -112,7 +114,7 @@ func (s *spinWriter) addOrder(o *book.Order, symbol string) {
 	if firm != "" || len(symbol) > layout.symbolSize {
 		layout = cboeExpandedOrder
 	}
-	m := append(s.message[:0], 0, layout.kind)
+	m := append(s.message[:0], 0, layout.kind) // The packer sets the length.
 	m = le.AppendUint32(m, uint32(t-s.second))
 	m = le.AppendUint64(m, o.ID)
 	m = append(m, sideCodes[o.Side])
@@ -125,6 +127,7 @@ func (s *spinWriter) addOrder(o *book.Order, symbol string) {
 	s.message = m
 }
 
+// A cboeOrderLayout is a form of Add Order. Only the expanded one has room for a firm or a long symbol.
 type cboeOrderLayout struct {
 	kind                 byte
 	symbolSize, firmSize int
@@ -132,5 +135,5 @@ type cboeOrderLayout struct {
 
 var (
 	cboeLongOrder     = cboeOrderLayout{kind: cboeAddLong, symbolSize: 6}
-	cboeExpandedOrder = cboeOrderLayout{kind: cboeAddExpanded, symbolSize: 8, firmSize: 5}
+	cboeExpandedOrder = cboeOrderLayout{kind: cboeAddExpanded, symbolSize: 8, firmSize: 5} // The fifth byte is the customer indicator.
 )

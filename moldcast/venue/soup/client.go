@@ -18,9 +18,9 @@ type Kind uint8
 // NoSnapshot or by the last three kinds.
 const (
 	Accepted      Kind = iota + 1 // Session; First, which may be above or below the requested number
-	Data                          // First, Msgs; Packets if the login requests them or times
+	Data                          // First, Msgs; also Packets if the login requests packets or arrival times
 	Alive                         // a heartbeat
-	Gap                           // Range, for which the server waits
+	Gap                           // Range, which the server lacks and is waiting for
 	Hole                          // Range, which the server has lost; it closes the connection
 	Debug                         // Text
 	End                           // First is one past the last message of the session
@@ -56,6 +56,7 @@ func (e *Event) Cut(n int) Event {
 		e.Packets = e.Packets[1:]
 		e.cutBytes = 0
 	}
+	// Some headers have the byte offset of their first message, so NextPacket must know how much of the packet was cut off.
 	_, inPacket := head.Msgs.Split(int(begin - head.First))
 	e.cutBytes += len(inPacket.Framed())
 	return head
@@ -84,6 +85,10 @@ const batchBytes = 64 << 10
 //
 // Messages carry no sequence numbers, so the Client counts them from the number with which the server accepted the login.
 // It joins consecutive messages into one Data event.
+//
+// As an extension, a login may request a snapshot of an application's state before the messages. It may also request the
+// packets in which the messages once arrived, or their arrival times. The server then announces each packet in a frame
+// before its messages.
 type Client struct {
 	login    Login
 	state    clientState
@@ -93,8 +98,8 @@ type Client struct {
 
 	partial []byte // the start of an incomplete frame
 	out     []byte
-	batch   batch
-	events  [2]Event
+	batch   batch    // collects the messages of the next Data event
+	events  [2]Event // the memory for the result of Receive
 }
 
 type clientState uint8
@@ -138,22 +143,22 @@ func (c *Client) Logout() {
 // *RejectedError or wraps ErrProtocol.
 func (c *Client) Receive(b []byte) (n int, events []Event, err error) {
 	c.batch.restart()
-	events, packets := c.events[:0], c.login.WantsPackets()
-	first := c.next - moldcast.Seq(c.batch.held)
-	var other Event
+	events, wantsPackets := c.events[:0], c.login.WantsPackets()
+	first := c.next - moldcast.Seq(c.batch.held) // The batch may still hold the start of an incomplete packet.
+	var other Event                              // any event but Data; it ends the loop, so that it follows the messages before it
 	for n < len(b) && c.batch.size < batchBytes && other.Kind == 0 && err == nil {
 		frame, used := c.cutFrame(b[n:])
 		n += used
 		switch {
-		case frame == nil:
+		case frame == nil: // It is incomplete.
 		case len(frame) < HeaderSize:
 			err = ErrEmptyFrame
-		case frame[2] != typeSequenced || c.state != streaming:
+		case frame[2] != typeSequenced || c.state != streaming: // The type follows the length.
 			other, err = c.control(frame[2], frame[HeaderSize:])
 		case c.next == math.MaxUint64:
 			err = ErrSequence
 		default:
-			err = c.batch.check(frame[HeaderSize:], packets)
+			err = c.batch.check(frame[HeaderSize:], wantsPackets)
 			if err == nil {
 				c.next++
 				c.batch.add(frame[HeaderSize:], c.next)
@@ -190,6 +195,7 @@ func frameSize(b []byte) int {
 	return 2 + int(binary.BigEndian.Uint16(b))
 }
 
+// fixedSizes has the size of the payload for the types of frames that have only one.
 var fixedSizes = map[byte]int{typeAccepted: acceptedSize, typeRejected: 1, typeBeat: 0, typeEnd: 0}
 
 // control handles every frame except an expected message.
@@ -198,10 +204,10 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{}, ErrFrameSize
 	}
 	switch {
-	case c.batch.isWithinPacket():
+	case c.batch.isWithinPacket(): // No other frame may come between the messages of a packet.
 		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrPacket, typ)
 	case typ == typeDebug && c.login.Times && bytes.HasPrefix(payload, []byte(timePrefix)):
-		return Event{}, c.batch.beginTimed(payload, c.next)
+		return Event{}, c.batch.beginTimed(payload, c.next) // It announces a packet with its arrival time.
 	case typ == typeDebug:
 		return c.debug(payload)
 	case typ == typeBeat:
@@ -215,7 +221,7 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		c.state = closed
 		return Event{Kind: End, First: c.next}, nil
 	case typ == typeUnsequenced && c.state == streaming && c.login.WantsPackets():
-		return Event{}, c.batch.begin(payload, c.next)
+		return Event{}, c.batch.begin(payload, c.next) // It announces a packet with its header.
 	case typ == typeUnsequenced && c.login.WantsSnapshot():
 		return c.snapshotPacket(payload)
 	}
@@ -228,7 +234,7 @@ func (c *Client) accepted(payload []byte) (Event, error) {
 		if !SameName(session, requested) {
 			return Event{}, fmt.Errorf("%w: %v, not %v", ErrSession, session, requested)
 		}
-		session = requested
+		session = requested // It keeps the caller's padding.
 	}
 	first, err := parseNumber(payload[len(session):])
 	if err != nil {
@@ -258,7 +264,7 @@ func (c *Client) debug(payload []byte) (Event, error) {
 	switch {
 	case !c.loggedIn() || text != fmt.Sprintf(format, first, last) || missing.Next <= first:
 		return Event{Kind: Debug, Text: text}, nil
-	case first != c.next:
+	case first != c.next: // Missing messages must begin at the next one.
 		return Event{}, fmt.Errorf("%w: %s at %d", ErrSequence, text, c.next)
 	}
 	return Event{Kind: kind, Range: missing}, nil

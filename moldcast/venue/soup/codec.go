@@ -11,19 +11,23 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has the constants, errors and fields that both ends of SoupBinTCP share, and the login. A frame is a big-endian
+// u16 length, a type byte and a payload. Our extensions mostly travel in debug frames, which other peers ignore.
+
+// The types of frames.
 const (
 	typeAccepted    = 'A'
 	typeRejected    = 'J'
-	typeSequenced   = 'S'
+	typeSequenced   = 'S' // a message of the feed
 	typeBeat        = 'H'
 	typeEnd         = 'Z'
 	typeDebug       = '+'
 	typeLogin       = 'L'
 	typeClientBeat  = 'R'
 	typeLogout      = 'O'
-	typeUnsequenced = 'U'
+	typeUnsequenced = 'U' // a part of a snapshot, or the announcement of a packet
 
-	// The debug texts for missing ranges. Both ends are inclusive.
+	// The debug texts for missing ranges, with both ends included. A hole is lost for good, and a gap is still awaited.
 	holeFormat = "hole %d..%d"
 	gapFormat  = "gap %d..%d"
 
@@ -37,9 +41,9 @@ const (
 	HeaderSize = 3          // length and type
 	MaxMessage = 0xFFFF - 1 // the longest payload
 
-	loginSize    = 6 + 10 + 10 + 20
-	timeoutSize  = 5
-	acceptedSize = 10 + 20
+	loginSize    = 6 + 10 + 10 + 20 // user, password, session, sequence number
+	timeoutSize  = 5                // follows those in version 4.1
+	acceptedSize = 10 + 20          // session, sequence number
 	maxDebug     = 1024
 )
 
@@ -97,10 +101,10 @@ type Login struct {
 	Session  moldcast.Session // or Blank
 	Seq      moldcast.Seq     // the first requested message; 0 means the newest
 	Timeout  int              // heartbeat timeout of a 4.1 login in ms, or 0; a Client sends none
-	Take     Take             // unless it is zero, the client requests packets
+	Take     Take             // unless it is zero, the client requests the original packets of the recording that Take describes
 	Times    bool             // the client requests the arrival times
 	Channel  string           // the client's name for the feed, at most 64 bytes; it is only sent with Times
-	List     string           // unless it is empty, the client requests only a list, with this query
+	List     string           // unless it is empty, the client requests no messages, but the list of recordings that match this query
 }
 
 func appendLogin(dst []byte, l Login) []byte {
@@ -125,8 +129,8 @@ func appendFrame[P string | []byte](dst []byte, typ byte, payload P) []byte {
 	return append(append(dst, typ), payload...)
 }
 
-// PadLeft moves the padding of a name to the left. A name with spaces on both
-// sides stays unchanged, because the peer could not restore it.
+// PadLeft moves the padding of a name to the left, where SoupBinTCP has it. A name that begins with a space stays unchanged,
+// because the peer could not restore its padding.
 func PadLeft(s moldcast.Session) moldcast.Session {
 	if s[0] == ' ' {
 		return s
@@ -152,8 +156,8 @@ func unpad(field []byte) []byte { return bytes.Trim(field, " \x00") }
 // SameName reports whether two session names differ at most in their padding.
 func SameName(a, b moldcast.Session) bool { return bytes.Equal(unpad(a[:]), unpad(b[:])) }
 
-// Spellings returns the names that s may mean, beginning with itself. The name of a recording
-// is opaque, and its sender may pad it in another way than a client.
+// Spellings returns the names that s may mean: itself, and the name padded with spaces or zero bytes, on the right or on the
+// left. A recording keeps the exact bytes of its sender, who may pad in another way than a client.
 func Spellings(s moldcast.Session) []moldcast.Session {
 	names, name := []moldcast.Session{s}, unpad(s[:])
 	for _, empty := range []moldcast.Session{Blank, {}} {

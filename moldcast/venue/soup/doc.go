@@ -16,8 +16,10 @@
 // Messages carry no numbers, so a server cannot skip any. While it waits for
 // missing messages, it sends the debug text "gap FROM..TO" once. If they are
 // lost, it sends "hole FROM..TO" and closes. The client then logs in at TO+1.
-// "unchecked FROM..TO" says that the server may have mixed two takes in that range.
-// It precedes those messages, and applies until the next such text or "unchecked none".
+//
+// A take is what a sender has sent between two of its restarts, each of which reuses the sequence numbers.
+// "unchecked FROM..TO" says that the server may have mixed two takes in that range. The text precedes those messages,
+// and applies until the next such text or "unchecked none".
 //
 // # Snapshots
 //
@@ -56,8 +58,8 @@
 // # Arrival times
 //
 // A client requests them with the debug text "moldtape times CHANNEL", before its login and any request
-// for packets. Other servers ignore that. CHANNEL may be empty. It decides if several channels
-// of the server have the session name. A debug text then precedes each packet and its U frame.
+// for packets. Other servers ignore that. CHANNEL may be empty. It chooses among the
+// channels of the server if several have the session name. A debug text then precedes each packet and its U frame.
 // It says that the next COUNT messages have arrived together, NS nanoseconds after 1970. 0 is an unknown time.
 //
 //	arrived NS COUNT

@@ -8,6 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has our extension with which a client lists the recordings of a server. The client sends a debug frame with a
+// query, and then logs in to ListSession. The server sends the list in debug frames, and rejects the login to end it.
+
 const (
 	listRequest = "moldtape list " // begins the debug text that requests a list
 	listPrefix  = "list "          // begins each debug text of the answer
@@ -23,7 +26,7 @@ func readListLogin(r io.Reader, start []byte, size int) (*Login, error) {
 	if err != nil {
 		return nil, err
 	}
-	login, _, err := readFrame(r, afterTake)
+	login, _, err := readFrame(r, afterRequest)
 	if login != nil {
 		login.List = string(text)
 	}

@@ -9,21 +9,26 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has our extension that preserves a venue's packets. SoupBinTCP sends single messages, but a client that repairs
+// its recording wants to store them as the venue has sent them. So it sends a debug frame with a Take before its login. The
+// server then announces each packet in an unsequenced frame: the letter P, the count of messages as a u16, and the fields of
+// the packet's header unless they are all zero.
+
 const (
 	takePrefix  = "moldtape packets " // begins the debug text that requests packets
 	maxTakeSize = 2048                // of the JSON that follows it
 	packetKind  = 'P'
 	packetSize  = 1 + 2          // of the payload without a header
-	maxPacket   = 2 * batchBytes // framed bytes, which exceed those of any datagram
+	maxPacket   = 2 * batchBytes // bytes of its messages with their lengths; more than any datagram has
 )
 
 // Take describes the client's recording of a venue's feed, so that the server can choose the same take: the same run of the
 // sender's numbers, between two restarts. A session name is not enough, because two nodes may name the same messages after
 // different days.
 type Take struct {
-	Channel string         `json:"channel"` // with the suffix of its unit
+	Channel string         `json:"channel"` // such as bzx.3 for unit 3 of the feed bzx
 	Feed    moldcast.Feed  `json:"feed"`
-	From    moldcast.Stamp `json:"from"` // The client has received it at least between these times.
+	From    moldcast.Stamp `json:"from"` // The client has received the take at least from From to To.
 	To      moldcast.Stamp `json:"to"`
 
 	// Number, if it is set, selects that take of the login's session. The client knows it from a list.
@@ -49,13 +54,14 @@ func readTake(r io.Reader, start []byte, size int) (*Login, error) {
 	if json.Unmarshal(text, &t) != nil || t.Feed.Name == "" || min(t.From, t.To) < 0 {
 		return nil, fmt.Errorf("%w: the request does not describe a take", ErrPacket)
 	}
-	login, _, err := readFrame(r, afterTake)
+	login, _, err := readFrame(r, afterRequest)
 	if login != nil {
 		login.Take = t
 	}
 	return login, err
 }
 
+// readRest returns a text of size bytes, of which start was read already.
 func readRest(r io.Reader, start []byte, size int) ([]byte, error) {
 	if size > maxTakeSize {
 		return nil, ErrFrameSize
@@ -67,7 +73,7 @@ func readRest(r io.Reader, start []byte, size int) ([]byte, error) {
 
 // AppendPacket is like AppendData, but it first announces the messages as one packet.
 func AppendPacket(dst []byte, msgs moldcast.Messages, h moldcast.Header) (out []byte, n int) {
-	payload := append(make([]byte, 0, packetSize+moldcast.EncodedHeaderSize), packetKind, 0, 0)
+	payload := append(make([]byte, 0, packetSize+moldcast.EncodedHeaderSize), packetKind, 0, 0) // The count is filled in below.
 	if h != (moldcast.Header{}) {
 		payload = h.Append(payload)
 	}
@@ -91,8 +97,8 @@ type Packet struct {
 type batch struct {
 	msgs        []byte
 	held        int      // messages in msgs
-	count, size int      // the messages and bytes of msgs that are ready
-	packets     []Packet // that are ready
+	count, size int      // the messages and bytes of msgs that are ready for an event, because their packets are complete
+	packets     []Packet // the complete ones
 	open        Packet   // the packet that is being received, or zero
 }
 
@@ -104,7 +110,7 @@ func (b *batch) restart() {
 	b.packets = b.packets[:0]
 }
 
-// add adds the message that precedes next.
+// add adds a message. next is the sequence number after it.
 func (b *batch) add(message []byte, next moldcast.Seq) {
 	b.msgs = moldcast.AppendMessage(b.msgs, message)
 	b.held++
@@ -112,7 +118,7 @@ func (b *batch) add(message []byte, next moldcast.Seq) {
 		b.packets = append(b.packets, b.open)
 		b.open = Packet{}
 	}
-	if b.open.Next == 0 {
+	if b.open.Next == 0 { // No packet is incomplete.
 		b.count, b.size = b.held, len(b.msgs)
 	}
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// ReadFrame reads one frame of a client, which may have logged in already. It
-// returns no login for a heartbeat or an ignored frame. The session of a login
-// has its spaces on the right; see Spellings. A request for packets or times and its login count as one frame.
-// Errors come from r or wrap ErrProtocol.
+// This file has the server's end of SoupBinTCP: it reads the frames of a client, and encodes those of a server. A frame is a
+// big-endian u16 length, a type byte and a payload.
+
+// ReadFrame reads one frame of a client, which may have logged in already. It returns no login for a heartbeat or an ignored
+// frame. The session of a login is returned with its padding on the right. The debug frames that request our extensions count
+// as a part of the login that follows them. Errors come from r or wrap ErrProtocol.
 func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error) {
 	if loggedIn {
 		return readFrame(r, afterLogin)
@@ -27,16 +29,16 @@ func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error
 type serverState uint8
 
 const (
-	beforeLogin serverState = iota
-	afterTimes
-	afterTake
+	beforeLogin  serverState = iota
+	afterTimes               // Arrival times were requested.
+	afterRequest             // Packets or a list were requested.
 	afterLogin
 )
 
 // readFrame reads one frame. After the request of an extension, it also reads the next frame, and adds the request to that
 // login.
 func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err error) {
-	var buf [1 + len(timesRequest) + maxChannel]byte // A login is shorter.
+	var buf [1 + len(timesRequest) + maxChannel]byte // It holds the type and a whole request for times, or a login, which is shorter.
 	if _, err := io.ReadFull(r, buf[:2]); err != nil {
 		return nil, false, err
 	}
@@ -53,7 +55,7 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 	mayBeRequest := typ == typeDebug && !loggedIn
 	mayRequestTimes := mayBeRequest && state == beforeLogin && size == n // The channel's name must fit into buf.
 	switch {
-	case state == afterTake && typ != typeLogin:
+	case state == afterRequest && typ != typeLogin:
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
 	case mayBeRequest && bytes.HasPrefix(text, []byte(takePrefix)):
 		login, err = readTake(r, text[len(takePrefix):], size-1-len(takePrefix))
@@ -87,7 +89,8 @@ func parseLogin(b []byte) (*Login, error) {
 	}, nil
 }
 
-// Silence returns how long a server waits for the next frame of this client.
+// Silence returns how long a server waits for the next frame of this client. The login may choose that, but not below two
+// heartbeats.
 func (l *Login) Silence() time.Duration {
 	return max(2*Beat, cmp.Or(time.Duration(l.Timeout)*time.Millisecond, Silence))
 }
@@ -125,8 +128,8 @@ func AppendHeartbeat(dst []byte) []byte { return appendFrame(dst, typeBeat, "") 
 // AppendEnd appends the End of Session.
 func AppendEnd(dst []byte) []byte { return appendFrame(dst, typeEnd, "") }
 
-// AppendUnchecked says that r includes all possible restarts of the following messages.
-// It replaces the previous announcement. An empty r means that they have none.
+// AppendUnchecked warns that the recorded sender may have restarted its numbering somewhere in r, so that messages from before
+// and after the restart may be mixed. It replaces the previous warning, and an empty r withdraws it.
 func AppendUnchecked(dst []byte, r moldcast.Range) []byte {
 	if r.Empty() {
 		return AppendDebug(dst, uncheckedNone)

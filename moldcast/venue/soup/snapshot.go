@@ -10,11 +10,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has our extension for snapshots. A snapshot is an application's state after all messages below some sequence
+// number, so a client that joins late need not read the session from its start. The client requests one through its user name.
+// The server sends it in unsequenced (U) frames, between the acceptance of the login and the first message.
+
 // User names that request a snapshot.
 const (
-	SnapshotUser    = "SNAP" // for a client without a name
-	SnapshotMark    = "+"    // follows the client's own name
-	MaxSnapshotName = 6 - len(SnapshotMark)
+	SnapshotUser    = "SNAP"                // for a client without a name
+	SnapshotMark    = "+"                   // follows the client's own name
+	MaxSnapshotName = 6 - len(SnapshotMark) // A login has 6 bytes for the user.
 )
 
 // SnapshotLogin returns the User that requests a snapshot. The name has 0 to
@@ -27,7 +31,10 @@ func SnapshotLogin(name string) string {
 }
 
 // WantsSnapshot reports whether the login requests a snapshot.
-func (l *Login) WantsSnapshot() bool { return l.User == SnapshotUser || l.Name() != l.User }
+func (l *Login) WantsSnapshot() bool {
+	hasMark := l.Name() != l.User
+	return l.User == SnapshotUser || hasMark
+}
 
 // Name returns the User without SnapshotMark.
 func (l *Login) Name() string {
@@ -42,7 +49,7 @@ type SnapshotKind byte
 
 // The kinds of snapshot packets.
 const (
-	SnapshotNone  SnapshotKind = 'N'
+	SnapshotNone  SnapshotKind = 'N' // The server has none.
 	SnapshotBegin SnapshotKind = 'B' // Seq, Size, Sum
 	SnapshotData  SnapshotKind = 'D' // At, Data
 	SnapshotEnd   SnapshotKind = 'E' // Size
@@ -59,14 +66,14 @@ type SnapshotPacket struct {
 }
 
 // MaxSnapshotData is the most bytes of a snapshot in one packet.
-const MaxSnapshotData = MaxMessage - 1 - 8
+const MaxSnapshotData = MaxMessage - 1 - 8 // less the kind and the offset
 
 const snapshotBeginSize = 1 + 8 + 8 + sha256.Size
 
 // AppendSnapshot appends p as a frame. It cuts Data at MaxSnapshotData.
 func AppendSnapshot(dst []byte, p SnapshotPacket) []byte {
 	start := len(dst)
-	dst = append(dst, 0, 0, typeUnsequenced, byte(p.Kind))
+	dst = append(dst, 0, 0, typeUnsequenced, byte(p.Kind)) // The length is filled in below.
 	switch p.Kind {
 	case SnapshotBegin:
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Seq))
@@ -90,7 +97,7 @@ func ParseSnapshot(b []byte) (p SnapshotPacket, err error) {
 	}
 	u64 := binary.BigEndian.Uint64
 	switch {
-	case p.Kind == SnapshotNone && len(b) == 1:
+	case p.Kind == SnapshotNone && len(b) == 1: // It has no fields.
 	case p.Kind == SnapshotBegin && len(b) == snapshotBeginSize:
 		p.Seq = moldcast.Seq(u64(b[1:]))
 		p.Size = u64(b[9:])
@@ -113,6 +120,7 @@ type snapshotCheck struct {
 }
 
 // snapshotPacket handles one U frame of a snapshot. The frames must come in the order begin, data, end.
+// Their offsets and the final size are not checked, because the hash reveals any missing or misplaced bytes.
 func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 	p, err := ParseSnapshot(payload)
 	switch s := &c.snapshot; {

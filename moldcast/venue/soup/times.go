@@ -10,10 +10,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file has our extension for arrival times, which SoupBinTCP does not carry. A client requests them with a debug frame
+// before its login. The server then sends the debug text "arrived NS COUNT" before the messages of each packet. Debug frames
+// are used because other servers ignore them.
+
 const (
 	timesRequest = "moldtape times " // begins the debug text that requests arrival times
-	maxChannel   = 64                // bytes of the name that may follow it
-	timePrefix   = "arrived "        // begins the debug text that announces one
+	maxChannel   = 64                // the most bytes of the channel's name, which may follow that request
+	timePrefix   = "arrived "        // begins the debug text that announces the time of a packet
 )
 
 // readTimedLogin reads the login that follows a request for times.
@@ -33,11 +37,11 @@ func AppendTime(dst []byte, at moldcast.Stamp, count int) []byte {
 	dst = strconv.AppendInt(dst, int64(at), 10)
 	dst = append(dst, ' ')
 	dst = strconv.AppendInt(dst, int64(count), 10)
-	binary.BigEndian.PutUint16(dst[start:], uint16(len(dst)-start-2))
+	binary.BigEndian.PutUint16(dst[start:], uint16(len(dst)-start-2)) // The frame's length must include the numbers.
 	return dst
 }
 
-// beginTimed reads the text of AppendTime, for a packet that begins at first.
+// beginTimed is the client's side of AppendTime. It notes the time and the end of the packet whose first message is first.
 func (b *batch) beginTimed(text []byte, first moldcast.Seq) error {
 	timeText, countText, _ := bytes.Cut(text[len(timePrefix):], []byte(" "))
 	at, timeErr := strconv.ParseInt(string(timeText), 10, 64)

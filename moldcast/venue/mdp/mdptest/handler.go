@@ -33,7 +33,8 @@ func NewHandler(packets ...[]byte) *Handler {
 	return h
 }
 
-// Read takes valid packets.
+// Read applies valid packets. A packet has a header of 12 bytes. Each message then begins with five u16: its size, the size of
+// its block of fixed fields, its template (type), its schema and its version. Repeating groups follow the block.
 func (h *Handler) Read(packets ...[]byte) {
 	for _, p := range packets {
 		for m := p[12:]; len(m) > 0; m = m[le.Uint16(m):] {
@@ -44,9 +45,11 @@ func (h *Handler) Read(packets ...[]byte) {
 	}
 }
 
-// idAt is the offset of SecurityID in the entries of a template. RptSeq follows it.
+// idAt has the templates with incremental updates: levels (32, 46), trades (42, 48) and statistics (35, 37). For each, it
+// gives the offset of SecurityID in an entry. RptSeq follows it.
 var idAt = map[uint16]int{32: 12, 46: 12, 42: 12, 48: 12, 35: 8, 37: 4}
 
+// cutGroup splits off a repeating group, which begins with the width of an entry as a u16, and their count as a byte.
 func cutGroup(b []byte) (entries [][]byte, rest []byte) {
 	width := int(le.Uint16(b))
 	end := 3 + width*int(b[2])
@@ -61,9 +64,9 @@ func (h *Handler) read(template uint16, block, groups []byte) {
 		}
 	case 27, 54: // the definition of a future
 		id := int32(le.Uint32(block[55:]))
-		_, groups = cutGroup(groups)
+		_, groups = cutGroup(groups) // Skip the events.
 		feeds, _ := cutGroup(groups)
-		h.depths[id] = int(feeds[0][3])
+		h.depths[id] = int(feeds[0][3]) // The first feed type has the depth of the direct levels.
 		h.Symbols[id] = strings.TrimRight(string(block[35:55]), "\x00")
 	case 38, 52: // a snapshot of a price book
 		h.Last = le.Uint32(block)
@@ -71,11 +74,12 @@ func (h *Handler) read(template uint16, block, groups []byte) {
 		b := h.open(int32(le.Uint32(block[8:])), le.Uint32(block[12:]))
 		entries, _ := cutGroup(groups)
 		for _, e := range entries {
-			b[strings.IndexByte(entryTypes, e[21])][e[16]-1] = levelOf(template, e)
+			side, number := strings.IndexByte(entryTypes, e[21]), e[16]
+			b[side][number-1] = levelOf(template, e)
 		}
 	}
 	if idAt[template] > 0 {
-		h.IsInEvent = block[8]&0x80 == 0
+		h.IsInEvent = block[8]&endOfEvent == 0
 		entries, _ := cutGroup(groups)
 		for _, e := range entries {
 			h.update(template, e)
@@ -85,12 +89,13 @@ func (h *Handler) read(template uint16, block, groups []byte) {
 
 func levelOf(template uint16, entry []byte) Level {
 	l := Level{int64(le.Uint64(entry)), le.Uint32(entry[8:])}
-	if template < 45 {
+	if template < 45 { // The older templates have 7 decimals instead of 9.
 		l.Price *= 100
 	}
 	return l
 }
 
+// open gives an instrument an empty book.
 func (h *Handler) open(id int32, rptSeq uint32) *Book {
 	depth, isDefined := h.depths[id]
 	if !isDefined {
@@ -108,7 +113,7 @@ func (h *Handler) open(id int32, rptSeq uint32) *Book {
 func (h *Handler) update(template uint16, e []byte) {
 	id, rptSeq := int32(le.Uint32(e[idAt[template]:])), le.Uint32(e[idAt[template]+4:])
 	if h.Books[id] == nil || rptSeq != h.RptSeqs[id]+1 {
-		if h.Total > 0 {
+		if h.Total > 0 { // A snapshot was read.
 			h.Err = fmt.Errorf("the instrument %d has the RptSeq %d after %d", id, rptSeq, h.RptSeqs[id])
 		}
 		h.open(id, 0)

@@ -13,20 +13,22 @@ import (
 )
 
 const (
-	cboeHeader    = 8
-	cboeHeartbeat = 5 * time.Second // of a client
+	cboeLogin, cboeLoginResponse, cboeRequest, cboeResponse = 1, 2, 3, 4 // A message begins with its length and such a type.
+
+	cboeHeader    = 8               // of a block of messages: size u16, count u8, unit u8, first sequence number u32
+	cboeHeartbeat = 5 * time.Second // A client must send something at least this often.
 )
 
-// Cboe imitates a Gap Request Proxy with one session, for the tests of our client. It reads logins (type 1) and requests
-// (type 3) over TCP, and passes the requested messages to Send. Whatever breaks Cboe's rules is noted in Violations.
+// Cboe imitates a Gap Request Proxy with one session, for the tests of our client. It reads logins and requests
+// over TCP, and passes the requested messages to Send. Whatever breaks Cboe's rules is noted in Violations.
 // Refused requests count against its quotas. Of a range that it holds in part, it sends that part.
 type Cboe struct {
 	Venue
 	SubID, User, Password string
-	Window                uint64                // default 1,000,000
-	Send                  func(datagram []byte) // to the gap group of the unit in byte 3
+	Window                uint64                // how many of the newest messages it serves; default 1,000,000
+	Send                  func(datagram []byte) // publishes on the multicast group for resent messages of the unit in byte 3
 
-	session        *link
+	session        *link // the connection that is logged in, or nil
 	second, minute period
 }
 
@@ -49,7 +51,7 @@ func (c *Cboe) Add(datagram []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.unit(datagram[3])
-	if first := le.Uint32(datagram[4:]); first != 0 {
+	if first := le.Uint32(datagram[4:]); first != 0 { // 0 marks messages without numbers.
 		s.add(s.unwrap(first), 0, datagram[cboeHeader:], size8)
 	}
 }
@@ -93,13 +95,14 @@ func (c *Cboe) Serve(conn net.Conn) {
 			return
 		}
 		for _, m := range messages {
-			if m[1] == 3 {
+			if m[1] == cboeRequest {
 				c.request(l, m)
 			}
 		}
 	}
 }
 
+// read returns the messages of the next block. It returns false if the connection has ended or the block is malformed.
 func (c *Cboe) read(l *link) (messages [][]byte, ok bool) {
 	since := time.Now()
 	l.conn.SetReadDeadline(since.Add(2 * cboeHeartbeat))
@@ -114,7 +117,7 @@ func (c *Cboe) read(l *link) (messages [][]byte, ok bool) {
 		return nil, false
 	}
 	messages, ok = split(block, cboeHeader, 2, size8)
-	isShortRequest := func(m []byte) bool { return m[1] == 3 && len(m) < 9 }
+	isShortRequest := func(m []byte) bool { return m[1] == cboeRequest && len(m) < 9 }
 	if !ok || len(messages) != int(block[2]) || le.Uint32(block[4:]) != 0 || slices.ContainsFunc(messages, isShortRequest) {
 		c.violate("the block %x is malformed", block)
 		return nil, false
@@ -125,21 +128,21 @@ func (c *Cboe) read(l *link) (messages [][]byte, ok bool) {
 func (c *Cboe) login(l *link, messages [][]byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(messages) == 0 || messages[0][1] != 1 || len(messages[0]) < 22 {
+	if len(messages) == 0 || messages[0][1] != cboeLogin || len(messages[0]) < 22 {
 		c.violate("the first message is no Login")
 		return false
 	}
 	c.log(Event{Kind: Login})
-	status := byte('A')
+	status := byte('A') // accepted
 	switch m := string(messages[0]); {
 	case m[2:6] != fmt.Sprintf("%-4s", c.SubID):
-		status = 'S'
+		status = 'S' // unknown session
 	case m[6:22] != fmt.Sprintf("%-4s  %-10s", c.User, c.Password), c.faults.RefusesLogin:
-		status = 'N'
+		status = 'N' // not authorised
 	case c.session != nil:
-		status = 'B'
+		status = 'B' // session in use
 	}
-	l.write(cboeBlock(1, 0, 0, []byte{3, 2, status}))
+	l.write(cboeBlock(1, 0, 0, []byte{3, cboeLoginResponse, status}))
 	if status != 'A' {
 		c.log(Event{Kind: Reject, Status: string(status)})
 		return false
@@ -153,8 +156,8 @@ func (c *Cboe) login(l *link, messages [][]byte) bool {
 	return true
 }
 
-// request answers a request. It sends all, half or none of the data before the response, in turn, because a client must
-// accept each order.
+// request answers a request. It sends all, half or none of the data before the response, in turn, because the two come
+// on different paths, and a client must accept them in any order.
 func (c *Cboe) request(l *link, m []byte) {
 	e := Event{Kind: Request, Unit: m[2], First: uint64(le.Uint32(m[3:])), Count: uint64(le.Uint16(m[7:]))}
 	c.mu.Lock()
@@ -168,11 +171,12 @@ func (c *Cboe) request(l *link, m []byte) {
 	if ignored {
 		return
 	}
-	early := len(data) * (2 - (number-1)%3) / 2
+	halves := 2 - (number-1)%3
+	early := len(data) * halves / 2
 	sendAll(c.Send, data[:early])
-	response := cboeBlock(1, 0, 0, slices.Concat([]byte{10, 4}, m[2:9], []byte{status}))
+	response := cboeBlock(1, 0, 0, slices.Concat([]byte{10, cboeResponse}, m[2:9], []byte{status}))
 	if number%2 == 0 { // A later version may have other types, and longer messages.
-		response = cboeBlock(2, 0, 0, slices.Concat([]byte{3, 0xee, 0, 11, 4}, m[2:9], []byte{status, 0}))
+		response = cboeBlock(2, 0, 0, slices.Concat([]byte{3, 0xee, 0, 11, cboeResponse}, m[2:9], []byte{status, 0}))
 	}
 	c.locked(func() { l.write(response) })
 	l.tasks.Go(func() {
@@ -182,6 +186,8 @@ func (c *Cboe) request(l *link, m []byte) {
 }
 
 // judge returns the status of the response to a request, and the datagrams that answer it. ofDay counts the day's requests.
+// The status is A if it is accepted; D, M or S if the quota of the day, minute or second is spent; C for a wrong count; I for
+// an unknown unit; and O if the messages are out of range.
 func (c *Cboe) judge(e Event, ofDay int) (status byte, data [][]byte) {
 	ofSecond, ofMinute := c.second.count(time.Second), c.minute.count(time.Minute)
 	s := c.units[e.Unit]
@@ -205,12 +211,12 @@ func (c *Cboe) judge(e Event, ofDay int) (status byte, data [][]byte) {
 	}
 	first := s.unwrap(uint32(e.First))
 	if first+cmp.Or(c.Window, 1_000_000) < s.next {
-		if first+1_000_000 < s.next {
+		if first+1_000_000 < s.next { // A client can only know the published window.
 			c.violate("message %d is outside the window", e.First)
 		}
 		return 'O', nil
 	}
-	held, _ := c.pack(e.Unit, first, e.Count, packing{int(e.Count+1) / 2, maxDatagram - cboeHeader})
+	held, _ := c.pack(e.Unit, first, e.Count, packing{messages: int(e.Count+1) / 2, bytes: maxDatagram - cboeHeader}) // in halves
 	if len(held) == 0 || first+e.Count > s.next {
 		return 'O', nil
 	}

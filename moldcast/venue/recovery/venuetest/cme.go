@@ -2,6 +2,7 @@ package venuetest
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"strconv"
 	"strings"
@@ -9,7 +10,7 @@ import (
 )
 
 const (
-	cmeStep             = 5 * time.Second // for each message of a client
+	cmeStep             = 5 * time.Second // the time that a client has for each of its messages
 	cmeLogon, cmeLogout = 15, 16          // the templates of the core schema
 )
 
@@ -23,7 +24,7 @@ type CME struct {
 	CoreSchema     bool // for Logon and Logout; default the Global TCP Recovery schema
 }
 
-// Add stores a valid datagram.
+// Add stores a valid datagram. CME numbers packets, so the whole datagram counts as one message.
 func (c *CME) Add(datagram []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,6 +52,8 @@ func (c *CME) Serve(conn net.Conn) {
 }
 
 // read returns the fields of the next message, or nil unless it is valid and has the wanted type.
+// Each field is TAG=VALUE and ends with the byte 1. Tag 9 is the length of the fields after it, and the last one, 10, is the
+// sum of all bytes before it.
 func (c *CME) read(l *link, want string) map[string]string {
 	deadline := time.Now().Add(cmeStep)
 	c.locked(func() {
@@ -87,7 +90,7 @@ func (c *CME) read(l *link, want string) map[string]string {
 		c.violate("got 9=%s and 10=%s, want %d and %03d", fields["9"], fields["10"], length, sum)
 	case fields["35"] == want:
 		return fields
-	case fields["35"] != "5":
+	case fields["35"] != "5": // A client may log out at any time.
 		c.violate("got 35=%s, want %s", fields["35"], want)
 	}
 	return nil
@@ -101,10 +104,12 @@ func (c *CME) login(l *link, fields map[string]string) bool {
 		c.refuse(l, "Invalid username or password")
 		return false
 	}
-	l.write(c.admin(1, cmeLogon, []byte{30}))
+	l.write(c.admin(1, cmeLogon, []byte{30})) // the heartbeat interval in seconds
 	return true
 }
 
+// replay answers a request for the packets from tag 1182 to tag 1183, both included, of the channel in tag 1180. Tag 262 is
+// the id of the request.
 func (c *CME) replay(l *link, fields map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,7 +117,7 @@ func (c *CME) replay(l *link, fields map[string]string) {
 	last, _ := strconv.ParseUint(fields["1183"], 10, 64)
 	count := last - first + 1
 	c.log(Event{Kind: Request, First: first, Count: count})
-	if first == 0 || last < first || last > lap || count > 2000 || fields["262"] == "" {
+	if first == 0 || last < first || last > math.MaxUint32 || count > 2000 || fields["262"] == "" {
 		c.violate("a request for %d..%d with the ID %q", first, last, fields["262"])
 		c.refuse(l, "Invalid range")
 		return
@@ -120,7 +125,7 @@ func (c *CME) replay(l *link, fields map[string]string) {
 	s := c.unit(0)
 	held, _ := c.pack(0, s.unwrap(uint32(first)), count, packing{messages: 1})
 	switch {
-	case c.ignoresRequests():
+	case c.ignoresRequests(): // It sends nothing.
 	case fields["1180"] != strconv.Itoa(c.Channel):
 		c.refuse(l, "Invalid channel")
 	case c.faults.RefusesForRate:
@@ -150,7 +155,7 @@ func (c *CME) logout(l *link, reason string) {
 func (c *CME) admin(number uint32, template int, body []byte) []byte {
 	schema, version := 1, 13
 	if !c.CoreSchema {
-		template += 408 - cmeLogon
+		template += 408 - cmeLogon // The recovery schema has them as 408 and 409.
 		schema, version = 9, 0
 	}
 	b := le.AppendUint64(le.AppendUint32(nil, number), uint64(time.Now().UnixNano()))

@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// A datagram of the feed and a request both begin with the 12 bytes of IEX.stream. They continue with:
+//
+//	datagram  size u16, count u16, offset u64, first u64, time u64, and messages, each after its length as a u16
+//	request   count u32, and that many ranges: first u64, last u64
 const (
 	iexHeader, iexRequestHeader, iexRangeSize = 40, 16, 16
 	iexMaxMessages                            = 1000
@@ -17,14 +21,14 @@ const (
 type IEX struct {
 	Venue
 	stream     [12]byte // version, reserved, protocol, channel and session
-	nextOffset uint64
+	nextOffset uint64   // counts the bytes of the session's messages, as the offset of a datagram does
 }
 
 // Add stores the messages of a valid datagram.
 func (x *IEX) Add(datagram []byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if stream := [12]byte(datagram); stream != x.stream {
+	if stream := [12]byte(datagram); stream != x.stream { // A new session begins.
 		x.stream = stream
 		x.nextOffset = 0
 		clear(x.units)
@@ -40,7 +44,7 @@ func (x *IEX) Answer(request []byte) (datagrams [][]byte) {
 	defer x.mu.Unlock()
 	ranges, fault := x.parse(request)
 	e := Event{Kind: Request}
-	for _, r := range slices.Backward(ranges) {
+	for _, r := range slices.Backward(ranges) { // backwards, so that First ends as the lowest number
 		e.First = r.first
 		e.Count += r.count
 	}
@@ -56,11 +60,11 @@ func (x *IEX) Answer(request []byte) (datagrams [][]byte) {
 		return nil
 	case x.ignoresRequests(), x.faults.RefusesForRate:
 		return nil
-	case len(ranges) == 0:
+	case len(ranges) == 0: // A request without ranges is a test, which gets a heartbeat.
 		return [][]byte{x.segment(piece{first: s.next}, x.nextOffset)}
 	}
 	for _, r := range ranges {
-		held, _ := x.pack(0, r.first, r.count, packing{iexMaxMessages, maxDatagram - iexHeader})
+		held, _ := x.pack(0, r.first, r.count, packing{messages: iexMaxMessages, bytes: maxDatagram - iexHeader})
 		for _, p := range held {
 			datagrams = append(datagrams, x.segment(p, s.messages[p.first].offset))
 		}
@@ -89,6 +93,7 @@ func (x *IEX) parse(b []byte) (ranges []piece, fault string) {
 	return ranges, ""
 }
 
+// segment returns the datagram for some consecutive messages.
 func (x *IEX) segment(p piece, offset uint64) []byte {
 	b := le.AppendUint16(slices.Clone(x.stream[:]), uint16(len(p.body)))
 	b = le.AppendUint16(b, uint16(p.count))

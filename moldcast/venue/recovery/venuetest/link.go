@@ -27,7 +27,8 @@ type link struct {
 	wroteAt time.Time
 }
 
-// accept returns nil if it has closed the connection.
+// accept logs a connection and returns its link. If the test has set the fault Closes, it closes the connection and returns
+// nil.
 func (v *Venue) accept(conn net.Conn) *link {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -38,7 +39,7 @@ func (v *Venue) accept(conn net.Conn) *link {
 	}
 	l := &link{conn: conn, in: bufio.NewReader(conn), venue: v, written: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(context.Background())
-	close(l.written)
+	close(l.written) // The first write has no earlier one to wait for.
 	return l
 }
 
@@ -84,13 +85,14 @@ func (l *link) readBlock() ([]byte, error) {
 	return block, err
 }
 
-// split returns the messages after the header of a block. Each has at least least bytes.
-func split(block []byte, header, least int, size func([]byte) int) (messages [][]byte, ok bool) {
+// split returns the messages after the header of a block. size reads the length of a message. ok is false if a message has
+// fewer than minSize bytes, or exceeds the block.
+func split(block []byte, header, minSize int, size func([]byte) int) (messages [][]byte, ok bool) {
 	if len(block) < header {
 		return nil, false
 	}
 	for b := block[header:]; len(b) > 0; b = b[size(b):] {
-		if len(b) < least || size(b) < least || size(b) > len(b) {
+		if len(b) < minSize || size(b) < minSize || size(b) > len(b) {
 			return nil, false
 		}
 		messages = append(messages, b[:size(b)])

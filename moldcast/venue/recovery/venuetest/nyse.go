@@ -11,12 +11,21 @@ import (
 )
 
 const (
-	nyseHeader   = 16
-	nyseAttempts = 100 // logins, and also rejects, of a day
+	nyseHeader   = 16  // of a packet: size u16, delivery flag u8, count u8, first sequence number u32, and its time
+	nyseAttempts = 100 // the most logins, and also the most rejects, of a day
 )
 
+// The delivery flags of a packet.
+const (
+	flagHeartbeat, flagFailover, flagOriginal, flagReset = 1, 10, 11, 12
+	flagResentOnly, flagResentPart, flagUnavailable      = 13, 15, 21
+)
+
+// The types of messages. A message begins with its size and its type, each as a u16.
+const nyseReset, nyseRequest, nyseResponse, nyseHeartbeatResponse, nyseUnavailable = 1, 10, 11, 12, 31
+
 // NYSE imitates a Pillar Request Server for one channel and one source ID, for the tests of our client. It reads requests
-// (type 10) and heartbeat responses (type 12) over TCP, and passes the requested messages to Send. Whatever breaks NYSE's
+// and heartbeat responses over TCP, and passes the requested messages to Send. Whatever breaks NYSE's
 // rules is noted in Violations.
 type NYSE struct {
 	Venue
@@ -24,7 +33,7 @@ type NYSE struct {
 	Product, Channel byte                  // A Sequence Number Reset replaces them.
 	Send             func(datagram []byte) // to the retransmission group
 
-	newest *link
+	newest *link // the current connection
 }
 
 // Add stores the messages of a valid datagram. A Sequence Number Reset forgets the earlier ones.
@@ -32,10 +41,10 @@ func (n *NYSE) Add(datagram []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	flag, body := datagram[2], datagram[nyseHeader:]
-	if flag < 10 || flag > 12 {
+	if flag < flagFailover || flag > flagReset { // It has no new messages of the feed.
 		return
 	}
-	if flag != 11 && len(body) >= 14 && le.Uint16(body[2:]) == 1 {
+	if flag != flagOriginal && len(body) >= 14 && le.Uint16(body[2:]) == nyseReset {
 		clear(n.units)
 		n.Product, n.Channel = body[12], body[13]
 	}
@@ -45,10 +54,10 @@ func (n *NYSE) Add(datagram []byte) {
 
 // Run sends the group's own reset, and then its heartbeats until ctx is done.
 func (n *NYSE) Run(ctx context.Context) {
-	reset := appendNYSETime([]byte{14, 0, 1, 0})
+	reset := appendNYSETime([]byte{14, 0, nyseReset, 0})
 	n.locked(func() { reset = append(reset, n.Product, n.Channel) })
-	n.Send(nysePacket(12, 1, 1, reset))
-	every(ctx, time.Second, func() { n.Send(nysePacket(1, 0, 2, nil)) })
+	n.Send(nysePacket(flagReset, 1, 1, reset))
+	every(ctx, time.Second, func() { n.Send(nysePacket(flagHeartbeat, 0, 2, nil)) })
 }
 
 func nysePacket(flag, count byte, first uint32, body []byte) []byte {
@@ -72,8 +81,8 @@ func (n *NYSE) Serve(conn net.Conn) {
 	defer l.close()
 	l.every(time.Minute, func() {
 		if !n.faults.Silent {
-			conn.SetReadDeadline(time.Now().Add(5 * time.Second))
-			l.write(nysePacket(1, 0, 1, nil))
+			conn.SetReadDeadline(time.Now().Add(5 * time.Second)) // The Heartbeat Response lifts it.
+			l.write(nysePacket(flagHeartbeat, 0, 1, nil))
 		}
 	})
 	for admitted {
@@ -90,7 +99,7 @@ func (n *NYSE) Serve(conn net.Conn) {
 	}
 }
 
-// login counts a connection, even one that was closed at once. l is then nil.
+// login counts a connection, and reports whether the daily limits admit it. l is nil if the connection was closed at once.
 func (n *NYSE) login(l *link) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -110,17 +119,17 @@ func (n *NYSE) handle(l *link, packet []byte) (data [][]byte, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	messages, ok := split(packet, nyseHeader, 4, size16)
-	if !ok || packet[2] != 11 || int(packet[3]) != len(messages) {
+	if !ok || packet[2] != flagOriginal || int(packet[3]) != len(messages) {
 		n.violate("the packet %x is malformed", packet)
 		return nil, false
 	}
 	for _, m := range messages {
 		switch kind := le.Uint16(m[2:]); {
-		case kind == 12 && len(m) == 14:
+		case kind == nyseHeartbeatResponse && len(m) == 14:
 			if n.knows(m[4:]) {
 				l.conn.SetReadDeadline(time.Time{})
 			}
-		case kind == 10 && len(m) == 24:
+		case kind == nyseRequest && len(m) == 24:
 			status, answer := n.request(m)
 			if !n.ignoresRequests() {
 				n.respond(l, packet, m, status)
@@ -128,7 +137,7 @@ func (n *NYSE) handle(l *link, packet []byte) (data [][]byte, ok bool) {
 			}
 		default:
 			n.violate("the message %x has a wrong type or size", m)
-			n.respond(l, packet, make([]byte, 24), '9')
+			n.respond(l, packet, make([]byte, 24), '9') // a wrong message
 		}
 	}
 	return data, true
@@ -146,10 +155,12 @@ func (n *NYSE) respond(l *link, packet, request []byte, status byte) {
 	if status != '0' && n.log(Event{Kind: Reject, Status: string(status)}) > nyseAttempts {
 		n.violate("reject %d of the day", n.today[Reject])
 	}
-	response := slices.Concat([]byte{29, 0, 11, 0}, packet[4:8], request[4:], []byte{status})
-	l.write(nysePacket(11, 1, 1, response))
+	response := slices.Concat([]byte{29, 0, nyseResponse, 0}, packet[4:8], request[4:], []byte{status})
+	l.write(nysePacket(flagOriginal, 1, 1, response))
 }
 
+// request returns the status of the response to a request, and the datagrams that answer it. The status is 0 if it is
+// accepted; 1, 7 or 8 for an unknown source ID, channel or product; 3 for a wrong range; and 4 if the day's quota is spent.
 func (n *NYSE) request(m []byte) (status byte, data [][]byte) {
 	first, last := le.Uint32(m[4:]), le.Uint32(m[8:])
 	count := uint64(last-first) + 1
@@ -169,18 +180,18 @@ func (n *NYSE) request(m []byte) (status byte, data [][]byte) {
 	case n.faults.RefusesForRate:
 		return '4', nil
 	}
-	held, lacking := n.pack(0, n.unit(0).unwrap(first), count, packing{255, maxDatagram - nyseHeader})
-	flag := byte(15)
+	held, lacking := n.pack(0, n.unit(0).unwrap(first), count, packing{messages: 255, bytes: maxDatagram - nyseHeader})
+	flag := byte(flagResentPart)
 	if len(held) == 1 {
-		flag = 13
+		flag = flagResentOnly
 	}
 	for _, p := range held {
 		data = append(data, nysePacket(flag, byte(p.count), onWire(p.first), p.body))
 	}
 	for _, p := range lacking {
-		unavailable := le.AppendUint32([]byte{14, 0, 31, 0}, onWire(p.first))
+		unavailable := le.AppendUint32([]byte{14, 0, nyseUnavailable, 0}, onWire(p.first))
 		unavailable = le.AppendUint32(unavailable, onWire(p.first+p.count-1))
-		data = append(data, nysePacket(21, 1, onWire(p.first), append(unavailable, n.Product, n.Channel)))
+		data = append(data, nysePacket(flagUnavailable, 1, onWire(p.first), append(unavailable, n.Product, n.Channel)))
 	}
 	return '0', data
 }

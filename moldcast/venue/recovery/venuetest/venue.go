@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	lap           = 1<<32 - 1 // The number 1 follows it on the wire.
+	lap           = 1<<32 - 1 // the highest sequence number on the wire; 1 follows it
 	maxDatagram   = 1400
 	maxViolations = 100
 )
@@ -26,15 +26,15 @@ var le = binary.LittleEndian
 
 // Faults are the ways in which a server fails. It still logs and judges what it reads.
 type Faults struct {
-	// Lacks reports whether a message is missing. The number continues to count after a
-	// roll-over. The unit is 0 except at Cboe. It must not call the server.
+	// Lacks reports whether a message is missing. seq continues to count where the 32-bit number on the wire
+	// returns to 1. The unit is 0 except at Cboe. Lacks must not call the server, whose lock is held.
 	Lacks func(unit byte, seq uint64) bool
 
 	Silent          bool // It writes nothing to a client, not even the response to a login.
 	IgnoresRequests bool // It accepts logins and sends heartbeats, but answers no request.
 	RefusesLogin    bool // NYSE refuses the source ID in each request. IEX has no login.
 	Closes          bool // It closes each new connection at once.
-	RefusesForRate  bool // Cboe responds with S, NYSE with 4, and CME with Logout. IEX is silent.
+	RefusesForRate  bool // It refuses requests as if a quota were spent. IEX is silent instead.
 }
 
 // Kind is the kind of an Event.
@@ -61,8 +61,8 @@ type Event struct {
 type Venue struct {
 	mu         sync.Mutex
 	faults     Faults
-	units      map[byte]*sequence
-	today      map[Kind]int
+	units      map[byte]*sequence // A unit is a part of a feed with its own sequence numbers.
+	today      map[Kind]int       // counts the day's events, for the quotas
 	events     []Event
 	violations []string
 }
@@ -98,7 +98,7 @@ func (v *Venue) locked(f func()) {
 	f()
 }
 
-// log returns how many events of that kind the day has had.
+// log records an event, and returns how many of its kind the day has had. The caller holds the lock.
 func (v *Venue) log(e Event) int {
 	if v.today == nil {
 		v.today = map[Kind]int{}
@@ -150,7 +150,7 @@ func (s *sequence) unwrap(wire uint32) uint64 {
 
 func onWire(q uint64) uint32 { return uint32((q-1)%lap + 1) }
 
-// add splits the body of a datagram into messages.
+// add stores the messages in the body of a datagram. The first has the number q, and size reads the length of each.
 func (s *sequence) add(q, offset uint64, body []byte, size func([]byte) int) {
 	for body = slices.Clone(body); len(body) > 0; q++ {
 		n := size(body)
@@ -186,6 +186,7 @@ func (v *Venue) pack(unit byte, first, count uint64, limit packing) (held, lacki
 	return held, lacking
 }
 
+// extend adds the message q to the last piece if it follows that and fits. Otherwise it begins a new piece.
 func (limit packing) extend(pieces []piece, q uint64, message []byte) []piece {
 	if len(pieces) > 0 {
 		p := &pieces[len(pieces)-1]
