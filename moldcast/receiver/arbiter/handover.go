@@ -10,22 +10,26 @@ import (
 // A Handover carries the open sessions of an Arbiter to its successor, when a reload replaces the Arbiter of a channel. A
 // session is normally opened by its first packet. If the feed is silent during the reload, the successor would not know
 // the session, and its recording would not show that the capture kept running.
+//
+// A session has one or more takes. A take is the recording of one run of the sender's sequence numbers, so a restart of the
+// sender begins another. A line is one of the redundant copies of the feed (A and B).
 type Handover struct {
 	sessions []*handedSession
-	isEnding bool // the result of Arbiter.Ending
+	isEnding bool // A session had announced its end, and all other takes were over; see Arbiter.Ending.
 }
 
 // A handedSession is one session of a Handover.
 type handedSession struct {
-	first merge.Packet  // replaces the first packet for loading the takes; it has only the session's name and a time
-	lines merge.LinesAt // which lines had reached the head, as evidence for a later failover
+	first merge.Packet  // stands in for the first packet, whose session name and time select the stored takes to load
+	lines merge.LinesAt // which lines had reached the newest message; that tells a later failover from a restart
 }
 
 // Handover returns the open sessions for Continue. It must be called before Close.
 func (a *Arbiter) Handover() Handover {
 	h := Handover{isEnding: a.Ending()}
 	for _, s := range a.sessions {
-		if t := s.router.Current; len(s.router.Takes) > 0 {
+		if len(s.router.Takes) > 0 {
+			t := s.router.Current
 			r := &handedSession{first: merge.Packet{Stamp: t.HeadStamp}, lines: t.LinesAtHead()}
 			r.first.Session = s.id.Session
 			r.first.Unit = s.id.Unit
@@ -35,13 +39,14 @@ func (a *Arbiter) Handover() Handover {
 	return h
 }
 
-// Continue loads the sessions of a predecessor. They stay open while IsTrading is set.
+// Continue opens the sessions of a predecessor. They stay open during trading hours (IsTrading), even without a packet.
 // The Arbiter must be new, and accept the same sessions.
 func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	a.channel.Now = now
 	a.channel.SawEnd = h.isEnding
 	for _, r := range h.sessions {
-		a.session(&r.first).handedOver = r
+		opened := a.session(&r.first)
+		opened.handedOver = r
 	}
 }
 

@@ -16,10 +16,11 @@ import (
 // stored takes from the Sink. Each take (the recording of one run of a sender's numbers) is closed when it is over and
 // silent. The session closes after its last take.
 
-// A session is everything that arrives under one name and unit. Its router assigns the packets to takes, and its filler
-// repairs those takes. It implements takes.Host for the router.
+// A session is everything that arrives under one name and unit (one of several independent sequences in a feed). Its router
+// assigns the packets to takes, and its filler repairs those takes. Packets that do not clearly continue a take wait in the
+// router, in a "probation". The current take is the one that answers requests. A session implements takes.Host.
 //
-// A dated feed has no names on the wire. There the name of the session is zero, and each take is named after its day.
+// A dated feed has no session names on the wire. Its session has the zero name, and each take is named after its day.
 type session struct {
 	arbiter    *Arbiter
 	id         ID
@@ -30,7 +31,7 @@ type session struct {
 	filler     *fill.Filler
 }
 
-// named returns the session that requests and answers mean by a name, or nil. Two units may have one name.
+// named returns the session that has this name or a take with this name, or nil. Two units may have one name.
 func (a *Arbiter) named(name moldcast.Session, unit uint32) *session {
 	for _, s := range a.sessions {
 		hasName := s.id.Session == name || slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return t.Name == name })
@@ -41,6 +42,7 @@ func (a *Arbiter) named(name moldcast.Session, unit uint32) *session {
 	return nil
 }
 
+// find returns an open session, or nil. It caches the result in a.last, because most packets are of one session.
 func (a *Arbiter) find(id ID) *session {
 	if a.last == nil || a.last.id != id {
 		i := slices.IndexFunc(a.sessions, func(s *session) bool { return s.id == id })
@@ -52,7 +54,7 @@ func (a *Arbiter) find(id ID) *session {
 	return a.last
 }
 
-// session finds or adds the session of p. It returns nil if that is refused.
+// session finds or adds the session of p. It returns nil if the name is not wanted, or too many sessions are open.
 func (a *Arbiter) session(p *merge.Packet) *session {
 	s := a.find(idOf(p))
 	if s == nil {
@@ -143,7 +145,7 @@ func (s *session) load() {
 		for _, p := range s.early.PopAll(ch) {
 			s.router.Route(&p.Packet)
 		}
-	case ErrPending:
+	case ErrPending: // The Sink is still loading, so a later call tries again.
 	case ErrUnwanted:
 		ch.Counters.WrongSession += uint64(len(s.early.PopAll(ch)))
 	default:
@@ -151,7 +153,8 @@ func (s *session) load() {
 	}
 }
 
-// resume opens the stored takes, and passes them to the router. The last one is the current take.
+// resume opens the stored takes, and passes them to the router. The last one is the current take, and the router gets only
+// its senders.
 func (s *session) resume(name moldcast.Session, stored []Stored) {
 	var loaded []*merge.Take
 	var senders []netip.Addr
@@ -193,8 +196,8 @@ func (s *session) HasOtherSender(line int, old netip.Addr) bool {
 // count in seconds, so it is reviewed rarely.
 func (s *session) reviewWait() time.Duration {
 	all := s.router.Takes
-	hasOneSureTake := len(all) == 1 && (all[0].End == 0 || all[0].Ended)
-	if hasOneSureTake && s.filler.IsIdle() {
+	awaitsEnd := len(all) == 1 && all[0].End != 0 && !all[0].Ended // An End of Session has arrived, but is not confirmed yet.
+	if len(all) == 1 && !awaitsEnd && s.filler.IsIdle() {
 		return 20 * reviewEvery
 	}
 	return 2 * reviewEvery
@@ -210,7 +213,7 @@ func (s *session) review() {
 			s.CloseTake(t)
 		}
 	}
-	// A session without a take remembers its stale senders while they send.
+	// A session without a take stays open while packets arrive, so that it remembers which addresses it ignores.
 	isEmpty := len(s.router.Takes) == 0 && s.filler.FirstWaiting() == nil && !s.isUndecided()
 	if isEmpty && !a.channel.Recent(s.active) {
 		s.close()
@@ -219,16 +222,20 @@ func (s *session) review() {
 
 // closable reports whether nothing needs t any more. The current take is closed after all others.
 func (s *session) closable(t *merge.Take) bool {
-	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
+	// The current take also stays open while any packet arrives. Otherwise the heartbeats of a site that the feed has left
+	// would load it again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
 	// During trading hours, an open recording shows that the capture was running.
 	showsCoverage := s.arbiter.IsTrading && (t.Ended || s.handedOver != nil)
-	mayFailOver := !t.Ended && len(t.Senders()) > 1 // Only the positions of its lines can rule out a restart then.
+	// If a standby takes over later, only the positions of the lines can rule out a restart. Closing t would forget them.
+	mayFailOver := !t.Ended && len(t.Senders()) > 1
 	isKept := (showsCoverage || mayFailOver) && s.successor(t) == nil
+	// The router awaits a take that has had no numbered packet yet, or that numbers the datagrams of a raw feed.
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
 }
 
-// idle reports whether t has long received nothing, and expects no repair.
+// idle reports whether t has long received nothing, and expects no repair. A dormant take, which was loaded but never
+// continued, requests no repairs.
 func (s *session) idle(t *merge.Take) bool {
 	now := s.arbiter.channel.Now
 	silent := now.Sub(max(t.ActiveAt(), t.Began, t.UnnumberedAt)) > fill.CloseAfter
@@ -249,6 +256,7 @@ func (s *session) successor(t *merge.Take) *merge.Take {
 	if s.arbiter.channel.Now.Sub(t.ActiveAt()) <= fill.CloseAfter {
 		return nil
 	}
+	// t is silent. The sender may have gone on under another session name, in a take that began after t's last packet.
 	for _, o := range s.arbiter.sessions {
 		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.ActiveAt() })
 		isNew := o != s && o.handedOver == nil
@@ -262,11 +270,12 @@ func (s *session) successor(t *merge.Take) *merge.Take {
 // close decides about all waiting packets, closes the takes, and removes s from its Arbiter.
 func (s *session) close() {
 	a := s.arbiter
-	s.router.RetryAt = 0
+	const force = true   // Nothing may wait any longer.
+	s.router.RetryAt = 0 // This ends the pause after an error of the Sink.
 	s.load()
-	s.filler.StoreAnswers(true)
+	s.filler.StoreAnswers(force)
 	s.router.Finish()
-	s.filler.StoreResent(true)
+	s.filler.StoreResent(force)
 	s.early.Discard(a.channel)
 	s.router.Elect()
 	for len(s.router.Takes) > 0 {

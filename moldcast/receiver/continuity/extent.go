@@ -14,7 +14,7 @@ import (
 // Each number from First up to HighWaterMark is either stored or listed in Gaps, unless retention has deleted it.
 type Extent struct {
 	First         moldcast.Seq // where the recording begins
-	floor         moldcast.Seq // Nothing below is requested or stored; 0 is no limit.
+	floor         moldcast.Seq // The messages below it are not wanted, so they are neither requested nor stored; 0 is no limit.
 	Pruned        moldcast.Seq // The messages below it were deleted, and are not stored again.
 	Lowest, Head  moldcast.Seq // the lowest stored message, or 0 without any; one past the highest
 	HighWaterMark moldcast.Seq // one past the highest message that is known to exist
@@ -45,7 +45,7 @@ func (h *Extent) Stored() moldcast.Range {
 	return moldcast.Range{First: h.Lowest, Next: h.Head}
 }
 
-// FirstNew returns the first message of r that the take would store, or 0.
+// FirstNew returns the first message of r that the take wants and lacks, or 0.
 func (h *Extent) FirstNew(r moldcast.Range) moldcast.Seq {
 	r.First = max(r.First, h.floor, h.Pruned)
 	switch {

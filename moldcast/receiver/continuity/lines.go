@@ -10,7 +10,11 @@ import (
 
 // This file has the rule for live packets. It decides whether the sender may have restarted before a packet, so that the
 // recording would join two takes (two runs of the sender with the same numbers). Such a place becomes a discontinuity. The
-// head is one past the highest stored message.
+// head is one past the highest stored message. A line is one of the redundant copies of the feed.
+//
+// The two sides of a discontinuity are the first and the last message of its range. Its reason says where it came from:
+// Skipped is a jump above the head, Late a packet that came too late for its hole, Source a repair, and Conflict other
+// bytes for a stored message.
 
 const (
 	// NewDay is the silence after which a session name is assumed to be reused.
@@ -94,6 +98,7 @@ type stretch struct {
 	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
 }
 
+// include adds p, whose messages the take holds or is about to store.
 func (s *stretch) include(p *Packet) {
 	if s.from == 0 {
 		s.from = p.First
@@ -159,6 +164,7 @@ func IdleUntil(h moldcast.Held, controls iter.Seq[moldcast.ControlPacket]) moldc
 
 func (l *Lines) isStored(p *Packet) bool { return l.isEqual(p.First, p.Msgs) }
 
+// owns reports whether s was begun in this take, and since the last Unlink.
 func (l *Lines) owns(s *stretch) bool { return s.rule == l && s.generation == l.generation }
 
 // noRestart reports whether snd had no time to restart between two points.
@@ -167,7 +173,7 @@ func (l *Lines) noRestart(snd *Sender, from, to point) bool {
 	switch {
 	case to.next < from.next:
 		return false
-	case to.next == from.next:
+	case to.next == from.next: // A stamp of 0 is unknown.
 		return pause < NewDay || from.stamp == 0
 	case snd.Near(from.next, to.next, NearPackets):
 		return pause <= l.quiet
@@ -218,27 +224,28 @@ func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
 func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveRestarted bool) {
 	s := &snd.stretch
 	if !l.inStretch(snd, p) {
-		isDuplicate := equal && l.owns(s) && p.Next == s.end.next
+		isDuplicate := equal && l.owns(s) && p.Next == s.end.next // A second copy of its last packet does not end a stretch.
 		if !isDuplicate {
 			*s = stretch{rule: l, generation: l.generation}
 		}
 	}
 	s.end = p.finish()
 	switch {
-	case p.Empty():
+	case p.Empty(): // p is a heartbeat or an end.
 		s.linked = s.linked || l.followsEdge(snd, p)
 		mayHaveRestarted = !s.linked && p.First > l.extent.HighWaterMark
 	case equal || isProved:
 		snd.ClearSuspicion()
 		snd.inTake = p.Stamp
 		s.include(p)
-	case l.extent.FirstNew(p.Range) != 0:
+	case l.extent.FirstNew(p.Range) != 0: // p has new messages.
 		if l.goesBackInEmpty(p) {
 			l.NoteReplaced()
 		}
 		l.openIfUnproved(snd, p)
 		s.include(p)
 	}
+	// If p is connected to the take and is its newest packet, later packets may continue from p without a proof.
 	raisesHead := !p.Empty() && s.end.next > l.extent.Head
 	if s.linked && (raisesHead || s.end.next >= l.edge.next) {
 		l.edge = s.end
@@ -273,10 +280,11 @@ func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
 	if reason == "" && !snd.stretch.linked {
 		reason = l.ReasonToDoubt(snd, p)
 	}
+	// The stretch has begun with late messages that are in doubt, and p has new ones beyond that doubt.
 	if d := l.lateAround(snd.stretch.from); reason == "" && d != nil && p.First > d.Last() {
-		reason = moldcast.Late // The sender has lost the packet that would have proved d, or shown a conflict.
+		reason = moldcast.Late // The line has lost the upper side of d, which would have proved d or shown a conflict.
 		if d.LowerBy == snd && snd.stretch.from == d.Range.First {
-			d.continuedAt = p.First
+			d.continuedAt = p.First // The proof of the new discontinuity will then end d too.
 		}
 		snd.stretch.from = 0
 	}
@@ -285,7 +293,7 @@ func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
 	}
 }
 
-// lateAround returns the open discontinuity behind which q has arrived late, or nil.
+// lateAround returns the open discontinuity with the reason Late that has q below its upper side, or nil.
 func (l *Lines) lateAround(q moldcast.Seq) *Discontinuity {
 	open := l.table.Provable()
 	mayBeInside := l.table.Reaches(q + 1) // A live stream is usually above all discontinuities.
@@ -309,6 +317,7 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 	case q >= l.extent.Head:
 		return moldcast.Late
 	}
+	// p fills a hole. It needs no proof if it is in time, and so close to one neighbour that no restart fits between them.
 	hole := l.extent.HoleAt(q)
 	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
@@ -359,9 +368,11 @@ func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 		if r.Contains(d.Range.First) && l.isStored(p) {
 			d.LowerBy = snd
 		}
-		// The lower side of a skip was delivered before the discontinuity existed. So may that of a fill, if a source was faster than the line.
+		// LowerBy cannot name a sender that delivered the lower side before d existed. That is always so for a skip. It is
+		// so for a repair if the source was faster than the line.
 		wasEarlier := d.Reason == moldcast.Skipped || d.Reason == moldcast.Source && snd.stretch.unbroken.Contains(d.Range.First)
 		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || wasEarlier)
+		// The stream that delivered the lower side of d has continued into the discontinuity that p has just ended.
 		leadsToProved := proved != 0 && d.continuedAt == proved && !l.table.Touches(moldcast.Range{First: d.Range.Next, Next: r.Next})
 		if leadsToProved || hasLower && l.showsUpperSide(snd, d, r) && l.isStored(p) {
 			proved = d.Range.First

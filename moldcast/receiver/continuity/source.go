@@ -23,7 +23,8 @@ const (
 // A Source is what one recording knows about one source of repairs: whether it has recently held the same take (the same
 // run of the sender), and where its answers have ended. The zero value knows nothing.
 //
-// It has two jobs. Accept says which messages an answer proves to be of one take, and only that matters for the verdict.
+// It has two jobs. Accept says which messages an answer proves to be of one take. Only that can end a discontinuity, a place
+// where the sender may have restarted. A boundary lies between two messages, and has the number of the upper one.
 // The other methods keep the messages of another take out of our holes. Package fill uses them for an answer that repeats
 // no stored message:
 //
@@ -34,12 +35,12 @@ type Source struct {
 	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Accept.
 	IsServer bool
 
-	// Accept clears these.
+	// An answer that cannot be compared is refused, and requested again later. Accept clears these two fields.
 	refused  moldcast.Range   // the missing messages of the newest answer that was not stored
 	repeatAt moldcast.Instant // when those are requested again, or 0
 
 	acceptedAt moldcast.Instant // when an answer was last accepted, or 0
-	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after an accepted one
+	restsUntil moldcast.Instant // a second after its newest answer with other bytes, or 0 after an accepted one
 	refusedAt  moldcast.Instant // of the newest refusal that was counted
 	refusals   int              // counts the checks since the last accepted answer
 
@@ -152,16 +153,17 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	next := first + moldcast.Seq(msgs.Len())
 	shown := Shown{Range: moldcast.Range{First: first, Next: next}}
 	if above, isPending := s.pending.Cut(moldcast.Range{First: next, Next: math.MaxUint64}); isPending {
+		// This packet repeats the message below pending boundaries.
 		shown.Next = above.Next
 		s.pending.Remove(above)
 	}
 	switch {
-	case s.Continues(now, first):
+	case s.Continues(now, first): // One answer has both this packet and the message before it.
 		shown.First--
 		s.sendsSeveral = true
 	case s.adjoins(first, msgs):
 		shown.First--
-		shown.Declared = moldcast.Range{First: first - 1, Next: first + 1}
+		shown.Declared = moldcast.Range{First: first - 1, Next: first + 1} // This excludes the pending boundary from the proof.
 		s.pending.Add(moldcast.Only(first))
 	}
 	delete(s.ends, first)

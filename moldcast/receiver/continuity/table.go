@@ -8,6 +8,9 @@ import (
 
 // This file keeps the list of places where a recording may join two takes, which are two runs of a sender with the same
 // numbers. Such a place is a discontinuity. A boundary lies between two messages, and has the number of the upper one.
+//
+// A discontinuity has a reason. Skipped means that the lines (the redundant copies of the live feed) have jumped ahead,
+// Source that a repair could not be compared, and Conflict that a stored message has arrived again with other bytes.
 
 const (
 	// maxDiscontinuities stays below the number of doubts that a recording stores separately.
@@ -92,6 +95,7 @@ func (t *Table) Load(d moldcast.Doubt) {
 		t.unprovable.AddBounded(d.Range, maxRanges)
 		return
 	}
+	// Only repairs keep to maxDiscontinuities, by widening. At twice that number, the oldest one is given up, and stays open.
 	if len(t.provable) == 2*maxDiscontinuities {
 		t.unprovable.AddBounded(t.provable[0].Range, maxRanges)
 		t.provable = slices.Delete(t.provable, 0, 1)
@@ -125,7 +129,7 @@ func (t *Table) Touches(r moldcast.Range) bool {
 	return t.unprovable.Overlaps(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(r) })
 }
 
-// Divides reports whether a sender may have restarted within r.
+// Divides reports whether a sender may have restarted within r. A doubt about a mere repair does not count.
 func (t *Table) Divides(r moldcast.Range) bool {
 	divides := func(d Discontinuity) bool { return d.Reason != moldcast.Source && r.Includes(d.Range) }
 	return t.unprovable.Overlaps(r) || slices.ContainsFunc(t.provable, divides)
@@ -142,7 +146,7 @@ func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
 	}
 	for _, other := range t.unprovable.Ranges() { // These may have both of their ends in doubt.
 		switch {
-		case !other.Contains(neighbour) || other.Includes(r):
+		case !other.Contains(neighbour) || other.Includes(r): // It does not concern the neighbour, or already doubts r.
 		case neighbour < r.First:
 			link.First = min(link.First, max(other.First-1, 1))
 		default:
@@ -170,7 +174,7 @@ type Fill struct {
 // Shown is a range that one answer shows to be of one take. The zero value shows nothing.
 type Shown struct {
 	moldcast.Range                // see Source.Accept
-	Declared       moldcast.Range // The boundaries in it do not count. The source has declared discontinuities there, or they are pending.
+	Declared       moldcast.Range // The boundaries in it are not shown: the source doubts them itself, or they lie between two answers.
 }
 
 // Boundaries returns the boundaries that count.
@@ -188,6 +192,7 @@ func (s Shown) covers(r moldcast.Range) bool {
 // takes may begin with the same messages, so the lower neighbour is not enough for only a part of a hole.
 func (f Fill) neighbour() moldcast.Seq {
 	lower, upper := f.Hole.First-1, f.Hole.Next
+	// The answer includes the lower neighbour, and fills the hole up to its end.
 	closesFromBelow := f.HasLower && f.Shown.Contains(lower) && f.New.Next == upper && !f.Shown.Contains(upper)
 	if closesFromBelow || !f.HasUpper {
 		return lower

@@ -13,6 +13,10 @@ import (
 //
 // Each request includes a stored neighbour, which shows whether the server holds the same take (the same run of the
 // sender). A long gap therefore shrinks from one end, one request after the other.
+//
+// The free alternatives are a slower line (another copy of the live feed) and the other sources: request servers and
+// recovery streams. A spare request is not urgent, and may use only a part of a quota. The values of Access go from best
+// to worst: Granted, Paused (briefly), Spent (for long), Down.
 
 // MaxTries is how often a gap without progress is requested from sources with a quota.
 const MaxTries = 3
@@ -113,21 +117,25 @@ func (s *Schedule) hasWaited(now moldcast.Instant, p *part, src *source) bool {
 		return false
 	case src.Quota == nil:
 		return true
-	case p.batchTries >= MaxTries, s.hasNonBatch && p.tries == 0 && !p.continues:
+	case p.batchTries >= MaxTries:
+		return false
+	case s.hasNonBatch && p.tries == 0 && !p.continues: // A free source gets the first try, except for the rest of an answer.
 		return false
 	case now.Sub(p.gap.opened) >= freeWait:
 		return true
 	}
+	// The wait ends early if there is no free source or a stream has refused p, and no line is about to deliver it.
 	return (!s.hasNonBatch || p.refused) && !s.owner.OnItsWay(p.Range)
 }
 
-// hasGathered reports whether p has waited for the gaps that may follow it.
+// hasGathered reports whether p has waited for further gaps that could share its request. Without lines, no more appear.
 func (s *Schedule) hasGathered(now moldcast.Instant, p *part, src *source) bool {
 	age := now.Sub(p.gap.opened)
 	if src.Quota == nil || age >= scarceWait || s.cfg.NoLines {
 		return true
 	}
-	return age >= gatherWait && src.Access(true) != Spent
+	const spare = true
+	return age >= gatherWait && src.Access(spare) != Spent
 }
 
 // rangeFor returns what to request for p, or nothing if no stored message is near enough.
@@ -144,6 +152,8 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 		lowest, highest = hole.First-1, hole.Next
 	}
 	oldest := src.oldest(s.head)
+	// There are two candidates of at most MaxMessages: one ends with the upper neighbour, and one begins with the lower.
+	// A proof (Config.Boundaries) needs the lower one.
 	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
 	hasUpper := !s.cfg.Boundaries && upper.First < p.Next && stored.Contains(highest)
@@ -170,7 +180,7 @@ func (s *Schedule) HoleAround(r moldcast.Range) moldcast.Range {
 func (s *Schedule) requestBatch(now moldcast.Instant, p *part, source int) {
 	src := &s.sources[source]
 	b := batch{requested: s.rangeFor(p, src), parts: p.Range}
-	room := moldcast.Seq(src.MaxMessages - b.requested.Len())
+	room := moldcast.Seq(src.MaxMessages - b.requested.Len()) // for the messages of other gaps
 	if p.alone {
 		room = 0
 	}
@@ -205,7 +215,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 	}
 	b := src.batches[i]
 	src.batches = slices.Delete(src.batches, i, i+1)
-	if outcome == Failed && s.find(r) == nil {
+	if outcome == Failed && s.find(r) == nil { // A request ends as Failed even if it has delivered everything.
 		s.preferredBatch = source
 	}
 	s.each(b.parts, func(p *part) {
@@ -217,7 +227,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 			s.becomeGap(now, p)
 			return
 		}
-		if outcome != Deferred {
+		if outcome != Deferred { // A deferred request was not handled, so it is no try.
 			p.countTry(src, outcome)
 		}
 		p.tries = max(p.tries, 1)
@@ -229,7 +239,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 func (p *part) countTry(src *source, outcome Outcome) {
 	p.batchTries++
 	p.nextBatch = p.sent.Add(src.retryWait(p.batchTries))
-	p.fromStart = !p.fromStart
+	p.fromStart = !p.fromStart // The next try includes the other neighbour.
 	// A server may refuse or end a request because of one message. That must not cost the other gaps.
 	p.alone = p.alone || outcome != Failed || p.batchTries > 1
 }

@@ -2,6 +2,8 @@
 // Every method takes the time as an argument, and there is no goroutine, socket or clock.
 // A [Schedule] holds the missing ranges, and its [Owner] sends the requests. [Limits] describes the three kinds of sources.
 //
+// A line is one of the redundant copies of the live feed. A source is a server or another recorder that answers requests.
+//
 // # The life of a gap
 //
 //	settling ──► ready ──► requested ──► resting ──► ready …
@@ -151,8 +153,8 @@ func (s *Schedule) Gaps(yield func(Gap) bool) {
 	more := true
 	s.parts.Ascend(func(p *part) bool {
 		switch {
-		case p.lost || p.state == settling:
-		case p.First == g.Next:
+		case p.lost || p.state == settling: // It is no longer an open gap, or not yet one.
+		case p.First == g.Next: // Answers split a gap into parts, and adjoining ones are reported as one.
 			g.Next = p.Next
 		default:
 			more = g.Empty() || yield(g)

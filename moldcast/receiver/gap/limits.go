@@ -13,7 +13,7 @@ type Limits struct {
 	// limit, and a request server has the limit of MoldUDP64.
 	MaxMessages uint64
 
-	// Window is the number of newest messages that it holds, or 0 if unknown.
+	// Window is the number of newest messages that the source holds, or 0 if unknown.
 	// Older ones are not requested from it.
 	Window uint64
 
@@ -52,7 +52,7 @@ type Quota interface {
 	Access(spare bool) Access
 }
 
-// Access says whether a source sends requests.
+// Access says whether a source accepts requests. The values go from best to worst, so they can be compared.
 type Access uint8
 
 // The values of Access.

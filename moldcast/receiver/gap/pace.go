@@ -63,6 +63,7 @@ func (p *Pace) Allow(now moldcast.Instant) bool {
 	return p.channel.AllowN(at, 1)
 }
 
+// answered permits one more request beyond unansweredRate. The credit is limited, so that it cannot add up to a flood.
 func (p *Pace) answered() { p.credit = min(p.credit+1, MaxOutstanding) }
 
 // Retry returns how long to wait for an answer of a source before the next try. tries is the
@@ -74,10 +75,10 @@ func (p *Pace) Retry(source, tries int) time.Duration {
 // SilentAt returns about when a source has last failed to answer, or 0 if it does not count as silent.
 func (p *Pace) SilentAt(now moldcast.Instant, source int) moldcast.Instant {
 	v := &p.servers[source]
-	if now < v.silentAt {
+	if now < v.silentAt { // silentAt is when the server begins to count as silent, unless it answers before.
 		return 0
 	}
-	return max(v.silentAt, v.nextProbe)
+	return max(v.silentAt, v.nextProbe) // nextProbe advances with each request that tests a silent server.
 }
 
 // Backoff returns least, doubled for each failure, but no more than most.

@@ -6,7 +6,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
+// The pause between two rounds of probes stays within these limits.
+const minRoundPause, maxRoundPause = 300 * time.Millisecond, 10 * time.Second
 
 // A ProbeLimiter protects the quota of batch servers (the venues' own retransmission services) from requests that no
 // Schedule counts. Those are the probes that check for a restart, and the requests of clients. Both come in rounds. The
@@ -24,13 +25,14 @@ func (r *ProbeLimiter) Choose(now moldcast.Instant, sources []Limits) int {
 	for i, source := range sources {
 		hasRounds := source.Quota == nil || r.rounds[i] < MaxTries
 		isCandidate := source.IsBatch() && hasRounds && r.IsDue(now)
-		isNext := chosen < 0 || r.rounds[i] < r.rounds[chosen]
-		if isCandidate && isNext && source.Access(false) == Granted {
+		hasFewestRounds := chosen < 0 || r.rounds[i] < r.rounds[chosen]
+		const spare = false // A probe is urgent, and may use the whole quota.
+		if isCandidate && hasFewestRounds && source.Access(spare) == Granted {
 			chosen = i
 		}
 	}
 	if chosen >= 0 {
-		r.Count(now, chosen, maxComparePause)
+		r.Count(now, chosen, maxRoundPause)
 	}
 	return chosen
 }
@@ -40,6 +42,6 @@ func (r *ProbeLimiter) IsDue(now moldcast.Instant) bool { return now >= r.due }
 
 // Count notes a round at a source. The pauses grow up to longestPause.
 func (r *ProbeLimiter) Count(now moldcast.Instant, source int, longestPause time.Duration) {
-	r.due = now.Add(Backoff(minComparePause, longestPause, int(r.rounds[source])))
+	r.due = now.Add(Backoff(minRoundPause, longestPause, int(r.rounds[source])))
 	r.rounds[source]++
 }

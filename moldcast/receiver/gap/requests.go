@@ -11,7 +11,11 @@ import (
 // part (a missing range with one state), and requests it. After a failed try, the part rests and may be reported as lost.
 //
 // A request server answers with one packet or not at all; see search.go. A stream is a TCP connection to a peer, and a
-// batch server is a venue's own service; see batches.go. Those two report the end of each request with Finish.
+// batch server is a venue's own service; see batches.go. Those two report the end of each request with Finish, which
+// Limits.Reports marks.
+//
+// A part first settles, which means that it waits for another line of the feed. It is then ready, requested and resting in
+// turn. A lost part was reported to the owner, but is still requested now and then.
 
 const (
 	minRetry   = 2 * time.Millisecond
@@ -41,6 +45,7 @@ type source struct {
 	server      *server  // is shared through the Pace; only a request server uses it
 }
 
+// streaming reports whether p waits for a stream or a batch server.
 func (s *Schedule) streaming(p *part) bool {
 	return p.state == requested && s.sources[p.source].Reports
 }
@@ -53,7 +58,7 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 	if s.parts.Len() == 0 {
 		return moldcast.Never
 	}
-	for s.parts.Len() > maxParts {
+	for s.parts.Len() > maxParts { // To bound the memory, the lowest ranges are given up.
 		p, _ := s.parts.Min()
 		s.remove(p)
 		s.becomeLost(p)
@@ -62,7 +67,7 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 		s.remove(p)
 		if p.state == requested {
 			s.awaitAnswer(now, p)
-		} else if s.isAwaited(p) {
+		} else if s.isAwaited(p) { // A slower line may still deliver it.
 			p.rounds++
 			p.due = now.Add(p.gap.settle)
 		} else {
@@ -83,7 +88,7 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 // serve requests the first part of the queue, or lets it rest. It returns false
 // if the whole queue must wait.
 func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
-	if p.rank() == rankLost && now < s.nextLost {
+	if p.rank() == rankLost && now < s.nextLost { // Lost parts come last in the queue, so no other part is behind p.
 		s.nextRequest = s.nextLost
 		return false
 	}
@@ -94,7 +99,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	source, full := s.choose(now, p)
 	batchServer, busy := s.chooseBatch(now, p)
 	// The batch servers and the other sources take turns, so that neither kind blocks the other.
-	othersTurn := source >= 0 && p.batch != nil && !p.continues
+	othersTurn := source >= 0 && p.batch != nil && !p.continues // Its last request went to a batch server.
 	if batchServer >= 0 && !othersTurn {
 		source, full = batchServer, false
 	}
@@ -120,10 +125,10 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		s.nextLost = now.Add(lostSpacing)
 	}
 	switch {
-	case source < 0 && !s.hasNonBatch && s.bestAccess(p) == Granted:
+	case source < 0 && !s.hasNonBatch && s.bestAccess(p) == Granted: // A batch server will take p, but not yet.
 		p.state = resting // It only waits for its time, which is no try.
 		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
-	case source < 0:
+	case source < 0: // No source can take p. That counts as a try, so that p is lost in the end.
 		p.tries++
 		s.rest(now, p, minRetry, p.tries-1)
 	case source == batchServer:
@@ -139,7 +144,7 @@ func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
 	s.remove(p)
 	p.state = resting
 	p.due = now.Add(roomWait)
-	p.last = moldcast.Range{} // The answer for a neighbour, much later, would count as a round trip.
+	p.last = moldcast.Range{} // Otherwise a much later answer for a neighbour would be measured as its round trip.
 	p.deadline = 0
 	s.insert(p)
 }
@@ -157,18 +162,18 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 		i := (start + k) % len(s.sources)
 		src := &s.sources[i]
 		switch {
-		case src.IsBatch() || !src.server.admits(now, p):
-		case p.lacking&(1<<i) != 0 || src.oldest(s.head) >= p.Next || !s.owner.Usable(i):
+		case src.IsBatch() || !src.server.admits(now, p): // chooseBatch handles it, or it seems dead.
+		case p.lacking&(1<<i) != 0 || src.oldest(s.head) >= p.Next || !s.owner.Usable(i): // It cannot have p.
 		case src.outstanding >= src.Outstanding:
 			if src.Reports {
 				streamFull = true
 			} else {
 				serverFull = true
 			}
-		case src.IsStream() == s.isLong(p) || p.tries >= quickTries || p.lost:
+		case src.IsStream() == s.isLong(p) || p.tries >= quickTries || p.lost: // Its kind suits p, or any kind will do by now.
 			return i, false
 		case chosen < 0:
-			chosen = i
+			chosen = i // It is the fallback, if no source of the right kind follows.
 		}
 	}
 	// A slow stream must not delay the ranges that a request server can repair.
@@ -238,8 +243,8 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 		}
 		return
 	}
-	nowhere := bits.OnesCount64(p.lacking) == len(s.sources) // Every source has reported that it lacks p.
-	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused
+	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)                    // Every source has reported that it lacks p.
+	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused // No quota is about to allow a request.
 	// Three tries are needed besides the timeout. Otherwise a process that was suspended would give up at once.
 	hasTimedOut := expired && p.tries > 2
 	if hasTimedOut || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
@@ -249,9 +254,9 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
-	if p.lost && now >= s.lateFillsUntil || nowhere {
+	if p.lost && now >= s.lateFillsUntil || nowhere { // Retry slowly, unless lost messages are arriving right now.
 		wait = Backoff(minLostRetry, maxLostRetry, p.tries-1)
-		p.lacking = 0
+		p.lacking = 0 // The sources may have repaired p themselves by then.
 	}
 	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
 	if p.deadline > now {
@@ -276,7 +281,7 @@ func (s *Schedule) becomeLost(p *part) {
 		if s.bestAccess(p) == Spent {
 			reason = moldcast.Quota
 		}
-		p.lost, p.tries = true, 1
+		p.lost, p.tries = true, 1 // The slow retries begin with their shortest pause.
 		if !p.gap.wasCountedLost {
 			s.counters.MessagesLost += p.Len()
 		}
@@ -303,7 +308,7 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 		s.finishBatch(now, source, r, outcome)
 		return
 	}
-	if s.find(r) == nil {
+	if s.find(r) == nil { // All of r has arrived.
 		s.cfg.Pace.answered()
 	}
 	for rest, p := r, s.find(r); p != nil; p = s.find(rest) {
@@ -346,7 +351,7 @@ func (s *Schedule) Hurry(now moldcast.Instant, r moldcast.Range) {
 			return
 		}
 		p.state, p.due = ready, now
-		p.aim = aim{}
+		p.aim = aim{} // The next request is for the whole part, or for its end from r.First on.
 		if p.First < r.First {
 			p.aim.end = uint64(p.Next - r.First)
 		}

@@ -14,6 +14,9 @@ import (
 
 // This file has the data structure of a Schedule, and the methods that add and remove missing ranges. requests.go decides
 // what is requested.
+//
+// A line is one of the redundant copies of the live feed. A source is a MoldUDP64 request server, a recovery stream from
+// another recorder, or a batch server, which is a venue's own service and may have a quota.
 
 // maxParts bounds a Schedule to about 80 MB. Beyond it, the lowest range is reported as lost and is no longer requested.
 // It stays a hole of the recording.
@@ -42,7 +45,7 @@ type wholeGap struct {
 	wasCountedLost bool // An earlier process has recorded it as lost.
 
 	settle time.Duration  // the length of one round of settling
-	skew   moldcast.Stamp // see moldcast.Hole
+	skew   moldcast.Stamp // is added to the host's times to get the stored ones
 }
 
 // A part is a piece of a gap whose messages are all in the same state. It is a key in the trees of the Schedule, so its
@@ -79,10 +82,10 @@ type part struct {
 
 // The queue puts ranges that are likely to be answered before those that are not.
 const (
-	rankLive = iota
-	rankRetried
-	rankOld
-	rankFailing
+	rankLive    = iota // a gap of the live stream before its first try
+	rankRetried        // the same after a try
+	rankOld            // a gap from before the start, or a lost one that is worth another try at once
+	rankFailing        // requested many times without progress
 	rankLost
 )
 
@@ -105,7 +108,7 @@ func (p *part) rank() int {
 func requestedEarlier(a, b *part) bool {
 	order := cmp.Compare(a.rank(), b.rank())
 	switch {
-	case order != 0:
+	case order != 0: // The rank decides.
 	case a.rank() == rankOld:
 		order = cmp.Compare(b.gap.first, a.gap.first)
 	case a.rank() != rankLive:
@@ -222,7 +225,7 @@ func (s *Schedule) find(r moldcast.Range) (found *part) {
 	if r.Empty() {
 		return nil
 	}
-	s.key.Next = r.First + 1
+	s.key.Next = r.First + 1 // The tree is ordered by Next, so this finds the first part that ends above r.First.
 	s.parts.AscendGreaterOrEqual(&s.key, func(p *part) bool {
 		if p.First < r.Next {
 			found = p
@@ -294,7 +297,7 @@ func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
 	p.gap.spare = p.gap.old
-	p.gap.wasCountedLost = h.Time != 0
+	p.gap.wasCountedLost = h.Time != 0 // Only a stored hole has the time of its recording.
 	if h.Reason == moldcast.Unrecoverable {
 		p.batchTries = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
 	}
@@ -322,6 +325,7 @@ func (s *Schedule) Settle(now moldcast.Instant, q moldcast.Seq) {
 	s.settledBelow = max(s.settledBelow, q)
 }
 
+// isAwaited reports whether p should settle for another round, because a slower line may still deliver it.
 func (s *Schedule) isAwaited(p *part) bool {
 	return p.state == settling && p.rounds < MaxSettleRounds && s.cfg.Awaited != nil && s.cfg.Awaited(p.Range)
 }
@@ -362,7 +366,7 @@ func (s *Schedule) Forget(r moldcast.Range) {
 	s.split(r.Next)
 	s.each(r, func(p *part) {
 		p.gap.missing -= p.Len()
-		p.Next = p.First
+		p.Next = p.First // each drops an empty part.
 	})
 }
 
@@ -381,7 +385,7 @@ type Arrival struct {
 // Fill removes the messages that were stored. What remains of a part gets a new deadline. If it was waiting for this
 // answer, its rest is requested at once.
 func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
-	if p := s.below(a.First); p != nil && p.Next == a.First {
+	if p := s.below(a.First); p != nil && p.Next == a.First { // The arrival is the new upper neighbour of p.
 		p.after = a.Time
 	}
 	s.each(a.Range, func(p *part) {
@@ -396,7 +400,9 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 			p.misses = 0
 			p.firstTimeout = 0
 		}
-		// After an answer, the requests grow in both directions.
+		// The arrival may split p into a lower and an upper rest. An aim says which piece of a part to request next. After
+		// an answer, the requests grow from it in both directions: the lower rest is requested from its end, and the upper
+		// rest may request four times as much as before.
 		lowerAim := p.aim
 		if p.answered {
 			lowerAim = aim{end: 2 * uint64(p.Next-a.First)}
@@ -423,14 +429,14 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 func (s *Schedule) countFill(now moldcast.Instant, p *part, a Arrival) {
 	n := p.Intersect(a.Range).Len()
 	p.gap.missing -= n
-	if !p.gap.isGap {
+	if !p.gap.isGap { // The messages were only late, and those above p have overtaken them.
 		s.counters.OutOfOrder += moldcast.Range{First: max(p.Next, s.overtaken), Next: a.Head}.Len()
 		s.overtaken = a.Head
 		return
 	}
 	s.counters.MessagesRecovered += n
 	if p.lost {
-		s.counters.Stale += n
+		s.counters.Stale += n // They have arrived after they were reported as lost.
 		s.lateFillsUntil = now.Add(time.Second)
 	}
 	if p.gap.missing == 0 {

@@ -16,6 +16,9 @@ import (
 // So the retries for a part (a missing range with one state) search for something that the server answers. They aim in
 // turn at the whole range, its end, a short beginning, and single messages inside. After an answer, Schedule.Fill lets the
 // requests grow from there in both directions.
+//
+// A request normally includes the neighbours of its part, the stored messages just below and above it. The owner compares
+// them, to see that the server has the same messages as we do. Schedule.perAnswer estimates how many fit one answer.
 
 // A search holds what the requests for one part have tried so far.
 type search struct {
@@ -45,14 +48,14 @@ const (
 func (s *Schedule) nextAim(p *part) aim {
 	turn := p.misses / s.servers
 	switch turn % aimCycle {
-	case 1, 3: // A ring has lost the beginning. The first such request fits one answer.
+	case 1, 3: // The ring buffer may have lost the beginning. Request an end that fits one answer, and then a shorter one.
 		return aim{end: cmp.Or(p.aim.end, 2*s.perAnswer)/4 + 1}
-	case 5:
+	case 5: // It may hold only the last message.
 		return aim{end: 1}
 	case 6: // The server ignores a request that is long, or that reaches beyond its head.
 		return aim{most: 2}
 	case firstInnerAim, 9, 10: // It lacks both neighbours. These answers repeat no stored message, so they come last.
-		earlier := turn/aimCycle*(aimCycle-firstInnerAim) + turn%aimCycle - firstInnerAim
+		earlier := turn/aimCycle*(aimCycle-firstInnerAim) + turn%aimCycle - firstInnerAim // counts such aims so far
 		return aim{end: p.Len() - bisect(p.Len(), earlier), most: 1}
 	}
 	return aim{} // The request or its answer was lost.
@@ -124,7 +127,7 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	}
 	p.misses++
 	p.aim = s.nextAim(p)
-	if s.cfg.Boundaries {
+	if s.cfg.Boundaries { // A proof is useless without its lower neighbour.
 		p.aim.end = 0
 	}
 	server := s.sources[p.source].server
@@ -147,16 +150,17 @@ func (p *part) failsLike(o *part) bool {
 func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
 	src := &s.sources[source]
 	src.hasAnswered = true
-	if src.Reports {
+	if src.Reports { // It is a stream or a batch server, whose requests end with Finish.
 		return
 	}
 	s.preferred = source
-	if src.server.noteAnswer(now, r.Len()) {
+	if src.server.noteAnswer(now, r.Len()) { // The server is back after a silence, so all parts try again.
 		s.Hurry(now, moldcast.Range{Next: math.MaxUint64})
 	}
 	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
 		// A server that keeps whole packets may begin before the requested message.
 		isAwaited := r.Contains(p.last.First) && p.state != ready
+		// An answer that begins where an earlier request began may be a late answer to that request.
 		isForLastTry := isAwaited && p.source == source && r.First != p.earlierFirst
 		if isForLastTry {
 			s.noteLastTryAnswered(now, p)
@@ -164,7 +168,7 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 		if p.Overlaps(r) {
 			// A part that waits for another answer sends no second request.
 			p.answered = isForLastTry || p.state != requested
-			if r.Next < p.last.Next {
+			if r.Next < p.last.Next { // The answer is shorter than the request, so its packet was full.
 				s.perAnswer = (s.perAnswer + r.Len()) / 2
 			}
 			// After a retry, an answer is no measurement. Unless a loss explains the retry, the

@@ -10,8 +10,8 @@ const (
 	// firstTimeout lasts until the first measurement. A server that is 300 ms away gets three requests.
 	firstTimeout = 60 * time.Millisecond
 
-	firstLimit   = 1024 // messages in a request; one answer rarely holds more
-	longestPause = 32   // After the limit was lowered, it does not grow for at most so many timeouts.
+	firstLimit     = 1024 // messages in a request; one answer rarely holds more
+	maxGrowthPause = 32   // After the limit was lowered, it does not grow for at most so many timeouts.
 
 	// A silent server gets less than two requests a second.
 	silenceAfter = 3 * time.Second
@@ -28,7 +28,8 @@ const (
 //     works.
 //   - Whether it is silent, and probably dead. It then gets few requests: a probe every 1.5 s, and some for new gaps.
 //
-// All schedules of a channel share it through their Pace.
+// All schedules of a channel share it through their Pace. A part is a missing range that a schedule wants to request. Its
+// rank is below rankOld if it is a gap of the live stream, and has not failed often.
 type server struct {
 	roundTrip, variation time.Duration // smoothed as in RFC 6298; roundTrip is 0 before a measurement
 	leastTimeout         time.Duration // a lower bound of the timeout, until the next measurement
@@ -80,7 +81,7 @@ func (v *server) admits(now moldcast.Instant, p *part) bool {
 	switch {
 	case now < v.silentAt || now >= v.nextProbe:
 		return true
-	case p.rank() < rankOld:
+	case p.rank() < rankOld: // It is a live gap.
 		return now >= v.nextFresh
 	}
 	return p.tries == 0
@@ -94,12 +95,13 @@ func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
 		v.silentAt = now.Add(silenceAfter)
 	}
 	switch {
-	case now < v.silentAt:
+	case now < v.silentAt: // It does not count as silent, so no budget applies.
 	case now >= v.nextProbe:
 		v.nextProbe = now.Add(probeEvery)
 		v.probes++
 		return true
 	case p.rank() < rankOld:
+		// This is a token bucket: each request costs freshEvery, and a pause saves up to freshBurst requests.
 		v.nextFresh = max(v.nextFresh, now.Add(-(freshBurst-1)*freshEvery)).Add(freshEvery)
 	}
 	return false
@@ -107,7 +109,7 @@ func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
 
 // noteAnswer notes an answer of n messages. It reports whether the server has returned after a failed probe.
 func (v *server) noteAnswer(now moldcast.Instant, n uint64) (hasReturned bool) {
-	hasReturned = v.probes > 1
+	hasReturned = v.probes > 1 // This may be the answer to the newest probe, so only an earlier one has failed.
 	v.probes = 0
 	v.unanswered = 0
 	v.answeredAt = now
@@ -123,6 +125,6 @@ func (v *server) noteAnswer(now moldcast.Instant, n uint64) (hasReturned bool) {
 // If that was only a loss, the limit still allows the longest answer so far.
 func (v *server) lowerLimit(now moldcast.Instant, n uint64) {
 	v.limit = max(v.longest, n/4)
-	v.growsAt = now.Add(Backoff(v.timeout(), longestPause*v.timeout(), v.lowerings))
+	v.growsAt = now.Add(Backoff(v.timeout(), maxGrowthPause*v.timeout(), v.lowerings))
 	v.lowerings++
 }

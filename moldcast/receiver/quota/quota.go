@@ -1,5 +1,5 @@
-// Package quota counts what one login has used of a venue's limits. It does no I/O, and
-// takes the wall clock as an argument.
+// Package quota counts what one login has used of a venue's limits on retransmission requests. It does no I/O, and takes
+// the wall clock as an argument.
 //
 // The venue's clock is unknown, and so is the hour at which its day begins. So each limit
 // holds for every period of its length, wherever that period begins.
@@ -40,7 +40,8 @@ func (l Limits) Share(percent int) Limits {
 const (
 	day = 24 * time.Hour
 
-	// LongestPause is the longest wait that is gap.Paused, and not gap.Spent.
+	// LongestPause is the longest wait that counts as gap.Paused, during which gaps wait. After a longer one (gap.Spent),
+	// they are reported as lost.
 	LongestPause = 2 * time.Minute
 
 	slotsPerPeriod = 20
@@ -97,8 +98,8 @@ type Account struct {
 	state  state
 }
 
-// Access returns whether a request or a login is allowed now. A spare one is allowed
-// only while less than half of each limit is used.
+// Access returns whether a request or a login is allowed now. A spare one is not urgent, and is allowed
+// only while less than half of each limit is used. Of several obstacles, the one with the longest wait is returned.
 func (a *Account) Access(now moldcast.Stamp, e Event, spare bool) gap.Access {
 	access := gap.Granted
 	if now < a.state.PausedUpTo {
@@ -108,7 +109,7 @@ func (a *Account) Access(now moldcast.Stamp, e Event, spare bool) gap.Access {
 		if spare {
 			r.limit = (r.limit + 1) / 2
 		}
-		applies := r.limit > 0 && (r.event == e || r.event == Reject)
+		applies := r.limit > 0 && (r.event == e || r.event == Reject) // Anything that is sent could cause one more reject.
 		if applies && a.state.Windows[i].advance(now, r.period) >= r.limit {
 			access = max(access, accessDuring(r.period))
 		}
@@ -160,6 +161,7 @@ func (a *Account) Left(now moldcast.Stamp) (all []Left) {
 	pause := accessDuring(time.Duration(a.state.PausedUpTo - a.state.PausedFrom))
 	for i, r := range a.Limits.rules() {
 		left := max(0, r.limit-a.state.Windows[i].advance(now, r.period))
+		// A short pause shows only in the limits per second and minute, and a long one in the daily limit too.
 		if now < a.state.PausedUpTo && r.event == Request && accessDuring(r.period) <= pause {
 			left = 0
 		}
@@ -173,7 +175,7 @@ func (a *Account) Left(now moldcast.Stamp) (all []Left) {
 // The counts are stored as this text, the fields of state in little-endian, and their CRC-32.
 const magic = "moldtape quota 1\n"
 
-// MaxSize is at least the size of the stored counts. A disk writes so many bytes at once.
+// MaxSize is an upper bound for the result of Encode. It is one disk sector, which is written whole or not at all.
 const MaxSize = 512
 
 // Encode returns the counts. Their size is always the same.
@@ -189,6 +191,7 @@ var ErrDamaged = errors.New("the counts are damaged")
 func (a *Account) Decode(b []byte) error {
 	var read Account
 	_, err := binary.Decode(b[min(len(b), len(magic)):], binary.LittleEndian, &read.state)
+	// Encoding the result again checks the magic, the length and the checksum at once.
 	if err != nil || string(read.Encode()) != string(b) {
 		return ErrDamaged
 	}

@@ -1,5 +1,8 @@
 // Package receivertest has a server of recovery streams for tests. It runs in memory,
 // also in a testing/synctest bubble, and it can have many faults.
+//
+// A recovery stream is how one recorder repairs its gaps from another, its peer. The client logs in over SoupBinTCP with the
+// first message that it wants, and the peer sends all messages from there on.
 package receivertest
 
 import (
@@ -25,20 +28,20 @@ func Body(q moldcast.Seq) string { return fmt.Sprintf("message %d", q) }
 // fields may be changed only within Change.
 type Peer struct {
 	First, Head moldcast.Seq
-	Ended       bool
-	Holes       moldcast.Set // that it has lost
-	Open        moldcast.Set // gaps that it still requests
+	Ended       bool         // The session has ended at Head.
+	Holes       moldcast.Set // the messages that it has lost for good
+	Open        moldcast.Set // the messages that it lacks, but still tries to repair
 
 	Lies    bool          // It sends other messages.
 	Garbage bool          // It sends invalid frames after the login.
 	Rejects bool          // It rejects each login.
 	Down    bool          // It refuses each connection.
-	Cuts    []int         // The n-th connection ends after so many bytes; -1 refuses it.
+	Cuts    []int         // The n-th connection ends after so many bytes; 0 leaves it alone, and -1 refuses it.
 	Mute    moldcast.Seq  // It becomes silent before this message; 0 is never.
 	Slow    time.Duration // If set, it sends only 100 bytes after each such pause.
 
 	mu           sync.Mutex
-	announcedGap moldcast.Seq
+	announcedGap moldcast.Seq // the start of the last open gap that it has announced, so that it does so only once
 	logins       []moldcast.Seq
 	connections  int
 }
@@ -116,7 +119,8 @@ type stream struct {
 
 func (p *Peer) serve(conn net.Conn, pause time.Duration) {
 	defer conn.Close()
-	login, _, err := soup.ReadFrame(conn, false)
+	const loggedIn = false
+	login, _, err := soup.ReadFrame(conn, loggedIn)
 	if err != nil || login == nil {
 		return
 	}
@@ -149,8 +153,9 @@ func (p *Peer) serve(conn net.Conn, pause time.Duration) {
 }
 
 func awaitLogout(conn net.Conn) {
+	const loggedIn = true
 	for {
-		if _, logout, err := soup.ReadFrame(conn, true); logout || err != nil {
+		if _, logout, err := soup.ReadFrame(conn, loggedIn); logout || err != nil {
 			return
 		}
 	}
@@ -164,6 +169,7 @@ func (p *Peer) accept(l *soup.Login) stream {
 		return stream{out: soup.AppendRejected(nil, soup.SessionNotAvailable), ended: true}
 	}
 	first := min(max(l.Seq, p.First), p.Head)
+	// A login inside a hole begins after that hole.
 	if part, hole := p.Holes.Cut(moldcast.Range{First: first, Next: first + 1<<20}); hole {
 		first = part.Next
 	}
@@ -176,7 +182,7 @@ func (p *Peer) continueStream(s *stream) {
 	defer p.mu.Unlock()
 	rest := moldcast.Range{First: s.next, Next: p.Head}
 	switch {
-	case s.ended:
+	case s.ended: // The login was rejected, so nothing follows.
 	case p.Holes.Contains(s.next):
 		hole, _ := p.Holes.Cut(rest)
 		s.out = soup.AppendHole(s.out, hole)
@@ -189,14 +195,14 @@ func (p *Peer) continueStream(s *stream) {
 		s.out = soup.AppendEnd(s.out)
 		s.ended = true
 	case p.Garbage:
-		s.out = append(s.out, 0, 0, 0)
+		s.out = append(s.out, 0, 0, 0) // No frame has the length 0.
 	default:
 		p.addMessages(s)
 	}
 }
 
 func (p *Peer) addMessages(s *stream) {
-	limit := 40_000
+	limit := 40_000 // bytes of messages in one write
 	if p.Slow > 0 {
 		limit = 100
 	}

@@ -14,11 +14,12 @@ const (
 	minBackoff = 100 * time.Millisecond
 
 	// The longest pause after a failure depends on what another try costs.
-	freeBackoff   = 2 * time.Second
+	freeBackoff   = 2 * time.Second // The failure has cost no login.
 	usualBackoff  = time.Minute
 	scarceBackoff = 15 * time.Minute // The logins of a day are limited.
 
-	// A failure is reported for this long after its pause. Without gaps, no success would end it.
+	// A failure shows in the status for this long after its pause. It must expire, because without new gaps no request is
+	// sent whose success would clear it.
 	reportFor = 10 * time.Minute
 )
 
@@ -35,15 +36,15 @@ func (r *refusal) Error() string { return r.text }
 type subject uint8
 
 const (
-	aboutRange subject = iota
-	aboutRate
-	aboutChannel
-	aboutLogin
-	aboutLogon // CME does not say whether the login is wrong, or the server only busy.
+	aboutRange   subject = iota // It will not send the requested messages.
+	aboutRate                   // A quota is spent.
+	aboutChannel                // It does not know the channel or product.
+	aboutLogin                  // The login is wrong.
+	aboutLogon                  // CME has refused its Logon message, and does not say whether the login is wrong or the server only busy.
 )
 
-// A backoff holds the last failure of a link (a connection) or of a source (a channel), and the pause that follows it. A
-// passing failure begins a pause that ends by itself. A final one, such as a refused login, lasts until resume. Any
+// A backoff holds the last failure of a login's connection, or of one channel's requests, and the pause that follows it. A
+// temporary failure begins a pause that ends by itself. A final one, such as a refused login, lasts until resume. Any
 // goroutine may use a backoff.
 type backoff struct {
 	mu       sync.Mutex
@@ -54,8 +55,8 @@ type backoff struct {
 	retryAt  time.Time
 }
 
-// fail notes a passing failure and begins a pause. The pause doubles with each failure in a row that has the same limit
-// longest. A failure during a pause is ignored.
+// fail notes a temporary failure and begins a pause. The pause doubles with each failure in a row, up to longest. Another
+// value of longest means another kind of failure, and starts the doubling anew. A failure during a pause is ignored.
 func (t *backoff) fail(err error, longest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

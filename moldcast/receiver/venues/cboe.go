@@ -10,8 +10,8 @@ import (
 )
 
 // This file is the client of Cboe's Gap Request Proxy. It logs in over TCP, and keeps the connection alive with
-// heartbeats. The proxy only accepts or refuses a request there. The messages arrive on a multicast group, which the
-// source reads.
+// heartbeats. On that connection, the proxy only accepts or refuses a request. The messages themselves arrive on a
+// multicast group, which source.go reads.
 
 // cboeHeartbeat is well below the 5 s that Cboe demands.
 const cboeHeartbeat = 2 * time.Second
@@ -23,6 +23,7 @@ var cboePauses = map[recovery.CboeStatus]time.Duration{
 	recovery.CboeDayQuota:    dayPause,
 }
 
+// logInCboe logs in on a new connection, and starts its heartbeats. A refusal stops all logins until the login file changes.
 func logInCboe(ctx context.Context, c *connection) error {
 	c.frames.Split(recovery.SplitCboe)
 	c.listen(recovery.ParseCboe, func(m recovery.Message) bool {
@@ -37,7 +38,8 @@ func logInCboe(ctx context.Context, c *connection) error {
 	switch {
 	case err != nil:
 		return err
-	case response.Status == recovery.CboeSessionInUse: // The connection of a killed process may still count.
+	case response.Status == recovery.CboeSessionInUse:
+		// This is no refusal, so it is retried: the connection of a killed process may linger.
 		return errors.New("the login is in use; give each process its own")
 	case response.Status != recovery.CboeLoggedIn:
 		return &refusal{text: response.Status.String(), about: aboutLogin}
@@ -50,6 +52,7 @@ func logInCboe(ctx context.Context, c *connection) error {
 	return nil
 }
 
+// requestCboe sends one request within the quota of the link, and returns when the proxy has accepted or refused it.
 func requestCboe(ctx context.Context, s *source, req *query) error {
 	request := recovery.CboeRequest{Unit: uint8(req.Unit), First: uint32(req.First), Count: uint16(req.Len())}
 	return s.link.request(ctx, req.Spare, func(c *connection) error {

@@ -41,6 +41,7 @@ func cmeRefusal(c *connection, logout recovery.CMEServerMessage, about subject) 
 	return &refusal{text: fmt.Sprintf("%q", reason), about: about}
 }
 
+// logInCME sends the Logon, and waits for the server's Logon or Logout. The end of ctx closes the connection, to end the read.
 func logInCME(ctx context.Context, c *connection) error {
 	defer context.AfterFunc(ctx, c.close)()
 	c.frames.Split(recovery.SplitCMEServer)
@@ -63,8 +64,9 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		defer c.close()
 		defer context.AfterFunc(ctx, c.close)()
+		requestID := strconv.FormatInt(int64(now()), 36) // The time makes it unique.
 		c.send(recovery.CMEClientMessage{
-			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: strconv.FormatInt(int64(now()), 36),
+			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: requestID,
 			First: uint32(req.First), Last: uint32(req.Next - 1),
 		})
 		packets, err := readCMEAnswer(c, req.Range)
@@ -87,7 +89,8 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 // never nil.
 func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error) {
 	// A heartbeat may belong to the connection, whose numbers are not those of the feed. So it counts
-	// only if it has the next number, and no other packet follows with that number.
+	// only if it has the next number, and no other packet follows with that number. Until that is known, it is held back
+	// here. A heartbeat parses as a Repeatable packet, and r.First advances to the next wanted number.
 	var heartbeat []byte
 	var p feed.Packet
 	keep := func(packet []byte, q moldcast.Seq) {
@@ -103,6 +106,7 @@ func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error
 			return packets, err
 		}
 		isWanted := m.Kind == recovery.CMEData && (feed.CME{}).Parse(m.Packet, &p) == nil && r.Contains(p.First)
+		// The held heartbeat has used its number if the next packet has the number after it, or if the answer ends with it.
 		followsHeartbeat := isWanted && p.First == r.First+1 || m.Kind == recovery.CMELogout && r.Len() == 1
 		if heartbeat != nil && followsHeartbeat {
 			keep(heartbeat, r.First)

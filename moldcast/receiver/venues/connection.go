@@ -43,6 +43,7 @@ func newConnection(socket net.Conn, login recovery.Login) *connection {
 	return c
 }
 
+// fail ends the connection. Only the first error is kept.
 func (c *connection) fail(err error) {
 	c.end(fmt.Errorf("the connection has ended: %w", err))
 	c.socket.Close()
@@ -89,6 +90,7 @@ func (c *connection) listen(parse func([]byte) ([]recovery.Message, error), isRe
 	})
 }
 
+// queue hands a response to await. It never blocks, because listen must keep reading heartbeats.
 func (c *connection) queue(response recovery.Message) {
 	select {
 	case c.responses <- response:
@@ -97,8 +99,8 @@ func (c *connection) queue(response recovery.Message) {
 	}
 }
 
-// await returns the next response of the type T that matches. It skips the others, which belong to requests of a source
-// that has stopped.
+// await returns the next response of the type T that matches. It skips the others. Several channels share a connection,
+// so it may still hold the response to a request whose channel was closed while it waited.
 func await[T recovery.Message](ctx context.Context, c *connection, matches func(T) bool) (none T, err error) {
 	timeout := time.After(responseTimeout)
 	for {

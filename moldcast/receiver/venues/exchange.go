@@ -18,7 +18,7 @@ import (
 // their numbers, and hands them on as one sorted answer. The arbiter needs that, because only a whole answer connects the
 // missing messages to the stored neighbour that it compares.
 
-// reorderWait is how long the rest of an answer may take after its last message.
+// reorderWait is how long overtaken packets may take once the highest requested message has arrived.
 const reorderWait = 50 * time.Millisecond
 
 // An exchange collects the answer to one request. It keeps the first copy of each message, and
@@ -63,7 +63,8 @@ func lapsOf(r moldcast.Range, rollsOver bool) (laps []lap) {
 
 // find returns the part of the request that numbers on the wire cover, and the offset of those numbers.
 func (e *exchange) find(wire moldcast.Range) (covered moldcast.Range, offset moldcast.Seq) {
-	// A packet that crosses the roll-over has the offset of the lap before.
+	// The wire does not say which lap is meant, so try the first and the last of the request. The third candidate is the lap
+	// before the request, for a packet that begins there and crosses the roll-over.
 	first := e.laps[0].offset
 	for _, offset := range [...]moldcast.Seq{first, e.laps[len(e.laps)-1].offset, first - min(first, feed.Lap)} {
 		covered = e.request.Intersect(moldcast.Range{First: wire.First + offset, Next: wire.Next + offset})
@@ -80,14 +81,14 @@ func (e *exchange) cover(r moldcast.Range) {
 	if e.answeredAt.IsZero() {
 		e.answeredAt = time.Now()
 	}
-	if len(e.progress) == 0 {
+	if len(e.progress) == 0 { // The mutex excludes other senders, so this cannot block.
 		e.progress <- struct{}{}
 	}
 }
 
 // add copies the messages of p that are still awaited. It reports whether all of p was requested.
 func (e *exchange) add(p *fill.Answer) (whole bool) {
-	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{})
+	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{}) // Most venues send no session name.
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	hasOtherSender := len(e.answers) > 0 && e.answers[0].Sender.Addr() != p.Sender.Addr()
@@ -157,7 +158,7 @@ func (e *exchange) await(ctx context.Context, quiet time.Duration) {
 		if missing.Empty() {
 			return
 		}
-		if missing.Next < e.request.Next {
+		if missing.Next < e.request.Next { // The end of the answer has arrived.
 			quiet = min(quiet, reorderWait)
 		}
 		select {
@@ -170,7 +171,7 @@ func (e *exchange) await(ctx context.Context, quiet time.Duration) {
 	}
 }
 
-// result ends the collection. It returns the packets in the order of their numbers.
+// result ends the collection. It returns the packets in the order of their numbers, or none if two channels were mixed.
 func (e *exchange) result() (answers []fill.Answer, answeredAt time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -182,7 +183,7 @@ func (e *exchange) result() (answers []fill.Answer, answeredAt time.Time) {
 	return e.answers, e.answeredAt
 }
 
-// pending holds the open exchanges of a source, at most one for each of its workers.
+// pending holds the open exchanges of one channel, one for each request in flight.
 type pending struct {
 	mu        sync.Mutex
 	exchanges []*exchange

@@ -45,8 +45,8 @@ func (g *gate) current() quota.Account {
 	return g.account
 }
 
-// access forecasts the result of pass, without I/O. It works on the account itself and not on a copy, so that the account
-// notices a clock that goes back.
+// access forecasts the result of pass, without I/O. It works on the account itself and not on a copy. After the clock
+// has gone back, the account adopts the new time at its first use, and a copy would forget that.
 func (g *gate) access(e quota.Event, spare bool) gap.Access {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -56,10 +56,12 @@ func (g *gate) access(e quota.Event, spare bool) gap.Access {
 // errNoQuota means that a gate does not allow a request or a login now.
 var errNoQuota = errors.New("the quota is spent")
 
-// pass counts an event, or returns errNoQuota. After any error, the event must not happen.
+// pass counts an event, or returns errNoQuota. After any error, the event must not happen. A spare event is not urgent, and
+// may use only half of each limit.
 func (g *gate) pass(e quota.Event, spare bool) error {
 	var refusal error
-	err := g.update(e != quota.Request, func(a *quota.Account) {
+	syncNow := e != quota.Request // Logins are rare, so each one is synced.
+	err := g.update(syncNow, func(a *quota.Account) {
 		if a.Access(now(), e, spare) == gap.Granted {
 			a.Count(now(), e)
 		} else {
@@ -74,10 +76,11 @@ func (g *gate) update(sync bool, change func(*quota.Account)) error {
 	g.writing.Lock()
 	defer g.writing.Unlock()
 	g.unsynced++
-	if sync || g.unsynced >= syncEvery {
+	sync = sync || g.unsynced >= syncEvery
+	if sync {
 		g.unsynced = 0
 	}
-	switch err := g.rewrite(g.unsynced == 0, change); {
+	switch err := g.rewrite(sync, change); {
 	case errors.Is(err, quota.ErrDamaged):
 		return fmt.Errorf("%s: %w, so nothing is requested; delete the file when the venue has renewed the quota", g.path, err)
 	case err != nil:
@@ -98,7 +101,7 @@ func (g *gate) rewrite(sync bool, change func(*quota.Account)) error {
 		return err
 	}
 	account := g.current() // These counts continue if somebody has deleted the file.
-	if len(stored) > 0 {
+	if len(stored) > 0 {   // Another process may have counted too, so the file replaces our copy.
 		if err := account.Decode(stored); err != nil {
 			return err
 		}

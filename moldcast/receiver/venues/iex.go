@@ -20,9 +20,11 @@ var errNoIEXHeader = errors.New("the recording has no packet that names its prot
 // requestIEX sends a request and returns at once, because the protocol has no response. The answer is collected until ctx
 // is done. The request must name the feed's protocol, which is read from a stored packet.
 //
-// Each request has its own socket. A moldtape server ends an answer at a possible restart, and the answer to another
-// request must not seem to continue it.
+// Each request has its own socket, so that two answers never merge. One answer proves that the sender has not restarted
+// between its messages. If the server is another moldtape, it therefore ends an answer at a possible restart, and the answer
+// to another request must not seem to continue it.
 func requestIEX(ctx context.Context, s *source, req *query) error {
+	// learn reads the value from a stored packet of the recording, and caches it.
 	protocol, hasProtocol := learn(s, req, func(p moldcast.Piece) (uint16, bool) {
 		id, _ := feed.IEXProtocolID(moldcast.Feed{Name: recovery.IEX}, p.Header)
 		return id, id != 0
@@ -40,6 +42,7 @@ func requestIEX(ctx context.Context, s *source, req *query) error {
 	return nil
 }
 
+// sendDatagram sends a request from a new socket, and passes what returns to that socket to e until ctx is done.
 func (s *source) sendDatagram(ctx context.Context, request []byte, e *exchange) error {
 	to, err := s.cfg.Addr.AddrPort()
 	if err != nil {

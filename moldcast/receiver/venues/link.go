@@ -26,9 +26,9 @@ var errUnsent = errors.New("the request was not sent")
 //
 // A venue also counts logins and refusals, and may lock the account. So the link connects only when it has a request, has
 // one request in flight at a time, and pauses after each failure. Each login and request must first pass the gate, which
-// counts the quota.
+// counts the quota. A spare request is not urgent, and may use only half of the quota. A source is the client for one channel.
 type link struct {
-	settings  string // is equal for a link that can take the place of this one
+	settings  string // describes its configuration; a link with equal settings can take its place
 	addr      mcast.Remote
 	readLogin func() (recovery.Login, error)
 	gate      *gate
@@ -59,9 +59,12 @@ func (l *link) quotaAccess(spare bool) gap.Access {
 	return access
 }
 
-// load reads the counts of earlier processes.
+// Whether gate.update makes its change survive a power failure.
+const withSync, withoutSync = true, false
+
+// load reads the counts of earlier processes, by an update that changes nothing.
 func (l *link) load() {
-	if err := l.gate.update(false, func(*quota.Account) {}); err != nil {
+	if err := l.gate.update(withoutSync, func(*quota.Account) {}); err != nil {
 		l.backoff.fail(err, freeBackoff)
 	}
 }
@@ -78,10 +81,11 @@ func (l *link) request(ctx context.Context, spare bool, exchange func(*connectio
 	if l.backoff.isPaused() || l.quotaAccess(spare) != gap.Granted {
 		return errUnsent
 	}
-	if !l.isConnected() && !l.connect(ctx, spare, exchange == nil) {
+	isLoginOnly := exchange == nil
+	if !l.isConnected() && !l.connect(ctx, spare, isLoginOnly) {
 		return errUnsent
 	}
-	if exchange == nil || ctx.Err() != nil || !l.pass(quota.Request, spare) {
+	if isLoginOnly || ctx.Err() != nil || !l.pass(quota.Request, spare) {
 		return errUnsent
 	}
 	err := exchange(l.connection.Load())
@@ -114,7 +118,8 @@ func (l *link) connect(ctx context.Context, spare, isLoginOnly bool) bool {
 	defer cancel()
 	socket, err := l.dial(dialing, l.addr)
 	if err != nil {
-		_ = l.gate.update(false, func(a *quota.Account) { a.Cancel(quota.Login) }) // One login too many is safe.
+		// The venue has seen no login, so it is not counted. If this update fails, counting one too many is safe.
+		_ = l.gate.update(withoutSync, func(a *quota.Account) { a.Cancel(quota.Login) })
 		if !isLoginOnly && ctx.Err() == nil {
 			l.backoff.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
 		}
@@ -147,7 +152,7 @@ func (l *link) noteResult(ctx context.Context, err error) {
 		l.backoff.succeed()
 	case isRefusal:
 		l.noteRefusal(refused)
-	case ctx.Err() != nil: // The connection still serves the other sources.
+	case ctx.Err() != nil: // Only the caller has given up. The connection still serves the other sources.
 	case l.gate.current().Limits.Logins > 0:
 		l.disconnect()
 		l.backoff.fail(err, scarceBackoff)
@@ -159,6 +164,7 @@ func (l *link) noteResult(ctx context.Context, err error) {
 
 // noteRefusal counts a refusal against the quota. A refused login stops the link, and a refused rate pauses the account.
 func (l *link) noteRefusal(r *refusal) {
+	// CME refuses a Logon alike if the login is wrong or the server is busy. A login that has worked gets a few more tries.
 	if r.about == aboutLogon && l.spareLogons > 0 {
 		l.spareLogons--
 		l.backoff.fail(fmt.Errorf("it refuses the login (%w)", r), usualBackoff)
@@ -170,9 +176,9 @@ func (l *link) noteRefusal(r *refusal) {
 		l.backoff.stop(fmt.Errorf("it refuses the login (%w); correct the login file", r))
 		l.awaitOtherLogin(l.login)
 	}
-	l.backoff.succeed()
-	// If the file fails, the next request reports that and is not sent.
-	_ = l.gate.update(true, func(a *quota.Account) {
+	l.backoff.succeed() // The server has responded, so a temporary failure is over. This does not undo stop.
+	// If the quota file cannot be written, the next request reports that and is not sent.
+	_ = l.gate.update(withSync, func(a *quota.Account) {
 		a.Count(now(), quota.Reject)
 		if r.about == aboutRate {
 			a.Pause(now(), gap.Backoff(r.pause, dayPause, l.rateRefusals))

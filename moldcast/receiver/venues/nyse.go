@@ -10,12 +10,12 @@ import (
 )
 
 // This file is the client of NYSE's request server. A request goes over TCP, where the server accepts or refuses it. The
-// messages arrive on a multicast group, which the source reads. A request must name the product and the channel. They come
+// messages arrive on a multicast group, which source.go reads. A request must name the product and the channel. They come
 // from the configuration, or else from the sequence reset with which the recording begins.
 
 var errNoNYSEChannel = errors.New("the recording lacks the reset that names its product and channel; add ,product=N,channel=N to the address")
 
-// nyseSubjects has the statuses that are not about the range.
+// nyseSubjects says what a refusal is about. Any other status gets the zero value, aboutRange.
 var nyseSubjects = map[recovery.NYSEStatus]subject{
 	recovery.NYSENoSourceID: aboutLogin,
 	recovery.NYSEDayQuota:   aboutRate,
@@ -41,9 +41,11 @@ func logInNYSE(_ context.Context, c *connection) error {
 	return nil
 }
 
+// requestNYSE sends one request within the quota of the link, and returns when the server has accepted or refused it.
 func requestNYSE(ctx context.Context, s *source, req *query) error {
 	channel, isKnown := s.cfg.Options.NYSEChannel()
 	if !isKnown {
+		// learn reads the value from the lowest stored packet of the recording, and caches it.
 		channel, isKnown = learn(s, req, func(p moldcast.Piece) (recovery.NYSEChannel, bool) { return recovery.NYSEChannelOf(p.Msgs.Next()) })
 	}
 	if !isKnown {
@@ -57,11 +59,13 @@ func requestNYSE(ctx context.Context, s *source, req *query) error {
 		if err != nil || response.Status == recovery.NYSEAccepted {
 			return err
 		}
+		// The pause applies only to a refusal about the rate, and NYSE reports only its daily quota.
 		return &refusal{text: response.Status.String(), about: nyseSubjects[response.Status], pause: dayPause}
 	})
 }
 
-// noteUnavailable ends the wait for the ranges that a packet without a number declares unavailable.
+// noteUnavailable handles a datagram of the multicast group in which NYSE declares ranges unavailable. The open requests
+// then stop waiting for those ranges.
 func (s *source) noteUnavailable(d *mcast.Datagram) {
 	messages, _ := recovery.ParseNYSE(d.Data) // The framing has checked it.
 	for _, m := range messages {

@@ -20,6 +20,9 @@ import (
 //
 // A source is trusted for a short time after an equal answer. Messages that rest on trust alone get a discontinuity, a
 // doubt that lasts until further answers connect them to a stored message.
+//
+// A source is a MoldUDP64 request server, a recovery stream from another recorder, or a batch server, which is a venue's own
+// service and may have a quota. Each take has a repairer. The take's Head is one past its highest stored message.
 
 // Answer holds messages from a source of repairs.
 type Answer struct {
@@ -76,11 +79,12 @@ func (f *Filler) Deliver(answer []Answer) Receipt {
 	ch, first := f.channel, &answer[0]
 	for i := range answer {
 		if p := &answer[i]; p.IsShared(ch) {
-			p.First = f.router.Current.Number(p.First)
+			p.First = f.router.Current.Number(p.First) // It has the 32-bit number from the wire, which may have rolled over.
 		} else if p.repairer == nil || slices.Contains(f.repairers, p.repairer) { // The answer for a closed take would look like a restart.
 			f.router.NoteAnswer(p.Source, &p.Packet)
 		}
 	}
+	// The first take that stores the answer ends the search. If none does, Repeat outranks Stop.
 	receipt := Stop
 	for _, rp := range slices.Backward(f.repairers) {
 		if receipt != Continue && rp.mayReceive(first) {
@@ -102,7 +106,7 @@ func (rp *repairer) mayReceive(p *Answer) bool {
 	case p.repairer != nil && p.repairer != rp:
 		return false
 	case source.IsBatch():
-		return rp.router.AtVenue(rp.take)
+		return rp.router.AtVenue(rp.take) // A venue serves only its newest take.
 	}
 	return rp.take.Name == p.Session && rp.channel.AnswersFor(p.Source, &p.Packet, rp.take.Sender)
 }
@@ -118,13 +122,14 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 	}
 	isFromServer := !ch.Gap.Sources[first.Source].IsStream() && !first.IsShared(ch)
 	if isFromServer || match == merge.Different {
-		rp.respondedAt = ch.Now
+		rp.respondedAt = ch.Now // A source is alive, so the doubt at a failover must not end for lack of a server.
 	}
 	switch {
 	case match == merge.Pending:
 		return Repeat
 	case match == merge.Different:
-		// An open discontinuity or another take explains the difference.
+		// The difference counts as a conflict only once, and only if nothing explains it: another take, packets that wait
+		// for a decision (a probation), or an open discontinuity.
 		isSurprise := len(rp.router.Takes) == 1 && rp.router.Probations == 0 && !t.Discontinuities.Touches(whole)
 		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
 			ch.Counters.Conflicts++
@@ -173,7 +178,7 @@ func (rp *repairer) trusts(p *Answer) bool {
 	ch, source := rp.channel, &t.Sources[p.Source]
 	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.ActiveAt()) // The lines are live, or the session has ended.
 	switch {
-	case source.Continues(ch.Now, p.First):
+	case source.Continues(ch.Now, p.First): // p is a further packet of an accepted answer.
 		return true
 	case source.Differs(), rp.router.MayRestart(rp.take):
 		return false
@@ -182,7 +187,7 @@ func (rp *repairer) trusts(p *Answer) bool {
 	case source.WasAcceptedWithin(ch.Now, rp.trustLasts(p.Source)):
 		return true
 	case ch.Venue(), !rp.router.Alone(rp.take):
-		return false // The peer of a venue's feed may have guessed the channel and the day.
+		return false // p may be of another take. For a venue's feed, a peer may even have guessed the channel and the day.
 	case !t.HasMessages():
 		return true
 	}
@@ -209,7 +214,7 @@ func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	t := rp.take
 	ch, first := rp.channel, &answer[0]
 	whole := rangeOf(answer)
-	var shown continuity.Shown
+	var shown continuity.Shown // the range that this answer shows to be of one take
 	for i := range answer {
 		part := t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs)
 		shown.Range = shown.Span(part.Range)
@@ -219,11 +224,13 @@ func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	if isBatch {
 		shown.Range = whole // Its answers arrive whole, so none continues another one.
 	}
+	// A client has requested these messages below the take, so the take now begins with them.
 	if first.First < t.First && rp.wanted.Contains(first.First) && !first.IsShared(ch) {
-		rp.forClients = gap.ProbeLimiter{}
+		rp.forClients = gap.ProbeLimiter{} // The server has such messages, so further requests need no pause.
 		t.ExtendDown(first.First, first.First, t.FirstStamp)
 	}
-	// A batch without a stored message may consist of the answers to other customers.
+	// An answer that was compared with no stored message shows nothing in two cases. A batch may consist of the answers to
+	// other customers. And if the answer reaches beyond the hole, it has stored messages that could not be read.
 	isUnreadable := !t.Gaps.Hole(whole.First).Range.Includes(whole)
 	if match == merge.Unknown && (isBatch || isUnreadable) {
 		shown = continuity.Shown{}
@@ -252,7 +259,9 @@ func (rp *repairer) show(shown continuity.Shown, first *Answer) {
 		return
 	}
 	if !rp.proofs.Complete() {
-		progress := continuity.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending boundary is progress too.
+		// The schedule of proofs need not request these boundaries between messages again. That includes a boundary
+		// between two adjoining answers, which shown does not count yet.
+		progress := continuity.Shown{Range: shown.Range, Declared: first.Unchecked}
 		for _, boundaries := range progress.Boundaries() {
 			rp.proofs.Fill(rp.channel.Now, gap.Arrival{Range: boundaries, Source: first.Source})
 		}
@@ -277,12 +286,12 @@ func (rp *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcas
 }
 
 // admit is called before the messages r are stored, which no line has delivered. It opens a discontinuity unless shown
-// connects them to a stored message. by is their resender, or nil for the answer to our own request.
+// connects them to a stored message. by identifies the sender of unrequested retransmissions, and is nil for an answer.
 func (rp *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 	t := rp.take
 	if !t.HasMessages() {
 		if rp.channel.Overdue(t.ActiveAt()) {
-			t.Continuity.NoteReplaced()
+			t.Continuity.NoteReplaced() // The lines are silent, so the whole range may be from before a restart.
 		}
 		t.Continuity.Unlink() // The first message of each line then needs a proof against these messages.
 		return

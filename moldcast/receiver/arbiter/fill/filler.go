@@ -28,21 +28,21 @@ type Filler struct {
 
 	answers  []merge.Packet   // answers in an imported file, which wait for their take
 	resent   takes.Queue      // retransmissions on a line, which wait for their take
-	resentAt moldcast.Instant // since when resent has not moved, or 0
+	resentAt moldcast.Instant // since when the first packet of resent has waited, or 0
 }
 
 // A repairer fetches what one take lacks: its missing messages, and the proofs for its discontinuities (the places where
-// the sender may have restarted).
+// the sender may have restarted). A proof is an answer that holds the stored messages on both sides of such a place.
 type repairer struct {
 	channel  *merge.Channel
 	router   *takes.Router
 	take     *merge.Take
-	unit     uint32
+	unit     uint32     // selects one of several independent sequences in the feed
 	requests *[]Request // points to Filler.requests
 	isClosed bool
 
-	proofs     *gap.Schedule    // schedules the proofs; its numbers stand for boundaries between messages
-	wanted     moldcast.Range   // includes what clients have requested below the take
+	proofs     *gap.Schedule    // schedules the proofs; its number n stands for the boundary between messages n-1 and n
+	wanted     moldcast.Range   // includes what clients have requested below the take's first message
 	forClients gap.ProbeLimiter // limits what such requests cost at a venue's server
 
 	// respondedAt is when a server has last answered or refused a request of ours, or any source has sent other bytes.
@@ -50,7 +50,7 @@ type repairer struct {
 
 	resenders  map[resenderID]*resender // the senders of retransmissions on the lines
 	fileServer resender                 // stands for the request servers in imported files
-	uncompared moldcast.Range           // includes all messages that resenders have supplied without a proof
+	uncompared moldcast.Range           // includes all messages from resenders that were not known to hold this take
 }
 
 // NewFiller returns a Filler for the takes of a router.
@@ -83,9 +83,10 @@ func (f *Filler) Remove(t *merge.Take) {
 // Poll stores the waiting packets whose take is known, and appends the requests that are due.
 // It also returns when to call it again.
 func (f *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
-	f.StoreAnswers(false)
-	f.StoreResent(false)
-	for _, c := range f.router.Checks() {
+	const force = false // A packet whose take is still unknown keeps waiting.
+	f.StoreAnswers(force)
+	f.StoreResent(force)
+	for _, c := range f.router.Checks() { // The router requests single messages to see whether a sender has restarted.
 		f.of(c.Take).check(c.Source, c.Seq, c.Sender)
 	}
 	next = moldcast.Never
@@ -97,7 +98,8 @@ func (f *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
 	return requests, next
 }
 
-// Busy reports whether gaps wait for their repair, or discontinuities for their proof.
+// Busy reports whether gaps wait for their repair, or discontinuities for their proof. A dormant take, which was only
+// loaded from the archive, requests nothing and does not count.
 func (f *Filler) Busy() bool {
 	return slices.ContainsFunc(f.repairers, func(rp *repairer) bool { return !rp.take.IsDormant() && rp.isBusy() })
 }

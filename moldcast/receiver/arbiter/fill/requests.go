@@ -20,9 +20,11 @@ import (
 //   - A check belongs to no schedule. It requests a message to see which take a source holds, or passes on the request
 //     of a client.
 //
-// Nothing is sent here. The requests are queued until Filler.Poll returns them.
+// Nothing is sent here. The requests are queued until Filler.Poll returns them. A source is a MoldUDP64 request server, a
+// recovery stream from another recorder, or a batch server, which is a venue's own service and may have a quota.
 
-// maxClientPause keeps a client from spending the quota on messages that nobody has.
+// maxClientPause limits the growing pause between the requests that we pass on for clients. That pause keeps a client from
+// spending the quota on messages that nobody has.
 const maxClientPause = 10 * time.Minute
 
 // Request is a request to send to a source of repairs.
@@ -55,7 +57,7 @@ func (r *Request) Answer() Answer {
 	p.Session = r.Session
 	p.Unit = r.Unit
 	if r.repairer != nil && r.repairer.channel.Venue() {
-		p.repairer = r.repairer
+		p.repairer = r.repairer // A venue's packets need not name their session, so the answer remembers its take.
 	}
 	return p
 }
@@ -69,11 +71,11 @@ func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
 	r.schedule.Finish(now, r.Source, r.Range, outcome)
 	isRefused := outcome != gap.Failed && outcome != gap.Deferred
 	if isRefused && r.repairer.channel.Gap.Sources[r.Source].IsBatch() {
-		r.repairer.respondedAt = now
+		r.repairer.respondedAt = now // Even a refusal shows that the server is alive.
 	}
 }
 
-// The following methods implement merge.Repairs.
+// The following methods implement merge.Repairs, and are documented at gap.Owner.
 
 func (rp *repairer) Room(first moldcast.Seq) bool         { return rp.take.Writer.Room(first) }
 func (rp *repairer) Stored() moldcast.Range               { return rp.take.Stored() }
@@ -81,7 +83,7 @@ func (rp *repairer) OnItsWay(missing moldcast.Range) bool { return rp.take.IsOnI
 
 func (rp *repairer) Usable(source int) bool {
 	if rp.channel.Gap.Sources[source].IsBatch() {
-		return rp.router.AtVenue(rp.take)
+		return rp.router.AtVenue(rp.take) // A venue serves only its newest take.
 	}
 	// A source with another take would delay the retries to the others.
 	sources := rp.take.Sources
@@ -142,7 +144,8 @@ func (rp *repairer) request(req Request, snd *merge.Sender) {
 func (rp *repairer) poll() moldcast.Instant {
 	t := rp.take
 	ch := rp.channel
-	// Requests stop after a long silence, because the sender may have reused the session name.
+	// A dormant take, which was only loaded from the archive, requests nothing. Requests also stop after a long silence,
+	// because the sender may have reused the session name.
 	if t.IsDormant() || ch.Now.Sub(t.ActiveAt()) > CloseAfter && !rp.isBusy() {
 		return moldcast.Never
 	}
@@ -155,7 +158,8 @@ func (rp *repairer) poll() moldcast.Instant {
 	return next
 }
 
-// pollRefused repeats the refused requests that are due, and returns when the next one is.
+// pollRefused repeats the requests whose answers we have refused because their source was not trusted yet. It returns when
+// the next repetition is due.
 func (rp *repairer) pollRefused() moldcast.Instant {
 	next := moldcast.Never
 	for i := range rp.take.Sources {
@@ -175,7 +179,7 @@ func (rp *repairer) scheduleProofs() {
 	for _, open := range t.Discontinuities.Provable() {
 		missing := t.Gaps.Missing(open.Range)
 		requested := rp.proofs.Missing(continuity.Boundaries(open.Range))
-		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty()
+		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty() // Both sides are stored, and no proof is scheduled.
 		if !isDue {
 			continue
 		}
@@ -189,8 +193,8 @@ func (rp *repairer) scheduleProofs() {
 }
 
 // checkServers requests q, the first message after a failover, from each request server. A server that holds another take
-// may ignore the proof, which begins below q. It would then seem dead, and merge.Take.SettleFailovers would end the doubt
-// wrongly.
+// may ignore the proof, which begins below q. It would then seem dead. Without a live server, two lines that agree on the
+// failover end the doubt (merge.Take.SettleFailovers), and here they would do so wrongly.
 func (rp *repairer) checkServers(q moldcast.Seq) {
 	for source, limits := range rp.channel.Gap.Sources {
 		if !limits.IsStream() && !limits.IsBatch() {
@@ -217,10 +221,12 @@ func (f *Filler) Want(r moldcast.Range) {
 	}
 }
 
+// mayRequestBelow reports whether a client's request for q, which lies below the take, may go to a source now.
 func (rp *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
 	ch, limits := rp.channel, rp.channel.Gap.Sources[source]
 	inWindow := limits.Window == 0 || uint64(rp.take.HighWaterMark-q) <= limits.Window
-	isFree := !limits.IsBatch() || rp.forClients.IsDue(ch.Now) && rp.router.AtVenue(rp.take) && limits.Access(true) == gap.Granted
+	const spare = true // A client may use only the part of a quota that live gaps do not need.
+	isFree := !limits.IsBatch() || rp.forClients.IsDue(ch.Now) && rp.router.AtVenue(rp.take) && limits.Access(spare) == gap.Granted
 	return !limits.IsStream() && inWindow && isFree && ch.Gap.Pace.Allow(ch.Now)
 }
 

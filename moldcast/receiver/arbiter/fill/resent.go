@@ -19,6 +19,9 @@ import (
 // of the sender that they belong to). Trust is therefore given to their sender, called a resender. Until it has repeated a
 // message that a line has delivered, what it supplies gets a discontinuity, which is a doubt about a restart. Its first
 // equal message ends those doubts. A different message stops its use.
+//
+// A take was received from History.From to History.To. The router has probations while packets of the lines wait for the
+// decision about their take, as after a restart.
 
 const (
 	maxResentBytes = 4 << 20 // the most that waits in one session
@@ -57,6 +60,7 @@ func (f *Filler) StoreResent(force bool) {
 	q := &f.resent
 	for len(q.Packets) > 0 {
 		p := &q.Packets[0].Packet
+		// The wait ends if the lines have missed two heartbeats, or the queue is full.
 		final := force || f.channel.Now.Sub(f.resentAt) > 2*f.channel.Quiet() || q.Bytes > maxResentBytes
 		t := f.takeAt(p.Stamp)
 		hasLineContinued := t != nil && f.of(t).lastReceived() > p.Stamp && f.router.Probations == 0
@@ -92,6 +96,7 @@ func (rp *repairer) lastReceived() moldcast.Stamp { return max(rp.take.LastStamp
 
 // isNearRestart reports whether a packet that was resent at a time may be of the previous or next take.
 func (rp *repairer) isNearRestart(at moldcast.Stamp) bool {
+	// isOver: the lines have delivered nothing since the packet. isYoung: the take began just before it.
 	isOver := rp.lastReceived() <= at
 	isYoung := time.Duration(at-rp.take.History.From) < rp.channel.Heartbeat
 	if isOver && (rp.router.MayRestart(rp.take) || time.Duration(at-rp.lastReceived()) >= continuity.NewDay) {
@@ -99,9 +104,9 @@ func (rp *repairer) isNearRestart(at moldcast.Stamp) bool {
 	}
 	return slices.ContainsFunc(rp.router.Takes, func(o *merge.Take) bool {
 		if o.History.From > rp.take.History.From {
-			return isOver
+			return isOver // o is a later take, which may have begun by then.
 		}
-		return o != rp.take && isYoung
+		return o != rp.take && isYoung // o is an earlier take, whose packets may still be resent.
 	})
 }
 
@@ -131,7 +136,7 @@ func (rp *repairer) acceptResent(p *merge.Packet, final bool) bool {
 		return true
 	}
 	ch.Counters.Packets++
-	if by.equal == 0 || t.End != 0 {
+	if by.equal == 0 || t.End != 0 { // An unproved resender must not extend the take, and none may pass its end.
 		rp.cutAtKnown(p)
 	}
 	if p.Msgs.Len() > 0 {
@@ -142,12 +147,12 @@ func (rp *repairer) acceptResent(p *merge.Packet, final bool) bool {
 
 // proveResender notes that a resender has repeated a stored message. Only a message of the lines is a proof.
 func (rp *repairer) proveResender(by *resender, p *merge.Packet) {
-	if p.Range().Overlaps(rp.uncompared) {
+	if p.Range().Overlaps(rp.uncompared) { // The stored message may itself be from an unproved resender.
 		return
 	}
 	t := rp.take
 	by.differs = false
-	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
+	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next) // the first message of p that is stored
 	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.By == by && rp.isProvedFor(by, open.Range) })
 }
 
@@ -224,20 +229,20 @@ func (f *Filler) QueueAnswer(p *merge.Packet) { f.answers = append(f.answers, p.
 // StoreAnswers stores the queued answers whose take is known, or all if force is
 // set. The file may not have shown their gaps, so all their messages count.
 func (f *Filler) StoreAnswers(force bool) {
-	const maxAnswers = 1 << 16
+	const maxAnswers = 1 << 16 // bounds the memory of the queue
 	force = force || len(f.answers) >= maxAnswers
 	for ; len(f.answers) > 0 && f.router.Loaded; f.answers = f.answers[1:] {
 		if force {
-			f.router.DecideAll(true)
+			f.router.DecideAll(force)
 		}
 		p := &f.answers[0]
 		t := f.router.Nearest(p)
 		p.First = t.Number(p.First)
 		switch {
 		case !force && (f.router.Probations > 0 || t == nil || t.TimeApart(p) > f.channel.Silence()):
-			return
+			return // Later packets of the file may still show its take.
 		case t == nil || !t.HasStarted() || t.TimeApart(p) >= continuity.NewDay:
-			f.router.Route(p)
+			f.router.Route(p) // No take is near, so p counts as a packet of a line, and may begin one.
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
 			t.Writer.Refuse(p)
 		default:
@@ -252,7 +257,7 @@ func (f *Filler) StoreAnswers(force bool) {
 // take.
 func storeAnswerOfFile(t *merge.Take, rest *moldcast.Piece) {
 	if rest.First < t.First {
-		rest.Time = cmp.Or(t.History.From, rest.Time)
+		rest.Time = cmp.Or(t.History.From, rest.Time) // They were first sent before the take began.
 	}
 	for rest.Msgs.Len() > 0 {
 		missing := t.Gaps.Missing(rest.Range())
@@ -277,8 +282,8 @@ func (rp *repairer) noteAnswerOfFile(p *merge.Packet) {
 	supplied := moldcast.Range{First: t.FirstNew(p.Range()), Next: p.Range().Next}
 	onLine := p.ForContinuity()
 	switch {
-	case supplied.First == 0:
-	case t.Continuity.ReasonToDoubt(new(continuity.NewSender(p.Msgs.Len())), onLine) == "":
+	case supplied.First == 0: // p has no new message.
+	case t.Continuity.ReasonToDoubt(new(continuity.NewSender(p.Msgs.Len())), onLine) == "": // It is prompt.
 		t.Discontinuities.NoteRepair(supplied)
 	default:
 		rp.admitResent(&rp.fileServer, supplied)

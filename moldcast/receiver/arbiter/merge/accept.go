@@ -14,12 +14,13 @@ import (
 //
 // The head is one past the highest stored message, and the high-water mark one past the highest known message. A
 // discontinuity is a place where the sender may have restarted. It is always recorded before the messages behind it, so
-// that a crash cannot leave those messages without their doubt.
+// that a crash cannot leave those messages looking trustworthy. A Sender is one address on one line, and a line is one of
+// the redundant copies of the feed.
 
 // Accept stores the new messages of a packet that the router has assigned to t. It returns false if the packet does not
 // continue the take, because it has no number or contradicts stored messages.
 func (t *Take) Accept(snd *Sender, p *Packet) bool {
-	if p.First == 0 {
+	if p.First == 0 { // The packet has no sequence number.
 		t.AcceptUnnumbered(snd, p)
 		return false
 	}
@@ -41,18 +42,19 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
 	t.noteTime(p)
-	beginsAtFailover := p.First == t.failover.head
+	beginsAtFailover := p.First == t.failover.head // A new address has taken over at this number.
 	if beginsAtFailover {
 		t.noteFailover(snd)
 	}
 	snd.reached = max(snd.reached, p.Range().Next)
-	if p.Range().Next > snd.high || p.First == snd.high {
+	isNewFromSender := p.Range().Next > snd.high || p.First == snd.high // The second case is a heartbeat at its position.
+	if isNewFromSender {
 		t.advance(snd, p)
 	}
 	if p.Kind == moldcast.Data {
 		snd.messageAt = ch.Now
 		snd.hasSent = true
-		if t.claim.yieldsTo(snd, p) {
+		if t.claim.yieldsTo(snd, p) { // Another address has announced more messages than snd shows to exist.
 			t.replaceClaim(snd, p)
 		}
 	}
@@ -66,12 +68,12 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	} else {
 		t.acceptControl(snd, p.control(p.Kind, p.First, p.Datagram))
 	}
-	if p.Last && p.Range().Next >= t.Head {
+	if p.Last && p.Range().Next >= t.Head { // Its last message ends the session.
 		t.acceptControl(snd, p.control(moldcast.End, p.Range().Next, nil))
 	}
 	t.noteSender(snd, stored > 0)
 	t.measure(p, stored)
-	if t.Gaps.Settling() {
+	if t.Gaps.Settling() { // Some messages are missing, but may only be out of order.
 		t.settle()
 	}
 	return true
@@ -103,6 +105,7 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 	} else {
 		stored = t.Store(p.Piece(), gap.Live)
 	}
+	// Only a packet near or below a discontinuity can rule it out. Nearly all packets are above them, and skip the work.
 	if t.Discontinuities.Reaches(snd.Continuity.LowestNear(p.First)) {
 		t.Continuity.ProveByLine(&snd.Continuity, onLine, stored > 0)
 	}
@@ -113,7 +116,7 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 // message.
 func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet, equal bool) {
 	if t.channel.Feed.Counts == feed.CountsArrivals {
-		return // The numbers are our own.
+		return // The datagrams are numbered by arrival, so their numbers cannot show a restart.
 	}
 	t.noteSeqRegression(snd, p, equal)
 	if mayHaveRestarted := t.Continuity.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
@@ -126,12 +129,13 @@ func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet
 func (t *Take) advance(snd *Sender, p *Packet) {
 	ch, next := t.channel, p.Range().Next
 	if snd.Line < len(t.lineWaits) {
-		t.lineWaits[snd.Line] = lineWait{}
+		t.lineWaits[snd.Line] = lineWait{} // The line is alive, so missing messages may wait for it again.
 	}
 	snd.passed = snd.newest
 	snd.newest = p.First
 	snd.Activate(t)
 	c := &t.claim
+	// c.by has made the claim. A lower packet from it contradicts the claim, unless it may only have been overtaken.
 	goesBack := snd == c.by && next < c.control.Next && ch.Now.Sub(c.at) > continuity.ReorderWindow
 	if goesBack || t.EndsBefore(p) {
 		t.withdraw(snd)
@@ -142,7 +146,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	snd.high = next
 	snd.port = p.Sender.Port()
 	if t.End == 0 && next >= c.control.Next {
-		c.by = nil
+		c.by = nil // The announced messages have arrived.
 	}
 }
 
@@ -175,10 +179,10 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	}
 	t.measure(p, 0)
 	next := t.HighWaterMark
-	if snd.take == t { // A slower line has not reached the take's newest message.
+	if snd.take == t { // Its line may be slower than the one that has set the high-water mark.
 		next = max(snd.high, snd.newest)
 	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(continuity.ReorderWindow) {
-		next = t.First // It has not reached the first message yet.
+		next = t.First // Another line has only just begun the take, and this one has not reached its first message.
 	}
 	m := p.control(p.Kind, next, p.Datagram)
 	m.Unnumbered = true
@@ -186,7 +190,7 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 }
 
 // SkipTo raises the high-water mark to q, and lists the numbers in between as missing. stamp is the time of message q, or
-// 0.
+// 0 if that is unknown.
 func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	if q > t.HighWaterMark {
 		hole := moldcast.Hole{Range: moldcast.Range{First: t.HighWaterMark, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
@@ -255,8 +259,10 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	p.Skew = hole.Skew
 	p.Arrival += hole.Skew
 	hole = hole.WithSkew(0)
+	// Sessions of different days may begin with the same messages, up to LongestAlike of them. The source may hold such an
+	// earlier day, so its time for the beginning counts only if it is of the take's day.
 	isBeginning := hole.Before == 0 && hole.After != 0 && hole.Range.Next-1 <= moldcast.LongestAlike
-	if isBeginning && !moldcast.SameDay(p.Time, hole.After) { // The source may hold only an earlier day that begins alike.
+	if isBeginning && !moldcast.SameDay(p.Time, hole.After) {
 		p.Time = 0
 	}
 	var first, last moldcast.Stamp
@@ -266,7 +272,7 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 		n, err := t.Writer.Append(placed)
 		if err != nil {
 			t.channel.Counters.QueueDropped += uint64(placed.Msgs.Len() + rest.Msgs.Len())
-			p = p.Cut(int(placed.First - p.First))
+			p = p.Cut(int(placed.First - p.First)) // From here on, p is only the part that was stored.
 			break
 		}
 		stored += n
@@ -279,13 +285,14 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 		p.Time = first
 		t.noteStored(&p, stored, last, source)
 	}
+	// Some feeds end a session with a message instead of a packet. If that message was lost, its repair ends the take.
 	if p.Range().Next == t.HighWaterMark && feed.EndsSession(t.channel.Feed.Name, p.Msgs) {
 		t.acceptControl(t.Sender, moldcast.ControlPacket{Kind: moldcast.End, Next: t.Head, Stamp: last + p.Skew, Skew: p.Skew, Line: moldcast.AnswerLine})
 	}
 	return stored
 }
 
-// noteStored updates what is missing. The messages of p have the host's times from that of p to last.
+// noteStored updates the bounds and the gaps of t after p was stored. last is the host's time of the last message of p.
 func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, source int) {
 	r, at := p.Range(), p.HostTime()
 	t.count(p, stored)
@@ -303,11 +310,11 @@ func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, so
 	}
 }
 
-// ExtendDown moves the beginning of the take down to first, if that is lower. The messages from missing up to the old
+// ExtendDown moves the beginning of the take down to first, if that is lower. The messages from firstMissing up to the old
 // beginning are listed as missing.
-func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
+func (t *Take) ExtendDown(first, firstMissing moldcast.Seq, stamp moldcast.Stamp) {
 	if first < t.First {
-		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.First}, Before: stamp, After: t.LowestStamp})
+		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: firstMissing, Next: t.First}, Before: stamp, After: t.LowestStamp})
 		t.First = first
 		t.Writer.Start(first)
 	}

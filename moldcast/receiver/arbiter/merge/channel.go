@@ -10,13 +10,15 @@ import (
 )
 
 const (
+	// These limits tell a sender that repeats its newest messages, as after a failover, from one that has restarted.
 	MaxBack   = 1000 // A step back by up to this many messages is a repetition, and not a restart.
 	MaxRepeat = 100  // It replaces MaxBack in a short session, or after a pause.
 )
 
 const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
 
-// Channel is the context that all sessions and takes of one arbiter share: the settings, the time of the call in progress,
+// Channel is the context that all sessions and takes of one arbiter share. (A take is the recording of one run of a sender's
+// numbers; a restart of the sender begins another.) It holds the settings, the time of the arbiter's call in progress,
 // the counters, and the memory for waiting packets. Its methods define what "silent", "goes back" and "jumps" mean, so
 // that all rules agree on them. arbiter.Config documents the settings.
 type Channel struct {
@@ -31,8 +33,8 @@ type Channel struct {
 	NamesSessions bool // Only sessions with given names are recorded.
 
 	Now      moldcast.Instant // of the call in progress
-	Skew     moldcast.Stamp   // Times.Skew of the newest packet of a line
-	File     int32            // Packet.File of the packet that is being stored
+	Skew     moldcast.Stamp   // how far a card's or switch's clock was ahead of the host's at the newest packet
+	File     int32            // in an import, the number of the file whose packet is being stored
 	Counters *Counters
 	waiting  int  // bytes of all packets that wait for a decision
 	SawEnd   bool // An End of Session is confirmed.
@@ -66,7 +68,7 @@ func (c *Channel) Interval() time.Duration { return max(c.Heartbeat, c.Feed.Quie
 // Quiet is Interval plus a quarter. After a longer pause, at least one packet must have been lost.
 func (c *Channel) Quiet() time.Duration { return c.Interval() * 5 / 4 }
 
-// Venue reports whether the feed is not MoldUDP64.
+// Venue reports whether the feed uses a venue's own protocol instead of MoldUDP64.
 func (c *Channel) Venue() bool { return c.Feed.Name != moldcast.DefaultFeed }
 
 // GoesBack reports whether a sender that had reached high and now sends q seems to have restarted. A standby that takes
@@ -74,11 +76,13 @@ func (c *Channel) Venue() bool { return c.Feed.Name != moldcast.DefaultFeed }
 // much nearer to 1 than to high counts too.
 func (c *Channel) GoesBack(q, high moldcast.Seq) bool {
 	if c.Feed.RollsOver && q > feed.Lap && q < high {
+		// The 32-bit numbers have rolled over. A restart begins at 1 on the wire, so shift both numbers down to that count.
 		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
 	}
 	if q >= high {
 		return false
 	}
+	// q is in the first quarter of the session, or in its first half and further back than a standby would go.
 	nearStart := q <= max(1, high/4) || q <= high/2 && high-q > MaxRepeat
 	return high-q > MaxBack || nearStart
 }

@@ -19,6 +19,9 @@ import (
 //
 // A stale sender is ignored. A regression leads to a discontinuity (a possible restart) at the head, unless the sender
 // repeats a stored message.
+//
+// A take is the recording of one run of a sender's numbers. Its high-water mark is one past the highest message that is
+// known to exist. Take.End is the number in its End of Session, or 0, and Take.Ended says that this end is confirmed.
 
 // A claim is a heartbeat above the head, or an End of Session. Nothing can verify it, so the take remembers enough to
 // withdraw it when a later packet contradicts it.
@@ -42,7 +45,8 @@ func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 	if newEnd {
 		t.forgetAbove(snd, min(m.Next, t.HighWaterMark))
 	}
-	if newEnd || m.Next > t.HighWaterMark || t.Packets == 1 {
+	beginsTake := t.Packets == 1 // The first number of the take then rests on this packet alone.
+	if newEnd || m.Next > t.HighWaterMark || beginsTake {
 		if t.claim.by == nil {
 			t.claim.from = t.HighWaterMark
 		}
@@ -54,12 +58,12 @@ func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 		t.SkipTo(m.Next, 0)
 	}
 	switch {
-	case newEnd:
+	case newEnd: // ConfirmEnd stores it later, unless a packet contradicts it first.
 		t.End = m.Next
 		t.HighWaterMark = max(t.End, t.First, t.Head)
 	case m.Kind == moldcast.Heartbeat:
 		t.Writer.AddControl(m)
-	case t.Ended && m.Next == t.End:
+	case t.Ended && m.Next == t.End: // The sender repeats its end.
 		t.Writer.AddControl(m)
 		ch.SawEnd = true
 	}
@@ -105,9 +109,10 @@ func (t *Take) withdraw(snd *Sender) {
 // forgetAbove forgets the announced messages from q on. If snd itself has announced
 // them, it has now gone back, and may have restarted.
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
+	// The claim is from snd, and the newest packet of snd lies below it.
 	goesBack := q < t.HighWaterMark && snd == t.claim.by && snd.report.next < t.HighWaterMark
 	if goesBack && t.HasMessages() {
-		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(false))
+		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(messagesMayFollow))
 	}
 	t.Gaps.Forget(moldcast.Range{First: q, Next: t.HighWaterMark})
 }
@@ -143,20 +148,23 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	ch := t.channel
 	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
+	// Another address has continued the take beside snd: earlier, just now, or according to an earlier process.
 	isStale := p.First != t.Head && (snd.report.outvoted || t.HasOvertaken(snd) || slices.Contains(t.staleSenders, site))
 	if isStale {
 		t.Writer.AddStaleSender(site)
 	}
-	if p.First < snd.reached { // Its messages before and after p may be of two takes.
+	if p.First < snd.reached { // snd has gone back, so its messages before and after p may be of two takes.
 		snd.Continuity.Interrupt()
 	}
+	// A packet that arrives just after the highest message may only have been overtaken by it.
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > continuity.ReorderWindow
-	// A stale sender is harmless only while the new one is received.
+	// A stale sender is harmless only while the address that has replaced it is still being received.
 	isOnlyStale := isStale && !t.mayBeStandby(snd)
 	isHarmless := isOnlyStale && ch.Now.Sub(t.active) <= ch.Quiet()
 	if !isLow || isHarmless {
 		return !isStale
 	}
+	// p is a sequence regression. It counts against snd, and against the whole take unless the line of p is only slow.
 	t.seqRegressions[snd] = t.Head
 	if t.contradictsLine(snd, p) {
 		t.regressedHead = t.Head
@@ -199,8 +207,8 @@ func (t *Take) HasOvertaken(snd *Sender) bool {
 }
 
 // contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its own line. If it does not,
-// that line may only be slower than the others. The earlier packets of a dormant take are unknown, so there it always
-// counts as a contradiction.
+// that line may only be slower than the others. A dormant take was only loaded from the archive, so its earlier packets
+// are unknown, and p always counts as a contradiction.
 func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
 	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.reached })
 }
@@ -221,15 +229,16 @@ func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 // or a change of address. A packet that repeats a stored message shows the same take, and removes the doubt. equal says
 // that the caller has already found such a message.
 func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
-	if !t.HasMessages() || !snd.HasRegressed(t) && t.unsureHead != t.Head {
+	isHeadInDoubt := t.HasMessages() && (snd.HasRegressed(t) || t.unsureHead == t.Head)
+	if !isHeadInDoubt {
 		return
 	}
 	switch {
-	case equal, t.Compare(p) == Same:
+	case equal, t.Compare(p) == Same: // The doubt ends without a discontinuity.
 	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
-		snd.Continuity.Suspect(moldcast.Skipped)
+		snd.Continuity.Suspect(moldcast.Skipped) // The discontinuity opens when the messages of p are stored.
 	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || snd.HasRegressed(t)):
-		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(true))
+		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(nothingFollows))
 	default:
 		return
 	}
@@ -237,11 +246,14 @@ func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
 	t.unsureHead = 0
 }
 
+// The values of the parameter isLast of rangeAroundHead.
+const messagesMayFollow, nothingFollows = false, true
+
 // rangeAroundHead returns the range of a discontinuity that puts the highest message in doubt. Unless isLast is set, the
 // range includes the next number. It always includes the message before the highest one. A server ends its answer at a
 // discontinuity of its own, so a mere copy of t then cannot deliver the whole range as a proof.
 func (t *Take) rangeAroundHead(isLast bool) moldcast.Range {
-	r := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+	r := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head} // the two highest messages; the numbers begin at 1
 	if !isLast {
 		r.Next++
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file tells a failover from a restart when no server of the venue can be requested to prove it.
+// This file tells a failover from a restart when no server can prove it, by answering with messages from both sides.
+// A take is the recording of one run of a sender's numbers, and its head is one past its highest stored message.
 //
 // When a new address continues a take after a silence, it may be a standby with the same messages, or a restarted sender
 // that has reached the same number. The take therefore gets a discontinuity, a place of possible restart. Two lines rule
@@ -67,11 +68,14 @@ func (t *Take) BecomeUnsure(first moldcast.Seq, began moldcast.Instant) {
 // server could give a better proof, the second line ends the doubt at once.
 func (t *Take) noteFailover(snd *Sender) {
 	head := t.failover.head
+	// snd is the new address, and an old one on its line has stopped exactly at head. But a heartbeat below that head
+	// (a regression) has shown a sender that lacks messages, and so rules out a clean failover.
 	followsOld := snd.reached < head && t.hasLineAt(snd.Line, head)
 	if !followsOld || t.HasRegressedAt(head) {
 		return
 	}
 	t.failover.lines |= 1 << snd.Line
+	// A stream comes from another recorder. Only the other sources count as servers.
 	hasServer := slices.ContainsFunc(t.channel.Gap.Sources, func(l gap.Limits) bool { return !l.IsStream() })
 	if t.linesShowFailover() && !hasServer {
 		t.unsureHead = 0
@@ -79,8 +83,8 @@ func (t *Take) noteFailover(snd *Sender) {
 	}
 }
 
-// markFailover is called after that packet, which may have opened a discontinuity. It stores the evidence of the lines in
-// the discontinuity itself, because the next failover overwrites t.failover.
+// markFailover follows noteFailover, once the packet has had the chance to open a discontinuity. It stores the evidence of
+// the lines in the discontinuity itself, because the next failover overwrites t.failover.
 func (t *Take) markFailover() {
 	open := t.Discontinuities.Provable()
 	for i := range open {
@@ -90,11 +94,13 @@ func (t *Take) markFailover() {
 	}
 }
 
+// linesShowFailover reports whether at least two lines have witnessed the failover, and no heartbeat contradicts them.
 func (t *Take) linesShowFailover() bool {
 	return bits.OnesCount64(t.failover.lines) > 1 && !t.HasRegressedAt(t.failover.head)
 }
 
-// IsAtFailover reports whether d lies exactly at the latest change of address.
+// IsAtFailover reports whether d lies exactly at the latest change of address: its range is the last message of the old
+// address and the first of the new one.
 func (t *Take) IsAtFailover(d *continuity.Discontinuity) bool {
 	return d.Reason == moldcast.Skipped && d.Range.Len() == 2 && d.Range.Contains(t.failover.head-1)
 }
@@ -104,6 +110,7 @@ func (t *Take) IsAtFailover(d *continuity.Discontinuity) bool {
 // proof. It may hold another take, so the doubt stays.
 func (t *Take) SettleFailovers(respondedAt moldcast.Instant) {
 	t.Discontinuities.End(func(d *continuity.Discontinuity) bool {
+		// FailoverAt is 0 unless markFailover has set it, so other discontinuities stay open.
 		return d.IsOverdue && respondedAt < d.FailoverAt
 	})
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file says which senders follow a Take. A sender is one address on one line. It follows a take while its packets
+// This file says which senders follow a Take, the recording of one run of sequence numbers. A sender is one address on one
+// line, and a line is one of the redundant copies of the feed (A and B). A sender follows a take while its packets
 // continue that take, and stops counting after three silent heartbeat intervals. The followers decide whether a take is
 // still live, and whether a missing message may still arrive on a slower line.
 
@@ -46,17 +47,21 @@ func (t *Take) SendersOn(line int) []*Sender {
 }
 
 // reportAddress stores the address of snd when it first delivers a packet to t. A later process trusts the stored
-// addresses. So a heartbeat is not enough while the head is in doubt: after a restart of this node, the address must still
-// count as new, which raises the same doubt again.
+// addresses. So a heartbeat counts only if it has the take's next number (Head), and no unexplained change of address has
+// happened there. After a restart of this node, such an address must still count as new, to raise the same doubt again.
 func (t *Take) reportAddress(snd *Sender, p *Packet) {
-	counts := p.Kind == moldcast.Data || p.First == t.Head && t.unsureHead != t.Head
-	if snd.reportedTo != t && counts {
+	if snd.reportedTo == t {
+		return
+	}
+	confirmsHead := p.First == t.Head && t.unsureHead != t.Head
+	if p.Kind == moldcast.Data || confirmsHead {
 		snd.reportedTo = t
 		t.Writer.AddSender(p.Sender.Addr())
 	}
 }
 
-// noteSender updates Take.Sender after a packet of snd; stored says that the packet had new messages. The choice changes
+// noteSender chooses Take.Sender, the address to which requests go if the server is at the sender. It is called after a
+// packet of snd, and stored says that the packet had new messages. The choice changes
 // only when the old sender has stopped, or has delivered nothing new for 100 ms while snd does.
 func (t *Take) noteSender(snd *Sender, stored bool) {
 	ch, old := t.channel, t.Sender
@@ -67,7 +72,8 @@ func (t *Take) noteSender(snd *Sender, stored bool) {
 	if snd.take != t {
 		return
 	}
-	t.Seniority = min(t.Seniority, snd.seniority) // The take and its sender both get the older seniority.
+	// Seniority is when a sender was first seen, and keeps a newcomer from displacing its take. Both get the earlier time.
+	t.Seniority = min(t.Seniority, snd.seniority)
 	snd.seniority = t.Seniority
 	stopped := old == nil || !t.FollowedBy(old)
 	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > continuity.ReorderWindow) {

@@ -10,35 +10,36 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-const packetCost = 272 // bytes of memory beside the messages
+// packetCost estimates the bytes of memory that a waiting packet needs beside its messages.
+const packetCost = 272
 
 // Packet is a parsed datagram on its way through the arbiter, with the line, address and time of its arrival. Its bytes
 // belong to the caller, who reuses them. Whoever keeps a packet must Clone it.
 type Packet struct {
 	feed.Packet
-	Line   int // 0 to 254
+	Line   int // which of the redundant copies of the feed has delivered it: 0 is line A, up to 254
 	Sender netip.AddrPort
 	Stamp  moldcast.Stamp // the arrival time on the host, by which the arbiter judges
-	Times  Times          // zero unless a card or a switch takes the times of a line
+	Times  Times          // zero unless a network card or a switch timestamps the packets
 	Origin *Origin        // nil unless it is from a file
 
-	QueuedAt moldcast.Instant // when it began to wait for a decision, or 0
+	QueuedAt moldcast.Instant // when it began to wait for the decision about its recording, or 0
 
 	File   int32 // the caller's number for the file that it is from
 	Proved bool  // While it waited for a decision, it was found to repeat a stored message.
 }
 
 // Times hold what a card's or switch's clock adds to Packet.Stamp. They are only stored. No decision of the arbiter
-// depends on them, so a wrong clock on a line cannot begin a take or raise a doubt. moldcast.Piece explains the fields.
+// depends on them, so a wrong clock on a line cannot look like a restart of the sender.
 type Times struct {
-	Skew    moldcast.Stamp
+	Skew    moldcast.Stamp // that clock's time minus the host's
 	Arrival moldcast.Stamp // 0 means Packet.Stamp
-	IsExact bool
+	IsExact bool           // The time was taken by the card or switch.
 }
 
 // Origin is what a file says about a packet. In an import, every packet has one.
 type Origin struct {
-	Pos, Frame int64 // are only passed to TakeWriter.Refuse
+	Pos, Frame int64 // its place in the file, for TakeWriter.Refuse to report
 	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
 
 	// These are stored with the messages.
@@ -59,7 +60,7 @@ func (p *Packet) Clone() Packet {
 	return c
 }
 
-// ReceivedAt returns when the arbiter has received p.
+// ReceivedAt returns when the arbiter has received p: now, unless p has waited in a queue.
 func (p *Packet) ReceivedAt(now moldcast.Instant) moldcast.Instant {
 	return moldcast.MinNonZero(p.QueuedAt, now)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// A position is how far a sender has come in one take. The zero value is in no take.
+// A position is how far a sender has come in one take, which is the recording of one run of sequence numbers. A restart of
+// the sender begins another take. The zero value is in no take.
 type position struct {
 	take   *Take
 	high   moldcast.Seq // one past its highest message
@@ -30,7 +31,8 @@ func (at *position) Port() uint16 { return at.port }
 // ActiveAt returns when the sender last continued the take.
 func (at *position) ActiveAt() moldcast.Instant { return at.active }
 
-// A Sender is one address on one line. It follows at most one take, and the router judges each of its packets by its
+// A Sender is one address on one line (one of the redundant copies of the feed).
+// It follows at most one take, and the router judges each of its packets by its
 // position there. So a slow line can still deliver the old take while a fast one has begun the next.
 //
 // A Sender also remembers two earlier positions. After a pause, the last one shows whether it continues where it stopped.
@@ -50,9 +52,9 @@ type Sender struct {
 	previous position // before its last restart
 
 	seniority moldcast.Instant // when it or its take was first seen; the take of a senior sender stays current
-	hasSent   bool             // see HasSent
-	conflicts int              // see Conflicts
-	reached   moldcast.Seq     // the highest next number of its packets in its take
+	hasSent   bool             // It has delivered messages, perhaps to an earlier process.
+	conflicts int              // counts its packets with other bytes than the stored ones, since its last equal one
+	reached   moldcast.Seq     // like high, but heartbeats and ends raise it too
 	report    report           // the next number according to its newest packet
 
 	storedAt   moldcast.Instant // when it last delivered a new message
@@ -80,6 +82,7 @@ func (snd *Sender) Follow(t *Take, high moldcast.Seq, port uint16) {
 	snd.position = position{take: t, high: high, port: port}
 	if !slices.Contains(t.senders, snd) {
 		t.senders = append(t.senders, snd)
+		// An earlier process may have seen snd announce less than t holds. That still counts against snd.
 		if slices.Contains(t.storedRegressions, snd.seqRegressionOf(t)) {
 			t.seqRegressions[snd] = t.Head
 		}
@@ -101,13 +104,13 @@ func (snd *Sender) ResetFor(t *Take, high moldcast.Seq, port uint16) {
 	snd.SwitchTo(t, high, port)
 }
 
-// Activate notes that snd continues t now. Then t is no longer dormant.
+// Activate notes that snd continues t now. Then t is no longer dormant, which means only loaded.
 func (snd *Sender) Activate(t *Take) {
 	snd.active = t.channel.Now
 	t.active = t.channel.Now
 }
 
-// AdvanceTo sets the number that the next datagram of a raw feed gets.
+// AdvanceTo sets the number that the next datagram gets, in a feed that has no numbers of its own.
 func (snd *Sender) AdvanceTo(next moldcast.Seq) { snd.high = next }
 
 // Pause makes snd follow no take, and remembers where it was.
@@ -158,10 +161,11 @@ func (snd *Sender) HasSent() bool { return snd.hasSent }
 // Conflicts counts the packets with other bytes since the last equal one.
 func (snd *Sender) Conflicts() int { return snd.conflicts }
 
-// IsOutvoted reports whether another address has continued beside the heartbeats or ends of snd.
+// IsOutvoted reports whether another address has continued the take while snd sent only heartbeats or ends.
 func (snd *Sender) IsOutvoted() bool { return snd.report.outvoted }
 
-// HasRegressed reports whether a heartbeat or end of snd has contradicted the present head of t.
+// HasRegressed reports whether a heartbeat or end of snd has announced fewer messages than t holds. That expires when t
+// stores a higher message.
 func (snd *Sender) HasRegressed(t *Take) bool { return t.seqRegressions[snd] == t.Head }
 
 // Near reports whether at most so many packets of snd lie between a and b.
@@ -171,6 +175,7 @@ func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool {
 
 func (snd *Sender) hasReached(q moldcast.Seq) bool { return max(snd.high, snd.newest) >= q }
 
+// seqRegressionOf returns the form in which the archive stores that snd has regressed in t.
 func (snd *Sender) seqRegressionOf(t *Take) moldcast.SeqRegression {
 	return moldcast.SeqRegression{Addr: snd.Addr, Line: uint8(snd.Line), Head: t.Head}
 }

@@ -14,6 +14,9 @@ import (
 //
 // A timer alone cannot decide, because the copy of another line may wait in the kernel or in a queue while the timer runs.
 // So the wait ends early when all lines have passed the messages, and is extended while a line has not reached them.
+//
+// A line is one of the redundant copies of the feed, and a take is the recording that they are merged into. A sender follows
+// the take while its packets continue it. Take.lineWaits is empty unless several lines carry the same numbers.
 
 // A skipped message may be out of order for this long, with one line or with several.
 const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
@@ -26,6 +29,7 @@ type lineWait struct {
 	at     moldcast.Instant // of the newest round
 }
 
+// lasts reports whether the line is still worth waiting for.
 func (p lineWait) lasts() bool { return p.rounds < gap.MaxSettleRounds }
 
 // SettleTime is how long a skipped message may be out of order.
@@ -37,7 +41,7 @@ func (t *Take) SettleTime() time.Duration {
 }
 
 // expectsLine reports whether one of several lines may be about to follow t. At the start of a
-// unit and after each pause, the fastest line is alone for a moment.
+// session and after each pause, the fastest line is alone for a moment.
 func (t *Take) expectsLine() bool {
 	for line, p := range t.lineWaits {
 		if p.lasts() && !t.FollowedOn(line) {
@@ -59,8 +63,8 @@ func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 			continue
 		}
 		awaited = true
-		if now := t.channel.Now; now.Sub(p.at) >= settleLines {
-			*p = lineWait{p.rounds + 1, now}
+		if now := t.channel.Now; now.Sub(p.at) >= settleLines { // Several ranges that wait at once use only one round.
+			*p = lineWait{rounds: p.rounds + 1, at: now}
 		}
 	}
 	return awaited
@@ -68,7 +72,8 @@ func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 
 // settle turns the ranges that all live senders have passed into gaps.
 func (t *Take) settle() {
-	// A line may reorder by more than two packets. That matters where a request costs quota.
+	// A sender has passed a number once it has sent two packets above it. But a line may reorder by more than that, so a
+	// venue's feed, whose requests cost quota, waits for the whole settle time.
 	waitsInFull := len(t.lineWaits) > 0 && t.channel.Venue()
 	if waitsInFull || t.expectsLine() {
 		return
@@ -85,12 +90,12 @@ func (t *Take) settle() {
 // addBelow lists a range as missing that lies before the first packet of a line, as after a late join. A short range
 // settles first, because a slower line may still deliver it.
 func (t *Take) addBelow(h moldcast.Hole) {
-	if h.Range.Empty() || h.Range.First == 0 {
+	if h.Range.Empty() || h.Range.First == 0 { // Sequence numbers begin at 1.
 		return
 	}
 	h.Skew = t.channel.Skew
 	if len(t.lineWaits) == 0 || h.Range.Len() > MaxBack {
-		t.Gaps.AddOld(t.channel.Now, h)
+		t.Gaps.AddOld(t.channel.Now, h) // It is a gap at once.
 		return
 	}
 	t.Gaps.Add(t.channel.Now, h, settleLines)

@@ -4,6 +4,9 @@ import "github.com/moldtape/moldtape/moldcast"
 
 // This file has the state of a Take that its stored messages do not show: its role in the session, when its packets
 // arrived, and what heartbeats and ends have revealed. Package takes reads this state to tell a failover from a restart.
+//
+// A take is the recording of one run of a sender's numbers. After a restart of the sender, one session has several takes. A
+// sender is one address on one line, and a line is one of the redundant copies of the feed.
 
 // IsCurrent reports whether the take answers the requests for its session name.
 func (t *Take) IsCurrent() bool { return t.current }
@@ -31,7 +34,7 @@ type arrivalTimes struct {
 	Seniority    moldcast.Instant // when the oldest sender of the take was first seen; 0 for a stored take
 
 	FirstStamp, LastStamp moldcast.Stamp // of the first and the newest numbered packet
-	IdleUntil             moldcast.Stamp // of the last stored packet that continues a loaded take; see continuity.IdleUntil
+	IdleUntil             moldcast.Stamp // for a loaded take, of its highest message or of the last heartbeat after that
 	UnnumberedStamp       moldcast.Stamp // of the newest packet without a number that is no heartbeat
 }
 
@@ -53,15 +56,15 @@ func (t *arrivalTimes) HasResumedSince(at moldcast.Instant) bool { return t.resu
 //
 // The fields store the head at that moment instead of a flag, so that they expire when the head moves on.
 type controlEvidence struct {
-	staleSenders      []moldcast.StaleSender   // that an earlier process has found
-	storedRegressions []moldcast.SeqRegression // that an earlier process has received
+	staleSenders      []moldcast.StaleSender   // the addresses that an earlier process has found the feed to have left
+	storedRegressions []moldcast.SeqRegression // the regressions that an earlier process has received
 
 	seqRegressions map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
-	regressedHead  moldcast.Seq             // the head at which one has contradicted its own line, or 0
+	regressedHead  moldcast.Seq             // the head at which a regression has also contradicted an earlier packet of its line, or 0
 	unsureHead     moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
 
-	failover     failover
-	earlierLines LinesAt // the positions of the lines before a reload; see RecallLines
+	failover     failover // the latest change of address that may be a restart
+	earlierLines LinesAt  // the positions of the lines before a reload; see RecallLines
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.

@@ -45,7 +45,7 @@ type Take struct {
 	Continuity      *continuity.Lines   // opens and ends the discontinuities between the packets of the lines
 	Sources         []continuity.Source // what is known of each source of repairs, by its index
 
-	Sender    *Sender    // receives the requests of --request-server source:PORT; may be nil
+	Sender    *Sender    // the address that gets our requests under --request-server source:PORT; may be nil
 	senders   []*Sender  // all senders that have followed the take
 	sendersOn []*Sender  // the buffer for the result of SendersOn, which must not allocate
 	lineWaits []lineWait // for each line, if there are several
@@ -68,13 +68,13 @@ func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs
 	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, arrivalTimes: arrivalTimes{Began: ch.Now, Seniority: moldcast.Never}}
 	t.seqRegressions = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
-		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports})
+		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports}) // Only a MoldUDP64 server never reports a request's end.
 	}
 	t.Discontinuities = continuity.New(t.reportDiscontinuity)
 	isEqual := func(first moldcast.Seq, m moldcast.Messages) bool { return t.compareAt(first, m) == Same }
 	t.Continuity = continuity.NewLines(t.Discontinuities, &t.Extent, isEqual, ch.Quiet(), ch.Offline)
 	schedule := ch.Gap
-	if ch.Lines > 1 && ch.Feed.Covers != feed.CoversLine {
+	if ch.Lines > 1 && ch.Feed.Covers != feed.CoversLine { // The lines share their numbers, so one can fill another's gap.
 		t.lineWaits = make([]lineWait, ch.Lines)
 		schedule.Awaited = t.awaits
 	}
@@ -93,7 +93,8 @@ func (t *Take) Start(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.StartIgnoringFrom(q, stamp)
 }
 
-// StartIgnoringFrom begins an empty take at q, or at the floor that it has already.
+// StartIgnoringFrom is Start without regard to Channel.From. The take begins at q, unless it already has a floor (the lowest
+// wanted number). It then begins there, and the messages up to q are missing.
 func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.First = cmp.Or(t.Floor(), q)
 	t.HighWaterMark = max(t.First, q)
@@ -102,9 +103,9 @@ func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 }
 
 // Resume makes t continue a take that an earlier process has stored. Its holes become gaps again, and its open
-// discontinuities can still be proved. idleUntil is the result of continuity.IdleUntil, or 0.
+// discontinuities can still be proved. idleUntil is the time of the last stored heartbeat that continues it, or 0.
 func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp) {
-	t.Seniority = 0
+	t.Seniority = 0 // A stored take is older than any new one.
 	t.History = history
 	t.LowestStamp = history.From
 	t.Pruned = history.Pruned
@@ -112,7 +113,7 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	t.RaiseFloor(h.Floor)
 	t.HighWaterMark = h.HighWaterMark
 	t.End, t.Ended = h.End, h.Ended
-	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
+	t.HeadStamp = h.HeadTime.Shift(-h.Skew) // Stored times may be a card's, but the arbiter uses the host's.
 	t.LastStamp = t.HeadStamp
 	var stored moldcast.Set
 	stored.Add(moldcast.Range{First: h.First, Next: h.HighWaterMark})
@@ -123,13 +124,14 @@ func (t *Take) Resume(h moldcast.Held, history History, idleUntil moldcast.Stamp
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
 	t.IdleUntil = t.HeadStamp
-	if t.Head == h.HighWaterMark { // Otherwise the heartbeats follow a hole.
+	if t.Head == h.HighWaterMark { // Heartbeats above missing messages do not show that the stored take was alive.
 		t.IdleUntil = max(t.IdleUntil, idleUntil.Shift(-h.Skew))
 	}
 	t.Continuity.ContinueAt(t.Head, t.IdleUntil)
 	for _, d := range h.Discontinuities {
 		t.Discontinuities.Load(d)
 	}
+	// A discontinuity whose first or last message is damaged needs a wider range, which reaches an intact one.
 	for _, d := range h.WidenedDiscontinuities() {
 		t.Discontinuities.Open(d.Reason, d.Range)
 	}
@@ -165,7 +167,7 @@ func (t *Take) JoinAt(first moldcast.Seq) {
 func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	if d.State == moldcast.Proved {
 		t.repairs.DiscontinuityEnded(d.Range)
-		d.State = moldcast.Open
+		d.State = moldcast.Open // The writer identifies the doubt by the form in which it was opened.
 		t.Writer.EndDiscontinuity(d)
 		return
 	}

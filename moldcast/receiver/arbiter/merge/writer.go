@@ -34,7 +34,8 @@ type TakeWriter interface {
 	// AddControl copies a heartbeat, an unsequenced packet or a confirmed End of Session.
 	AddControl(m moldcast.ControlPacket)
 
-	// Withdraw cancels the End of Session and the lost ranges above the head.
+	// Withdraw cancels the End of Session and the lost ranges above the highest stored message, because a later packet has
+	// contradicted the packets that announced them.
 	Withdraw()
 
 	// Lose records that a range is lost. Its messages may still arrive.
@@ -47,13 +48,14 @@ type TakeWriter interface {
 	EndDiscontinuity(d moldcast.Doubt)
 
 	// AddSender receives each address that sends the take on a line, at least once.
-	// The address is zero in a raw feed.
+	// The address is zero in a raw feed, which has no sequence numbers and is numbered by arrival.
 	AddSender(addr netip.Addr)
 
 	// AddStaleSender receives the ignored heartbeats and ends of an address that the feed has left.
 	AddStaleSender(site moldcast.StaleSender)
 
-	// AddSeqRegression receives each heartbeat or end that puts the highest message in doubt.
+	// AddSeqRegression receives each heartbeat or end that announces fewer messages than are stored. Its sender may
+	// have restarted.
 	AddSeqRegression(d moldcast.SeqRegression)
 
 	// AddLineStats receives the quality of the lines for each second, usually about two seconds later.
@@ -62,11 +64,11 @@ type TakeWriter interface {
 	// Refuse receives a packet that contradicts the take.
 	Refuse(p *Packet)
 
-	// SetCurrent says whether the take answers for its session name.
+	// SetCurrent says whether this take, of all with its session name, is the one that answers requests.
 	SetCurrent(current bool)
 
-	// Close is the last call. If the sender has continued with another take or
-	// session, next is that one, and else nil.
+	// Close is the last call, and t is the take that was written. next is the take with which the sender has continued,
+	// perhaps in another session, or nil.
 	Close(t, next *Take)
 }
 
@@ -79,7 +81,7 @@ const (
 	Unknown   Match = iota // None of the messages is stored.
 	Same                   // All stored ones are equal.
 	Different              // At least one differs.
-	Pending                // The disk is being read. The call is repeated.
+	Pending                // The disk is being read. The caller must compare again later.
 )
 
 // MatchOf converts the counts of CompareRecent.

@@ -20,6 +20,12 @@ import (
 //   - A take is dormant if it was loaded from the archive, and no packet has continued it yet.
 //   - A rival is a packet that continues the target on the line of pr, and so shows that the old stream is alive.
 //   - A probe requests messages from the sources of repairs, to see whether pr and the target are of one take.
+//   - A probation goes back if it begins so far below pr.expected, the number that its sender would have sent next, that it
+//     looks like a restart.
+//
+// The counters pr.data, pr.same, pr.different and pr.fills count its packets: those with messages, those that equal stored
+// messages, those that contradict them, and those that fit a hole. pr.targetLive says that the target was receiving packets
+// when pr began. The channel is Offline in an import of files, where a packet is Timed if its file has times.
 
 // onlyEnds reports whether every packet of pr is an End of Session.
 func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
@@ -46,11 +52,11 @@ func (pr *probation) nextDay() bool {
 
 // The conditions of judge.
 
-// isOutvoted reports whether pr has no messages, and the established stream has continued beside it.
+// isOutvoted reports whether pr has no messages, and a rival has arrived since it began.
 func (pr *probation) isOutvoted() bool { return pr.data == 0 && pr.rivalAt != 0 }
 
-// conflicts reports whether pr contradicts stored messages. One different packet that
-// equal ones follow is only damaged.
+// conflicts reports whether pr contradicts stored messages. A single different packet is only damaged if equal packets
+// follow it, which pr.agreeing counts.
 func (pr *probation) conflicts() bool {
 	return pr.different > 1 || pr.different == 1 && pr.agreeing == 0
 }
@@ -83,6 +89,7 @@ func (pr *probation) takesOver() bool {
 // there, and its old stream has stopped. A wrong decision only causes a needless take.
 func (pr *probation) continuesReset() bool {
 	stopped := pr.rivals == 0 && pr.channel.Now.Sub(max(pr.began, pr.rivalAt)) >= takeoverWait
+	// The streak counts the packets of pr in a row, without a rival or an equal packet between them.
 	return pr.reset && pr.streak >= 2 && pr.data > 0 && stopped
 }
 
@@ -95,6 +102,7 @@ func (pr *probation) endsTarget() bool {
 	}
 	// The line that began the take may have lost the reset.
 	ownReset := pr.First == t.First || pr.First < t.First && t.First-pr.First <= merge.MaxRepeat && pr.channel.Recent(t.Began)
+	// But a reset without messages that follows the end of the take, or comes on a later day, starts the next session.
 	nextStart := pr.data == 0 && (t.Ended || pr.nextDay())
 	// Files come in any order, and a reset that was sent before the take may be its own.
 	precedes := pr.Packets[0].Timed() && pr.Packets[0].Stamp < t.History.From
@@ -115,6 +123,7 @@ func (pr *probation) mayHideNewDay() bool {
 		return (skips || goesBack || mayBeAnyDay) && !pr.channel.Offline && pr.nextDay()
 	}
 	addsMessages := pr.data > 0 || skips
+	// LongestAlike is how many messages may be equal at the start of each day.
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
 	return hasOnlyBeginning && addsMessages && hasRealTimes && pr.nextDay()
@@ -137,8 +146,8 @@ func (pr *probation) hasNextMessageOf(t *merge.Take) bool {
 	return !t.Ended && pr.data > 0 && pr.First == t.HighWaterMark && isRecent
 }
 
-// beginsBelow reports whether pr begins a session of a dated feed, far below a take that
-// was joined late. A new line of a new take may only be slow.
+// beginsBelow reports whether pr begins at 1, far below a take that was joined late. In a dated feed, which has no session
+// names, that is the next session. But a line that has not delivered a young take yet may only be slow.
 func (pr *probation) beginsBelow() bool {
 	t := pr.target
 	if !pr.channel.Feed.Dated() || pr.channel.Offline {
@@ -162,8 +171,8 @@ func (pr *probation) onlyFillsAfterPause() bool {
 	return !pr.targetLive && pr.fills > 0 && pr.same+pr.different == 0
 }
 
-// repeatsPrunedAfterPause reports whether pr repeats pruned numbers of a silent take, so that nothing can be compared.
-// A restart looks the same, and continuing the take would discard its messages.
+// repeatsPrunedAfterPause reports whether pr repeats numbers of a silent take that retention has deleted (pruned).
+// Nothing can be compared then. A restart looks the same, and continuing the take would discard its messages.
 func (pr *probation) repeatsPrunedAfterPause() bool {
 	return pr.repeatsPruned() && !pr.targetLive && !pr.channel.Offline
 }
@@ -211,7 +220,7 @@ func (pr *probation) hasLivePredecessor() bool {
 	return slices.ContainsFunc(pr.target.SendersOn(pr.sender.Line), hasContinued)
 }
 
-// skipsUnchecked reports whether pr would begin with a possible restart.
+// skipsUnchecked reports whether the first packet of pr skips numbers after a pause that leaves time for a restart.
 func (pr *probation) skipsUnchecked() bool {
 	return pr.target.SkipsUnchecked(pr.sender.Sender, &pr.Packets[0].Packet)
 }
@@ -276,8 +285,8 @@ func (pr *probation) sharesNoMessage() bool { return pr.data > 0 && pr.same == 0
 // a conflict. It was then only a repetition.
 func (pr *probation) hasCaughtUp() bool { return pr.Next >= pr.expected }
 
-// connects reports whether pr fills a hole of its target, or leads up to its lowest message.
-// On the network, only a short probation can be that late.
+// connects reports whether pr fills a hole of its target, or leads up to its lowest message. Limits.Late bounds the second
+// case, because the network delays only a few packets for so long.
 func (pr *probation) connects() bool {
 	lowest := pr.target.Lowest
 	leadsUp := pr.First < lowest && pr.Next >= lowest && pr.Len() <= pr.channel.Limits.Late

@@ -16,7 +16,10 @@ import (
 //
 // After a restart, the new take must become current quickly. But a test sender must not displace the venue while the venue
 // still sends. Seniority tells these apart: of two takes, the senior one is that whose sender was seen first. A stored
-// take, and the addresses that have sent it, are senior to all others.
+// take, and the addresses that have sent it, are senior to all others. Seniority is an instant, so lower is senior.
+//
+// A sender is one address on one of the feed's redundant lines. It follows a take while its packets continue that take.
+// "Recent" means within three heartbeat intervals.
 
 // Elect changes the current take if another one replaces it.
 func (r *Router) Elect() {
@@ -36,6 +39,8 @@ func (r *Router) replaces(t, old *merge.Take) bool {
 	if hasOnlyControls || slices.ContainsFunc(r.Takes, func(o *merge.Take) bool { return r.yieldsTo(t, o) }) {
 		return false
 	}
+	// Any of three things suffices: t is from another sender and is receiving new messages, all senders have left old for
+	// t, or old has fallen silent before t.
 	otherSenderContinues := t.Seniority != old.Seniority && r.channel.Recent(t.StoredAt)
 	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || r.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
 	outlived := !r.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
@@ -65,15 +70,17 @@ func (r *Router) isUnused(t *merge.Take) bool {
 }
 
 // Awaited reports whether t must stay open although it is silent. That is so if it
-// waits for its first numbered packet, or if it holds the count of a raw feed.
+// waits for its first numbered packet, or if a sender still uses it in a raw feed. Such a feed is numbered
+// by arrival, and closing t would lose the count.
 func (r *Router) Awaited(t *merge.Take) bool {
 	if r.channel.Feed.Counts == feed.CountsArrivals {
 		return slices.ContainsFunc(r.senders, func(snd *sender) bool { return snd.Take() == t })
 	}
-	return !t.HasStarted() && t.UnnumberedAt != 0 && t == r.Takes[len(r.Takes)-1]
+	return !t.HasStarted() && t.UnnumberedAt != 0 && t == r.Takes[len(r.Takes)-1] // It is the newest take.
 }
 
-// Alone reports whether t is the only take that answers could belong to.
+// Alone reports whether t is the only take that the answers to our requests could belong to. It must have received packets
+// since it was loaded, and no packets may be waiting that look like a restart.
 func (r *Router) Alone(t *merge.Take) bool {
 	return !t.IsDormant() && len(r.Takes) == 1 && !slices.ContainsFunc(r.senders, (*sender).hasSuspectProbation)
 }
@@ -96,8 +103,8 @@ func (r *Router) AtVenue(t *merge.Take) bool {
 	return t.HasMessages() && inUse && !r.MayRestart(t)
 }
 
-// Contradicts reports whether a line carries other messages than a line that the current
-// take uses. Its packets then keep conflicting, or are recorded as another take.
+// Contradicts reports whether a line carries other messages than the lines that deliver the current take. That shows in one
+// of two ways: its packets keep conflicting with stored ones, or they are recorded as another take at the same time.
 func (r *Router) Contradicts(line int) bool {
 	for _, snd := range r.senders {
 		live := snd.Line == line && r.channel.Recent(snd.ActiveAt())

@@ -20,6 +20,9 @@ import (
 //	move             stores them in another open take, such as one that a faster line has begun
 //	beginTake        creates a take for them
 //	reject           discards and counts them
+//
+// pr.same, pr.different and pr.fills count the packets of a probation that equal stored messages of the target, contradict
+// them, or fit a hole. The channel is Offline in an import of files.
 
 const (
 	// undecidedAfter is longer than most decisions take.
@@ -59,7 +62,7 @@ func (r *Router) isUndecided(t *merge.Take) bool {
 // decide ends the probation of snd if enough is known, or if force is set.
 func (r *Router) decide(snd *sender, force bool) {
 	pr := snd.probation
-	if r.channel.Now < r.RetryAt {
+	if r.channel.Now < r.RetryAt { // The archive has just failed to create a take.
 		return
 	}
 	if pr.target == nil && r.Current != nil {
@@ -69,13 +72,14 @@ func (r *Router) decide(snd *sender, force bool) {
 		}
 		return
 	}
-	pr.prolong()
+	pr.prolong() // An import may wait longer.
+	// The decision cannot wait if the waiting packets have used up their memory, or the disk is far too slow.
 	force = force || r.channel.IsFull() || r.channel.Now >= pr.due.Add(diskWait)
 	var d decision
 	if pr.target == nil {
 		d = r.judgeFirst(pr, force)
 	} else {
-		if !pr.compare(force) {
+		if !pr.compare(force) { // The stored messages are still being read.
 			return
 		}
 		if t := r.begunElsewhere(pr); t != nil {
@@ -88,24 +92,25 @@ func (r *Router) decide(snd *sender, force bool) {
 	case d == wait:
 		r.suspectRestart(pr)
 		return
-	case d == stale:
+	case d == stale: // These are heartbeats or ends from a site that the feed has left.
 		pr.target.Outvote(snd.Sender)
 		r.reject(snd)
 		return
 	case d == reject:
 		r.endUnconfirmed(snd)
 		return
-	case d == sameTake && (pr.same > 0 || pr.afterCut()):
+	case d == sameTake && (pr.same > 0 || pr.afterCut()): // Equal bytes, or only a short loss, rule out the other takes.
 		r.continueTarget(snd)
 		return
 	}
-	switch other, pending := r.otherTake(snd, d != sameTake || pr.conflicts()); {
+	restarted := d != sameTake || pr.conflicts()
+	switch other, pending := r.otherTake(snd, restarted); {
 	case other != nil:
 		r.move(snd, other)
-	case pending && !force:
+	case pending && !force: // A later call decides, when the disk has been read.
 	case d == sameTake:
 		r.continueTarget(snd)
-	default:
+	default: // Any other decision is the reason for a new take.
 		r.beginTake(snd, d)
 	}
 }
@@ -113,7 +118,7 @@ func (r *Router) decide(snd *sender, force bool) {
 // judgeFirst judges a probation of a session that has no take.
 func (r *Router) judgeFirst(pr *probation, force bool) decision {
 	switch {
-	case !pr.Empty(), r.channel.NamesSessions:
+	case !pr.Empty(), r.channel.NamesSessions: // It spans messages, or the user has asked for this session by name.
 		return firstTake
 	case pr.Packets[0].Kind == moldcast.End && r.host.HasOtherSender(pr.sender.Line, pr.sender.Addr):
 		return stale // It is the end of a session that was never received.
@@ -147,7 +152,7 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			newer = false
 			continue
 		}
-		if pr.mayOnlyBeginLike(t) {
+		if pr.mayOnlyBeginLike(t) { // Each day may begin with these messages, so equal bytes would prove nothing.
 			continue
 		}
 		switch pr.compareEnds(t) {
@@ -155,7 +160,7 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			return t, false
 		case merge.Pending:
 			pending = true
-		case merge.Unknown:
+		case merge.Unknown: // t holds none of these numbers.
 			begun := (restarted || t.Began >= pr.began) && r.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
 			expected := restarted && (r.Awaited(t) || pr.hasNextMessageOf(t))
 			if found == nil && newer && (begun || expected) {
@@ -171,13 +176,14 @@ func (r *Router) continueTarget(snd *sender) {
 	pr, t := snd.probation, snd.probation.target
 	mayBeOtherTake := pr.changesAddressInSilence(r.storedSenders) || pr.followsSeqRegression(r.storedSenders)
 	if pr.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
-		t.BecomeUnsure(pr.First, pr.began)
+		t.BecomeUnsure(pr.First, pr.began) // The next new message gets a discontinuity, a recorded doubt about a restart.
 	}
 	packets := r.endProbation(snd)
-	if pr.unproven() {
+	if pr.unproven() { // The disk was too slow to compare the repeated messages.
 		snd.Continuity.Suspect(moldcast.Late)
 	}
 	if snd.Take() != t {
+		// snd joins t, as if it had sent the messages below high.
 		high := min(pr.First, t.HighWaterMark)
 		first := &packets[0].Packet
 		isPartOfImport := r.channel.Offline && (pr.same == 0 || first.Timed() && t.TimeApart(first) <= r.channel.Silence())
@@ -187,7 +193,7 @@ func (r *Router) continueTarget(snd *sender) {
 		}
 		snd.Follow(t, high, pr.port)
 	}
-	if t.IsDormant() && pr.First > t.HighWaterMark {
+	if t.IsDormant() && pr.First > t.HighWaterMark { // t was only loaded, and messages were sent while no capture ran.
 		t.ContinueAbove(snd.Sender, pr.First, packets[0].Stamp)
 	}
 	if !pr.targetLive {
@@ -238,7 +244,7 @@ func (r *Router) move(snd *sender, t *merge.Take) {
 	snd.ResetFor(t, high, pr.port)
 	snd.Activate(t)
 	if pr.target != nil && pr.target.Followers() == 0 {
-		pr.target.ConfirmEnd()
+		pr.target.ConfirmEnd() // No sender is left that could contradict its End of Session.
 	}
 	packets[0].First = t.Number(packets[0].First)
 	r.accept(t, snd, &packets[0].Packet)
@@ -253,7 +259,8 @@ func (r *Router) beginTake(snd *sender, cause decision) {
 	pr := snd.probation
 	switch t, err := r.createTake(&pr.Packets[0].Packet, string(cause)); err {
 	case nil:
-		if old := pr.target; cause == followsEnd { // Nothing shows that the old take has not simply continued.
+		if cause == followsEnd { // The sender may also have continued after its End of Session, so that end is put in doubt.
+			old := pr.target
 			old.Discontinuities.Open(moldcast.Conflict, old.Continuity.RangeToNeighbour(old.Head))
 		}
 		first, stamp := t.Number(pr.First), pr.Packets[0].Stamp
@@ -296,6 +303,7 @@ func (r *Router) createTake(first *merge.Packet, cause string) (*merge.Take, err
 	return t, nil
 }
 
+// distrust makes each source of repairs repeat a stored message before its answers are trusted again.
 func (r *Router) distrust() {
 	for _, t := range r.Takes {
 		t.Distrust()

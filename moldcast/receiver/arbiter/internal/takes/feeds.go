@@ -20,14 +20,15 @@ import (
 //   - Some packets have no sequence number, or reuse the previous one. They are stored as control packets.
 //   - A raw feed has no numbers at all, so its datagrams are numbered by arrival.
 //
-// A probation is a series of packets that waits for the decision about its take.
+// A probation is a series of packets that waits for the decision about its take, and its target is the take that it is
+// compared with. A sender is one address on one of the feed's redundant lines, and High is the next number expected of it.
 
 const day = moldcast.Stamp(24 * time.Hour)
 
 // A reset is the newest announcement of a venue that its numbers begin again.
 type reset struct {
-	target *merge.Take // the take that it ends
-	first  moldcast.Seq
+	target *merge.Take  // the take that it ends
+	first  moldcast.Seq // where the numbers begin again
 	at     moldcast.Instant
 }
 
@@ -54,19 +55,21 @@ func (r *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 // resets reports whether p is a reset, or follows one that only another line has delivered.
 func (r *Router) resets(snd *sender, p *merge.Packet) bool {
 	last := &r.reset
-	if p.First == snd.High() {
+	if p.First == snd.High() { // p simply continues the numbers, even if it is marked as a reset.
 		return false
 	}
 	if p.Reset {
 		return true
 	}
+	// A line has just announced a reset of the take of snd. p follows it if p lies just above the new first number, and
+	// cannot be the old numbers after a gap.
 	announced := last.target != nil && last.target == snd.Take() && r.channel.Recent(last.at)
 	leavesOldNumbers := last.first > snd.High() || p.First < snd.High()
 	return announced && leavesOldNumbers && p.First >= last.first && snd.Near(p.First, last.first, ConfirmPackets)
 }
 
 // mayHideReset reports whether snd may have skipped to q because it lost a reset.
-// A gap of a few packets is not delayed for that.
+// In some feeds (ResetsUp), a reset may raise the numbers. A skip of a few packets is still treated as a plain gap.
 func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
 	if q <= t.HighWaterMark || !snd.channel.Feed.Dated() {
 		return false
@@ -87,7 +90,7 @@ func (r *Router) isOnSecondLine(pr *probation) bool {
 			return false
 		}
 		other := o.probation.Packets[0]
-		later := cmp.Or(cmp.Compare(other.Stamp, p.Stamp), cmp.Compare(other.Line, p.Line)) > 0
+		later := cmp.Or(cmp.Compare(other.Stamp, p.Stamp), cmp.Compare(other.Line, p.Line)) > 0 // so that only one of the two is confirmed
 		return later && other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
 	})
 }
@@ -111,11 +114,13 @@ func (r *Router) begunElsewhere(pr *probation) *merge.Take {
 // repeats reports whether p reuses the previous number of snd with other bytes,
 // as the venue may do. Such a packet is kept without its number.
 func (snd *sender) repeats(p *merge.Packet) bool {
-	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.probation != nil {
+	mayRepeat := p.Repeatable || snd.repeatable // p or the packet before it is of a kind whose number may be used twice.
+	if !mayRepeat || p.Kind != moldcast.Data || snd.probation != nil {
 		return false
 	}
 	at := snd.PresentOrLast()
-	atItsPlace := p.Range().Next == at.High() || p.Repeatable && p.First == at.High() // The new site may have used that number.
+	// p ends where the previous packet ended. Or it has the next number, which the new site may have used after a failover.
+	atItsPlace := p.Range().Next == at.High() || p.Repeatable && p.First == at.High()
 	return at.Take() != nil && atItsPlace && merge.MatchOf(at.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
@@ -127,7 +132,7 @@ func (r *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 		return
 	}
 	t := r.targetOf(snd, p)
-	if n := len(r.Takes); n > 0 && !r.Takes[n-1].HasStarted() {
+	if n := len(r.Takes); n > 0 && !r.Takes[n-1].HasStarted() { // The newest take still waits for its first numbered packet.
 		t = r.Takes[n-1]
 	}
 	if t == nil || beginsNextDay(t, p) {
@@ -183,7 +188,7 @@ func (r *Router) routeArrival(p *merge.Packet) {
 // and the number of p. The take is nil if none can be created.
 func (r *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
 	for _, t := range slices.Backward(r.Takes) {
-		if t.History.Place == nil {
+		if t.History.Place == nil { // Only an import sets Place.
 			continue
 		}
 		if first := t.History.Place(p); first != 0 {

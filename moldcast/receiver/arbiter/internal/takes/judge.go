@@ -16,6 +16,10 @@ import (
 // handles the rest by where the numbers lie. conditions.go explains each condition, and decide.go carries the decision
 // out. In doubt, the rules prefer a needless take, which only stores messages twice, to the wrong take, which would
 // discard them.
+//
+// A take is the recording of one run of a sender's numbers. The established stream is the one that has delivered the target
+// so far. A rival is a packet of that stream on the line of the probation, and speaks against a restart. A probe requests a
+// message of the target and one of the probation from the sources of repairs, to see whether one take holds both.
 
 const (
 	// takeoverWait is how long a stream must pause before an announced reset replaces it.
@@ -35,7 +39,7 @@ const (
 	reject   decision = "reject"
 	stale    decision = "stale" // The heartbeats or ends of a stale sender are ignored while they repeat their number.
 
-	firstTake  decision = ""
+	firstTake  decision = "" // The first take of a session needs no reason.
 	followsEnd decision = "messages follow the End of Session"
 )
 
@@ -69,7 +73,8 @@ func (e evidence) orUnopposed() evidence {
 	return e
 }
 
-// weighEvidence sums up the wait of pr. A rival is a packet that continues the established stream on the same line.
+// weighEvidence sums up the wait of pr. pr.rivals counts the rivals since its last packet, and pr.streak its packets since
+// the last rival or the last repetition of a stored message.
 func (pr *probation) weighEvidence(force bool) (e evidence) {
 	e.forced = force
 	e.final = force || pr.channel.Now >= pr.due || pr.rivals >= ConfirmPackets || pr.isOutvoted()
@@ -90,9 +95,9 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
 	back := pr.channel.GoesBack(pr.First, pr.expected)
-	restart := e
+	restart := e // the evidence for the cases that begin a take
 	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
-	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay())
+	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
 		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.
 		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
@@ -111,7 +116,7 @@ func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
 	case pr.newAddress && !pr.takesOver() && !e.orUnopposed().confirmed && pr.compareEnds(t) != merge.Same:
-		return e.waitOrReject()
+		return e.waitOrReject() // A few packets from an unknown address neither continue nor repeat the take.
 	}
 	return pr.judgePlace(e)
 }
@@ -123,6 +128,7 @@ func (pr *probation) judgeOutvoted(e evidence) decision {
 	if pr.First <= t.Head || t.HasOvertaken(pr.sender.Sender) {
 		return stale
 	}
+	// We may have lost the announced messages if they are few, or if the lines have paused since the last stored one.
 	mayBeLost := pr.First-t.Head <= merge.MaxRepeat || t.CutAt > t.StoredAt
 	switch match := pr.probeSources(e.forced); {
 	case match == merge.Pending:
@@ -169,8 +175,8 @@ func (pr *probation) judgeOtherLine(e evidence) decision {
 		return e.ifConfirmed("the lines carry different messages")
 	case match == merge.Same:
 		return sameTake
-	case e.forced, e.final && pr.channel.Overdue(pr.target.ActiveAt()):
-		pr.sender.Continuity.Suspect(moldcast.Skipped)
+	case e.forced, e.final && pr.channel.Overdue(pr.target.ActiveAt()): // Time is up, or the other lines have stopped.
+		pr.sender.Continuity.Suspect(moldcast.Skipped) // The take records a possible restart before these messages.
 		return sameTake
 	case !e.final, pr.channel.Now.Sub(pr.began) < lineWait:
 		return wait
@@ -195,7 +201,7 @@ func (pr *probation) judgeBack(e evidence) decision {
 		return sameTake
 	case !e.final:
 		return wait
-	case !e.confirmed, !pr.looksLikeNewStream():
+	case !e.confirmed, !pr.looksLikeNewStream(): // That is too little to begin a take.
 		return sameTake
 	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterControls():
 		return sameTake
@@ -218,7 +224,7 @@ func (pr *probation) judgeAhead(e evidence) decision {
 		return "the session was silent for 12 hours"
 	case pr.target.End != 0 && pr.First > pr.target.End+merge.MaxRepeat && !pr.onlyEnds():
 		return e.orUnopposed().ifConfirmed(followsEnd)
-	case !pr.mayBeTestSender():
+	case !pr.mayBeTestSender(): // It continues the take, without waiting for the old address.
 	case !e.final:
 		return wait
 	case pr.hasLivePredecessor():

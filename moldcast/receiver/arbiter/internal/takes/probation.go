@@ -12,7 +12,8 @@ const (
 	// ConfirmPackets is how many packets in a row are a stream, and not a few stray ones.
 	ConfirmPackets = 16
 
-	maxEqual = 8 << 20 // bytes of a probation that only repeats stored messages
+	// maxEqual is the size in bytes up to which a probation that only repeats stored messages may extend its wait.
+	maxEqual = 8 << 20
 )
 
 // A probation is a series of packets of one sender that does not simply continue a take (the recording of one run of a
@@ -42,13 +43,13 @@ type probation struct {
 	newPort       bool // its sender used another port before a pause
 	targetLive    bool // target was receiving packets when the probation began
 	reset         bool // it begins with a sequence reset that the venue has announced
-	isSuspect     bool // it may be a restart; see Router.suspectRestart
+	isSuspect     bool // it may be a restart, so the sources of repairs are no longer trusted
 
 	// A rival is a packet that continues target on the same line.
 	rivals  int // since the last packet of the probation
 	rivalAt moldcast.Instant
 
-	probe probe
+	probe probe // asks the sources of repairs whether one take holds both the probation and its target
 }
 
 // packetCounts counts the packets of a probation by the result of their comparison with its target.
@@ -65,7 +66,9 @@ type packetCounts struct {
 func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
 	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
-	isRestart := pr.different > 1 // Otherwise the disk may still be read, and a forced decision would discard pr.
+	// A near packet with other bytes breaks pr only if pr is known to be a restart. Until then the stored messages may still
+	// be on their way from the disk, and a forced decision would discard pr.
+	isRestart := pr.different > 1
 	return pr.resumesTarget(p) || isFar && (!isNear || isRestart && pr.isContradictedBy(p))
 }
 
@@ -94,7 +97,9 @@ func (pr *probation) noteRival() {
 // On a very quiet feed, each packet of a restart arrives after the previous probation was rejected.
 // The same holds for a slow test sender beside the venue.
 func (pr *probation) continueRejected(old *probation) {
-	if old != nil && old.target == pr.target && old.Next == pr.First && (pr.newAddress || pr.target.ActiveAt() <= old.began) {
+	continuesOld := old != nil && old.target == pr.target && old.Next == pr.First
+	// For the target's own address, the old evidence holds only if the target has been silent since.
+	if continuesOld && (pr.newAddress || pr.target.ActiveAt() <= old.began) {
 		pr.First = old.First
 		pr.consecutive = true
 		pr.streak = old.streak
@@ -115,7 +120,7 @@ func (pr *probation) compare(force bool) bool {
 			pr.unread = pr.unread || p.match == merge.Pending
 		}
 		pr.compared++
-		if p.First == 0 {
+		if p.First == 0 { // A packet without a sequence number is no evidence.
 			continue
 		}
 		pr.streak++
@@ -141,7 +146,7 @@ func (pr *probation) unproven() bool { return pr.unread && pr.same == 0 }
 func (pr *probation) agree() {
 	pr.same++
 	pr.agreeing++
-	if pr.different < 2 {
+	if pr.different < 2 { // One conflict may be damage. After two, an equal packet no longer speaks against a restart.
 		pr.streak = 0
 	}
 	// A restarted sender may begin with the same messages, and its new take would need them. So the wait is extended while
@@ -161,7 +166,7 @@ func (pr *probation) compareEnds(t *merge.Take) (result merge.Match) {
 }
 
 // prolong lets a probation of a file wait through a silence. Files often lack the
-// heartbeats that would confirm it, and no client waits for the decision.
+// heartbeats that would confirm it, and no client waits for the decision. Offline means an import.
 func (pr *probation) prolong() {
 	fits := pr.same == 0 || pr.Bytes < maxEqual
 	if pr.channel.Offline && pr.rivalAt == 0 && fits && pr.channel.Now.Sub(pr.began) < continuity.NewDay {

@@ -10,8 +10,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
-// This file asks the sources of repairs whether a sender has restarted. Suppose that a take holds 1 to 5000, and that
-// packets from 7000 on arrive after a pause. They wait in a probation, whose target is that take. No message is in both,
+// This file asks the sources of repairs whether a sender has restarted. Suppose that a take (the recording of one run
+// of a sender's numbers) holds 1 to 5000, and that packets from 7000 on arrive after a pause. They wait in memory, in a
+// "probation" whose "target" is that take. No message is in both,
 // so nothing can be compared locally. A probe therefore requests 5000 and 7000 from each source:
 //
 //	both are equal to ours    one take holds both, so the probation continues the target
@@ -66,13 +67,15 @@ func (pr *probation) probeSources(final bool) merge.Match {
 	if p.sources == nil {
 		p.sources = make([]probeResult, len(pr.target.Sources))
 	}
-	// The wait delays the repair of live gaps, but only if a source answers at all.
+	// A skip after a pause gets three times the wait, unless a source has shown that it lacks the target. The wait delays
+	// the repair of live gaps, but only if a source answers at all. (afterCut means a short loss in a live stream.)
 	limit := checkLimit
 	if pr.First > pr.target.HighWaterMark && !pr.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksTarget) {
 		limit *= 3
 	}
 	reading := slices.ContainsFunc(p.sources, func(r probeResult) bool { return r.target == merge.Pending })
-	final = final || pr.channel.Now.Sub(pr.began) >= limit && p.rounds > 2 && !reading
+	hasTimedOut := pr.channel.Now.Sub(pr.began) >= limit && p.rounds > 2 && !reading
+	final = final || hasTimedOut
 	match, open := pr.conclusion()
 	if final || !open {
 		return match
@@ -85,9 +88,9 @@ func (pr *probation) probeSources(final bool) merge.Match {
 func (pr *probation) conclusion() (match merge.Match, open bool) {
 	for _, r := range pr.probe.sources {
 		switch {
-		case r.target == merge.Same && (r.probation == merge.Same || pr.newest() == 0):
+		case r.target == merge.Same && (r.probation == merge.Same || pr.newest() == 0): // 0: pr has no message to compare.
 			return merge.Same, false
-		case r.probation == merge.Different || r.lacksTarget():
+		case r.probation == merge.Different || r.lacksTarget(): // This source cannot tell, so it is not waited for.
 		case r.target == merge.Different && r.probation == merge.Same && pr.data > 0:
 			return merge.Different, false
 		case r.target == merge.Different && !pr.afterCut():
@@ -127,7 +130,8 @@ func (pr *probation) dataAt(q moldcast.Seq) *merge.Packet {
 func (pr *probation) appendRound(checks []Check) []Check {
 	p := &pr.probe
 	p.rounds++
-	// A short ring holds only the end of the probation, and a slow source only its start.
+	// The rounds alternate between the ends of the probation. A server with a small buffer holds only its newest packets,
+	// and a slow source only its first.
 	q := pr.newest()
 	if first := pr.Packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 		q = first.First
@@ -135,7 +139,7 @@ func (pr *probation) appendRound(checks []Check) []Check {
 	chosen := p.limiter.Choose(pr.channel.Now, pr.channel.Gap.Sources)
 	pause := checkLimit / 2
 	for source, limits := range pr.channel.Gap.Sources {
-		if limits.IsBatch() && source != chosen {
+		if limits.IsBatch() && source != chosen { // A venue's own server may count requests, so only one gets this round.
 			continue
 		}
 		if q != 0 {
@@ -152,13 +156,13 @@ func (pr *probation) appendRound(checks []Check) []Check {
 func (pr *probation) noteAnswer(source int, p *merge.Packet) {
 	result, live := &pr.probe.sources[source], pr.dataAt(p.First)
 	switch {
-	case p.First < pr.target.Head:
+	case p.First < pr.target.Head: // Head is one past the highest stored message.
 		if match := pr.target.Compare(p); match != merge.Unknown {
 			result.target = match
 		}
-	case pr.data == 0 && p.First == pr.newest():
+	case pr.data == 0 && p.First == pr.newest(): // The source holds what the heartbeats of pr announce.
 		result.noteProbation()
-	case live == nil || live.First != p.First:
+	case live == nil || live.First != p.First: // No packet of pr begins there, so the answer is for another request.
 	case sameFirstMessage(live.Msgs, p.Msgs):
 		result.noteProbation()
 	default:

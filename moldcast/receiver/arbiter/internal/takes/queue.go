@@ -4,7 +4,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// A Queue holds copies of packets that cannot be stored yet, because their take is not loaded or not decided. All queues
+// A Queue holds copies of packets that cannot be stored yet, because the recording (take) that they belong to is not
+// loaded or not decided. All queues
 // of a channel share one memory limit, so each method that adds or removes packets takes the channel.
 type Queue struct {
 	Packets []*waitingPacket

@@ -58,12 +58,13 @@ type Router struct {
 	checks        []Check      // the buffer for the result of Checks
 }
 
-// A sender is one address on one line, with the state that only the Router needs.
+// A sender is one address on one line (one of the redundant copies of the feed), with the state that only the Router needs.
+// High is the next number expected of it. Last is its position before a pause, and Previous that before a restart.
 type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
 	stamp      moldcast.Stamp // of its newest packet
-	repeatable bool           // Repeatable of its newest packet; see feed.Packet
+	repeatable bool           // The venue may use the number of its newest packet once more.
 	probation  *probation     // nil unless packets wait for a decision
 	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
 }
@@ -92,9 +93,10 @@ func (r *Router) Remove(t *merge.Take) {
 
 // Finish decides about all waiting packets, because no more arrive.
 func (r *Router) Finish() {
+	const force = true
 	const restarts = 16 // A decision can begin another probation, if the sender has restarted twice.
 	for range restarts {
-		r.DecideAll(true)
+		r.DecideAll(force)
 	}
 	for _, snd := range r.senders {
 		if snd.probation != nil {
@@ -118,7 +120,7 @@ func (r *Router) Route(p *merge.Packet) {
 	if r.channel.Feed.RollsOver {
 		p.First = r.targetOf(snd, p).Number(p.First)
 	}
-	if snd.repeats(p) {
+	if snd.repeats(p) { // The venue has reused a number, so p is kept as a packet without one.
 		p.Kind = moldcast.Unsequenced
 		p.First = 0
 		p.Msgs = moldcast.Messages{}
@@ -131,8 +133,8 @@ func (r *Router) Route(p *merge.Packet) {
 	r.routeNumbered(snd, p)
 }
 
-// routeNumbered routes a packet with a sequence number. Nearly all packets take the first exit after the checks for a
-// pause, because they continue the take of their sender.
+// routeNumbered routes a packet with a sequence number. Nearly all packets continue the take of their sender, and
+// leave at the call of accept. A probation that p does not fit is decided first, and p is then routed again.
 func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 	if !r.screen(snd, p) {
 		r.channel.Counters.Packets++
@@ -163,7 +165,8 @@ func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 			snd.Continuity.Interrupt()
 			snd.Continuity.Suspect(moldcast.Skipped)
 		}
-		r.decide(snd, true)
+		const force = true
+		r.decide(snd, force)
 		if snd.probation != pr {
 			r.Route(p)
 			return
@@ -181,10 +184,11 @@ func (r *Router) screen(snd *sender, p *merge.Packet) bool {
 	}
 	if t := r.targetOf(snd, p); t != nil {
 		pr := snd.probation
+		// p continues waiting packets that contradict the take, or that reuse numbers which retention has deleted.
 		followsRestart := pr != nil && p.First == pr.Next && (pr.conflicts() || pr.repeatsPruned())
 		return t.ScreenControl(snd.Sender, p, followsRestart)
 	}
-	return !snd.IsOutvoted()
+	return !snd.IsOutvoted() // An outvoted address is a site that the feed has left.
 }
 
 // targetOf returns the take that the packets of snd are compared with, or nil.
@@ -227,6 +231,7 @@ func (r *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 		snd.ForgetPrevious() // The two takes cannot be distinguished any more.
 	case !fitsOld, samePort && fitsNew: // p stays with the new take.
 	case merge.MatchOf(old.Take().Writer.CompareRecent(q, p.Msgs)) != merge.Different:
+		// p fits the old take, and no stored bytes contradict it.
 		p.First = q
 		snd.ReturnToPrevious()
 	}
@@ -239,9 +244,9 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 	switch {
 	case pr == nil:
 		return false
-	case (port == pr.port) != (port == snd.Port()):
+	case (port == pr.port) != (port == snd.Port()): // The port matches exactly one of the two.
 		return port == pr.port
-	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets):
+	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets): // p continues a clear restart.
 		return true
 	}
 	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
@@ -257,7 +262,7 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 		return snd.probation == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
-	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p):
+	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p): // The skip may hide a reset or a restart.
 		return false
 	case snd.contradictsOlder(p):
 		return false
@@ -294,9 +299,9 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		port: p.Sender.Port(), began: r.channel.Now, due: r.channel.Now.Add(2 * r.channel.Heartbeat), reset: r.resets(snd, p),
 	}
 	switch {
-	case pr.followsTarget:
+	case pr.followsTarget: // The target is the take of snd.
 	case snd.Last().Take() != nil && p.First == snd.Last().High(), r.hasMissedOpening(snd, p):
-		pr.target = snd.Last().Take()
+		pr.target = snd.Last().Take() // snd returns to the take that it followed before a pause.
 	default:
 		pr.target = r.Nearest(p)
 	}
@@ -308,15 +313,16 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		if !pr.targetLive {
-			t.ConfirmEnd()
+			t.ConfirmEnd() // Nothing has contradicted an End of Session during the silence.
 		}
 		pr.continueRejected(snd.rejected)
 	}
-	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
+	// A heartbeat or end from a new address waits for the next packet of the established sender, which may be idle.
+	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data {
 		pr.due = r.channel.Now.Add(2 * r.channel.Interval())
 	}
 	if p.Reset && !r.beganWith(pr.target, p) {
-		r.announce(reset{pr.target, p.First, r.channel.Now})
+		r.announce(reset{target: pr.target, first: p.First, at: r.channel.Now})
 	}
 	snd.probation = pr
 	snd.rejected = nil
@@ -368,6 +374,7 @@ func (r *Router) noteRival(rival *sender, p *merge.Packet) {
 		if p.QueuedAt != 0 && p.Stamp < pr.Packets[0].Stamp { // It has arrived before the probation, and has only waited in another one.
 			continue
 		}
+		// A heartbeat counts only against its own address, or against a probation without messages.
 		if p.Kind == moldcast.Data || snd == rival || pr.data == 0 {
 			pr.noteRival()
 		}
