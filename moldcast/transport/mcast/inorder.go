@@ -120,9 +120,6 @@ func (f *Frames) Dial(c SendConfig) (InOrder, error) {
 // Close closes the packet socket. Close the results of Dial first.
 func (f *Frames) Close() error { return f.socket.Close() }
 
-// waitsForRoom is false because an InOrder reports a full queue, and leaves it to the caller to try again.
-const waitsForRoom = false
-
 // inOrder implements InOrder. With frames, the UDP socket reserves the source
 // port and sends the datagrams that need fragments.
 type inOrder struct {
@@ -163,7 +160,8 @@ func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
 	for ; n < len(batch) && !s.fitsFrame(batch[n]); n++ {
 		s.w.setPayload(n, batch[n])
 	}
-	n, err = s.sendUntilError(s.fd, s.w.headers[:n], waitsForRoom)
+	// An InOrder waits only once, because it reports a full queue and leaves it to the caller to try again.
+	n, err = s.sendUntilError(s.fd, s.w.headers[:n], waitOnce)
 	// The flags change before the interface drops packets. So if it is still up, they were sent.
 	s.down = s.linkIsDown()
 	if s.down && n > 0 {
@@ -190,7 +188,7 @@ func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
 		w.buffers[n][1] = iovec(batch[n])
 		w.headers[n].hdr.Iovlen = 2
 	}
-	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], waitsForRoom)
+	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], waitOnce)
 	if errors.Is(err, unix.EMSGSIZE) {
 		// The MTU was lowered after Dial. From now on, the UDP socket sends datagrams of this size, and the kernel fragments them.
 		s.mtu = ipHeader + udpHeader + len(batch[n]) - 1

@@ -12,18 +12,23 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file opens and closes what a pump reads. A pump is the goroutine that receives on one interface (pump.go), and it
-// has a binding for each address. A reload may add or remove lines while the pump runs, and the other lines must lose
-// nothing. So the sockets are changed in short steps under the mutex of the pump, which reads between them.
+// This file opens and closes what a pump reads. A pump is the goroutine that receives on one interface (pump.go):
 //
-// The Hub calls add, removeLines and connect, and an Inbox that closes calls detach. All of them hold the Hub's mutex.
-// "inherited" holds the descriptors that the previous process has left in an FDStore.
+//	line     one copy of a feed, such as A or B; an Inbox holds the lines of one receiver
+//	binding  one address on the interface, with its socket and the lines that receive it
+//	ring     memory shared with the kernel, from which many bindings receive without system calls
+//
+// A reload may add or remove lines while the pump runs, and the other lines must lose nothing. So the sockets are changed
+// in short steps under the mutex of the pump, which reads between them.
+//
+// The Hub, which owns all pumps, calls add, removeLines and connect. An Inbox that closes calls detach. All of them hold
+// the Hub's mutex. The parameter "inherited" holds the open sockets that the previous process has left for this one.
 
 func newPump(h *Hub, c ListenConfig) *pump {
 	return &pump{hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{}, batch: newBatch(BatchSize), waker: waker{delay: c.Delay}}
 }
 
-// locked runs change between two turns of the pump.
+// locked runs change while the pump does not read.
 func (p *pump) locked(change func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -32,13 +37,15 @@ func (p *pump) locked(change func()) {
 
 func (p *pump) isInUse() bool { return slices.ContainsFunc(p.bindings, (*binding).isInUse) }
 
-// add gives a line the binding of its address.
+// add gives a line the binding of its address, and opens nothing. The replaced inboxes are those that the reload is about
+// to remove, so the line may repeat one of theirs.
 func (p *pump) add(l *line, replaced []*Inbox) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := &l.config
 	for _, b := range p.bindings {
-		// With port 0, only the successor of a line gets the port that the kernel has chosen.
+		// Port 0 means any free port, so two such lines share no socket. The exception is a line that replaces one of the
+		// same name: it keeps the port that the kernel has chosen.
 		isSuccessor := b.config.Name == c.Name && slices.Contains(replaced, b.lines[0].inbox)
 		if b.config.Addr == c.Addr && (c.Addr.Port() != 0 || isSuccessor) {
 			return b.add(l, replaced)
@@ -49,8 +56,9 @@ func (p *pump) add(l *line, replaced []*Inbox) error {
 	return b.add(l, replaced)
 }
 
-// removeLines removes the lines of some inboxes, and closes the sockets that no line needs any more. The lines that wait in
-// binding.waiting start to receive under the same lock, so each datagram reaches either an old or a new line.
+// removeLines removes the lines of some inboxes, and closes the sockets that no line needs any more. A line that a reload
+// has added to an existing binding waits in b.waiting until now. It starts to receive under the same lock, so each
+// datagram reaches either an old or a new line.
 func (p *pump) removeLines(inboxes []*Inbox) {
 	markIfRemoved := func(l *line) bool {
 		l.isRemoved.Store(slices.Contains(inboxes, l.inbox))
@@ -69,11 +77,12 @@ func (p *pump) removeLines(inboxes []*Inbox) {
 	p.closeIfUnused()
 }
 
-// connect opens the bindings that are in use, and reports whether all of them are open.
+// connect opens the bindings that have a line that is not closed, and reports whether all of them are open. One that fails
+// keeps its error, and the Hub tries again later.
 func (p *pump) connect(inherited inheritance) (isComplete bool) {
 	var err error
 	switch {
-	case !p.isInUse():
+	case !p.isInUse(): // There is nothing to open.
 	case p.isRunning:
 		err = p.openBindings(inherited)
 	default:
@@ -83,7 +92,7 @@ func (p *pump) connect(inherited inheritance) (isComplete bool) {
 	defer p.mu.Unlock()
 	isComplete = true
 	for _, b := range p.bindings {
-		b.wasTried = true
+		b.wasTried = true // From now on, new lines go to b.waiting.
 		if b.needsOpening() && err != nil {
 			b.disconnect(err)
 		}
@@ -104,7 +113,7 @@ func (p *pump) start(inherited inheritance) error {
 		switch err := p.startWith(RingBackend, ifi, inherited); {
 		case err == nil:
 			return nil
-		case h.Backend == RingBackend, c.needsRing():
+		case h.Backend == RingBackend, c.needsRing(): // The settings allow no fallback to UDP sockets.
 			return fmt.Errorf("%w: %w", ErrNoRing, err)
 		case !h.hasLoggedFallback:
 			h.hasLoggedFallback = true
@@ -126,6 +135,7 @@ func (p *pump) startWith(backend Backend, ifi *net.Interface, inherited inherita
 	return nil
 }
 
+// open opens all descriptors of the pump. After an error, the caller must call close.
 func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
 	c := &p.config
 	if p.backend == RingBackend {
@@ -146,9 +156,10 @@ func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
 	if err := p.openBindings(inherited); err != nil {
 		return err
 	}
-	if ifi == nil || !c.suitsRing() {
+	if isUnicast := !c.suitsRing(); ifi == nil || isUnicast {
 		return nil
 	}
+	// The link reports changes of the interface, so that the pump can join its groups again after an outage.
 	p.link, err = newLink(ifi, c.Log)
 	if err != nil {
 		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
@@ -178,8 +189,8 @@ func (p *pump) openBindings(inherited inheritance) error {
 	if err != nil {
 		return err
 	}
-	// The joins come last, because a ring takes many milliseconds to open. Packets that
-	// follow the join would be lost meanwhile.
+	// The rings open before becomeOpen joins their groups. A ring takes many milliseconds to open, and the packets that
+	// followed an earlier join would be lost meanwhile.
 	if p.backend == RingBackend {
 		if err := p.openRings(opened, ifi, inherited); err != nil {
 			return err
@@ -195,14 +206,14 @@ func (p *pump) openBindings(inherited inheritance) error {
 func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inheritance) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isRunning && p.stopped { // The rings were handed over, and the next process needs their filters as they are.
+	if isHandedOver := p.isRunning && p.stopped; isHandedOver { // The next process needs the rings' filters as they are.
 		return net.ErrClosed
 	}
 	p.assignRings(added, inherited)
 	for number, ring := range p.rings {
 		switch {
-		case !ring.hasNewGroups:
-		case ring.blocks() == 0:
+		case !ring.hasNewGroups: // Its filter is up to date.
+		case ring.blocks() == 0: // It is not open yet.
 			err = errors.Join(err, p.openRing(number, ifi, inherited))
 		default:
 			err = errors.Join(err, attachFilter(ring.fd, ring.filter(ifi)))
@@ -212,8 +223,10 @@ func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inherit
 	return err
 }
 
-// describeLines publishes a new lineState for each line. Of the lines that share a socket or ring, only the first one
-// counts its drops as its own. The caller holds the mutex of the pump.
+// describeLines publishes a new lineState for each line: what its receiver may know about the socket.
+//
+// The kernel counts drops for a whole socket or ring. Every line that uses it has that count in state.shared, but only the
+// first open one has it in state.own, so that a sum over all lines counts each drop once. The caller holds p.mu.
 func (p *pump) describeLines() {
 	isCounted := map[counterSource]bool{}
 	for _, b := range p.bindings {
@@ -222,7 +235,7 @@ func (p *pump) describeLines() {
 			old := l.state.Load()
 			state := lineState{addr: b.addr, backend: p.backend, err: b.err, shared: old.shared.continuedWith(source)}
 			if l.closed || isCounted[source] {
-				state.own = old.own.continuedWith(nil)
+				state.own = old.own.continuedWith(nil) // The total stays as it is.
 			} else {
 				state.own = old.own.continuedWith(source)
 				isCounted[source] = true
@@ -250,7 +263,8 @@ func (p *pump) closeIfUnused() {
 		return
 	}
 	p.locked(func() { p.stopped = true })
-	if wake, err := unix.Eventfd(1, unix.EFD_CLOEXEC); err == nil { // Otherwise the pump wakes within linkRetry.
+	// A descriptor that is readable at once ends the pump's wait in epoll. Without it, that wait times out within linkRetry.
+	if wake, err := unix.Eventfd(1, unix.EFD_CLOEXEC); err == nil {
 		defer unix.Close(wake)
 		_ = p.watch(wake, linkEvent, unix.EPOLLIN)
 	}

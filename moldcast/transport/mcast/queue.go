@@ -20,9 +20,9 @@ import (
 
 const (
 	chunkBytes   = 88 << 10 // the size of a chunk, rounded up
-	chunkEntries = 680
-	minChunks    = 3   // every queue gets these, even if its pool is exhausted
-	maxSpares    = 256 // chunks that the pool keeps for reuse; the garbage collector frees the rest
+	chunkEntries = 680      // the most datagrams in a chunk
+	minChunks    = 3        // every queue gets these, even if its pool is exhausted
+	maxSpares    = 256      // chunks that the pool keeps for reuse; the garbage collector frees the rest
 )
 
 // chunk holds consecutive datagrams of one queue.
@@ -34,12 +34,12 @@ type chunk struct {
 
 // entry describes one datagram of a chunk.
 type entry struct {
-	stamp           moldcast.Stamp
-	exact           moldcast.Stamp
+	stamp           moldcast.Stamp // the arrival time by the host's clock
+	exact           moldcast.Stamp // the time from the network card or the switch, or 0
 	src             packedAddr
 	port, size      uint16
 	isUnknownSender bool // no line accepts its sender
-	end             bool // this is no datagram: the queue continues in the next chunk
+	end             bool // the end mark, which is no datagram: the queue continues in the next chunk
 }
 
 // arrival says when and from where a datagram arrived. With at most four
@@ -60,7 +60,7 @@ func endpointOf(a netip.AddrPort) endpoint { return endpoint{packAddr(as4(a.Addr
 // cursor is a position in a queue.
 type cursor struct {
 	chunk         *chunk
-	entry, offset int
+	entry, offset int // indexes into chunk.entries and chunk.data
 }
 
 // pool is the memory that several queues share. A queue may hold twice as much
@@ -108,7 +108,7 @@ func (p *pool) isUsedUp(q *queue) bool {
 func (p *pool) put(q *queue, c *chunk) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if q.chunks > 0 { // 0 after release
+	if q.chunks > 0 { // After release it is 0, and the chunk already counts as available.
 		q.chunks--
 		p.available++
 	}
@@ -131,16 +131,16 @@ func (p *pool) release(q *queue) {
 // Their only lock is that of the pool, which they take once for each chunk.
 type queue struct {
 	pool   *pool
-	chunks int // guarded by pool.mu
+	chunks int // the number that it holds; guarded by pool.mu
 
-	published, dropped atomic.Uint64
+	published, dropped atomic.Uint64 // totals of datagrams, like pushed and popped
 
 	_      [64]byte // The producer's fields have their own cache line.
 	write  cursor
 	pushed uint64
 
-	// isReceiverAlive lets the queue exceed its share instead of dropping. The excess is small, because the producer then
-	// stops reading after the current block or batch.
+	// isReceiverAlive lets the queue exceed its share instead of dropping. The producer sets it while the consumer has
+	// not stalled. The excess is small, because the producer then stops reading after its current batch of datagrams.
 	isReceiverAlive bool
 
 	_      [64]byte // The consumer's fields have their own cache line.
@@ -150,7 +150,7 @@ type queue struct {
 
 func newQueue(p *pool) *queue {
 	q := &queue{pool: p, chunks: 1}
-	q.write.chunk = new(chunk) // Hundreds of empty queues must not exhaust the pool.
+	q.write.chunk = new(chunk) // It is not from the pool, which hundreds of empty queues would exhaust.
 	q.read = q.write
 	return q
 }
@@ -223,7 +223,7 @@ func (q *queue) pop(d *Datagram) {
 	q.popped.Add(1)
 }
 
-// packedAddr is an address as a number.
+// packedAddr is an IPv4 address as a number.
 type packedAddr uint32
 
 func packAddr(b [4]byte) packedAddr { return packedAddr(binary.BigEndian.Uint32(b[:])) }

@@ -13,7 +13,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
+// This file reads batches of datagrams from a UDP socket with recvmmsg(2). The caller's buffers may be small, yet no
+// datagram must be cut off. So each one gets a second buffer for the excess, which finishRead appends to the first.
+
+const controlSize = 96 // bytes for the control messages of one datagram: SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
 
 // readArguments are those of recvmmsg.
 type readArguments struct {
@@ -24,7 +27,7 @@ type readArguments struct {
 }
 
 // A reader holds the memory for recvmmsg. It allocates that with the first read, because many sockets never use their own
-// reader: they only send, or share that of their pump.
+// reader: they only send, or the goroutine that reads them has one reader for all its sockets.
 type reader struct {
 	*readArguments
 
@@ -47,13 +50,14 @@ func (s *Conn) waitReadable() {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()
 	if !s.closed.Load() {
-		poll(s.fd, unix.POLLIN, -1)
+		poll(s.fd, unix.POLLIN, noTimeout)
 	}
 }
 
 // TryReadBatch is like ReadBatch, but returns 0 instead of waiting.
 func (s *Conn) TryReadBatch(ds []Datagram) (int, error) { return s.tryRead(&s.reader, ds) }
 
+// tryRead is TryReadBatch with the memory of r. The read lock of inUse keeps Close from closing the descriptor meanwhile.
 func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()
@@ -64,7 +68,7 @@ func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 	if err := r.prepare(ds, s.maxDatagram); err != nil {
 		return 0, err
 	}
-	n, errno := uintptr(0), s.injected(unix.SYS_RECVMMSG)
+	n, errno := uintptr(0), s.injected(unix.SYS_RECVMMSG) // Only tests inject an error.
 	if errno == 0 {
 		// The call never blocks, so the scheduler need not know about it.
 		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&r.headers)), uintptr(len(ds)), 0, 0, 0)
@@ -75,8 +79,8 @@ func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 			s.finishRead(r, i, &ds[i])
 		}
 		return int(n), nil
-	case unix.EAGAIN, unix.EINTR:
-	case unix.EBADF, unix.EFAULT, unix.EINVAL, unix.ENOTSOCK, unix.ENOSYS:
+	case unix.EAGAIN, unix.EINTR: // There is nothing to read now.
+	case unix.EBADF, unix.EFAULT, unix.EINVAL, unix.ENOTSOCK, unix.ENOSYS: // Another try would fail too.
 		return 0, os.NewSyscallError("recvmmsg", errno)
 	default:
 		s.readErrors.Add(1)
@@ -87,6 +91,7 @@ func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 
 func (r *reader) close() { _ = unix.Munmap(r.overflow) } // It fails only if nothing is mapped.
 
+// prepare points the arguments at the buffers of ds, and adds overflow so that each can take maxDatagram bytes.
 func (r *reader) prepare(ds []Datagram, maxDatagram int) error {
 	if r.overflow == nil {
 		overflow, err := unix.Mmap(-1, 0, BatchSize*math.MaxUint16, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
@@ -113,7 +118,7 @@ func (r *reader) prepare(ds []Datagram, maxDatagram int) error {
 // finishRead describes the i-th received datagram in d.
 func (s *Conn) finishRead(r *reader, i int, d *Datagram) {
 	h, size := &r.headers[i].hdr, int(r.headers[i].len)
-	direct := min(size, cap(d.Data))
+	direct := min(size, cap(d.Data)) // the bytes that the kernel has put into the caller's buffer
 	*d = Datagram{
 		Data: append(d.Data[:direct], r.overflow[i*math.MaxUint16:][:size-direct]...),
 		Src:  netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),

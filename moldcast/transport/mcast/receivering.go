@@ -31,7 +31,7 @@ import (
 //	                 ▲ receiveRing.next
 //
 // A BPF filter, built at the end of this file, admits only the wanted groups. The packets have bypassed the kernel's IP
-// stack, so readFrame checks them, and then finds their binding: the group's address with the lines that receive it.
+// stack, so readFrame checks them, and then finds their binding, which passes them to the receivers of that group.
 
 const blockSize = 128 << 10 // bytes; the longest IP packet fits
 
@@ -52,7 +52,7 @@ func blockTimeout() uint32 {
 
 // receiveRing receives multicast groups of one interface through a packet socket
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
-// mutex of its pump guards every method except Counters and reported.
+// mutex of its pump (the goroutine that reads it) guards every method except Counters and reported.
 type receiveRing struct {
 	bindings []*binding
 	groups   map[destination]*binding
@@ -60,7 +60,7 @@ type receiveRing struct {
 
 	hasNewGroups bool // the filter is out of date
 
-	tap       *tap // nil unless the ring is passive
+	tap       *tap // nil unless the ring reads a mirror port, where it joins no group
 	cardTimes bool // the network card's timestamps are requested
 
 	mem  []byte // nil while the ring is closed
@@ -70,7 +70,7 @@ type receiveRing struct {
 
 	mu      sync.Mutex // guards dropped, and changes of fd
 	fd      int
-	kept    bool // an FDStore owns fd
+	kept    bool // an FDStore owns fd and passes it to the next process, so close leaves it open
 	dropped uint64
 }
 
@@ -79,8 +79,8 @@ type blockHeader struct {
 	_ [2]uint32
 	unix.TpacketHdrV1
 
-	// read is the offset of the first unread frame, or 0. It lies in the ring, so the
-	// next process finds it.
+	// read is the offset of the first unread frame, or 0. It lies in the ring, so that
+	// a process that inherits the ring after a restart continues there.
 	read uint32
 	_    uint32
 }
@@ -101,7 +101,8 @@ func frameAt(block []byte, offset uint32) *frameInfo {
 }
 
 // written reports whether the kernel has completed the frame. It writes the index of the
-// interface last (tpacket_rcv in net/packet/af_packet.c), and gets only zeroed blocks.
+// interface last (tpacket_rcv in net/packet/af_packet.c). The field is 0 until then, because readBlock
+// zeroes each block before it returns it.
 func (f *frameInfo) written() bool { return atomic.LoadInt32(&f.link.Ifindex) != 0 }
 
 // size is the distance to the next frame. For the last one of a finished block, it
@@ -150,7 +151,7 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 	err = errors.Join(
 		attachFilter(r.fd, r.filter(ifi)),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),
-		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1), // reports the segment size
+		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1), // for merged datagrams; see readFrame
 	)
 	if err != nil {
 		return err
@@ -225,16 +226,18 @@ func (r *receiveRing) boundTo(index int) bool {
 	return ok && addr.Ifindex == index
 }
 
+// Counters fetches the kernel's count of drops, and returns the totals.
 func (r *receiveRing) Counters() Counters {
 	r.mu.Lock()
 	var stats [3]uint32 // struct tpacket_stats_v3; the kernel resets it with each call
 	if getWords(r.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS, stats[:]) {
-		r.dropped += uint64(stats[1])
+		r.dropped += uint64(stats[1]) // tp_drops
 	}
 	r.mu.Unlock()
 	return r.reported()
 }
 
+// reported returns the totals without asking the kernel.
 func (r *receiveRing) reported() Counters {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -247,6 +250,7 @@ func (r *receiveRing) clearError() {
 	_, _ = unix.GetsockoptInt(r.fd, unix.SOL_SOCKET, unix.SO_ERROR)
 }
 
+// blocks returns the number of blocks, which is 0 while the ring is closed.
 func (r *receiveRing) blocks() int { return len(r.mem) / blockSize }
 
 // block returns a block and its header. The kernel writes the headers of blocks
@@ -291,8 +295,8 @@ func (r *receiveRing) readBlock() (finished bool) {
 	return finished
 }
 
-// withheldBlock returns r.next+1 if that block has frames that cannot be read until the kernel finishes it. Otherwise it
-// returns 0, as it always does with readsOpenBlocks.
+// withheldBlock identifies the oldest block, by counting from 1, if it has frames that cannot be read until the kernel
+// finishes it. Otherwise it returns 0, as it always does with readsOpenBlocks.
 func (r *receiveRing) withheldBlock() int {
 	if readsOpenBlocks || r.mem == nil {
 		return 0
@@ -307,12 +311,12 @@ func (r *receiveRing) withheldBlock() int {
 func (h *blockHeader) release() {
 	atomic.StoreUint32(&h.Blk_len, 0)
 	h.read = 0
-	h.Seq_num = 0 // After a restart, adopt takes the lowest number other than 0 for the oldest unread block.
+	h.Seq_num = 0 // After a restart, the next process takes the lowest number other than 0 for the oldest unread block.
 	atomic.StoreUint32(&h.Block_status, unix.TP_STATUS_KERNEL)
 }
 
 // endOfWritten returns the offset of the first incomplete frame of an unfinished block.
-// The frames from at to reserved are examined.
+// It examines the frames from the offset at up to reserved, which ends the room that the kernel has assigned to frames.
 func endOfWritten(block []byte, at, reserved uint32) uint32 {
 	for at < reserved && frameAt(block, at).written() {
 		at += frameAt(block, at).size()
@@ -328,6 +332,7 @@ func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 	if vnet := frame[h.Mac-10:]; vnet[1]&^unix.VIRTIO_NET_HDR_GSO_ECN == unix.VIRTIO_NET_HDR_GSO_UDP_L4 {
 		segment = int(binary.NativeEndian.Uint16(vnet[4:]))
 	}
+	// The UDP checksum needs no check if the card or the kernel has checked it, or if it was never computed.
 	verified := segment > 0 || h.Status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
 	a, end := arrivalOf(h), uint32(h.Mac)+h.Snaplen
 	var group *binding
@@ -377,6 +382,7 @@ var (
 func packetFilter(index int, groups []destination) []bpf.Instruction {
 	// SKF_NET_OFF finds the IP header behind VLAN tags, too, but it is slower.
 	const skfNetOff = 0xfff00000
+	const etherTypeAt = 12
 	plain, tagged := loadDestination(etherHeader), loadDestination(skfNetOff)
 	return slices.Concat([]bpf.Instruction{
 		// Higher types are for other hosts, or for a VLAN without a device.
@@ -385,7 +391,7 @@ func packetFilter(index int, groups []destination) []bpf.Instruction {
 		// Packets of a VLAN or a bond also appear on the underlying interface.
 		bpf.LoadExtension{Num: bpf.ExtInterfaceIndex},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(index), SkipTrue: 1}, reject,
-		bpf.LoadAbsolute{Off: 12, Size: 2},
+		bpf.LoadAbsolute{Off: etherTypeAt, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: uint8(len(tagged) + 1)},
 	}, tagged, []bpf.Instruction{bpf.Jump{Skip: uint32(len(plain))}}, plain, acceptOnly(groups))
 }
@@ -394,21 +400,21 @@ func packetFilter(index int, groups []destination) []bpf.Instruction {
 // address into A and scratch word 0. The IP header is at the offset ip.
 func loadDestination(ip uint32) []bpf.Instruction {
 	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: ip + 9, Size: 1},
+		bpf.LoadAbsolute{Off: ip + 9, Size: 1}, // the protocol
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, reject,
-		bpf.LoadMemShift{Off: ip},
-		bpf.LoadIndirect{Off: ip + 2, Size: 2},
+		bpf.LoadMemShift{Off: ip},              // the length of the IP header
+		bpf.LoadIndirect{Off: ip + 2, Size: 2}, // the destination port after it
 		bpf.TAX{},
-		bpf.LoadAbsolute{Off: ip + 16, Size: 4},
+		bpf.LoadAbsolute{Off: ip + 16, Size: 4}, // the destination address
 		bpf.StoreScratch{Src: bpf.RegA},
 	}
 }
 
-// acceptOnly ends a filter. It searches for the result of loadDestination by bisection, because
-// each ring of an interface examines each packet. It sorts the groups.
+// acceptOnly returns the end of a filter, which accepts a packet if loadDestination has found one of the groups. It
+// must be fast, because each ring of an interface examines each packet. So it sorts the groups, and bisects them.
 func acceptOnly(groups []destination) (program []bpf.Instruction) {
 	slices.SortFunc(groups, func(a, b destination) int { return cmp.Compare(a.addr, b.addr) })
-	const few = 8
+	const few = 8 // A lower half of fewer groups is not worth a branch.
 	isMiddle := func(g destination) bool { return g.addr == groups[len(groups)/2].addr }
 	if lower := slices.IndexFunc(groups, isMiddle); lower >= few {
 		below, above := acceptOnly(groups[:lower]), acceptOnly(groups[lower:])

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// lookupPause follows a failed lookup of a name.
+// lookupPause is the least time between a failed lookup of a name and the next one.
 const lookupPause = time.Second
 
 var errResolving = errors.New("the name is not resolved yet")
@@ -22,7 +22,7 @@ type Remote struct {
 
 type remoteName struct {
 	hostPort string
-	isBusy   atomic.Bool // during a lookup and its pause, and after a success until Refresh
+	isBusy   atomic.Bool // No lookup may start: one is running, has just failed, or has succeeded and Refresh was not called.
 	last     atomic.Pointer[lookup]
 }
 
@@ -47,7 +47,8 @@ func Named(hostPort string) Remote {
 }
 
 // AddrPort returns the address, or the error of the last lookup. It does not wait.
-// The calls repeat that lookup until it succeeds. The address then stays the same until Refresh.
+// After a failed lookup, it starts another in the background, until one succeeds.
+// The address then stays the same until Refresh.
 func (r Remote) AddrPort() (netip.AddrPort, error) {
 	if r.name == nil {
 		return r.fixed, nil
@@ -73,7 +74,7 @@ func (n *remoteName) lookUpIfDue() {
 // lookUp stores the result of one lookup. An error never replaces a known address.
 func (n *remoteName) lookUp() {
 	addr, err := ResolveRemote(n.hostPort)
-	if err == nil || n.last.Load().err != nil {
+	if hasAddress := n.last.Load().err == nil; err == nil || !hasAddress {
 		n.last.Store(&lookup{addr, err})
 	}
 	if err != nil {

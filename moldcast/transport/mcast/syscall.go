@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file has thin wrappers of the Linux system calls that the sockets of this package share.
+
 // mmsghdr is the argument of recvmmsg(2) and sendmmsg(2).
 type mmsghdr struct {
 	hdr unix.Msghdr
@@ -81,7 +83,7 @@ func checkPacketAccess(ifi *net.Interface) error {
 }
 
 // setRecvBuffer requests a receive buffer of size bytes. It tries the
-// privileged option first, and returns the resulting size.
+// privileged option first, which may exceed net.core.rmem_max, and returns the resulting size.
 func setRecvBuffer(fd, size int) int {
 	// The kernel doubles the value to allow for its own overhead.
 	if setOption(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, size/2) != nil {
@@ -91,7 +93,9 @@ func setRecvBuffer(fd, size int) int {
 	return size
 }
 
-// poll waits for events, a shutdown or a signal. A timeout of -1 never expires.
+const noTimeout = -1 // for poll
+
+// poll waits for events on fd, its shutdown, a signal or the timeout. The caller finds out which by its next call on fd.
 func poll(fd int, events int16, milliseconds int) {
 	_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, milliseconds)
 }

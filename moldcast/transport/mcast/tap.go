@@ -23,18 +23,19 @@ type tap struct {
 	packet  capfile.Packet
 }
 
-// bindTap binds a passive ring to all frames of an interface. The kernel ends the promiscuous mode when the socket closes.
+// bindTap binds the ring of a tap to all frames of an interface. The kernel ends the promiscuous mode when the socket closes.
 func (r *receiveRing) bindTap(ifi *net.Interface) error {
 	promiscuous := unix.PacketMreq{Ifindex: int32(ifi.Index), Type: unix.PACKET_MR_PROMISC}
 	return errors.Join(
-		setOption(r.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1), // The kernel then takes the time as early as for other lines.
+		setOption(r.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1), // The kernel then takes the time as early as for an ordinary ring.
 		os.NewSyscallError("bind", unix.Bind(r.fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ALL), Ifindex: ifi.Index})),
 		os.NewSyscallError("setsockopt PACKET_MR_PROMISC", unix.SetsockoptPacketMreq(r.fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &promiscuous)),
 	)
 }
 
 // findTapped returns the group of a frame and its UDP payload, and sets the sender and the switch's time in a. The group is
-// nil for other traffic. A damaged packet is counted only if it is for one of the groups.
+// nil for other traffic. A damaged packet is counted only if it is for one of the groups. If verified is set, the
+// outer UDP checksum needs no check.
 func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group *binding, data []byte) {
 	p := &r.tap.packet
 	if !r.tap.decoder.DecodeEthernet(frame, a.stamp, verified, p) {
@@ -56,24 +57,33 @@ func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group
 // tapFilter rejects only frames that plainly hold no datagram for the groups, so that
 // other traffic takes no room in the ring. The decoder examines all others.
 func tapFilter(groups []destination) []bpf.Instruction {
-	const fragmentBits = 0x3fff
+	const (
+		etherTypeAt  = 12
+		protocolAt   = etherHeader + 9
+		fragmentAt   = etherHeader + 6
+		fragmentBits = 0x3fff // the flag "more fragments" and the fragment offset
+	)
+	// In each row "JumpIf{..., SkipTrue: 1}, verdict", the verdict applies if the condition does not hold.
 	program := []bpf.Instruction{
 		// On a loopback, each outgoing frame also arrives.
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 1}, reject,
-		// The kernel has already removed the first VLAN tag.
-		bpf.LoadAbsolute{Off: 12, Size: 2},
+		// The kernel has already removed the first VLAN tag. A frame that is not IPv4 may have further tags.
+		bpf.LoadAbsolute{Off: etherTypeAt, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: 1}, accept,
-		bpf.LoadAbsolute{Off: etherHeader + 9, Size: 1},
+		// TCP holds no feed. Any other protocol than UDP may be a tunnel.
+		bpf.LoadAbsolute{Off: protocolAt, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 1}, reject,
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, accept,
-		bpf.LoadAbsolute{Off: etherHeader + 6, Size: 2},
+		// A fragment may lack the port.
+		bpf.LoadAbsolute{Off: fragmentAt, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: fragmentBits, SkipTrue: 1}, accept,
 	}
-	if len(groups) > maxRingGroups {
+	if len(groups) > maxRingGroups { // The kernel limits the size of a filter.
 		return append(program, accept)
 	}
 	return slices.Concat(program, loadDestination(etherHeader), []bpf.Instruction{
+		// The destination of a VXLAN tunnel says nothing about the datagram within it.
 		bpf.TXA{},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.VXLANPort, SkipTrue: 1}, accept,
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.LinuxVXLANPort, SkipTrue: 1}, accept,

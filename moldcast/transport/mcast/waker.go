@@ -6,9 +6,12 @@ import "time"
 // wake one costs as much CPU time as ten datagrams, because its state has left the processor's cache. So a receiver is
 // woken at once only for an urgent datagram or a whole batch. All others are woken together, once in each delay.
 //
+// A line is one copy of a feed, with its queue. The receiver of a channel reads one or more lines. The flags isTouched and
+// isDelayed of a line say that it is in the list of that name, and isUrgent that it has a new urgent datagram.
+//
 // The pump calls note for each datagram, and publish and wakeDelayed at the end of each pass over its sockets.
 type waker struct {
-	delay   time.Duration // see ListenConfig.Delay
+	delay   time.Duration // the longest wait of a receiver that is not woken at once; with 0, every datagram is urgent
 	touched []*line       // lines with datagrams that their receivers cannot see yet
 	delayed []*line       // lines with published datagrams whose receivers were not woken
 	due     time.Time     // when the delayed receivers are woken next
@@ -46,7 +49,7 @@ func (w *waker) publish() (hasNew bool) {
 	return hasNew
 }
 
-// wakeDelayed wakes the delayed receivers if they are due. Otherwise it returns the time until then.
+// wakeDelayed wakes the delayed receivers if they are due. It returns the time until then, or 0 if none is left waiting.
 func (w *waker) wakeDelayed(now time.Time) time.Duration {
 	if len(w.delayed) == 0 {
 		return 0
@@ -59,7 +62,8 @@ func (w *waker) wakeDelayed(now time.Time) time.Duration {
 		signal(l.inbox.wake)
 	}
 	w.delayed = w.delayed[:0]
-	// All pumps use the same instants, because the lines of a channel may be on two interfaces.
+	// This is the next multiple of the delay. All pumps use the same instants,
+	// because the lines of a channel may be on two interfaces.
 	w.due = now.Add(w.delay - now.Sub(now.Truncate(w.delay)))
 	return 0
 }

@@ -35,8 +35,8 @@ type Watch struct {
 	ifi     *net.Interface
 	isRaw   bool // the raw sockets are open
 	groups  []netip.AddrPort
-	sockets []*Conn // one without a local address receives IP packets
-	polled  []unix.PollFd
+	sockets []*Conn       // A raw one receives whole IP packets. The others have their group as their local address.
+	polled  []unix.PollFd // one for each of sockets
 }
 
 // OpenWatch joins the groups on an interface, which must be named.
@@ -120,6 +120,7 @@ func (w *Watch) joinUnbound(ifi *net.Interface, group netip.AddrPort) error {
 	return s.join(ifi)
 }
 
+// listen binds the port of a group, as the last resort without raw sockets.
 func (w *Watch) listen(ifi *net.Interface, group netip.AddrPort) error {
 	s, err := Listen(ListenConfig{Addr: group, Interface: ifi.Name})
 	switch {
@@ -148,7 +149,7 @@ func (w *Watch) isHostSilent(ctx context.Context, d time.Duration) bool {
 	if isLoopback(w.ifi) {
 		file, counters = "snmp", outDatagrams
 	}
-	count := func() string {
+	count := func() string { // It is "" if the counters cannot be read, and then they rule out nothing.
 		text, _ := os.ReadFile("/proc/thread-self/net/" + file)
 		return counters.FindString(string(text))
 	}
@@ -169,6 +170,7 @@ func (w *Watch) First(ctx context.Context, d time.Duration) (sender, group netip
 	if w.isHostSilent(ctx, d) {
 		return sender, group, nil
 	}
+	// The host has had some traffic. Only sockets that are bound to the groups can show whether it is theirs.
 	w.Close()
 	for _, watched := range w.groups {
 		if err := w.listen(w.ifi, watched); err != nil {
@@ -188,12 +190,11 @@ func (w *Watch) read(ctx context.Context, d time.Duration) (sender, group netip.
 		if ready < 0 {
 			continue
 		}
-		// An IP socket receives all UDP packets until it has its filter.
 		src, dst, err := w.sockets[ready].readAddresses()
 		if err != nil {
 			return sender, group, err
 		}
-		if slices.Contains(w.groups, dst) {
+		if slices.Contains(w.groups, dst) { // A raw IP socket receives all UDP packets until it has its filter.
 			return src, dst, nil
 		}
 	}
@@ -202,16 +203,17 @@ func (w *Watch) read(ctx context.Context, d time.Duration) (sender, group netip.
 
 // readAddresses reads one datagram from a socket of a Watch.
 func (s *Conn) readAddresses() (sender, group netip.AddrPort, err error) {
-	var ip [60 + udpHeader]byte // with the longest options
+	var ip [60 + udpHeader]byte // An IP header has at most 60 bytes.
 	_, from, err := unix.Recvfrom(s.fd, ip[:], 0)
 	if err != nil {
 		return sender, group, os.NewSyscallError("recvfrom", err)
 	}
-	if s.local.IsValid() {
+	if isRaw := !s.local.IsValid(); !isRaw {
 		udp := from.(*unix.SockaddrInet4)
 		return netip.AddrPortFrom(netip.AddrFrom4(udp.Addr), uint16(udp.Port)), s.local, nil
 	}
-	ports := ip[ip[0]&15*4:]
+	ipHeaderSize := ip[0] & 15 * 4
+	ports := ip[ipHeaderSize:]
 	sender = netip.AddrPortFrom(netip.AddrFrom4([4]byte(ip[12:])), binary.BigEndian.Uint16(ports))
 	group = netip.AddrPortFrom(netip.AddrFrom4([4]byte(ip[16:])), binary.BigEndian.Uint16(ports[2:]))
 	return sender, group, nil

@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file sends batches of datagrams on a UDP socket with sendmmsg(2).
+
 // A Conn waits about a second for room in the kernel before it skips a datagram.
 const (
 	sendTries = 40
@@ -40,7 +42,7 @@ func (w *writer) setDatagram(i int, d *Datagram) {
 	h := &w.headers[i].hdr
 	w.targets[i] = unix.RawSockaddrInet4{Family: unix.AF_INET, Addr: as4(d.Dst.Addr()), Port: networkOrder(d.Dst.Port())}
 	if !d.Dst.Addr().Unmap().Is4() {
-		w.targets[i].Family = unix.AF_INET6 // The kernel refuses it.
+		w.targets[i].Family = unix.AF_INET6 // The kernel then refuses this datagram, and sendAll reports the error.
 	}
 	h.Name, h.Namelen = (*byte)(unsafe.Pointer(&w.targets[i])), unix.SizeofSockaddrInet4
 	if local := as4(d.Local); local != [4]byte{} {
@@ -63,7 +65,8 @@ func (s *Conn) Send(batch [][]byte) (int, error) {
 	return s.sendAll(len(batch), func(w *writer, slot, i int) { w.setPayload(slot, batch[i]) })
 }
 
-// sendAll sends count datagrams and skips those that the kernel refuses.
+// sendAll sends count datagrams and skips those that the kernel refuses. It returns the first such error. It calls set to
+// put datagram i into a slot of the current batch.
 func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, first error) {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()
@@ -74,7 +77,7 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 		for slot := range size {
 			set(w, slot, next+slot)
 		}
-		n, err := s.sendUntilError(s.fd, w.headers[:size], true)
+		n, err := s.sendUntilError(s.fd, w.headers[:size], waitLong)
 		sent += n
 		next += n
 		if err == net.ErrClosed {
@@ -84,20 +87,27 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 			if first == nil {
 				first = err
 			}
-			next++
+			next++ // Skip the refused datagram.
 		}
 	}
 	return sent, first
 }
 
-// sendUntilError sends messages in order until the kernel refuses one. If patient is set, it waits about a second for room
-// in the socket buffer or the device queue. Otherwise it waits only once, and only for the socket buffer.
-func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent int, err error) {
+// A patience says how long a sender waits for room in the kernel.
+type patience bool
+
+const (
+	waitLong patience = true  // about a second, for the socket buffer or the device queue
+	waitOnce patience = false // one sendPause, and only for the socket buffer
+)
+
+// sendUntilError sends messages in order until the kernel refuses one.
+func (s *Conn) sendUntilError(fd int, messages []mmsghdr, wait patience) (sent int, err error) {
 	for tries := 1; sent < len(messages); tries++ {
 		if s.closed.Load() {
 			return sent, net.ErrClosed
 		}
-		n, errno := uintptr(0), s.injected(unix.SYS_SENDMMSG)
+		n, errno := uintptr(0), s.injected(unix.SYS_SENDMMSG) // Only tests inject an error.
 		if errno == 0 {
 			n, _, errno = unix.Syscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&messages[sent])), uintptr(len(messages)-sent), unix.MSG_NOSIGNAL, 0, 0)
 		}
@@ -105,12 +115,12 @@ func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent in
 		case errno == 0:
 			sent += int(n)
 			tries = 0
-		case errno == unix.EINTR || s.closed.Load():
-		case retry && errno == unix.ECONNREFUSED: // This reports an earlier datagram.
-		case retry && errno == unix.EAGAIN && (patient || tries == 1):
+		case errno == unix.EINTR || s.closed.Load(): // The loop tries again, or returns net.ErrClosed.
+		case retry && errno == unix.ECONNREFUSED: // The error is about an earlier datagram, so send this one again.
+		case retry && errno == unix.EAGAIN && (wait == waitLong || tries == 1):
 			poll(fd, unix.POLLOUT, sendPause)
-		case retry && patient && (errno == unix.ENOBUFS || errno == unix.ENOMEM):
-			poll(fd, 0, min(tries, sendPause)) // No event reports room in a device queue.
+		case retry && wait == waitLong && (errno == unix.ENOBUFS || errno == unix.ENOMEM):
+			poll(fd, 0, min(tries, sendPause)) // This only sleeps, because no event reports room in a device queue.
 		default:
 			return sent, os.NewSyscallError("sendmmsg", errno)
 		}

@@ -35,18 +35,21 @@ type Network struct {
 
 // Endpoint is an mcast.Socket of a Network.
 type Endpoint struct {
-	net             *Network
-	local, src, dst netip.AddrPort
-	only            []netip.Addr // mcast.ListenConfig.Senders
-	changed         chan struct{}
+	net     *Network
+	local   netip.AddrPort // where it receives; may be a group
+	src     netip.AddrPort // the sender that its datagrams show
+	dst     netip.AddrPort // the target of Send
+	only    []netip.Addr   // the senders that it accepts; empty for all
+	changed chan struct{}  // wakes ReadBatch
 
-	multi, uni *impair.Line
+	multi, uni *impair.Line     // lose, repeat, reorder and delay what it receives
 	flushAt    moldcast.Instant // when reordered datagrams stop waiting for later ones
 	queue      []inFlight
 	counters   mcast.Counters
 	closed     bool
 }
 
+// An inFlight is a datagram that can be read when the latency has passed.
 type inFlight struct {
 	mcast.Datagram
 	due moldcast.Instant
@@ -88,7 +91,7 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 		return nil, fmt.Errorf("binding %v: address already in use", e.src)
 	}
 	newLine := func(c impair.Config) *impair.Line {
-		c.Seed += uint64(number)
+		c.Seed += uint64(number) // Each endpoint loses other datagrams.
 		return impair.New(c)
 	}
 	e.net = n
@@ -136,8 +139,8 @@ func (e *Endpoint) WriteBatch(ds []mcast.Datagram) (int, error) {
 		return 0, net.ErrClosed
 	}
 	now := e.net.cfg.Clock.Now()
-	// The sender's address precedes the payload, because a reordered datagram may be released
-	// by another sender.
+	// The sender's address precedes the payload, because an impair.Line carries only bytes,
+	// and may release a reordered datagram during the call of another sender.
 	sender := binary.BigEndian.AppendUint16(e.src.Addr().AsSlice(), e.src.Port())
 	for _, d := range ds {
 		for _, to := range e.net.endpoints {
@@ -170,6 +173,7 @@ func (e *Endpoint) line() *impair.Line {
 	return e.uni
 }
 
+// enqueue takes what has passed the impairments: the sender's address (4 bytes), its port (2) and the payload.
 func (e *Endpoint) enqueue(frame []byte) {
 	c := &e.net.cfg
 	if len(e.queue) >= c.Queue {
@@ -204,10 +208,10 @@ func (e *Endpoint) read(ds []mcast.Datagram) (n int, wait time.Duration, err err
 	}
 	now, line := e.net.cfg.Clock.Now(), e.line()
 	if now >= e.flushAt || line.Waiting() == 0 {
-		line.Settle(now, e.enqueue)
+		line.Settle(now, e.enqueue) // releases the reordered datagrams
 		e.flushAt = moldcast.Never
 	}
-	line.Poll(now, e.enqueue)
+	line.Poll(now, e.enqueue) // releases the delayed ones that are due
 	for ; n < len(ds) && len(e.queue) > 0 && e.queue[0].due <= now; n++ {
 		d := e.queue[0].Datagram
 		d.Data = append(ds[n].Data[:0], d.Data...)

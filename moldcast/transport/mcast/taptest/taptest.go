@@ -1,4 +1,5 @@
-// Package taptest sends the frames of a mirror port in tests.
+// Package taptest sends the frames of a switch's mirror port in tests. It builds them with the VLAN tags, tunnels and
+// timestamps that real switches add, to test receivers that only listen on such a port.
 package taptest
 
 import (
@@ -25,7 +26,7 @@ type Mirror struct {
 // NewMirror creates the cable, and waits until it carries frames. It needs envtest.InNamespace.
 func NewMirror(t *testing.T) *Mirror {
 	t.Helper()
-	// Otherwise the kernel sends solicitations. The file is missing if it has no IPv6.
+	// With IPv6, the kernel would send solicitations, and WantSilence would fail. A kernel without IPv6 lacks the file.
 	_ = os.WriteFile("/proc/sys/net/ipv6/conf/default/disable_ipv6", []byte("1"), 0o644)
 	envtest.IP(t, "link add mirror type veth peer name tap")
 	for _, name := range []string{"lo", "tap", "mirror"} {
@@ -43,7 +44,7 @@ func NewMirror(t *testing.T) *Mirror {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Close(fd) })
-	all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
+	all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL}) // in network byte order
 	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: ifi.Index}); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +86,7 @@ func UDPFrame(src, dst netip.AddrPort, payload []byte) []byte {
 	return frameOf(ip, udp, gopacket.Payload(payload))
 }
 
-// Tagged inserts a header after the addresses of a frame. It begins with its EtherType.
+// Tagged inserts a header after the addresses of a frame. The header begins with its EtherType.
 func Tagged(frame []byte, header string) []byte {
 	return slices.Concat(frame[:12], []byte(header), frame[12:])
 }
@@ -110,7 +111,8 @@ var Wrappers = map[string]func(frame []byte) []byte{
 	},
 }
 
-// Stampers add a time, in ns since 1970, to a frame. Their keys are the names of the switches.
+// Stampers add a time, in ns since 1970, to a frame. Their keys are the names of the formats. "FCS." stands for
+// the original checksum of the frame, which a trailer follows.
 var Stampers = map[string]func(frame []byte, at int64) []byte{
 	"metamako": func(f []byte, at int64) []byte {
 		return slices.Concat(f, []byte("FCS."), secondsAndNanos(at), []byte{1, 0, 3, 7})
