@@ -27,16 +27,16 @@ const (
 	opUnknown
 	opMalformed
 	opSecond // gives the second from which the following messages count
-	opEvent  // names the hour of the day
+	opEvent  // a system event that only marks a phase of the day
 	opStartDay
 	opStartSystemHours
 	opHaltAll
 	opClearAll
-	opPart // of a packet of CME; see Books.ApplyPart
+	opPart // one of the messages within a packet of CME, but not the last; see Books.ApplyPart
 	opLastPart
 
 	// These change one book, and what is known about all.
-	opScale
+	opScale // gives the number of decimals of a symbol's prices
 	opClear
 	opQuote
 	opHalt
@@ -48,8 +48,8 @@ const (
 	opOpen
 
 	// These change one book, and nothing else.
-	opName // gives the symbol of a key, or a fact that only an Image keeps
-	opLevel
+	opName  // ties a symbol to the venue's number for it, or states a fact that only an Image (a snapshot) keeps
+	opLevel // sets the size of a price level
 	opAdd
 	opModify  // sets size and price
 	opReplace // the same, with a new ID
@@ -67,22 +67,25 @@ const (
 	ops // their number
 )
 
+// hasBook reports whether o is of the last two groups above, and so names one book.
 func (o op) hasBook() bool { return o >= opScale }
+
+// isLocal reports whether o is of the last group above, and so changes nothing but its book.
 func (o op) isLocal() bool { return o >= opName }
 
 // An adapter is the table that turns the messages of a venue into ops. It has no offsets,
 // because package fields has them. A type without a row is ignored.
 type adapter struct {
-	clock       clock
+	clock       clock  // how the messages state their times
 	isUnordered bool   // Only the messages of each symbol are in the order of their times.
 	hasOrders   bool   // The feed shows single orders. Otherwise it has only levels.
 	needsOwners bool   // Most messages name only an order or a trade, and no symbol.
 	keyName     string // of the number that stands for a symbol
-	keyIsSlot   bool   // That number has only 16 bits.
+	keyIsSlot   bool   // That number has only 16 bits, so it can index a table directly.
 	hasScales   bool   // Each symbol has its own number of decimals.
-	firstFault  string // why all books are degraded before the first message, or ""
+	firstFault  string // why no book can be trusted before the first message, or ""
 	releases    halts  // the halts that the venue ends for each symbol before its system hours
-	notices     []byte // the types of Symbol.Notices
+	notices     []byte // the types that describe a symbol; a book keeps the newest of each for snapshots
 	rows        []row
 	conditions  []condition
 }
@@ -99,11 +102,12 @@ type row struct {
 	by            string
 	except        map[byte]op
 	isOldTime     bool      // The time of the message need not be in order with the others.
-	length        int       // if fewer bytes suffice than the layout has
+	length        int       // the least bytes of a message, if fewer suffice than package fields expects
 	keepsPriority condition // A modified order loses its priority unless this holds, and its price stays.
 }
 
 // A condition applies to a message if the bits of mask have this value in a field of one byte.
+// A trade then gets the name as a remark, and with isAuction it counts as part of an auction.
 type condition struct {
 	field       string
 	mask, value byte
@@ -111,7 +115,7 @@ type condition struct {
 	isAuction   bool
 }
 
-// A venue is an adapter with the places of its fields.
+// A venue is an adapter, compiled together with the offsets of its fields.
 type venue struct {
 	adapter
 	typeAt, typeSize int
@@ -123,9 +127,9 @@ var venues = map[*fields.Protocol]*venue{
 	fields.ITCH:     newVenue(fields.ITCH, itchAdapter),
 	fields.PITCH:    newVenue(fields.PITCH, pitchAdapter),
 	fields.Pillar:   newVenue(fields.Pillar, pillarAdapter),
-	fields.DEEPPlus: newVenue(fields.DEEPPlus, iexAdapter(deepPlusRows, true)),
-	fields.DEEP:     newVenue(fields.DEEP, iexAdapter(deepRows, false)),
-	fields.TOPS:     newVenue(fields.TOPS, iexAdapter(topsRows, false)),
+	fields.DEEPPlus: newVenue(fields.DEEPPlus, iexAdapter(deepPlusRows, showsOrders)),
+	fields.DEEP:     newVenue(fields.DEEP, iexAdapter(deepRows, showsLevels)),
+	fields.TOPS:     newVenue(fields.TOPS, iexAdapter(topsRows, showsLevels)),
 }
 
 // A rule says how to read one type of message. A field that the type lacks is always 0.
@@ -134,17 +138,17 @@ type rule struct {
 	ops          [256]op
 	byAt, sideAt int // offsets; the byte at byAt selects one of ops
 
-	key, symbol                     field
+	key, symbol                     field // key is the venue's number for the symbol, or else the symbol itself
 	order, newOrder                 field
 	size, remaining, price, tradeID field
 	timestamp, seconds, nanoseconds field
 	askSize, askPrice, flags        field
 	market, decimals                field
-	stream, firm                    field // stream is the field whose messages are in the order of their times; see Decoder.Stream
+	stream, firm                    field // Messages with the same value of stream are in the order of their times.
 	number, nextNumber              field // NYSE numbers the messages of each symbol.
 
-	hasLongPrice  bool  // Only such a price can be too high.
-	unit          Price // of its prices; 0 if that depends on the symbol
+	hasLongPrice  bool  // The price has 8 bytes. Only such a price can be too high.
+	unit          Price // the price of 1 in the message; 0 if that depends on the symbol
 	notice        int   // its index in Book.notices, or -1
 	keepsPriority placedCondition
 	conditions    []placedCondition
@@ -251,13 +255,13 @@ func (v *venue) ruleOf(m *Message) *rule { return v.rules[m.data[v.typeAt]] }
 func (r *rule) knownBytes(m *Message) []byte { return m.data[:r.length] }
 
 // A field reads an integer of up to 8 bytes. It has no branch on the size, because the
-// processor cannot predict the type of a message.
+// processor cannot predict the type of a message. It always loads 8 bytes, and drops the excess.
 type field struct {
 	at, size  uint8
-	shift     uint8 // the bits that 8 bytes have too many
+	shift     uint8 // 64 minus the bits of the field
 	bigEndian bool
 	mask      uint64 // 0 if the field does not exist
-	padding   uint64
+	padding   uint64 // spaces that fill a short symbol up to 8 bytes
 }
 
 func (v *venue) field(p fields.Place) field {

@@ -11,7 +11,8 @@
 // that concerns other books (route.go). Then the lane of that book changes it (change.go). A lane is a fixed subset of the
 // books, and lanes can run on several cores.
 //
-// The package is pure, except for Reclaim. A Books value has one owner. It may keep only a shard of the symbols.
+// The package is pure, except for Reclaim. A Books value has one owner. It may keep only some of the symbols, which
+// are called its shard.
 package book
 
 import (
@@ -31,7 +32,7 @@ const (
 	MaxBooks  = mdp.MaxInstruments
 	maxLevels = 1 << 16 // of one side
 	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
-	maxEvent  = 1 << 10 // changes in one DEEP event
+	maxEvent  = 1 << 10 // changes in one DEEP event, which is a series of updates that take effect together
 	maxEvents = 64      // system events of a day
 
 	maxWirePrice uint64 = 1e13 // a billion dollars, with the 4 decimals that all prices of 8 bytes have
@@ -73,8 +74,8 @@ type Book struct {
 	Fault  string         // the first reason why the book is degraded, or ""
 	Index  int            // counts the books from 0, in the order in which they have appeared
 
-	halts                      halts
-	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
+	halts                      halts        // the reasons why the symbol does not trade
+	tradingSeq, operationalSeq moldcast.Seq // the last messages about a trading halt, and about an operational one
 	orders                     orders
 	unit                       Price                // NYSE: the price of 1 in its messages; 0 if it is unknown
 	isCleared                  bool                 // The venue has cleared it after its last fault, so only its status may be wrong.
@@ -82,10 +83,10 @@ type Book struct {
 	trades                     *[RecentTrades]Trade // a ring
 	tradeCount                 int
 	number                     uint32    // NYSE: the symbol's own sequence number in its newest message
-	notices                    [5][]byte // the newest message of each type in adapter.notices, for an Image
+	notices                    [5][]byte // the newest message of each type that describes the symbol, for an Image
 
 	Implied Levels    // CME derives them from the orders in related instruments. They are no part of the other levels.
-	unknown [2][]byte // CME: the rising indexes of the levels that the feed has not shown, for each side
+	unknown [2][]byte // CME numbers its levels. For each side, these are the indexes that the feed has not shown, ascending.
 
 	_ [64]byte // Two cores must not write to the same cache line.
 }
@@ -145,7 +146,7 @@ type Config struct {
 
 	// Definition must be set for CME, and only there. It finds the definitions that the feed itself lacks.
 	Definition func(id int32) (_ mdp.Definition, exists bool)
-	Depth      int // of CME's books without a definition; see Books.AssumedDepth
+	Depth      int // the number of levels in a CME book without a definition; 0 selects the usual one
 }
 
 // IsCME reports whether the messages are packets of CME.
@@ -160,8 +161,8 @@ type Books struct {
 	Nameless uint64      // trades whose symbol is unknown, so that they may be of this shard
 	Before   func(*Book) // is called with each new book, and before a change of a book is applied or queued
 
-	// Flush calls Watch just after a message is applied, for several lanes at once. The position
-	// counts the messages of that Flush from 0. At its end, it calls Flushed with their number.
+	// Flush calls Watch just after it has applied a message that was queued as watched, perhaps on several goroutines at
+	// once. The position counts the messages of that Flush from 0. At its end, Flush calls Flushed with their number.
 	Watch   func(e *Event, position int)
 	Flushed func(messages int)
 
@@ -170,18 +171,18 @@ type Books struct {
 	cme        *cmeBooks // nil at the other venues
 	bySymbol   map[string]*Book
 	all        []*Book
-	listings   []listing      // what each of the venue's numbers for a symbol stands for, by slot
-	keys       []uint64       // of the slots from 1 on, unless the key is the slot
-	slots      map[uint64]int // of these keys
+	listings   []listing      // the symbol and book of each key (the venue's number for a symbol); an index is called a slot
+	keys       []uint64       // keys[i] is the key of slot i+1; empty if the keys themselves serve as slots
+	slots      map[uint64]int // the reverse of keys
 	owners     owners         // the symbols of orders and trades, if messages do not name them
 	preloadSum uint64         // keeps the compiler from dropping the reads of Preload
-	day        day
-	orders     int // the open orders of all books
+	day        day            // what is known about all books, including those that appear later
+	orders     int            // the open orders of all books
 
 	lanes         [lanes]lane
-	queue         []Message
-	undistributed []target // the books of the newest messages of the queue, which are in no lane yet
-	busy          []*lane  // that have tasks
+	queue         []Message // those that the next Flush applies
+	undistributed []target  // the books of the newest messages of the queue, which are in no lane yet
+	busy          []*lane   // the lanes that have queued messages
 
 	// These describe the current message.
 	seq   moldcast.Seq
@@ -192,8 +193,9 @@ type Books struct {
 func New(cfg Config) *Books {
 	bs := &Books{
 		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
-		cfg: cfg, venue: cfg.venue(), bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
-		day: day{fault: cfg.venue().firstFault},
+		cfg: cfg, venue: cfg.venue(), bySymbol: map[string]*Book{}, slots: map[uint64]int{},
+		listings: make([]listing, 1), // Slot 0 is for messages whose key is unknown.
+		day:      day{fault: cfg.venue().firstFault},
 	}
 	if cfg.IsRestart && bs.day.fault == "" {
 		bs.day.fault = "the recording begins with a restart of the sender"
@@ -226,11 +228,13 @@ func (bs *Books) All() []*Book {
 	return slices.Clone(bs.all)
 }
 
-// open returns the book of a symbol, or nil if it is not in this shard.
+// open returns the book of a symbol, and creates it if needed. It returns nil for a symbol of another shard, and if there
+// are too many books.
 func (bs *Books) open(symbol string) *Book {
 	b := bs.bySymbol[symbol]
 	switch {
-	case b != nil || bs.cfg.Keep != nil && !bs.cfg.Keep(symbol):
+	case b != nil:
+	case bs.cfg.Keep != nil && !bs.cfg.Keep(symbol): // It is in another shard.
 	case len(bs.bySymbol) == MaxBooks:
 		bs.degradeAll("the feed has more than %d symbols", MaxBooks)
 	default:

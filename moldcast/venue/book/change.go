@@ -12,7 +12,7 @@ import (
 
 // These tables replace branches, because the processor cannot predict the type or the side of a message.
 var (
-	sides = [256]Side{'B': Bid, 'S': Ask, '8': Bid, '5': Ask}
+	sides = [256]Side{'B': Bid, 'S': Ask, '8': Bid, '5': Ask} // IEX uses 8 and 5.
 
 	changesOrder = [ops]bool{
 		opAdd: true, opModify: true, opReplace: true, opReduce: true, opDelete: true,
@@ -27,12 +27,12 @@ var (
 // change applies m to b. A message that contradicts the book degrades it, which marks it as possibly different from the
 // venue's.
 func (l *lane) change(b *Book, r *rule, m *Message) {
-	b.number = max(b.number, uint32(r.number.of(m)))
-	if r.notice >= 0 {
+	b.number = max(b.number, uint32(r.number.of(m)))       // NYSE numbers the messages of each symbol.
+	if describesSymbol := r.notice >= 0; describesSymbol { // Snapshots repeat the newest such message.
 		b.notices[r.notice] = append(b.notices[r.notice][:0], r.knownBytes(m)...)
 	}
 	switch m.op {
-	case opName:
+	case opName: // It only describes the symbol.
 		return
 	case opScale:
 		b.unit = units[byte(r.decimals.of(m))]
@@ -41,11 +41,13 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 		l.applyLevel(b, r, m)
 		return
 	}
-	l.touch(b)
-	if b.Fault == refreshFault { // It is set again below if NYSE's refresh continues after m.
+	l.touch(b) // notes the state before the change
+	// In a refresh, NYSE clears a book and repeats its orders. The book has this fault until the last of them, so the
+	// fault is set again below if the refresh continues after m.
+	if b.Fault == refreshFault {
 		b.Fault = ""
 	}
-	if l.books.venue.hasScales && b.unit == 0 {
+	if l.books.venue.hasScales && b.unit == 0 { // Prices have the decimals of their symbol, and no opScale has given usable ones.
 		b.degrade("is about a symbol whose decimals are unknown or more than 6")
 	}
 	switch m.op {
@@ -66,8 +68,8 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 		l.applyQuote(b, r, m)
 	case opClear:
 		l.clear(b)
-		b.number = max(uint32(r.nextNumber.of(m)), 1) - 1
-	default:
+		b.number = max(uint32(r.nextNumber.of(m)), 1) - 1 // NYSE states the number of the symbol's next message.
+	default: // All other ops begin or end a halt.
 		l.event.Order.Action = SetStatus
 		b.changeHalts(haltChanges[m.op])
 	}
@@ -97,7 +99,8 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 // origin returns what decides the time priority of an order that m enters or changes.
 func (r *rule) origin(m *Message) origin {
 	from := origin{seq: uint32(m.Seq), number: uint32(r.number.of(m))}
-	// ITCH orders keep no time. GLIMPSE does not need it, and a checkpoint would grow by half.
+	// ITCH orders keep no time. Nasdaq's snapshots do not need it, and a checkpoint would grow by half.
+	// Only Cboe and NYSE have this field.
 	if r.nanoseconds.exists() {
 		from.time = m.Time
 	}
@@ -117,7 +120,7 @@ func (l *lane) add(b *Book, n *newOrder) {
 	l.event.Order.set(Add, directions[n.side], n.ref, n.offer)
 	o := order{ref: n.ref, price: n.offer.Price, shares: uint32(n.offer.Size), side: n.side}
 	switch slot := b.orders.find(n.ref); {
-	case b.orders.slots[slot].size > 0:
+	case b.orders.slots[slot].isUsed():
 		l.badOrder(b, "adds an order that is open already")
 	case n.offer.Size == 0:
 		l.badOrder(b, "adds an order without shares")
@@ -142,9 +145,9 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 	if keepsPriority {
 		modified.from = b.orders.slots[slot].origin
 	}
-	if old.shares > 0 {
+	if isKnown := old.shares > 0; isKnown {
 		l.setShares(b, slot, old, 0)
-		if offer.Size > 0 || m.op == opReplace {
+		if offer.Size > 0 || m.op == opReplace { // A modify to no shares deletes the order. For a replace, add counts it as bad.
 			l.add(b, &modified)
 		}
 	}
@@ -159,7 +162,7 @@ func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 	ref := r.order.of(m)
 	slot, o := l.find(b, ref)
 	l.event.Order.set(action, o.direction(), ref, Level{o.price, uint64(o.shares)})
-	if o.shares == 0 {
+	if isUnknown := o.shares == 0; isUnknown {
 		return o
 	}
 	shares := r.sharesAfter(m, o)
@@ -167,7 +170,7 @@ func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 		l.badOrder(b, "takes more shares than its order has")
 		shares = 0
 	}
-	// Cboe's Order Executed at Price/Size can also change the size. The order then counts as new.
+	// Cboe's Order Executed at Price/Size can also change the size. The order then loses its time priority.
 	if m.op == opExecuteAndResize && uint64(shares)+r.size.of(m) != uint64(o.shares) {
 		b.orders.slots[slot].origin = r.origin(m)
 	}
@@ -184,7 +187,7 @@ func (l *lane) execute(b *Book, r *rule, m *Message) {
 	}
 	l.event.Order.Price = traded.Price
 	l.event.Order.Size = traded.Size
-	if m.op != opExecuteInCross {
+	if m.op != opExecuteInCross { // The shares of an auction are reported together, by a later opCross.
 		l.trade(b, r, m, Trade{Price: traded.Price, Size: traded.Size, Aggressor: opposites[o.direction()]})
 	}
 }
@@ -229,7 +232,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 func (l *lane) clear(b *Book) {
 	l.event.Order.Action = Clear
 	for side := range Ask + 1 {
-		for _, level := range b.Top(side, 0) {
+		for _, level := range b.Top(side, allLevels) {
 			l.event.Changes = append(l.event.Changes, Change{side, Level{Price: level.Price}})
 		}
 	}
@@ -259,13 +262,13 @@ func (l *lane) setShares(b *Book, slot int, o order, shares uint32) {
 	}
 }
 
-// addToLevel reports whether the book had room for the level of an order.
+// addToLevel adds shares, which may be negative, to the level of an order. It reports whether the book had room for it.
 func (l *lane) addToLevel(b *Book, o order, shares int64) bool {
 	at := b.find(o.side, o.price)
 	return l.setLevel(b, at, Change{o.side, Level{o.price, at.size + uint64(shares)}})
 }
 
-// setLevel reports whether the book had room for the change.
+// setLevel applies c and adds it to the event. It reports whether the book had room for the change.
 func (l *lane) setLevel(b *Book, at place, c Change) bool {
 	if !b.sides[c.Side].set(at, c.Level) {
 		b.degrade("exceeds the limit of price levels")
@@ -282,7 +285,7 @@ func (l *lane) badOrder(b *Book, problem string) {
 
 // degrade marks the book as possibly wrong, and names its last message as the cause. An earlier cause stays.
 func (b *Book) degrade(problem string) {
-	b.isCleared = false
+	b.isCleared = false // The venue must clear the book again before it can recover.
 	if b.Fault == "" {
 		b.Fault = fmt.Sprintf("message %d %s", b.Seq, problem)
 	}

@@ -20,13 +20,14 @@ import (
 
 var cmeVenue = &venue{adapter: adapter{clock: lastEvent}}
 
-// MaxAhead is the number of messages that a caller may decode before it applies the first one.
+// MaxAhead is the number of messages that a caller may decode before it applies the first one. It must be 256, because
+// partDecoder.index has one byte.
 const MaxAhead = 256
 
 // IsPart reports whether m needs ApplyPart instead of Apply or Queue.
 func (m *Message) IsPart() bool { return m.op == opPart || m.op == opLastPart }
 
-// IsLast reports whether the next message has another sequence.
+// IsLast reports whether m is the last Message with its sequence number. Only the parts of a packet share one.
 func (m *Message) IsLast() bool { return m.op != opPart }
 
 // A partDecoder keeps the content of the last MaxAhead parts, which would not fit into a Message. The Message has only the
@@ -34,11 +35,13 @@ func (m *Message) IsLast() bool { return m.op != opPart }
 type partDecoder struct {
 	parser *mdp.Parser
 	ring   [MaxAhead]mdp.Message
-	index  uint8
+	index  uint8 // of the newest part in ring
 
-	packet    Message // what all its parts have in common
-	sent      moldcast.Stamp
-	isInEvent bool
+	packet Message        // what all its parts have in common
+	sent   moldcast.Stamp // the send time of the packet
+
+	// An event of CME is a series of parts that take effect together. It may span several packets.
+	isInEvent bool         // the newest part has not ended its event
 	boundary  moldcast.Seq // the last packet that has begun between two events
 }
 
@@ -54,7 +57,7 @@ func (d *Decoder) beginPacket(m *Message, data []byte, p *moldcast.Piece) {
 func (d *Decoder) DecodeMore(m *Message) {
 	const maxDelay = 2 * second // from an event to its packet
 	p := d.parts
-	p.index++
+	p.index = uint8((int(p.index) + 1) % MaxAhead)
 	part := &p.ring[p.index]
 	p.parser.Next(part)
 	part.Seq = p.packet.Seq
@@ -71,7 +74,7 @@ func (d *Decoder) DecodeMore(m *Message) {
 	if p.parser.HasMore() {
 		m.op = opPart
 	} else if part.Time != 0 && !p.isInEvent {
-		d.hasHistory = true // No earlier packet matters any more.
+		d.hasHistory = true // The packet has a time and ends its event, so decoding needs no earlier packet any more.
 	}
 }
 
@@ -87,9 +90,9 @@ func (d *Decoder) BetweenEvents(next moldcast.Seq) moldcast.Seq {
 type cmeBooks struct {
 	*Books
 	channel *mdp.Channel
-	lane    *lane
-	bookOf  map[*mdp.Instrument]*Book // nil for those of other shards
-	levels  []Level
+	lane    *lane                     // holds the current Event; one serves all books, because they are changed one at a time
+	bookOf  map[*mdp.Instrument]*Book // has nil for an instrument that Config.Keep excludes
+	levels  []Level                   // the buffer of knownLevels
 
 	// These belong to the current call of ApplyPart.
 	message *Message
@@ -100,9 +103,9 @@ func newCMEBooks(bs *Books) *cmeBooks {
 	c := &cmeBooks{Books: bs, lane: &bs.lanes[0], bookOf: map[*mdp.Instrument]*Book{}}
 	c.channel = mdp.NewChannel(c.definitionOf, c)
 	if bs.cfg.IsRestart {
-		c.channel.Lose(bs.day.fault)
+		c.channel.Lose(bs.day.fault) // What came before the restart is unknown.
 	}
-	if keep := bs.cfg.Keep; keep != nil {
+	if keep := bs.cfg.Keep; keep != nil { // A caller may select an instrument by its security id, too.
 		bs.cfg.Keep = func(symbol string) bool { return keep(symbol) || keep(bs.SecurityID(symbol)) }
 	}
 	return c
@@ -157,8 +160,8 @@ func (c *cmeBooks) book(i *mdp.Instrument) *Book {
 	return b
 }
 
-// change calls apply for a book, and reports the effect as an Event. It does nothing if b is nil, as it is in another
-// shard.
+// change calls apply for a book, and reports the effect as an Event. It does nothing if b is nil, as it is for an
+// instrument that Config.Keep excludes.
 func (c *cmeBooks) change(b *Book, apply func(*Book)) {
 	if b == nil {
 		return
@@ -175,14 +178,15 @@ func (c *cmeBooks) change(b *Book, apply func(*Book)) {
 
 // Changed implements mdp.Listener. It copies the levels and the status of an instrument into its book.
 func (c *cmeBooks) Changed(i *mdp.Instrument) {
-	c.day.mayHaveWholeBook = true
+	const firstImplied = 2        // i.Lists has the bids, the offers, the implied bids and the implied offers.
+	c.day.mayHaveWholeBook = true // The book may become trusted again, so the next loss must visit all books.
 	c.change(c.book(i), func(b *Book) {
 		for side := range Ask + 1 {
 			levels := c.knownLevels(i, i.Lists[side])
 			c.lane.event.Changes = b.appendChanges(c.lane.event.Changes, side, levels)
 			b.sides[side].assign(levels)
 			b.unknown[side] = appendUnknown(b.unknown[side][:0], i.Lists[side])
-			b.Implied.sides[side].assign(c.knownLevels(i, i.Lists[2+side]))
+			b.Implied.sides[side].assign(c.knownLevels(i, i.Lists[firstImplied+side]))
 		}
 		b.Fault = c.channel.Fault(i)
 		b.halts = 0
@@ -220,13 +224,14 @@ func (b *Book) Ranked(side Side, n int) []Level {
 			levels = slices.Insert(levels, int(i), Level{})
 		}
 	}
-	if n == 0 {
+	if n == allLevels {
 		return levels
 	}
 	return levels[:min(n, len(levels))]
 }
 
-// appendChanges appends the changes that turn a side into these levels. The side must fit into one run, as CME's do.
+// appendChanges appends the changes that turn a side into these levels. It reads only ladder.top, which holds
+// the whole side, because CME's books are shallow.
 func (l *Levels) appendChanges(changes []Change, side Side, levels []Level) []Change {
 	before := l.sides[side].top
 	for _, old := range before {
@@ -242,7 +247,7 @@ func (l *Levels) appendChanges(changes []Change, side Side, levels []Level) []Ch
 	return changes
 }
 
-// assign replaces the levels of a side that fits into one run.
+// assign replaces the levels of a side that is so shallow that d.top holds all of them.
 func (d *ladder) assign(levels []Level) {
 	d.replace(0, append(d.top[:0], levels...))
 	d.count = int32(len(levels))
@@ -256,13 +261,16 @@ func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
 	report := func(b *Book) { c.lane.event.Trade = b.addTrade(b.stamped(t)) }
 	if from.Cancels {
 		t.Kind = Broken
-		t.ID = cmp.Or(t.ID, uint64(i.RptSeq)) // Before version 7, all trades have the ID 0, and must not all be broken.
+		// Before version 7 of the schema, all trades have the ID 0, so a break of that ID would break them all. The
+		// instrument's own sequence number takes its place.
+		t.ID = cmp.Or(t.ID, uint64(i.RptSeq))
 		c.change(c.book(i), report)
 	}
 	if from.Stands {
 		c.change(c.book(i), func(b *Book) {
 			t.Kind = Regular
-			if t.Aggressor == "" && b.halts != 0 { // While the market is open, such a trade is of implied orders.
+			// A trade without an aggressor is of an auction if the book is halted, and otherwise of implied orders.
+			if t.Aggressor == "" && b.halts != 0 {
 				t.Kind = Auction
 			}
 			report(b)
@@ -280,7 +288,7 @@ func (c *cmeBooks) Renamed(i *mdp.Instrument, former string) {
 	})
 }
 
-// Misfit implements mdp.Listener.
+// Misfit implements mdp.Listener. It counts a message that contradicts the known levels.
 func (c *cmeBooks) Misfit(i *mdp.Instrument) {
 	if c.book(i) != nil {
 		c.Checks.BadOrders++
@@ -289,7 +297,8 @@ func (c *cmeBooks) Misfit(i *mdp.Instrument) {
 
 // AssumedDepth returns the depth of a CME book if neither a definition nor Config.Depth gives it, and else 0.
 func (bs *Books) AssumedDepth(b *Book) int {
-	if i := bs.instrument(b.Symbol); i != nil && i.Message == nil && bs.cfg.Depth == 0 {
+	i := bs.instrument(b.Symbol)
+	if lacksDefinition := i != nil && i.Definition.Message == nil; lacksDefinition && bs.cfg.Depth == 0 {
 		return i.Depth
 	}
 	return 0

@@ -23,8 +23,8 @@ type Message struct {
 
 // The marks of a Message.
 const (
-	isWatched        = 1 << iota // while it is queued
-	refreshContinues             // see Decoder.JoinRefresh
+	isWatched        = 1 << iota // Flush passes the event of this queued message to Books.Watch.
+	refreshContinues             // NYSE is repeating the orders of this book, and more of them follow.
 )
 
 // A clock is the way in which a venue states the time of a message.
@@ -35,7 +35,7 @@ const (
 	timeOfDay                    // nanoseconds since midnight in New York
 	secondOfDay                  // nanoseconds since the last opSecond, which counts from that midnight
 	secondSince1970              // the same, but opSecond counts from 1970
-	lastEvent                    // an instant, or else that of an earlier message
+	lastEvent                    // CME: an instant, or else that of an earlier message
 )
 
 const (
@@ -58,9 +58,9 @@ type Decoder struct {
 	parts *partDecoder // nil except at CME
 
 	next       moldcast.Seq   // the sequence that follows without a hole
-	hasHistory bool           // Any message has got its second from an earlier one, or a packet of CME has ended an event.
+	hasHistory bool           // Some message has got its second from an earlier one, or a packet of CME has ended an event.
 	second     moldcast.Stamp // 0 if it is unknown
-	nextSecond moldcast.Stamp // from Config.NextSecond, or 0
+	nextSecond moldcast.Stamp // the first second that is announced after a hole; 0 until it is looked up
 	latest     moldcast.Stamp // the highest time since that second began; a message without a time gets it
 }
 
@@ -74,25 +74,29 @@ func NewDecoder(cfg Config) *Decoder {
 }
 
 // NeedsHistory reports whether the next messages may depend on some that precede those read so far.
-func (d *Decoder) NeedsHistory() bool { return d.venue.clock >= secondOfDay && !d.hasHistory }
+func (d *Decoder) NeedsHistory() bool {
+	usesEarlierTimes := d.venue.clock >= secondOfDay // secondOfDay, secondSince1970 and lastEvent
+	return usesEarlierTimes && !d.hasHistory
+}
 
 // Config returns the configuration with what the messages have shown about the venue's clock.
 func (d *Decoder) Config() Config { return d.cfg }
 
-// Decode stores in m the message data, which has the sequence seq and is part of p. Any bytes are safe.
+// Decode stores in m the message data, which has the sequence seq and is part of the stored packet p.
+// Any bytes are safe.
 func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.Piece) {
 	m.Seq = seq
 	m.Arrival = p.Arrival
 	m.Recorded = p.Time
 	m.Time = 0
 	m.marks = 0
-	if d.parts != nil {
+	if isCME := d.parts != nil; isCME {
 		d.beginPacket(m, data, p)
 		return
 	}
 	copy(m.data[:], data)
 	if seq != d.next {
-		d.second = 0
+		d.second = 0 // The missing messages may have begun another second.
 	}
 	d.next = seq + 1
 	v := d.venue
@@ -102,14 +106,14 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	}
 	r := v.rules[data[v.typeAt]]
 	switch {
-	case r == nil || v.typeSize > 1 && data[v.typeAt+1] != 0:
+	case r == nil || v.typeSize > 1 && data[v.typeAt+1] != 0: // NYSE's types have two bytes, but all known ones are below 256.
 		m.op = opUnknown
 		return
 	case len(data) < r.length:
 		m.op = opMalformed
 		return
 	}
-	m.op = r.ops[data[r.byAt]]
+	m.op = r.ops[data[r.byAt]] // In some types, a field such as the status decides the meaning.
 	m.Time = d.timeOf(m, r, p)
 	isTooHigh := r.hasLongPrice && max(r.price.of(m), r.askPrice.of(m)) > maxWirePrice
 	if m.Time == 0 || isTooHigh {
@@ -117,7 +121,8 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	}
 }
 
-// timeOf returns 0 for an impossible time.
+// timeOf returns the venue's full time of m, or 0 for an impossible time. At Cboe and NYSE it also updates the skew, which
+// is the venue's time minus that of the packet.
 func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp {
 	stamp := moldcast.Stamp(r.timestamp.of(m))
 	switch d.venue.clock {
@@ -135,11 +140,11 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 		return 0
 	case m.op == opSecond:
 		return d.beginSecond(seconds, p) // It may be sent late in its second, so it says nothing about the skew.
-	case r.seconds.exists():
+	case r.seconds.exists(): // The message has its full time.
 		t = seconds + nanoseconds
-	case !r.nanoseconds.exists():
+	case !r.nanoseconds.exists(): // It has no usable time.
 		return cmp.Or(d.latest, packet+d.cfg.Skew)
-	case d.second == 0:
+	case d.second == 0: // The message that gave its second is missing.
 		t = d.betweenSeconds(nearest(nanoseconds, packet+d.cfg.Skew), m.Seq)
 	default:
 		d.hasHistory = true
@@ -161,7 +166,7 @@ func (d *Decoder) betweenSeconds(t moldcast.Stamp, seq moldcast.Seq) moldcast.St
 	if d.nextSecond == 0 {
 		d.nextSecond = d.cfg.NextSecond(seq)
 	}
-	inOrder := (d.latest - t%second + second - 1) / second // the first second in which t does not lie back
+	inOrder := (d.latest - t%second + second - 1) / second // the first second in which t's nanoseconds are not before d.latest
 	estimate := min(max(t/second, inOrder), d.nextSecond/second-1)
 	return max(d.latest/second, estimate)*second + t%second
 }

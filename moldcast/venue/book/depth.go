@@ -2,11 +2,13 @@ package book
 
 // This file changes the books of IEX's feeds that show no single orders. DEEP sends the new size of a price level, and TOPS
 // the best bid and offer. The methods run in a lane, which owns a subset of the books, and r says where the fields of m
-// are.
+// are. A book is degraded, and has a Fault, if it may differ from the venue's.
+//
+// DEEP groups its updates into events, which take effect as a whole. A flag marks the last update of each.
 
 const (
 	deepEventComplete = 0x01 // in the flags of a price level update
-	topsUnavailable   = 0x80 // in the flags of a quote
+	topsUnavailable   = 0x80 // in the flags of a quote: the symbol is not available for trading
 )
 
 // applyLevel applies a price level update of DEEP.
@@ -23,6 +25,7 @@ func (l *lane) applyQuote(b *Book, r *rule, m *Message) {
 	b.restate(r.flags.of(m)&topsUnavailable != 0)
 }
 
+// replaceBest makes c the only level of its side. The size 0 empties the side.
 func (l *lane) replaceBest(b *Book, c Change) {
 	old := b.Best(c.Side)
 	if old.Size > 0 && (old.Price != c.Price || c.Size == 0) {
@@ -33,7 +36,8 @@ func (l *lane) replaceBest(b *Book, c Change) {
 	}
 }
 
-// restate ends the degradation of a book after a quote of TOPS, which holds all of it, whatever was lost before.
+// restate sets the status of a book after a quote of TOPS. The quote holds the whole book, so that is no longer degraded,
+// whatever was lost before.
 func (b *Book) restate(halted bool) {
 	switch {
 	case halted:
@@ -49,14 +53,14 @@ func (b *Book) restate(halted bool) {
 // update holds the changes of an event back until its last one. The states
 // between them have never existed at the venue.
 func (l *lane) update(b *Book, c Change, complete bool) {
-	const usualEvent = 16
+	const usualEvent = 16 // changes; the buffer of a larger event is not kept
 	b.pending = append(b.pending, c)
 	l.orders++ // Pending changes and levels count against maxOrders, which bounds the memory.
 	if !complete && len(b.pending) < maxEvent && !l.isFull() {
 		return
 	}
-	l.touch(b)
-	if !complete {
+	l.touch(b)     // notes the state before the change
+	if !complete { // A limit has forced the changes out before the end of their event.
 		b.degrade("exceeds the limit of changes in one event")
 	}
 	l.orders -= len(b.pending)

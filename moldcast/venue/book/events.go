@@ -14,9 +14,9 @@ type Event struct {
 	Message *Message   // is set if Book is set
 	Book    *Book      // the book that has changed or has a trade; or nil
 	Order   OrderEvent // what the message has done
-	Changes []Change   // of its levels
+	Changes []Change   // of the levels of Book
 	Trade   *Trade     // or nil
-	Quote   bool       // Its best bid, best offer or status has changed.
+	Quote   bool       // The best bid, best offer or status of Book has changed.
 	All     bool       // The levels and status of every book may have changed. With the action Clear, all are empty.
 }
 
@@ -83,7 +83,7 @@ type TradeKind string
 const (
 	Regular   TradeKind = "regular"
 	Hidden    TradeKind = "hidden"    // The order was not displayed. DEEP and TOPS do not say so.
-	Auction   TradeKind = "auction"   // all shares of a cross
+	Auction   TradeKind = "auction"   // all shares of a cross (an auction), as one trade
 	Broken    TradeKind = "broken"    // It cancels the earlier trade with the same ID. Only IEX and CME give price and size.
 	Corrected TradeKind = "corrected" // The earlier cross with the same ID has this size instead. Only NYSE sends it.
 )
@@ -101,9 +101,9 @@ type Trade struct {
 	Conditions Conditions   `json:"conditions,omitzero"`
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON implements json.Unmarshaler. An absent price becomes NoPrice, because 0 is a valid price at CME.
 func (t *Trade) UnmarshalJSON(text []byte) error {
-	type plain Trade
+	type plain Trade // lacks this method, so json.Unmarshal does not call it again
 	t.Price = NoPrice
 	return json.Unmarshal(text, (*plain)(t))
 }

@@ -2,14 +2,22 @@ package book
 
 import "slices"
 
+// The values of hasOrders for iexAdapter.
+const showsOrders, showsLevels = true, false
+
 // iexAdapter returns the table that says what the messages of an IEX feed do to a book. Each row maps message types to an
-// op, and its field "by" may select an exception. It follows the specifications of IEX DEEP 1.08, TOPS 1.66 and DEEP+ 1.04.
+// op, which is their meaning at any venue. If a row names a field in "by", some values of that field select another op: H
+// is a halt, unless its status is T. It follows the specifications of IEX DEEP 1.08, TOPS 1.66 and DEEP+ 1.04.
 func iexAdapter(own []row, hasOrders bool) adapter {
 	return adapter{
-		clock: instant, isUnordered: true, hasOrders: hasOrders,
-		firstFault: noStart, releases: tradingHalt | operationalHalt,
-		rows: slices.Concat(iexRows, own),
+		clock:       instant,
+		isUnordered: true, // Only the messages of each symbol are in time order.
+		hasOrders:   hasOrders,
+		firstFault:  noStart,                       // No book can be trusted until the start of the day.
+		releases:    tradingHalt | operationalHalt, // IEX ends both halts for each symbol before its system hours.
+		rows:        slices.Concat(iexRows, own),
 		conditions: []condition{
+			// The remarks on a trade: field, mask, value, name, and whether it is of an auction.
 			{"flags", 0x80, 0x80, "intermarket_sweep", false},
 			{"flags", 0x40, 0x40, "extended_hours", false},
 			{"flags", 0x20, 0x20, "odd_lot", false},
@@ -19,6 +27,7 @@ func iexAdapter(own []row, hasOrders bool) adapter {
 	}
 }
 
+// iexRows are the types that all three feeds share.
 var iexRows = []row{
 	systemEventRow,
 	{types: []byte("H"), op: opHalt, by: "status", except: map[byte]op{'T': opResume}},
@@ -27,7 +36,7 @@ var iexRows = []row{
 }
 
 var deepPlusRows = []row{
-	{types: []byte("a"), op: opMalformed, by: "side", except: map[byte]op{'8': opAdd, '5': opAdd}},
+	{types: []byte("a"), op: opMalformed, by: "side", except: map[byte]op{'8': opAdd, '5': opAdd}}, // 8 buys, and 5 sells.
 	{types: []byte("M"), op: opModify},
 	{types: []byte("R"), op: opDelete},
 	{types: []byte("L"), op: opExecute},
@@ -36,7 +45,7 @@ var deepPlusRows = []row{
 }
 
 var deepRows = []row{
-	{types: []byte("85"), op: opLevel},
+	{types: []byte("85"), op: opLevel}, // 8 is a bid, and 5 an offer.
 	{types: []byte("T"), op: opTrade},
 }
 

@@ -16,13 +16,13 @@ import (
 type Image struct {
 	Next  moldcast.Seq   // the first message that it lacks
 	Time  moldcast.Stamp // of the venue, in the newest message; 0 if there is none
-	Fault string         // why a book is degraded, or "" if none is
+	Fault string         // why some book may differ from the venue's, or "" if none may
 
 	Events  [][]byte // ITCH: the system events of the day, as they were sent
 	Symbols []Symbol // sorted by name
 	Orders  []Order  // of all symbols, in time priority, the oldest first
 
-	Instruments []mdp.Snapshot // CME has only these.
+	Instruments []mdp.Snapshot // the books of CME, which has no Events, Symbols or Orders
 }
 
 // Symbol describes a symbol of an Image.
@@ -53,7 +53,8 @@ type Order struct {
 	Firm [5]byte
 }
 
-// HasImages reports whether Books.Image suits the snapshot service of the venue.
+// HasImages reports whether Books.Image suits the snapshot service of the venue. That holds for CME, and for the venues
+// whose books keep Symbol.Notices: Nasdaq, Cboe and NYSE.
 func (c Config) HasImages() bool { return len(c.venue().notices) > 0 || c.IsCME() }
 
 // Image copies the books, which must have all messages below next, and gives them a time.
@@ -79,13 +80,14 @@ func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
 	return image
 }
 
-// keysOfBooks has no entry for the book of an unknown symbol.
+// keysOfBooks returns the key of each book: the number by which the venue's messages refer to its symbol. It has no entry
+// for the book of an unknown symbol.
 func (bs *Books) keysOfBooks() map[*Book]uint64 {
 	keys := map[*Book]uint64{}
-	for slot, l := range bs.listings {
+	for slot, l := range bs.listings { // At Nasdaq, the index of a listing is its key.
 		keys[l.book] = uint64(slot)
 	}
-	for i, key := range bs.keys {
+	for i, key := range bs.keys { // The other venues list their keys, for the listings from 1 on.
 		keys[bs.listings[i+1].book] = key
 	}
 	return keys
@@ -107,7 +109,7 @@ func (image *Image) byPriority(books []*Book) []Order {
 	orders := make([]Order, len(places))
 	for i, b := range books {
 		for slot, e := range b.orders.slots {
-			if e.size > 0 {
+			if e.isUsed() {
 				o := b.orders.at(slot)
 				orders[places[0]] = Order{
 					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
@@ -130,8 +132,10 @@ func (image *Image) placesOf(books []*Book) []uint32 {
 	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of the result in the other.
 	for _, b := range books {
 		for _, e := range b.orders.slots {
-			if e.size > 0 {
-				priority := e.origin.seq - uint32(image.Next) // It wraps around, so the newest order has the highest value.
+			if e.isUsed() {
+				// origin.seq has the low 32 bits of the message that gave the order its priority. That message lies before
+				// Next, so the difference wraps around, and the newest order has the highest value.
+				priority := e.origin.seq - uint32(image.Next)
 				ranks = append(ranks, uint64(priority)<<32|uint64(len(ranks)))
 			}
 		}

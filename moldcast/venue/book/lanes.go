@@ -27,7 +27,7 @@ const (
 	minParallel = 1 << 10 // Fewer messages are not worth other cores.
 
 	preloadBatch     = 64      // messages whose memory a lane loads together
-	maxUndistributed = 1 << 15 // In Flush, the other cores wait for these messages.
+	maxUndistributed = 1 << 15 // Flush distributes at most so many messages on one core, while the others wait.
 )
 
 // A lane owns the books whose Index has the same remainder modulo lanes, and changes them. It writes no shared state while
@@ -42,9 +42,9 @@ type lane struct {
 
 	// These describe the current message.
 	event    Event
-	bid, ask Level     // the book's best levels before it
-	status   Status    // the book's status before it
-	changes  [2]Change // room for those of most events
+	bid, ask Level     // the book's best levels before the message
+	status   Status    // the book's status before the message
+	changes  [2]Change // backs event.Changes; most events need no more
 
 	_ [128]byte // Two cores must not write to the same cache line.
 }
@@ -70,11 +70,11 @@ func (b *Book) target() target {
 }
 
 // Apply applies a message at once. Messages must come in the order of their sequences,
-// with a call of Lose for each hole.
+// with a call of Lose for each range of missing ones.
 func (bs *Books) Apply(m *Message) *Event {
 	bs.Flush()
 	b := bs.route(m)
-	if b == nil {
+	if b == nil { // The message names no book that is kept here, so route has done all that it means.
 		return &bs.event
 	}
 	l := &bs.lanes[b.target().lane]
@@ -84,8 +84,8 @@ func (bs *Books) Apply(m *Message) *Event {
 	return &l.event
 }
 
-// Queue is Apply for long runs of messages. It may delay the change of a book until Flush,
-// and then passes the event of a watched message to Watch. It returns Event.All.
+// Queue is Apply for long series of messages. It may delay the change of a book until Flush,
+// and then passes the event of a watched message to Watch. It reports whether every book may have changed.
 func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	b := bs.route(m)
 	if b != nil {
@@ -107,7 +107,7 @@ func (bs *Books) QueueLocal(m *Message, watched bool) bool {
 
 func (bs *Books) enqueue(to target, m *Message, watched bool) {
 	if len(bs.queue) == cap(bs.queue) {
-		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
+		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // Growing fourfold leaves less garbage than append.
 	}
 	bs.queue = append(bs.queue, *m)
 	if watched {
@@ -117,7 +117,8 @@ func (bs *Books) enqueue(to target, m *Message, watched bool) {
 	if len(bs.undistributed) == maxUndistributed {
 		bs.distribute()
 	}
-	// A message adds at most one order. So the lanes cannot exceed the limit together.
+	// A lane cannot see the orders that the others add during a Flush. But a message adds at most one order, so a queue
+	// this short keeps them below maxOrders together.
 	if len(bs.queue) >= bs.batchSize() || bs.orders+len(bs.queue) >= maxOrders {
 		bs.Flush()
 	}
@@ -136,7 +137,7 @@ func (bs *Books) Flush() {
 		return
 	}
 	var running ordered.Queue[*lane]
-	if len(bs.queue) >= minParallel {
+	if len(bs.queue) >= minParallel { // Otherwise the lanes run one after the other.
 		running.Workers = bs.cfg.Workers
 	}
 	bs.distribute()
@@ -159,7 +160,7 @@ func (bs *Books) Flush() {
 }
 
 // distribute hands the newest messages of the queue to their lanes. It takes many at once,
-// so that the processor waits for their lanes at the same time.
+// so that the cache misses for their lanes overlap.
 func (bs *Books) distribute() {
 	first := len(bs.queue) - len(bs.undistributed)
 	for i, to := range bs.undistributed {
@@ -202,6 +203,7 @@ func (l *lane) run() *lane {
 func (l *lane) preload(tasks []task) {
 	queue := l.books.queue
 	var sum uint64
+	// The three loops load the messages and books, then the entries of the orders, and then the best levels.
 	for _, t := range tasks {
 		m := &queue[t.position]
 		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
@@ -225,7 +227,7 @@ func (l *lane) preload(tasks []task) {
 func (l *lane) apply(b *Book, m *Message) {
 	l.event = Event{Message: m, Changes: l.changes[:0]}
 	l.change(b, l.books.venue.ruleOf(m), m)
-	if l.event.Book != nil {
+	if isTouched := l.event.Book != nil; isTouched {
 		l.finish(b)
 	}
 }
@@ -241,7 +243,7 @@ func (l *lane) finish(b *Book) {
 
 func (l *lane) isFull() bool { return l.books.orders+l.orders >= maxOrders }
 
-// touch makes b the book of the current message. It must precede every change of b.
+// touch makes b the book of the current event, and notes its state for finish to compare. It must precede every change of b.
 func (l *lane) touch(b *Book) {
 	l.event.Book = b
 	l.bid = b.Best(Bid)

@@ -75,23 +75,24 @@ type Levels struct {
 // A ladder holds the levels of one side, sorted from the worst price to the best. The best is last, because most changes
 // are near it, and an insertion there moves little.
 //
-// A side may have thousands of levels, so they are cut into runs of fewer than maxRun. No change moves more than one run.
-// Most sides need only top.
+// A side may have thousands of levels, so they are cut into runs: slices of fewer than maxRun consecutive levels. No change
+// moves more than one run. Most sides need only top.
 type ladder struct {
 	top   []Level   // the last run; empty only if the side is
 	deep  [][]Level // the runs before it
-	count int32
-	room  int32 // the capacity of all runs
+	count int32     // the levels of all runs
+	room  int32     // the capacity of all runs
 }
 
 const maxRun = 256
 
 // A place is where a price is, or where it belongs.
 type place struct {
-	run, index int
+	run, index int    // as for ladder.run, and within that run
 	size       uint64 // 0 if the price has no level
 }
 
+// run returns the run i. The runs count through deep, and top is the last.
 func (d *ladder) run(i int) *[]Level {
 	if i == len(d.deep) {
 		return &d.top
@@ -110,7 +111,7 @@ func (l *Levels) find(side Side, p Price) place {
 	for at.index > 0 && !isWorse(levels[at.index-1]) && len(levels)-at.index < near {
 		at.index--
 	}
-	if at.index == 0 || len(levels)-at.index == near {
+	if mayLieDeeper := at.index == 0 || len(levels)-at.index == near; mayLieDeeper {
 		at.run = sort.Search(len(d.deep), func(i int) bool { return !isWorse(d.deep[i][len(d.deep[i])-1]) })
 		levels = *d.run(at.run)
 		at.index = sort.Search(len(levels), func(i int) bool { return !isWorse(levels[i]) })
@@ -133,7 +134,7 @@ func (d *ladder) set(at place, level Level) bool {
 		d.remove(at)
 	case found:
 		(*d.run(at.run))[at.index] = level
-	case level.Size == 0:
+	case level.Size == 0: // There is nothing to remove.
 	case d.count == maxLevels:
 		return false
 	default:
@@ -145,7 +146,7 @@ func (d *ladder) set(at place, level Level) bool {
 func (d *ladder) insert(at place, level Level) {
 	d.count++
 	levels := slices.Insert(*d.run(at.run), at.index, level)
-	if len(levels) == maxRun {
+	if len(levels) == maxRun { // The worse half becomes a new run before this one.
 		d.deep = slices.Insert(d.deep, at.run, nil)
 		d.replace(at.run, slices.Clone(levels[:maxRun/2]))
 		levels = slices.Delete(levels, 0, maxRun/2)
@@ -161,6 +162,7 @@ func (d *ladder) remove(at place) {
 		d.replace(at.run, shrunk(levels))
 		return
 	}
+	// The run is empty, and is dropped. If it was top, the last deep run takes its place.
 	d.replace(at.run, nil)
 	if at.run == len(d.deep) {
 		at.run--
@@ -190,6 +192,8 @@ func (l *Levels) Best(side Side) Level {
 	}
 	return Level{}
 }
+
+const allLevels = 0 // for Top
 
 // Top returns a copy of the best n levels of a side, best first. With 0 it returns all.
 func (l *Levels) Top(side Side, n int) []Level {

@@ -9,9 +9,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file stores the open orders of one book, by their ID. Nearly every message looks one up, so the table is built for
+// speed and little memory.
+
 // An order is open as long as it has shares.
 type order struct {
-	ref    uint64
+	ref    uint64 // the venue's ID of the order
 	price  Price
 	shares uint32
 	side   Side
@@ -25,12 +28,12 @@ func (o order) direction() Direction {
 	return directions[o.side]
 }
 
-// An origin describes the message that has given an order its priority. Only an Image needs it.
+// An origin describes the message that has given an order its time priority. Only an Image (a snapshot) needs it.
 // It is no part of order, because that would no longer fit into the processor's registers.
 type origin struct {
 	time   moldcast.Stamp // 0 at Nasdaq
-	seq    uint32         // the low bits, which suffice to compare the open orders
-	number uint32         // as in Order
+	seq    uint32         // the low bits of its sequence number, which suffice to compare the open orders
+	number uint32         // NYSE: the symbol's own sequence number in that message
 }
 
 // An entry is an order in 32 bytes, so that two fill a cache line.
@@ -43,8 +46,10 @@ type entry struct {
 
 const (
 	priceStep = Dollar / 10_000
-	isWide    = math.MaxUint32 // marks one of the few orders that do not fit
+	isWide    = math.MaxUint32 // marks an order whose price or shares do not fit into an entry; orders.wide has it
 )
+
+func (e *entry) isUsed() bool { return e.size > 0 }
 
 func (e entry) order() order {
 	return order{ref: e.ref, price: Price(e.price) * priceStep, shares: e.size >> 1, side: Side(e.size & 1)}
@@ -55,7 +60,7 @@ func (e entry) order() order {
 type orders struct {
 	slots []entry // a power of two of them, or none
 	count int
-	wide  map[uint64]order
+	wide  map[uint64]order   // the few orders that do not fit into an entry
 	firms map[uint64][5]byte // of the few orders that are not anonymous
 }
 
@@ -78,7 +83,7 @@ func (t *orders) find(ref uint64) int {
 		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	for t.slots[i].size > 0 && t.slots[i].ref != ref {
+	for t.slots[i].isUsed() && t.slots[i].ref != ref {
 		i = (i + 1) & (len(t.slots) - 1)
 	}
 	return i
@@ -100,8 +105,8 @@ func (t *orders) at(slot int) order {
 // set stores an order that has shares in its slot.
 func (t *orders) set(slot int, o order) {
 	e := entry{ref: o.ref, price: min(uint32(o.price/priceStep), isWide-1), size: o.shares<<1 | uint32(o.side)}
-	if e.order() != o {
-		e = entry{ref: o.ref, price: isWide, size: 1}
+	if fits := e.order() == o; !fits {
+		e = entry{ref: o.ref, price: isWide, size: 1} // The size only marks the slot as used.
 		if t.wide == nil {
 			t.wide = map[uint64]order{}
 		}
@@ -128,7 +133,7 @@ func (t *orders) describe(slot int, ref uint64, from origin, firm []byte) {
 // put adds or replaces an order, or removes it if it has no shares. A full table takes no new one.
 func (t *orders) put(o order) {
 	slot := t.find(o.ref)
-	switch isOpen := t.slots[slot].size > 0; {
+	switch isOpen := t.slots[slot].isUsed(); {
 	case isOpen && o.shares == 0:
 		t.remove(slot)
 	case isOpen:
@@ -144,7 +149,7 @@ func (t *orders) nearHome(ref uint64) [2]*entry {
 		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	return [2]*entry{&t.slots[i], &t.slots[(i+2)&(len(t.slots)-1)]}
+	return [2]*entry{&t.slots[i], &t.slots[(i+2)&(len(t.slots)-1)]} // in two consecutive cache lines
 }
 
 // load reads the results of nearHome. The caller stores the sum, so that the compiler keeps the reads.
@@ -159,7 +164,7 @@ func load(needed [][2]*entry) (sum uint64) {
 func (t *orders) insert(slot int, o order) {
 	t.set(slot, o)
 	t.count++
-	if t.count > len(t.slots)/8*5 {
+	if t.count > len(t.slots)/8*5 { // The table is more than 5/8 full.
 		t.resize(2 * len(t.slots))
 	}
 }
@@ -171,7 +176,8 @@ func (t *orders) remove(slot int) {
 		delete(t.firms, t.slots[slot].ref)
 	}
 	mask := len(t.slots) - 1
-	for i := (slot + 1) & mask; t.slots[i].size > 0; i = (i + 1) & mask {
+	for i := (slot + 1) & mask; t.slots[i].isUsed(); i = (i + 1) & mask {
+		// The order at i moves into the empty slot if that lies on the way from its home to i.
 		if fromHome := (i - t.home(t.slots[i].ref)) & mask; fromHome >= (i-slot)&mask {
 			t.slots[slot] = t.slots[i]
 			slot = i
@@ -187,9 +193,11 @@ func (t *orders) remove(slot int) {
 func (t *orders) resize(slots int) {
 	old := t.slots
 	t.slots = make([]entry, slots)
-	clear(t.slots) // A new page that is read first costs a second fault, which stops all cores.
+	// The memory is zero already, but this writes it before find reads it. A new page that is read first costs a second
+	// page fault, which stops all cores.
+	clear(t.slots)
 	for _, e := range old {
-		if e.size > 0 {
+		if e.isUsed() {
 			t.slots[t.find(e.ref)] = e
 		}
 	}

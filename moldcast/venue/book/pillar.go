@@ -4,14 +4,17 @@ import "github.com/moldtape/moldtape/moldcast"
 
 const pillarRefresh = 106 // Add Order Refresh
 
-// pillarAdapter says what each message of NYSE does to a book. Each row maps message types to an op, and its field "by" may
-// select an exception. fields/pillar.go names the types. It follows NYSE Pillar Integrated Feed 2.5 and the Common Client
-// Specification 2.4.
+// pillarAdapter says what each message of NYSE does to a book. Each row maps message types to an op, which is their
+// meaning at any venue. If a row names a field in "by", some values of that field select another op. opName changes no
+// order, and isOldTime marks a type whose time may lie before that of earlier messages. It follows NYSE Pillar Integrated
+// Feed 2.5 and the Common Client Specification 2.4.
 //
 // A channel may carry several partitions of the matching engine, so only the messages of each symbol are in time order.
 var pillarAdapter = adapter{
 	clock: secondSince1970, isUnordered: true, hasOrders: true,
-	hasScales: true, keyName: "symbol index", notices: []byte{3, 34},
+	hasScales: true, // Each symbol has its own decimals. No other venue has that, so the functions below test it for NYSE.
+	keyName:   "symbol index",
+	notices:   []byte{3, 34}, // A book keeps the newest Symbol Index Mapping and Security Status, for snapshots.
 	rows: []row{
 		{types: []byte{2}, op: opSecond},
 		{types: []byte{3}, op: opScale},
@@ -22,11 +25,13 @@ var pillarAdapter = adapter{
 		}},
 		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
 		{types: []byte{pillarRefresh}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
-		{types: []byte{101}, op: opModify, keepsPriority: condition{field: "position_change", mask: 0xFF}},
+		{types: []byte{101}, op: opModify, keepsPriority: condition{field: "position_change", mask: 0xFF, value: 0}},
 		{types: []byte{102}, op: opDelete},
 		{types: []byte{103}, op: opExecute, by: "printable", except: map[byte]op{0: opExecuteInCross}},
 		{types: []byte{104}, op: opReplace},
-		{types: []byte{105}, op: opName, isOldTime: true, length: 20}, // 105 and 114 change no book, but advance Symbol.Number.
+		// Imbalance and Retail Price Improvement change no book, but advance the symbol's own sequence number. That lies
+		// within the first 20 bytes of an Imbalance.
+		{types: []byte{105}, op: opName, isOldTime: true, length: 20},
 		{types: []byte{114}, op: opName, isOldTime: true},
 		{types: []byte{110}, op: opHiddenTrade, by: "printable", except: map[byte]op{0: opName}},
 		{types: []byte{111}, op: opCross},
@@ -34,6 +39,7 @@ var pillarAdapter = adapter{
 		{types: []byte{113}, op: opCorrect},
 	},
 	conditions: []condition{
+		// The remarks on a trade: field, mask, value, name, and whether it is of an auction.
 		{"cross_type", 0xFF, 'E', "early_opening", true},
 		{"cross_type", 0xFF, 'O', "opening", true},
 		{"cross_type", 0xFF, '5', "reopening", true},
@@ -67,7 +73,7 @@ func (d *Decoder) MayPrecedeRefresh(m *Message) bool {
 }
 
 // JoinRefresh takes an order that IsRefresh, and the two messages before it. It marks those that belong to the same
-// refresh, so that their book stays degraded after them. No message announces the end of a refresh, so only the next order
+// refresh, so that their book counts as incomplete after them. No message announces the end of a refresh, so only the next order
 // shows that it continues. The caller must therefore decode ahead of what it applies.
 func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {
 	keyOf := func(m *Message) uint64 { return d.venue.ruleOf(m).key.of(m) }
@@ -78,7 +84,7 @@ func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {
 		}
 		m.marks |= refreshContinues
 		if m.op == opClear {
-			return
+			return // The refresh begins here.
 		}
 	}
 }

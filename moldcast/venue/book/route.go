@@ -19,7 +19,7 @@ import (
 // Each key has a slot in Books.listings. The slot 0 is for unknown orders and trades, and for keys beyond the limit.
 type listing struct {
 	symbol uint64 // the first bytes of the symbol; 0 until a message names it
-	target        // has no book for the symbols of other shards
+	target        // its book; nil for a symbol that Config.Keep excludes
 }
 
 // route applies what a message means for all books. It returns the book that is left to change, or nil.
@@ -31,10 +31,12 @@ func (bs *Books) route(m *Message) *Book {
 		return nil
 	}
 	r := bs.venue.ruleOf(m)
+	// An operational halt of ITCH names its market. That of another market halts nothing here.
 	if market, isKnown := itchMarkets[byte(r.market.of(m))]; isKnown && market != bs.cfg.Market {
 		bs.day.hasIgnoredHalt = true
-		m.op = opName // It stays a notice.
+		m.op = opName // The book still keeps the message for snapshots.
 	}
+	// Once the venue has released one symbol from a halt, startSystemHours halts those that it has left out.
 	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
 	slot := bs.slotOf(m, r)
 	b := bs.bookOfListing(&bs.listings[slot], m, r)
@@ -47,7 +49,7 @@ func (bs *Books) route(m *Message) *Book {
 	return b
 }
 
-// restatesBook has the ops after which a degraded book may become whole.
+// restatesBook has the ops after which a degraded book may become trusted again. The next loss must then visit all books.
 var restatesBook = [ops]bool{opQuote: true, opClear: true}
 
 // routeLocal is the fast path of route. It handles a message that changes only its own book, and whose symbol is already
@@ -59,13 +61,14 @@ func (bs *Books) routeLocal(m *Message) (_ target, isLocal bool) {
 	r := bs.venue.ruleOf(m)
 	slot := bs.slotOf(m, r)
 	l := &bs.listings[slot]
-	if l.symbol == 0 || l.differsFrom(m, r) {
+	if isUnnamed := l.symbol == 0; isUnnamed || l.differsFrom(m, r) {
 		return target{}, false
 	}
 	bs.followOwners(slot, m, r)
 	return l.target, true
 }
 
+// applyToAll applies a message that names no book. It keeps the system events for snapshots.
 func (bs *Books) applyToAll(m *Message) {
 	switch m.op {
 	case opUnknown:
@@ -96,9 +99,9 @@ func (l *listing) differsFrom(m *Message, r *rule) bool {
 	return min(stock, stock^l.symbol) > 0
 }
 
-// slotOfKey returns 0 if there are too many keys.
+// slotOfKey returns the slot of a key, and assigns one to a new key. It returns 0 if there are too many keys.
 func (bs *Books) slotOfKey(key uint64) int {
-	if bs.venue.keyIsSlot {
+	if bs.venue.keyIsSlot { // The keys of ITCH have only 16 bits.
 		return bs.grow(int(uint16(key)))
 	}
 	slot, isKnown := bs.slots[key]
@@ -119,7 +122,7 @@ func (bs *Books) grow(slot int) int {
 	return slot
 }
 
-// OfStream returns the book whose messages have this Stream, or nil.
+// OfStream returns the book for whose messages Decoder.Stream returns this number, or nil.
 func (bs *Books) OfStream(stream uint64) *Book {
 	slot := bs.slotOfKey(stream)
 	return bs.listings[slot].book
@@ -141,11 +144,11 @@ func (bs *Books) bookOfListing(l *listing, m *Message, r *rule) *Book {
 	if l.symbol != 0 {
 		return l.book
 	}
-	// The books for unknown symbols let their trades be reported.
-	if tradeKindOf[m.op] != "" {
+	// The symbol is unknown. The message gets a book with a made-up name, so that its trade can still be reported.
+	if isTrade := tradeKindOf[m.op] != ""; isTrade {
 		bs.Nameless++
 	}
-	if bs.venue.keyName == "" {
+	if hasKeyNumbers := bs.venue.keyName != ""; !hasKeyNumbers {
 		bs.degradeAll("message %d refers to an unknown order or trade", m.Seq)
 		return bs.open(NoSymbol)
 	}
@@ -164,8 +167,8 @@ func printable(symbol []byte) string {
 	return string(symbol)
 }
 
-// owners remembers the slot (the symbol) of each open order and of each trade, for a feed whose messages lack a key. It has
-// those of all shards, because an order of another shard must not pass for an unknown one, which degrades all books.
+// owners remembers the slot (the symbol) of each open order and of each trade, for a feed whose messages lack a key. It also
+// has those of the symbols that Config.Keep excludes. They must not pass for unknown ones, which degrade all books.
 //
 // It reuses the hash table of orders, and stores the slot in the place of the price.
 type owners struct {
@@ -183,7 +186,8 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 	default:
 		owned = bs.owners.ofOrder.get(r.order.of(m))
 	}
-	return int(uint64(owned.price/priceStep) % uint64(len(bs.listings))) // Saved books may be damaged.
+	slot := uint64(owned.price / priceStep)
+	return int(slot % uint64(len(bs.listings))) // The remainder keeps a slot from a damaged checkpoint in range.
 }
 
 // Preload reads the memory that is needed to find the books of some messages, as lane.preload does.
@@ -200,7 +204,7 @@ func (bs *Books) Preload(messages []Message) {
 func (bs *Books) preloadListings(messages []Message) (sum uint64) {
 	last := len(bs.listings) - 1
 	for i := range messages {
-		locate := binary.BigEndian.Uint16(messages[i].data[1:])
+		locate := binary.BigEndian.Uint16(messages[i].data[1:]) // ITCH's key
 		sum += bs.listings[min(int(locate), last)].symbol
 	}
 	return sum
@@ -223,6 +227,7 @@ func (bs *Books) followOwners(slot int, m *Message, r *rule) {
 }
 
 // follow notes the trade and the order of a message. It counts the shares, to forget an order when it has none left.
+// The owner is the slot of the symbol, in the form of a price.
 func (o *owners) follow(owner Price, m *Message, r *rule) {
 	if r.tradeID.exists() {
 		o.ofTrade.put(order{ref: r.tradeID.of(m), price: owner, shares: 1})

@@ -29,7 +29,7 @@ var (
 )
 
 // Save returns the state of all books, without Checks. Config.Keep must be nil. Each book follows its
-// symbol and its length, so that Load can skip those of other shards.
+// symbol and its length, so that Load can skip those that its own Config.Keep excludes.
 func (bs *Books) Save() []byte {
 	var e encoder
 	e.uint(saveVersion)
@@ -38,6 +38,7 @@ func (bs *Books) Save() []byte {
 	}
 	e.day(bs.day)
 	e.listings(bs)
+	// These two tables map the IDs of orders and trades to their symbols. They have the form of orders, but no levels.
 	e.orders(&bs.owners.ofOrder, new(Levels))
 	e.orders(&bs.owners.ofTrade, new(Levels))
 	const booksPerTask = 64
@@ -64,7 +65,7 @@ func saveBooks(books []*Book) []byte {
 	return e
 }
 
-// Load returns the books of a shard from the result of Save.
+// Load returns the books that cfg.Keep selects from the result of Save.
 func Load(cfg Config, saved []byte) (*Books, error) {
 	bs, d := New(cfg), decoder{rest: saved}
 	if d.uint() != saveVersion {
@@ -74,6 +75,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		return nil, errSaved
 	}
 	bs.day = d.day()
+	// The next two loops read what encoder.listings has written. The keys get their slots again, in the same order.
 	for range d.count() {
 		bs.slotOfKey(d.uint())
 	}
@@ -86,13 +88,16 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	d.orders(&bs.owners.ofOrder, new(Levels))
 	d.orders(&bs.owners.ofTrade, new(Levels))
 	for len(d.rest) > 0 {
-		if b, part := bs.open(string(d.bytes())), (decoder{rest: d.bytes()}); b != nil {
-			part.book(b)
-			d.failed = d.failed || part.failed
-			bs.orders += b.orders.count
-			if cfg.Protocol == fields.DEEP {
-				bs.orders += b.Len() + len(b.pending)
-			}
+		b := bs.open(string(d.bytes()))
+		part := decoder{rest: d.bytes()}
+		if b == nil { // The symbol is not kept.
+			continue
+		}
+		part.book(b)
+		d.failed = d.failed || part.failed
+		bs.orders += b.orders.count
+		if cfg.Protocol == fields.DEEP { // It has no orders, so its levels and pending changes count against their limit.
+			bs.orders += b.Len() + len(b.pending)
 		}
 	}
 	if d.failed {
@@ -140,7 +145,8 @@ func (e *encoder) messages(list [][]byte) {
 	}
 }
 
-// listings writes the venue's keys and their symbols. The list ends with a 0, which is no symbol.
+// listings writes the keys (the venue's numbers for its symbols), and then the symbol of each slot, which is the index of a
+// key in bs.listings. That list ends with a 0, which is no symbol.
 func (e *encoder) listings(bs *Books) {
 	e.uint(uint64(len(bs.keys)))
 	e.uint(bs.keys...)
@@ -177,9 +183,11 @@ func (e *encoder) book(b *Book) {
 	e.orders(&b.orders, &b.Levels)
 }
 
+// levels writes each side from its worst price on. A difference of prices is split into whole steps, which are few, and a
+// remainder, which is nearly always 0.
 func (e *encoder) levels(both *Levels) {
 	for side := range Ask + 1 {
-		levels := both.Top(side, 0)
+		levels := both.Top(side, allLevels)
 		e.uint(uint64(len(levels)))
 		var previous Price
 		for _, l := range slices.Backward(levels) {
@@ -197,7 +205,7 @@ func (e *encoder) levels(both *Levels) {
 func (e *encoder) orders(t *orders, levels *Levels) {
 	refs := make([]uint64, 0, t.count)
 	for _, slot := range t.slots {
-		if slot.size > 0 {
+		if slot.isUsed() {
 			refs = append(refs, slot.ref)
 		}
 	}
@@ -329,7 +337,7 @@ func (d *decoder) levels(both *Levels) {
 
 func (d *decoder) orders(t *orders, levels *Levels) {
 	count := min(d.count(), maxOrders)
-	t.resize(max(minSlots, 1<<bits.Len(uint(count*8/5)))) // It need not grow on the way.
+	t.resize(max(minSlots, 1<<bits.Len(uint(count*8/5)))) // The table grows when it is 5/8 full, so this size suffices.
 	var o order
 	var previous origin
 	for range count {
@@ -341,7 +349,7 @@ func (d *decoder) orders(t *orders, levels *Levels) {
 		o.shares = uint32(sharesAndMore >> 1)
 		from := origin{seq: previous.seq + uint32(d.int())}
 		var firm []byte
-		if sharesAndMore&1 != 0 {
+		if hasMore := sharesAndMore&1 != 0; hasMore {
 			from.time = previous.time + moldcast.Stamp(d.int())
 			from.number = previous.number + uint32(d.int())
 			firm = d.bytes()

@@ -9,8 +9,8 @@ import (
 // This file decides whether a symbol is halted, and whether its book can be trusted. A book is degraded, and has a Fault,
 // if it may differ from the venue's. A missing message may have belonged to any symbol, so it degrades all books.
 //
-// A book becomes whole again only when both its orders and its halts are known, because the missing message may have
-// changed either:
+// A book becomes whole (no longer degraded) only when both its orders and its halts are known, because the missing
+// message may have changed either:
 //
 //	messages are missing   degraded
 //	the venue clears it    still degraded: the levels are right, but a halt may have been missed
@@ -31,18 +31,19 @@ const (
 type day struct {
 	fault            string       // why a book that appears now is degraded, or ""
 	lastLoss         moldcast.Seq // the last message that was missing or not understood
-	mayHaveWholeBook bool         // A book may have become whole since then.
+	mayHaveWholeBook bool         // A book may have become whole since degradeAll last visited all.
 	hasIgnoredHalt   bool         // an operational halt has named another market
 	isCleared        bool         // all books were cleared after the last fault
 	isOpen           bool         // The system hours have begun.
-	released         halts        // the halts that a message has ended for any symbol
-	halts            halts        // of a symbol that no message has released
+	released         halts        // the kinds of halts that the venue has begun to end, symbol by symbol; see startSystemHours
+	halts            halts        // those with which a book that appears now begins
 	events           [][]byte     // the system events of the day, for an Image
 }
 
 // IgnoredHalt reports whether an operational halt has named another market than Config.Market.
 func (bs *Books) IgnoredHalt() bool { return bs.day.hasIgnoredHalt }
 
+// A haltChange is the effect of a status message.
 type haltChange struct{ begins, ends halts }
 
 var haltChanges = [ops]haltChange{
@@ -55,7 +56,7 @@ var haltChanges = [ops]haltChange{
 	opOpen:      {ends: unavailable},
 }
 
-// changeHalts applies a status message. It makes a degraded book whole if the venue has cleared that since its fault.
+// changeHalts applies a status message. It makes a degraded book whole if the venue has cleared it after its fault.
 func (b *Book) changeHalts(c haltChange) {
 	if b.isCleared && b.Fault != "" {
 		b.Fault = ""
@@ -106,9 +107,9 @@ func (bs *Books) changeAll(change func(*Book)) {
 func (bs *Books) degradeAll(format string, args ...any) {
 	bs.day.lastLoss = bs.seq
 	if bs.cme != nil {
-		bs.cme.channel.Lose(fmt.Sprintf(format, args...))
+		bs.cme.channel.Lose(fmt.Sprintf(format, args...)) // Package mdp keeps its own account of the unknown levels.
 	}
-	if bs.day.fault != "" && !bs.day.mayHaveWholeBook {
+	if areAllDegraded := bs.day.fault != "" && !bs.day.mayHaveWholeBook; areAllDegraded {
 		return
 	}
 	fault := fmt.Sprintf(format, args...)
@@ -155,7 +156,8 @@ func (b *Book) empty() {
 	b.isCleared = true
 }
 
-// startSystemHours halts the symbols that the venue has left out when it released the others.
+// startSystemHours applies the system event that opens the venue for orders. Before it, Nasdaq and IEX send a status that
+// releases each symbol that may trade. So the symbols that they have left out are halted.
 //
 // The venue has accepted no order yet, so an empty book has the right levels. But a lost
 // message may have been a halt. Then the book is whole only if both halts were stated again.
@@ -165,7 +167,7 @@ func (bs *Books) startSystemHours() {
 		return
 	}
 	bs.changeAll(func(b *Book) {
-		b.halts |= d.released &^ b.statedAfter(0)
+		b.halts |= d.released &^ b.statedAfter(0) // all but the halts that any message has stated for b
 		haltsKnown := d.lastLoss == 0 || b.statedAfter(d.lastLoss) == tradingHalt|operationalHalt
 		if b.Len() == 0 && haltsKnown {
 			b.Fault = ""

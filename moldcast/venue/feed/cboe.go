@@ -47,14 +47,14 @@ func (Cboe) Parse(b []byte, p *Packet) error {
 	}
 	p.Unit, p.First = uint32(b[3]), moldcast.Seq(le.Uint32(b[4:]))
 	last, err := cboeMessages.readAll(b[cboeHeader:], int(b[2]), p)
-	if last == nil {
+	if last == nil { // an error, a heartbeat, or a packet outside the sequence
 		return err
 	}
 	p.Last = last[1] == cboeEndOfSession
 	return nil
 }
 
-// Append implements Framing.
+// Append implements Framing. A recording counts on beyond 32 bits, so OnWire turns its sequence into the venue's again.
 func (Cboe) Append(dst []byte, p *Packet) []byte {
 	dst = le.AppendUint16(dst, uint16(cboeHeader+bareSize(p.Msgs)))
 	dst = append(dst, byte(p.Msgs.Len()), byte(p.Unit))

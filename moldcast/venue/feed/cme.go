@@ -20,8 +20,8 @@ import (
 // The numbers begin at 1 each week. No packet announces that.
 //
 // The specification does not say whether a heartbeat (template 12) uses a number. It is
-// parsed as if it did. If it repeats a number instead, the arbiter keeps it as an
-// unsequenced packet.
+// parsed as if it did. If it repeats a number instead, the recording keeps it as a
+// packet outside the sequence.
 type CME struct{}
 
 const (
@@ -55,14 +55,15 @@ func (CME) Parse(b []byte, p *Packet) (err error) {
 		if err != nil {
 			return err
 		}
-		if int(le.Uint16(message[2:])) > len(message)-cmeMessageHeader {
+		if blockLength := int(le.Uint16(message[2:])); blockLength > len(message)-cmeMessageHeader {
 			return errCMEBlock
 		}
 	}
-	if err := (Raw{}).Parse(b, p); err != nil {
+	if err := (Raw{}).Parse(b, p); err != nil { // This makes the whole datagram the only message of p.
 		return err
 	}
-	p.Repeatable = le.Uint16(b[cmeHeader+4:]) == cmeHeartbeat
+	firstTemplate := le.Uint16(b[cmeHeader+4:])
+	p.Repeatable = firstTemplate == cmeHeartbeat // Its number may be used twice.
 	p.First = moldcast.Seq(le.Uint32(b))
 	if p.First == 0 {
 		p.withoutMessages(moldcast.Unsequenced, 0)

@@ -21,11 +21,14 @@ import (
 //	line A  H   H       H
 //	line B    H   H   H   H
 //	result  H   H     H H
+//
+// Each control packet has a position, Next, which is the sequence of the message that follows it, and an arrival time,
+// Stamp. The first of its copies that is read is called the original.
 
 const (
 	controlWindow = 4096                            // control packets that are searched for an original
 	maxAhead      = controlWindow / 4               // control packets that one line may be read ahead of another
-	maxLag        = moldcast.Stamp(5 * time.Second) // between the lines
+	maxLag        = moldcast.Stamp(5 * time.Second) // the most by which a copy may arrive after its original
 )
 
 // ControlCursor returns control packets in order of arrival, and then io.EOF. Their datagrams
@@ -47,7 +50,8 @@ type Controls struct {
 	window []heldControl      // in the order in which they were sent, as far as that is known
 	lag    [64]moldcast.Stamp // how far each line is behind, as its newest copy of an unsequenced packet has shown
 
-	// No control packet is due before a piece that lies below both of these, so Before can return without a search.
+	// If a piece has a sequence below lowest and a time below earliest, no control packet is due before it. Before can
+	// then return without a search.
 	lowest   moldcast.Seq
 	earliest moldcast.Stamp
 }
@@ -68,21 +72,22 @@ func (o *heldControl) couldBeCopiedAs(k *moldcast.ControlPacket) bool {
 	return (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram)
 }
 
-// lineControls reads the control packets of one line. The reader of the last line, whose number is limit, also takes those
-// of any higher line.
+// lineControls reads the control packets of one line. Its cursor returns those of all lines, so it skips the others.
+// The reader of the last line also takes those of any higher line.
 type lineControls struct {
-	src         ControlCursor
-	line, limit uint8
-	head        moldcast.ControlPacket
-	isRead      bool // head is valid
+	src            ControlCursor
+	line, lastLine uint8
+	head           moldcast.ControlPacket // the next one, which is not in the window yet
+	isRead         bool                   // head is valid
 }
 
 // NewControls returns the Controls of a recording with so many lines. It opens a cursor for
 // each line, because the copy of a control packet may be stored any distance after it.
 func NewControls(lines int, open func() ControlCursor) *Controls {
-	m, last := new(Controls), uint8(min(max(lines, 1), 16)-1)
+	const maxCursors = 16
+	m, last := new(Controls), uint8(min(max(lines, 1), maxCursors)-1)
 	for line := range last + 1 {
-		m.lines = append(m.lines, &lineControls{src: open(), line: line, limit: last})
+		m.lines = append(m.lines, &lineControls{src: open(), line: line, lastLine: last})
 	}
 	return m
 }
@@ -90,8 +95,8 @@ func NewControls(lines int, open func() ControlCursor) *Controls {
 // Before removes and returns the next control packet that goes before a piece, which has the
 // sequence first and the recorded time t. Call it until ok is false.
 //
-// The position decides, and the time only exposes a stray control packet. So a caller that needs
-// rising times must keep the Stamp between the times of the neighbouring pieces.
+// The sequence decides, and the time serves only to recognise a control packet whose sequence is wrong. So a caller that
+// needs rising times must itself limit the Stamp to the times of the neighbouring pieces.
 func (m *Controls) Before(first moldcast.Seq, t moldcast.Stamp) (control moldcast.ControlPacket, ok bool, err error) {
 	if first < m.lowest && t < m.earliest {
 		return control, false, nil
@@ -102,18 +107,19 @@ func (m *Controls) Before(first moldcast.Seq, t moldcast.Stamp) (control moldcas
 	m.lowest, m.earliest = math.MaxUint64, math.MaxInt64
 	for i := range m.window {
 		switch k := &m.window[i]; {
-		case k.Next > first:
+		case k.Next > first: // It belongs after the piece.
 			m.lowest = min(m.lowest, k.Next)
 		case i > 0 && k.Stamp-maxLag > t: // It arrived long after the piece, so its sequence is wrong.
 			m.earliest = min(m.earliest, k.Stamp-maxLag)
 		default:
-			if k.Stamp-maxLag > m.window[0].Stamp { // The oldest control packet has waited too long, so its sequence is wrong.
+			// k is due. But if the oldest control packet has waited much longer, its sequence is wrong, and it goes first.
+			if k.Stamp-maxLag > m.window[0].Stamp {
 				i = 0
 			}
 			control = m.window[i].ControlPacket
-			copy(m.window[1:], m.window[:i])
+			copy(m.window[1:], m.window[:i]) // Closing the gap from the front moves little, because i is usually small.
 			m.window = m.window[1:]
-			m.lowest = 0
+			m.lowest = 0 // The search has not seen the whole window, so the next call must search again.
 			return control, true, nil
 		}
 	}
@@ -125,8 +131,9 @@ func (m *Controls) Rest() (control moldcast.ControlPacket, ok bool, err error) {
 	return m.Before(math.MaxUint64, math.MaxInt64)
 }
 
-// Fit returns how many leading messages of p go before the next control packet. Only a repaired
-// piece can span one. Call it when Before has returned all control packets before p.
+// Fit returns how many leading messages of p go before the next control packet. Only a repaired piece (one that was
+// resent on request) can span one, because it need not match a packet of the venue.
+// Call it when Before has returned all control packets before p.
 func (m *Controls) Fit(p *moldcast.Piece) int {
 	if p.Flags&moldcast.Repaired != 0 && p.First < m.lowest && m.lowest < p.Range().Next {
 		return int(m.lowest - p.First)
@@ -152,7 +159,7 @@ func (m *Controls) nextLine() (next *lineControls, err error) {
 	for i, l := range slices.Backward(m.lines) {
 		for !l.isRead && err == nil {
 			l.head, err = l.src.Next()
-			l.isRead = err == nil && min(l.head.Line, l.limit) == l.line
+			l.isRead = err == nil && min(l.head.Line, l.lastLine) == l.line
 		}
 		if errors.Is(err, io.EOF) {
 			m.lines = slices.Delete(m.lines, i, i+1)
@@ -163,10 +170,12 @@ func (m *Controls) nextLine() (next *lineControls, err error) {
 			next = l
 		}
 	}
-	// In a burst, a slow line must show its lag before the originals leave the window.
+	// In a burst, one line could fill the window before the first copy from a slow line is read. That line's lag would
+	// stay unknown, and its copies would miss their originals. So after a long stretch without a copy, the lines take turns.
 	m.ahead++
 	if m.ahead > maxAhead && next == m.leader {
-		if i := slices.IndexFunc(m.lines, func(l *lineControls) bool { return l != next && m.sent(l)-m.sent(next) <= maxLag }); i >= 0 {
+		mayHaveCopies := func(l *lineControls) bool { return l != next && m.sent(l)-m.sent(next) <= maxLag }
+		if i := slices.IndexFunc(m.lines, mayHaveCopies); i >= 0 {
 			next = m.lines[i]
 		}
 	}
@@ -182,6 +191,7 @@ func (m *Controls) add(k moldcast.ControlPacket) {
 	line, lag := uint64(1)<<(k.Line%64), &m.lag[k.Line%64]
 	at := m.original(k, line)
 	if at < 0 {
+		// k is new. It goes before the packets that were sent later, but never before one of its own line.
 		at = len(m.window)
 		for at > 0 && m.window[at-1].lines&line == 0 && m.window[at-1].sentAt > k.Stamp-*lag {
 			at--
@@ -191,15 +201,15 @@ func (m *Controls) add(k moldcast.ControlPacket) {
 	}
 	first := &m.window[at]
 	m.ahead = 0
-	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
+	if k.Kind == moldcast.Unsequenced { // A heartbeat cannot show the lag, because equal ones may be a whole interval apart.
 		*lag = k.Stamp - first.sentAt
 	}
 	first.lines |= line
-	if first.Next != 0 {
+	if first.Next != 0 { // 0 means that it precedes all messages, and stays.
 		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
 	}
-	// What only this line has delivered so far was sent before k. A higher sequence
-	// shows the opposite: k has arrived out of order.
+	// The packets that only k's line has delivered so far were sent before k, so they move in front of its original. One
+	// with a higher sequence stays, because it shows that k has arrived out of order.
 	for i := at + 1; i < len(m.window); i++ {
 		if only := m.window[i]; only.lines == line && only.Next <= k.Next {
 			copy(m.window[at+1:], m.window[at:i])
@@ -228,8 +238,10 @@ func (f *CopyFilter) IsCopy(k moldcast.ControlPacket) bool {
 	return len(m.window) == originals
 }
 
-// original returns the index of the control packet of which k is a copy, or -1. It prefers the
-// oldest one after those that k's line shares with another line.
+// original returns the index of the control packet of which k is a copy, or -1. The argument line is the bit of k's line.
+//
+// Of several equal packets that this line has not delivered yet, it takes the oldest. But once it has a match, it does not
+// search back beyond a packet that this line shares with another, because the lines were in step there.
 func (m *Controls) original(k moldcast.ControlPacket, line uint64) int {
 	at := -1
 	for i := range slices.Backward(m.window) {

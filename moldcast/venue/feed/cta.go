@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// CTA is the framing of the US tapes CTS and CQS. See: SIAC, CTS and CQS Pillar
+// CTA is the framing of the consolidated US feeds CTS (trades) and CQS (quotes). See: SIAC, CTS and CQS Pillar
 // Multicast Output Specifications.
 //
 //	offset  type    field
@@ -75,7 +75,7 @@ func (CTA) Parse(b []byte, p *Packet) error {
 	case !isPadded:
 		return errCTAPad
 	}
-	var control byte
+	var control byte // the type of a message of category C that is alone in its packet, or 0
 	if last[2] == 'C' && p.Msgs.Len() == 1 {
 		control = last[3]
 	}
@@ -84,12 +84,13 @@ func (CTA) Parse(b []byte, p *Packet) error {
 	p.Reset = !p.Resent && (control == 'L' || control == 'A')
 	p.Last, p.Repeatable = control == 'Z', control == 'Z'
 	switch {
-	case control == 'T', p.Reset && p.First == 0:
+	case control == 'T', p.Reset && p.First == 0: // Neither uses a number, and p.First+1 is the next one.
 		p.withoutMessages(moldcast.Heartbeat, p.First+1)
 	case p.First == 0:
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	default:
-		p.Header = newHeader(uint32(b[0])<<16|uint32(b[3])<<8|uint32(b[4]), be.Uint32(b[10:]), be.Uint32(b[14:]))
+		flags := uint32(b[0])<<16 | uint32(b[3])<<8 | uint32(b[4]) // version, feed, and O or V; Append restores them
+		p.Header = newHeader(flags, be.Uint32(b[10:]), be.Uint32(b[14:]))
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func (CTA) Append(dst []byte, p *Packet) []byte {
 	dst = append(dst, cmp.Or(byte(flags>>8), 'T'), cmp.Or(byte(flags), 'O'))
 	dst = append(be.AppendUint32(dst, uint32(OnWire(p.First))), byte(p.Msgs.Len()))
 	dst = be.AppendUint32(be.AppendUint32(dst, seconds), nanos)
-	dst = appendBare(append(dst, 0, 0), p.Msgs)
+	dst = appendBare(append(dst, 0, 0), p.Msgs) // The zeros are room for the checksum.
 	if pad > 0 {
 		dst = append(dst, 0)
 	}

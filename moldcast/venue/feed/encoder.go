@@ -10,15 +10,16 @@ const repairedSize = 1472
 // recording stores pieces (consecutive messages of one packet, with the fields of its header) and control packets (those
 // without a sequence number, such as heartbeats). An Encoder does not allocate, and belongs to one goroutine.
 //
-// A whole packet gives the datagram that the venue sent. Messages that were repaired from a source without packet headers
-// get the time of their piece, and the other fields of the previous packet. A resent packet gets the flag of an original
-// one, because a handler would ignore it on the live feed. It keeps its send time.
+// A whole packet gives the datagram that the venue sent. Messages that were repaired (resent on request) by a source
+// without packet headers have the zero Header. They get the time of their piece, and the other fields of the previous
+// packet. A resent packet gets the flag of an original one, because a handler would ignore it on the live feed. It keeps
+// its send time.
 type Encoder struct {
 	framing  Framing
 	maxCount int
-	minWhole int // as in Properties
+	minWhole int // the bytes of the shortest datagram if the framing stores whole datagrams, else 0
 	packet   Packet
-	previous moldcast.Header // with the offset of the next message
+	previous moldcast.Header // of the last datagram, but with the stream offset of the next message
 	scratch  []byte          // Fit encodes into it to measure a datagram
 }
 
@@ -35,8 +36,9 @@ func NewEncoder(f moldcast.Feed, session moldcast.Session) (*Encoder, error) {
 	return e, nil
 }
 
-// IsRemainder reports whether m, which must not be empty, begins within a datagram that a FramingSpec has stored
-// whole. Such messages have no datagram of their own.
+// IsRemainder reports whether m, which must not be empty, begins with a placeholder. If a framing cannot separate the
+// messages of a datagram, it stores the whole datagram as the first one, and a short placeholder for each further one.
+// Placeholders have no datagram of their own.
 func (e *Encoder) IsRemainder(m moldcast.Messages) bool { return len(m.Next()) < e.minWhole }
 
 // Fit returns how many leading messages of p make one datagram. That is at least
@@ -49,7 +51,7 @@ func (e *Encoder) Fit(p *moldcast.Piece) int {
 	if p.Flags&moldcast.Repaired != 0 && p.Header == (moldcast.Header{}) {
 		limit = repairedSize
 	}
-	// No framing adds more than the header of IEX-TP.
+	// Halve n until the datagram fits. No framing adds more than the header of IEX-TP, so a small piece needs no trial.
 	for e.packet.Kind = moldcast.Data; n > 1 && len(p.Msgs.Framed())+iexHeader > limit; n /= 2 {
 		e.packet.Msgs, _ = p.Msgs.Split(n)
 		e.scratch = e.framing.Append(e.scratch[:0], &e.packet)
@@ -67,7 +69,7 @@ func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
 	if h == (moldcast.Header{}) {
 		h = moldcast.Header{Sent: p.Time, Offset: e.previous.Offset}
 		if _, ok := e.framing.(NYSE); !ok { // NYSE's flag describes only its own packet.
-			h.Flags = e.previous.Flags &^ (7 << excessShift)
+			h.Flags = e.previous.Flags &^ (7 << excessShift) // These bits belong to the previous packet's time.
 		}
 	}
 	h.Flags = e.originalFlags(h, p)
@@ -81,10 +83,10 @@ func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
 
 // originalFlags returns the flags of h without the mark of a retransmission.
 func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
-	others := h.Flags &^ 0xff
+	others := h.Flags &^ 0xff // CTA and NYSE have that mark in the lowest byte.
 	switch e.framing.(type) {
 	case CTA:
-		return others | 'O'
+		return others | 'O' // original
 	case NYSE:
 		if !nyseFlagUnknown(h) {
 			return h.Flags
@@ -100,7 +102,7 @@ func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
 // AppendControl appends the datagram of a control packet. It appends nothing if the feed has no
 // such datagram. For example, only MoldUDP64 and MEMX have a packet for the end.
 func (e *Encoder) AppendControl(dst []byte, m moldcast.ControlPacket) []byte {
-	keepsDatagrams := e.framing != MoldUDP64{} && e.framing != MEMX{}
+	keepsDatagrams := e.framing != MoldUDP64{} && e.framing != MEMX{} // These two store only the kind and the sequence.
 	if keepsDatagrams {
 		return append(dst, m.Datagram...)
 	}
@@ -111,11 +113,11 @@ func (e *Encoder) AppendControl(dst []byte, m moldcast.ControlPacket) []byte {
 	return e.framing.Append(dst, &e.packet)
 }
 
-// AppendHeartbeat appends a new heartbeat. The header is that of the message next. It appends
-// nothing for CME, CTA and raw feeds, whose heartbeats are messages, and for a FramingSpec.
+// AppendHeartbeat appends a new heartbeat. It announces the sequence next, and h is the header of that message.
+// It appends nothing for CME, CTA and raw feeds, whose heartbeats are messages, and for a FramingSpec.
 func (e *Encoder) AppendHeartbeat(dst []byte, next moldcast.Seq, h moldcast.Header) []byte {
 	switch e.framing.(type) {
-	case Cboe, IEX:
+	case Cboe, IEX: // Their heartbeat is a data packet without messages, as is that of NYSE.
 	case NYSE:
 		h.Flags = nyseHeartbeat
 	default:

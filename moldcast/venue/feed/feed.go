@@ -73,7 +73,7 @@ func ByName(name string, more ...Framing) (Framing, error) {
 	return nil, fmt.Errorf("the feed %q is unknown; want one of %s", name, strings.Join(Names(framings), ", "))
 }
 
-// Of returns the framing of a recording. That of a loop is Raw.
+// Of returns the framing of a recording. That of a Loop (a group that repeats snapshots) is Raw.
 func Of(f moldcast.Feed) (Framing, error) {
 	if f.Spec == "" {
 		return ByName(f.Name)
@@ -119,12 +119,12 @@ type Packet struct {
 	// Repeatable means that the venue may use this number for two packets in a row.
 	Repeatable bool
 
-	unnumbered moldcast.Messages // of a packet that is not Data
+	unnumbered moldcast.Messages // the messages of a packet that is not Data, for Loop.Messages
 	buffer     []byte            // holds converted messages
 }
 
-// Properties describe a feed. The fields from Covers to Snapshot are the six things
-// that a receiver must know.
+// Properties describe a feed. The fields from Covers to Snapshot say what a receiver
+// must know to detect and repair a loss. A line is one copy of the feed, such as A or B.
 type Properties struct {
 	Name           string     `json:"name"`
 	Covers         Covers     `json:"sequence_covers"`
@@ -137,17 +137,17 @@ type Properties struct {
 	Spec string `json:"row,omitempty"` // the text of a FramingSpec, for a recording
 
 	LoopOf   string `json:"loop_of,omitempty"` // the name of the venue's feed, in a Loop
-	loopSpec string
+	loopSpec string // the Spec of that feed
 
 	AcceptsAny bool          `json:"-"` // nearly any datagram passes for one of this feed
 	Requests   bool          `json:"-"` // the venue answers MoldUDP64 requests
 	Endless    bool          `json:"-"` // no packet or message ends a session
 	ResetsUp   bool          `json:"-"` // a reset may raise the numbers, and then looks like a gap to a line that lost it
-	RollsOver  bool          `json:"-"` // see Lap
+	RollsOver  bool          `json:"-"` // the numbers have 32 bits, and 1 follows Lap
 	Quiet      time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
 	MaxCount   int           `json:"-"` // of the messages in one packet
 	HasGroups  bool          `json:"-"` // the venue answers requests on retransmission groups
-	MayBeSBE   bool          `json:"-"` // venues that publish an SBE schema use it
+	MayBeSBE   bool          `json:"-"` // venues that publish a schema in Simple Binary Encoding use this framing
 
 	minWhole int // the bytes of the shortest datagram, if a FramingSpec stores it whole
 }
@@ -215,9 +215,9 @@ func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session
 	name := began.Time().Format("20060102") + p.suffix(unit)
 	switch { // A session name has only 10 bytes.
 	case unit >= 1000:
-		name = name[:8]
+		name = name[:8] // without the unit
 	case p.Covers == CoversUnit:
-		name = name[2:]
+		name = name[2:] // without the century
 	}
 	return moldcast.Session([]byte(fmt.Sprintf("%-10s", name)))
 }
@@ -230,7 +230,7 @@ func (p Properties) suffix(unit uint32) string {
 	switch {
 	case p.Covers == CoversLine && unit > 0:
 		return "." + moldcast.LineName(int(unit-1))
-	case p.Covers == CoversUnit, p.Name == IEXName && unit != iexUsualChannel:
+	case p.Covers == CoversUnit, p.Name == IEXName && unit != iexUsualChannel: // At IEX, only a channel other than 1 is named.
 		return fmt.Sprint(".", unit)
 	}
 	return ""
@@ -258,7 +258,7 @@ func (p *Packet) add(message []byte) {
 	p.Msgs = moldcast.MessagesOf(p.buffer, p.Msgs.Len()+1)
 }
 
-// withoutMessages makes p a packet that uses no sequence numbers.
+// withoutMessages makes p a packet that uses no sequence numbers. It announces next as the next sequence, or none with 0.
 func (p *Packet) withoutMessages(kind moldcast.Kind, next moldcast.Seq) {
 	p.Kind = kind
 	p.First = next

@@ -83,10 +83,11 @@ func (IEX) Parse(b []byte, p *Packet) error {
 		return moldcast.ErrTrailing
 	}
 	p.Unit = le.Uint32(b[4:])
-	hex.Encode(p.Session[:], []byte{b[11], b[10], b[9], b[8], byte(p.Unit)})
+	hex.Encode(p.Session[:], []byte{b[11], b[10], b[9], b[8], byte(p.Unit)}) // the session, highest byte first
 	if p.Unit == iexUsualChannel {
 		copy(p.Session[8:], "  ")
 	}
+	// Flags keeps the reserved byte and the protocol, so that Append can restore them.
 	p.Header = moldcast.Header{Sent: moldcast.Stamp(le.Uint64(b[32:])), Offset: le.Uint64(b[16:]), Flags: le.Uint32(b) >> 8}
 	if count == 0 {
 		p.withoutMessages(moldcast.Heartbeat, p.First)
@@ -97,8 +98,8 @@ func (IEX) Parse(b []byte, p *Packet) error {
 // Append implements Framing.
 func (IEX) Append(dst []byte, p *Packet) []byte {
 	var session [4]byte
-	_, _ = hex.Decode(session[:], p.Session[:8]) // Parse has written these digits.
-	dst = le.AppendUint32(dst, p.Header.Flags<<8|1)
+	_, _ = hex.Decode(session[:], p.Session[:8])    // Parse has written these digits.
+	dst = le.AppendUint32(dst, p.Header.Flags<<8|1) // the version 1, the reserved byte and the protocol
 	dst = le.AppendUint32(dst, p.Unit)
 	dst = le.AppendUint32(dst, be.Uint32(session[:]))
 	dst = le.AppendUint16(dst, uint16(len(p.Msgs.Framed())))

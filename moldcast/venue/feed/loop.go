@@ -39,7 +39,8 @@ func (l Loop) Messages(datagram []byte, scratch *Packet) moldcast.Messages {
 	return scratch.Msgs
 }
 
-// StoresDatagrams reports whether a stored message is a whole datagram.
+// StoresDatagrams reports whether a stored message is a whole datagram. That is so if the numbers do not count
+// messages, or if the messages cannot be separated.
 func (p Properties) StoresDatagrams() bool { return p.Counts != CountsMessages || p.minWhole > 0 }
 
 // FullName returns the name that ByName accepts. It differs from Name only for a Loop.
@@ -50,15 +51,15 @@ func (p Properties) FullName() string {
 	return p.Name
 }
 
-// loopSigns say how the packets of a venue's loops differ from those of its incremental feeds. Each condition tests the
-// packet's flags, or the template or type of its first message.
+// loopSigns say how the packets of a venue's loops differ from those of its incremental feeds (the ordinary ones).
+// Each condition tests the packet's flags, or the template or type of its first message.
 type loopSigns struct {
 	snapshot   condition // Only a loop has such a packet.
 	definition condition // An incremental feed has these too, above all after a reset.
-	state      condition // Snapshots and incremental feeds have it, but no loop of definitions.
+	state      condition // Loops of snapshots and incremental feeds have it, but no loop of definitions.
 	neutral    condition // Any group has it, like a heartbeat.
 
-	// total is the number of definitions in the loop, if the venue sets it to null elsewhere.
+	// total is the field of a definition that counts those of its round. In an incremental feed, it is null (all ones).
 	total field
 
 	countsOn bool // The numbers do not begin again in each round.
@@ -101,14 +102,14 @@ var loopSignsOf = map[string]*loopSigns{
 type LoopDetector struct {
 	signs *loopSigns // nil if the venue has no loops
 
-	snapshots, states, updates int64 // packets
+	snapshots, states, updates int64 // the packets of each sort; an update is one that only an incremental feed has
 
 	repeatsDefinitions bool
 	lowest             moldcast.Seq // the lowest sequence number of any definition
-	last               definitionID
+	last               definitionID // of the previous packet with a definition
 }
 
-// A definitionID distinguishes the next round of one packet from a duplicate.
+// A definitionID identifies a packet. If the same one arrives twice in a row, that is a duplicate, and no new round.
 type definitionID struct {
 	session moldcast.Session
 	first   moldcast.Seq
@@ -122,7 +123,7 @@ func NewLoopDetector(f Framing) LoopDetector {
 // Add examines the next packet.
 func (d *LoopDetector) Add(p *Packet) {
 	switch m := d.signs; {
-	case m == nil, p.Kind == moldcast.Heartbeat:
+	case m == nil, p.Kind == moldcast.Heartbeat: // There is nothing to learn.
 	case m.snapshot.holds(p.Datagram):
 		d.snapshots++
 	case m.definition.holds(p.Datagram):
@@ -143,7 +144,7 @@ func (d *LoopDetector) addDefinition(p *Packet) {
 	}
 	id := definitionID{p.Session, p.First}
 	beginsAgain := p.First <= d.lowest && id != d.last
-	if total == math.MaxUint32 {
+	if isNull := total == math.MaxUint32; isNull {
 		d.updates++
 	} else if total > 0 || beginsAgain {
 		d.repeatsDefinitions = true
@@ -157,5 +158,6 @@ func (d *LoopDetector) IsLoop() bool {
 	return d.snapshots > d.updates || d.repeatsDefinitions && d.states+d.updates == 0
 }
 
-// CountsOn reports whether the loop can also be recorded under the venue's numbers. IsLoop must be true.
+// CountsOn reports whether the loop can also be recorded under the venue's numbers, because they do not begin again.
+// IsLoop must be true.
 func (d *LoopDetector) CountsOn() bool { return d.signs.countsOn }

@@ -45,7 +45,7 @@ func (MEMX) Properties() Properties {
 
 // Parse implements Framing.
 func (MEMX) Parse(b []byte, p *Packet) (err error) {
-	p.begin(nil)
+	p.begin(nil) // No datagram is kept, because Append can rebuild each one from the fields.
 	switch {
 	case len(b) < memxHeader:
 		return errShort
@@ -58,12 +58,12 @@ func (MEMX) Parse(b []byte, p *Packet) (err error) {
 		if err == nil && p.Kind != moldcast.Data {
 			err = errNoMessages
 		}
-	case len(b) > memxHeader:
+	case len(b) > memxHeader: // From here on, it is a heartbeat or a shutdown.
 		return moldcast.ErrTrailing
 	case be.Uint64(b[10:]) == math.MaxUint64:
 		return moldcast.ErrSeqOverflow
 	default:
-		p.Kind, p.First = moldcast.Heartbeat, moldcast.Seq(be.Uint64(b[10:]))+1
+		p.Kind, p.First = moldcast.Heartbeat, moldcast.Seq(be.Uint64(b[10:]))+1 // First is always the next sequence.
 		if b[0] == memxShutdown {
 			p.Kind = moldcast.End
 		}

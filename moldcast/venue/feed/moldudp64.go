@@ -22,7 +22,7 @@ func (MoldUDP64) Properties() Properties {
 
 // Parse implements Framing. The errors are those of moldcast.Parse.
 func (MoldUDP64) Parse(b []byte, p *Packet) error {
-	p.begin(nil)
+	p.begin(nil) // No datagram is kept, because Append can rebuild each one from the fields.
 	return moldcast.ParseInto(&p.Packet, b)
 }
 

@@ -62,14 +62,14 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 	case nyseHeartbeat, nyseFailover, nyseOriginal, nyseReset, nyseResent, nyseResentPart:
 		p.First = moldcast.Seq(le.Uint32(b[4:]))
 		p.Resent = flag == nyseResent || flag == nyseResentPart
-	default:
+	default: // The packet is outside the sequence, so p.First stays 0.
 		if flag < nyseFirstRefresh || flag > nyseUnavailable {
 			return errNYSEFlag
 		}
 		p.Unavailable = flag == nyseUnavailable
 	}
 	last, err := nyseMessages.readAll(b[nyseHeader:], int(b[3]), p)
-	if last == nil {
+	if last == nil { // an error, a heartbeat, or a packet outside the sequence
 		return err
 	}
 	p.Header = newHeader(uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
@@ -86,7 +86,8 @@ func (NYSE) Append(dst []byte, p *Packet) []byte {
 	return appendBare(le.AppendUint32(le.AppendUint32(dst, seconds), nanos), p.Msgs)
 }
 
-// nyseFlagUnknown reports whether h lacks the flag with which its messages were first sent.
+// nyseFlagUnknown reports whether h lacks the flag with which its messages were first sent. That is so if they
+// were stored from a retransmission, or without a header.
 func nyseFlagUnknown(h moldcast.Header) bool {
 	flag := byte(h.Flags)
 	return flag == 0 || flag == nyseResent || flag == nyseResentPart

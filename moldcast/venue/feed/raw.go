@@ -6,8 +6,8 @@ import (
 )
 
 // Raw is the framing of any other feed. Each datagram is one message. Parse leaves
-// First at 0, and the arbiter numbers the datagrams of each line as they arrive.
-// So a datagram that the network lost leaves no hole.
+// First at 0, and the receiver numbers the datagrams as they arrive, separately for
+// each line (copy of the feed). So the loss of a datagram in the network goes unnoticed.
 type Raw struct{}
 
 var errTooLong = errors.New("longer than 65,535 bytes")

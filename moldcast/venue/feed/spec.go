@@ -29,15 +29,15 @@ type FramingSpec struct {
 
 	header                                             int // bytes before the first message
 	sequence, count, size, length, session, unit, time field
-	nextField                                          field // the field of a heartbeat that has the next number
-	heartbeat, start, reset, end                       condition
+	nextField                                          field     // the field of a heartbeat that has the next number
+	heartbeat, start, reset, end                       condition // start uses no number and announces 1; reset uses the new first number
 	timeUnit                                           time.Duration
 
 	shortest   int    // bytes of a datagram that holds the header and all fields
 	messages   layout // is zero without a length
 	splits     bool   // The messages are stored one by one.
-	kept       []int  // the offsets of the bytes of such a packet's header that no field describes
-	headerFlag uint32 // hasHeader if a packet's header holds anything, else 0
+	kept       []int  // with splits: the offsets of the header's bytes that no field describes
+	headerFlag uint32 // hasHeader if there are kept bytes or a time, else 0
 }
 
 const (
@@ -48,7 +48,8 @@ const (
 
 	// The bytes of a header that no key describes are kept in moldcast.Header, so that Append can restore them. Three lie
 	// in Header.Flags, and four in the upper half of Header.Offset, because Header.After changes only the lower half.
-	maxKept, keptInFlags = 7, 24
+	maxKept     = 7  // bytes
+	keptInFlags = 24 // bits
 
 	// hasHeader is set in Header.Flags, because an Encoder takes a zero header for a missing one.
 	hasHeader = 1 << keptInFlags
@@ -72,7 +73,9 @@ type field struct {
 }
 
 func (f field) isSet() bool { return f.width > 0 }
-func (f field) next() int   { return f.offset + f.width }
+
+// next returns the offset of the byte after f.
+func (f field) next() int { return f.offset + f.width }
 
 func (f field) get(b []byte) uint64 {
 	var word [8]byte
@@ -135,7 +138,7 @@ func (s *FramingSpec) Parse(b []byte, p *Packet) error {
 	}
 	p.Unit = uint32(s.unit.get(b))
 	s.readSession(b, &p.Session)
-	isEmpty := count == 0 && s.properties.Heartbeats != HeartbeatOwn
+	isEmpty := count == 0 && s.properties.Heartbeats != HeartbeatOwn // With HeartbeatOwn, even an empty packet uses a number.
 	switch {
 	case s.start.holds(b):
 		p.withoutMessages(moldcast.Heartbeat, 1)
@@ -148,7 +151,7 @@ func (s *FramingSpec) Parse(b []byte, p *Packet) error {
 		err = s.finishData(b, count, p)
 	}
 	p.Last = s.end.holds(b)
-	p.Repeatable = p.Last
+	p.Repeatable = p.Last // A venue may send the last packet several times.
 	return err
 }
 
@@ -183,9 +186,9 @@ func (s *FramingSpec) follows(message, first []byte, places int) bool {
 	return len(message) >= s.shortest && s.sequence.get(message) == s.sequence.get(first)+uint64(places)
 }
 
-// nextOfHeartbeat returns 0 if the heartbeat b announces no number.
+// nextOfHeartbeat returns the next sequence that the heartbeat b announces, or 0 if it announces none.
 func (s *FramingSpec) nextOfHeartbeat(b []byte, onWire moldcast.Seq) moldcast.Seq {
-	if len(s.nextField.bytesIn(b)) > 0 {
+	if hasNextField := len(s.nextField.bytesIn(b)) > 0; hasNextField {
 		return moldcast.Seq(s.nextField.get(b))
 	}
 	switch s.properties.Heartbeats {
@@ -205,13 +208,13 @@ func (s *FramingSpec) readSession(b []byte, name *moldcast.Session) {
 	if s.session.width > maxSessionNumber {
 		copy(name[:], b[s.session.offset:s.session.next()])
 	} else {
-		strconv.AppendUint(name[:0], s.session.get(b), 10)
+		strconv.AppendUint(name[:0], s.session.get(b), 10) // This writes into name, which has room for any 4 bytes.
 	}
 }
 
 // finishData completes a packet whose count messages use numbers.
 func (s *FramingSpec) finishData(b []byte, count int, p *Packet) error {
-	if !s.splits {
+	if !s.splits { // The whole datagram replaces the messages that readMessages may have added.
 		p.buffer = p.buffer[:0]
 		p.Msgs = moldcast.Messages{}
 		p.add(b)
@@ -227,8 +230,8 @@ func (s *FramingSpec) finishData(b []byte, count int, p *Packet) error {
 		kept |= uint64(b[offset]) << (8 * i)
 	}
 	p.Header.Sent = moldcast.Stamp(sent * uint64(s.timeUnit))
-	p.Header.Flags = s.headerFlag | uint32(kept%hasHeader)
-	p.Header.Offset = kept >> keptInFlags << 32
+	p.Header.Flags = s.headerFlag | uint32(kept%hasHeader) // the lowest keptInFlags bits
+	p.Header.Offset = kept >> keptInFlags << 32            // the others
 	return nil
 }
 

@@ -1,10 +1,11 @@
 package feed
 
 // FramingSpecs lists the venues that need no code, because a line of text can say where their packet header has its fields.
-// [NewFramingSpec] explains the keys.
+// A field is OFFSET:WIDTH in bytes, and FIELD=VALUE is a condition. So sequence=0:8 is a number in the first 8 bytes, and
+// end=10:1=2 says that a packet ends the session if its byte 10 is 2. [NewFramingSpec] explains all keys.
 //
 // Some of these accept nearly any datagram, so an import chooses one only if the sequence numbers that it finds count up.
-// The values of quiet for Eurex, LSE and Euronext are assumptions.
+// The values of quiet (the longest pause of an idle feed) for Eurex, LSE and Euronext are assumptions.
 var FramingSpecs = []Framing{
 	// MIAX MACH 1.2e. Each message has its own number. A sender may restart under the same session number.
 	MustFramingSpec("miax-mach", "order=little header=0 sequence=0:8 length=8:2 session=11:1 "+
@@ -21,7 +22,7 @@ var FramingSpecs = []Framing{
 		"start=22:2=0x4843 reset=22:2=0x484b end=22:2=0x484a quiet=10s"),
 
 	// B3 Binary UMDF 1.8. The session is its sequence version, and the heartbeat is the template Sequence.
-	// That has no number in its header, but the field NextSeqNo.
+	// The header of a heartbeat has no number, but its field NextSeqNo has the next one.
 	MustFramingSpec("b3-umdf", "order=little header=16 unit=0:1 session=2:2 sequence=4:4 time=8:8 length=0:2 numbers=packets heartbeat=22:2=2 heartbeat_has=none next=28:4"),
 
 	// Coinbase Derivatives, "UDP message structure" at docs.cdp.coinbase.com. Its numbers never begin again.

@@ -13,6 +13,9 @@ import (
 	"time"
 )
 
+// This file turns the text of a FramingSpec, such as "order=big header=16 sequence=2:4 count=6:2", into a framing. Users
+// may write that text, so each value is first checked against a pattern. NewFramingSpec lists the keys.
+
 // A specKey has the pattern that the value of a key must match, and the description for the error if it does not.
 type specKey struct {
 	pattern *regexp.Regexp
@@ -151,7 +154,7 @@ func (t specText) duration(key string, fallback time.Duration) time.Duration {
 // continues when they change, and a version that does not know them can replay it.
 var receiverKeys = []string{"quiet", "next"}
 
-// stored returns the text that a recording keeps. Sites with equal specs get equal texts.
+// stored returns the text that a recording keeps. Its keys are sorted, so equal specs give equal texts.
 // It lacks the receiverKeys.
 func (t specText) stored() string {
 	var pairs []string
@@ -181,7 +184,7 @@ func (t specText) properties(name string, r *FramingSpec) Properties {
 		Retransmission: "unknown", Snapshot: "unknown",
 		Endless: !r.end.isSet(), ResetsUp: r.reset.isSet(), RollsOver: r.sequence.width == 4,
 		Quiet: t.duration("quiet", time.Second), MaxCount: maxSpecCount,
-		AcceptsAny: !r.size.isSet() && !r.length.isSet(),
+		AcceptsAny: !r.size.isSet() && !r.length.isSet(), // Nothing can contradict the size of a datagram.
 	}
 	if r.unit.isSet() {
 		p.Covers = CoversUnit
@@ -197,12 +200,15 @@ func (t specText) properties(name string, r *FramingSpec) Properties {
 }
 
 // plan decides how s stores a datagram, or returns why its keys do not fit together.
+//
+// If the numbers count messages and those have a length, s splits a datagram and stores them one by one. It must then keep
+// the bytes of the header that no key describes, so that it can rebuild the datagram. Otherwise it stores the whole one.
 func (s *FramingSpec) plan() error {
 	countsMessages := s.properties.Counts == CountsMessages
 	s.splits = countsMessages && s.length.isSet()
 	s.messages = layout{header: s.length.next(), length: func(m []byte) int { return int(s.length.get(m)) }}
 	s.shortest = s.header
-	isKept := bytes.Repeat([]byte{1}, s.header)
+	isKept := bytes.Repeat([]byte{1}, s.header) // 1 for each byte of the header, until a field describes it
 	for _, f := range []field{s.sequence, s.count, s.size, s.session, s.unit, s.time} {
 		s.shortest = max(s.shortest, f.next())
 		clear(f.bytesIn(isKept))
@@ -217,7 +223,7 @@ func (s *FramingSpec) plan() error {
 		}
 	}
 	if len(s.kept) > 0 || s.time.isSet() {
-		s.headerFlag = hasHeader
+		s.headerFlag = hasHeader // It distinguishes a stored header of zeros from a missing one.
 	}
 	switch {
 	case countsMessages && !s.length.isSet() && !s.count.isSet():

@@ -49,9 +49,9 @@ func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 	switch {
 	case c.samples == 1:
 		c.begin(timeOfDay, packet)
-	case timeOfDay >= c.firstOfDay:
+	case timeOfDay >= c.firstOfDay: // It agrees with the first time.
 	case c.hasPassedMidnight(timeOfDay, packet):
-		c.samples = SampleSize
+		c.samples = SampleSize // Stop learning, because further times of the new day would lie below the first one too.
 	default: // The first time may have been wrong.
 		c.begin(timeOfDay, packet)
 	}
@@ -62,8 +62,9 @@ func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 func (c *Calendar) hasPassedMidnight(timeOfDay time.Duration, packet moldcast.Stamp) bool {
 	longest := longestNight
 	_, fitsPacket := dateNear(timeOfDay, packet)
-	firstIsAlone := c.samples == 2
-	if firstIsAlone || fitsPacket && !c.isLive {
+	firstIsAlone := c.samples == 2 // No other message has confirmed it.
+	fitsBetterThanFirst := fitsPacket && !c.isLive
+	if firstIsAlone || fitsBetterThanFirst { // The first time is suspect, so only a short pause counts as midnight.
 		longest = slack
 	}
 	step := 24*hour + moldcast.Stamp(timeOfDay-c.firstOfDay)
@@ -92,7 +93,7 @@ func (c *Calendar) begin(timeOfDay time.Duration, packet moldcast.Stamp) {
 
 // At returns the instant of a timestamp whose packet has the given time.
 func (c *Calendar) At(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.Stamp {
-	expected := c.first + packet - c.firstPacket
+	expected := c.first + packet - c.firstPacket // if the venue's clock has advanced as much as that of the packets
 	earliest := max(c.earliest, expected-24*hour+slack)
 	if earliest < c.today.start || earliest >= c.today.end {
 		c.today = dateOf(earliest)
@@ -121,8 +122,9 @@ func dateOf(t moldcast.Stamp) localDay {
 // at returns the instant at which the clocks of New York show a time on this day. When summer time ends, they show one hour
 // twice, and the time of the packet decides.
 func (d localDay) at(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.Stamp {
-	const longestDelay = hour / 12
+	const longestDelay = hour / 12 // from a message to its packet
 	change := d.start + 2*hour
+	// These are the instants by the clocks before and after the change. On most days they are equal.
 	before := d.start + moldcast.Stamp(timeOfDay)
 	after := d.end - 24*hour + moldcast.Stamp(timeOfDay)
 	if after < change || before < change && before > packet-longestDelay {

@@ -9,7 +9,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// The protocols that follow from the name of a feed.
+// This file finds out which protocol the messages of a recording have, because the recording states only its framing. A
+// protocol is either a table in this package, or a venue's schema in SBE (Simple Binary Encoding), which the user provides.
+
+// The name of some feeds gives their table, or the way in which their packets hold SBE messages.
 var (
 	tables   = map[string]*Protocol{feed.CboeName: PITCH, feed.NYSEName: Pillar}
 	framings = map[string]*framing{feed.CMEName: cmeFraming, feed.MEMXName: memxFraming, "b3-umdf": b3Framing, "euronext-optiq": optiqFraming}
@@ -21,10 +24,10 @@ var (
 // Each SBE message is read with the schema that has its id and the nearest version. Of equal
 // schemas, the earlier one wins.
 //
-// If the sample is of another dialect than PITCH or Pillar, the result is neither of these
-// two. Unless a schema fits, it decodes no message, and its Problem says so.
+// Cboe and NYSE also send dialects of PITCH and Pillar, which have the same types with other layouts. For those, the
+// result decodes no message unless a schema fits, and its Problem says so.
 func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar Calendar) {
-	if f.LoopOf != "" {
+	if f.LoopOf != "" { // The recording is of a group on which a venue repeats its snapshots.
 		return detectLoop(f.Venue(), sample, schemas)
 	}
 	var messages [][]byte
@@ -45,14 +48,14 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 		return ITCH, calendar
 	case tables[f.Name] != nil:
 		p := tables[f.Name].orDialect(messages)
-		if p.isDialect {
+		if p.isDialect { // A schema may decode what the table cannot.
 			byScore := func(a, b *Protocol) int { return a.fitOf(messages).score - b.fitOf(messages).score }
 			p = slices.MaxFunc([]*Protocol{p, findSBE(f, schemas, messages)}, byScore)
 		}
 		return p, calendar
 	case framings[f.Name] != nil:
 		return detectSBE(framings[f.Name], schemas, messages), calendar
-	case f.Spec == "" && areB3(messages):
+	case f.Spec == "" && areB3(messages): // B3 may have been recorded as a raw feed.
 		return detectSBE(b3Framing, schemas, messages), calendar
 	case len(schemas) > 0:
 		return findSBE(f, schemas, messages), calendar
@@ -71,7 +74,7 @@ type sampleFit struct {
 }
 
 func (p *Protocol) fitOf(sample [][]byte) (result sampleFit) {
-	s, _ := NewSelector(p, nil, nil) // Only types and symbols can be wrong.
+	s, _ := NewSelector(p, nil, nil) // It fails only for wrong types or symbols, and gets none.
 	for _, msg := range sample {
 		s.Select(&Message{Data: msg}, func(m *Message) {
 			result.messages++
@@ -122,7 +125,7 @@ func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	if len(given) > 0 {
 		problem = fmt.Sprintf("%s does not fit %d of %d sampled messages", strings.Join(given, " or "), s.undecoded, s.messages)
 	}
-	h := &s.headers[1]
+	h := &s.headers[1] // The packet's header comes first, and then this one of the message.
 	needed := describeSchema(h.number(h.slot("schema")), h.number(h.slot("version")))
 	p.Problem = fmt.Sprintf("%s: pass the XML of %s with --schema FILE; %s", problem, needed, f.source)
 	return p

@@ -18,11 +18,12 @@ import (
 
 const (
 	maxFirstHeader = 128 // bytes between the known header of a packet and its first SBE header
-	maxPrefix      = 16
-	maxExamples    = 8 // stored messages on which each possible framing is tried
+	maxPrefix      = 16  // bytes before each SBE header
+	maxExamples    = 8   // stored messages on which each possible framing is tried
 )
 
-// lengthFields are the ways in which a prefix may begin with a length. Any other length is skipped.
+// lengthFields are the ways in which a prefix may begin with a length: not at all, or in 4 or 2 bytes of either order,
+// which may omit themselves from the count. A length of any other form is skipped like the rest of the prefix.
 var lengthFields = []feed.Envelope{
 	{},
 	{LengthWidth: 4}, {LengthWidth: 4, BigEndian: true}, {LengthWidth: 4, Omitted: 4}, {LengthWidth: 4, Omitted: 4, BigEndian: true},
@@ -47,7 +48,8 @@ func findSBE(f moldcast.Feed, schemas []*Schema, sample [][]byte) *Protocol {
 
 // bestFraming returns the framing with the highest score. Of equal ones, that of p wins.
 func (p *Protocol) bestFraming(sample [][]byte) *framing {
-	// The longest ones are no heartbeats, and have several messages if any has.
+	// The longest stored messages are the best examples: they are no heartbeats, and most likely hold several SBE messages.
+	// Those below framing.shortest are only placeholders.
 	examples := slices.SortedStableFunc(slices.Values(sample), func(a, b []byte) int { return len(b) - len(a) })
 	examples = slices.DeleteFunc(examples, func(b []byte) bool { return len(b) < p.framing.shortest })
 	examples = examples[:min(len(examples), maxExamples)]
@@ -67,7 +69,7 @@ func (p *Protocol) firstHeader(examples [][]byte) int {
 	for i := range maxFirstHeader {
 		at := p.framing.packet.size + i
 		s := newSBE(framingOf(feed.Envelope{Header: at}), p.schemas).fitOf(examples)
-		if s.undecoded < s.messages-s.undecoded {
+		if decoded := s.messages - s.undecoded; decoded > s.undecoded {
 			return at
 		}
 	}
@@ -77,7 +79,7 @@ func (p *Protocol) firstHeader(examples [][]byte) int {
 // variants returns f, and the other framings that have their first SBE header at an offset.
 func (f *framing) variants(at int) (all []*framing) {
 	unexplained := at - f.packet.size
-	same := *f
+	same := *f // keeps the declared header and length, and takes the other bytes as the prefix
 	same.prefix = unexplained
 	all = []*framing{f, &same}
 	for prefix := range min(unexplained, maxPrefix) + 1 {

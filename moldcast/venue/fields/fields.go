@@ -21,7 +21,7 @@ type Protocol struct {
 	Timed bool
 	// Problem is set by Detect. It says why messages of the sample are not decoded, and what to do.
 	Problem string
-	// IsMisfit says that the schemas do not decode most messages of the sample.
+	// IsMisfit says that the given schemas do not decode most messages of the sample.
 	IsMisfit bool
 	// KeyName is the venue's term for a number that stands for a symbol all day, if it has one.
 	KeyName string
@@ -32,19 +32,19 @@ type Protocol struct {
 	typeBase         int    // 10 or 16 if the venue writes types as numbers, and 0 for letters
 
 	symbolSize int      // of the longest symbol
-	keys       []string // the fields that stand for a symbol
+	keys       []string // the names of the fields that stand for a symbol, such as an order id
 	endsKey    string   // the type after which its key is no longer used
 	hasScales  bool     // prices have the decimals of their symbol
 
 	since     map[field]uint64 // 1 for fields at the end that older messages lack
 	possible  map[field]limit  // the values that some fields can have
-	isDialect bool             // the sample does not fit the table
+	isDialect bool             // the recording has the same types with other layouts, so nothing is decoded
 
-	loop *loop // nil unless the venue's framing must unpack each stored message
+	loop *loop // nil except for a group that repeats snapshots, whose stored messages are whole datagrams
 
-	layouts   [256]*layout
-	undecoded *layout   // the fields that even a message of an unknown type has
-	all       []*layout // of the table, or of all schemas
+	layouts   [256]*layout // of a table, by type; a layout has the offsets of the fields
+	undecoded *layout      // the fields that even a message of an unknown type has
+	all       []*layout    // of the table, or of all schemas
 
 	framing *framing // nil without SBE
 	schemas []*Schema
@@ -81,7 +81,7 @@ const (
 	price4    // with 4 decimals; signed if it has 8 bytes
 	price8    // with 8 decimals
 	scaled    // a price with the decimals of its symbol
-	indexed   // a key, which is followed by the symbol that it stands for
+	indexed   // a number that stands for a symbol; the output adds that symbol
 	timeOfDay // ns since midnight at the venue
 	instant   // since 1970; in ns, unless a schema gives another unit
 
@@ -124,11 +124,11 @@ func (p *Protocol) compile(m message) *layout {
 		s.decimals = priceDecimals[f.kind]
 		l.slots = append(l.slots, s)
 		switch f.kind {
-		case scaled:
+		case scaled: // A second field at the same place shows the plain integer while the decimals are unknown.
 			s.name += "_unscaled"
 			s.kind = unscaled
 			l.slots = append(l.slots, s)
-		case indexed:
+		case indexed: // A second field, which has no bytes, shows the symbol.
 			l.slots = append(l.slots, slot{name: symbol.name, kind: nameOfKey})
 		}
 		l.size += f.size
@@ -187,7 +187,7 @@ func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *Calendar) (
 	if !p.readable(msg) {
 		return 0, false
 	}
-	if p != ITCH {
+	if p != ITCH { // The only other Timed protocols are those of IEX.
 		t := moldcast.Stamp(binary.LittleEndian.Uint64(msg[iexTimeAt:]))
 		return t, t > 0
 	}

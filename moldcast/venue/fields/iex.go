@@ -20,7 +20,7 @@ func ofIEX(id uint16) *Protocol {
 	return map[uint16]*Protocol{0x8002: TOPS, 0x8003: TOPS, 0x8004: DEEP, 0x8005: DEEPPlus}[id]
 }
 
-const iexTimeAt = 2
+const iexTimeAt = 2 // the offset of the timestamp, which is the same in all types
 
 var iexTime = field{"timestamp", 8, instant}
 

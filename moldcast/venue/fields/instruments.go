@@ -18,7 +18,8 @@ var (
 	}, symbolNames)
 )
 
-// findInstruments sets the key and the symbol of all layouts of a schema, and reports whether any has a key.
+// findInstruments sets the key and the symbol of all layouts (message types and groups) of a schema, and reports whether
+// any has a key. In a schema without an id, the symbol itself is the key.
 func findInstruments(layouts []*layout) bool {
 	symbol, _ := preferredField(layouts, symbolNames)
 	id, exists := preferredField(layouts, keyNames)
@@ -30,15 +31,17 @@ func findInstruments(layouts []*layout) bool {
 	return exists
 }
 
-// preferredField returns a test for the first of the names that any layout has. Only one name is used for the whole schema:
-// if it has both securityId and productId, those are different numbers, which must not be mixed.
+// preferredField returns a test that matches the slot (field) with the first of the names that any layout has.
+// Only one name is used for the whole schema: if it has both securityId and productId, those are different numbers,
+// which must not be mixed.
 func preferredField(layouts []*layout, names []string) (matches func(slot) bool, exists bool) {
 	i := slices.IndexFunc(names, func(name string) bool {
 		return slices.ContainsFunc(layouts, func(l *layout) bool { return slices.ContainsFunc(l.slots, isMember(name)) })
 	})
-	return isMember(names[max(i, 0)]), i >= 0
+	return isMember(names[max(i, 0)]), i >= 0 // If no name exists, the test for the first one matches nothing.
 }
 
+// isMember returns a test for the name of a slot. Within a composite type, only the innermost name counts.
 func isMember(name string) func(slot) bool {
 	name = plainName(name)
 	return func(s slot) bool { return s.member == name }
@@ -47,6 +50,7 @@ func isMember(name string) func(slot) bool {
 // plainName removes case and underscores, so that SecurityID equals security_id.
 func plainName(name string) string { return strings.ToLower(strings.ReplaceAll(name, "_", "")) }
 
+// lacksInstruments reports whether p has schemas, but none with a key, so that it cannot select by symbol.
 func (p *Protocol) lacksInstruments() bool {
 	return len(p.schemas) > 0 && !slices.ContainsFunc(p.schemas, func(s *Schema) bool { return s.hasInstruments })
 }

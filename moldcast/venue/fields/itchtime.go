@@ -29,8 +29,8 @@ func NewYork() *time.Location { return newYork }
 
 var newYork, _ = time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
 
-// ITCHMidnight returns the instant from which the timestamps of trading hours count on the
-// date of day. A Calendar also knows the night, in which the date and the clocks change.
+// ITCHMidnight returns the instant from which the timestamps of trading hours count on the date of day. It is noon minus 12
+// hours, which differs from midnight when the clocks change at 02:00. For timestamps at night, use a Calendar.
 func ITCHMidnight(day time.Time) time.Time {
 	return time.Date(day.Year(), day.Month(), day.Day(), 12, 0, 0, 0, NewYork()).Add(-12 * time.Hour)
 }

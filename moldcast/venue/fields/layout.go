@@ -19,8 +19,8 @@ import (
 // at fixed offsets. In SBE, parts of variable size follow the block.
 type layout struct {
 	name  string
-	code  uint64
-	size  int // of the block, with its padding
+	code  uint64 // the type of the message
+	size  int    // of the block, with its padding
 	slots []slot
 	parts []part
 	taken names // the names that its slots and groups use, in a schema
@@ -28,14 +28,14 @@ type layout struct {
 	partCounts [2]*slot // of a header of SBE 2.0: the numbers of groups and of data fields
 
 	// The rest is set by index.
-	required       int // the least size of the block in any version
-	end            int // of the last field
-	weight         int // roughly the length of its printed line; see walker.budget
-	keys           []key
+	required       int     // the least size of the block in any version
+	end            int     // of the last field
+	weight         int     // roughly the length of its printed line; see walker.budget
+	keys           []key   // its fields that stand for a symbol
 	key            key     // the first one; it reads as 0 if there is none
-	symbol, suffix *slot   // MEMX has BRK A in two fields
+	symbol, suffix *slot   // MEMX splits a symbol such as "BRK A" into these two fields.
 	decimals       *slot   // of the symbol's prices
-	limited        []*slot // the slots that have a limit
+	limited        []*slot // the slots that can have only certain values; see isPossible
 }
 
 // A key is a field whose number stands for a symbol, such as a locate code or an order id. Keys of different kinds may have
@@ -48,9 +48,9 @@ type key struct {
 // A part is a repeating group, or a field of variable length.
 type part struct {
 	since  uint64  // the first version that has it
-	header *layout // has the two following fields
+	header *layout // precedes the part, and has the fields length and count
 	length *slot   // of each entry's block, or of the field
-	count  *slot
+	count  *slot   // of the entries of a group
 	group  *layout // nil for a field
 }
 
@@ -87,7 +87,7 @@ func (l *layout) index(keys []string) {
 		if s.limit != (limit{}) {
 			l.limited = append(l.limited, s)
 		}
-		if s.since == 0 {
+		if isInAllVersions := s.since == 0; isInAllVersions {
 			l.required = max(l.required, s.offset+s.reach)
 		}
 	}
@@ -97,9 +97,9 @@ func (l *layout) index(keys []string) {
 type entry struct {
 	*layout
 	block    []byte
-	version  uint64
+	version  uint64      // of the schema with which it was sent
 	contents []content   // one for each part
-	match    symbolMatch // of its own key; set by a Selector
+	match    symbolMatch // whether its own key is of a wanted symbol; set by a Selector
 }
 
 // A content holds the bytes of one part.
@@ -127,7 +127,7 @@ type decoded struct {
 	root    entry
 	rest    []byte // the bytes after the last part
 
-	claimedLength int // by its framing
+	claimedLength int // the length that the framing around the message states
 }
 
 // decode overwrites d.
@@ -139,24 +139,26 @@ func (p *Protocol) decode(d *decoded, m *Message) {
 	d.code = p.codeOf(m.Data)
 	d.problem = ""
 	d.root.block = m.Data
-	d.root.version = 1
+	d.root.version = 1 // In a table, the optional fields at the end have since 1, so only the length decides about them.
 	d.root.layout = p.layoutOf(d.code)
 	switch {
 	case d.root.layout == nil:
 		d.fail(p, unknown)
 	case len(m.Data) < d.root.required:
 		d.fail(p, tooShort)
-	case p.isDialect || !d.root.isPossible():
+	case p.isDialect || !d.root.isPossible(): // The type is known, but the feed uses another layout for it.
 		d.fail(p, unknown)
 	}
 }
 
+// fail leaves only the fields that every message of the protocol has.
 func (d *decoded) fail(p *Protocol, problem string) {
 	d.problem = problem
 	d.root.layout = p.undecoded
 	d.root.contents = nil
 }
 
+// isPossible reports whether each field has a value that the protocol allows.
 func (e *entry) isPossible() bool {
 	for _, s := range e.limited {
 		if !s.allows(e.raw(s)) {
@@ -201,7 +203,7 @@ type walker struct {
 	surplus int // the most parts that a header has counted beyond those of its layout
 }
 
-// budgetPerByte is far more than the messages of a venue need.
+// budgetPerByte is the budget of a walker for each byte of its message. It is far more than the messages of a venue need.
 const budgetPerByte = 256
 
 func (w *walker) take(n uint64) (taken []byte) {
@@ -241,7 +243,8 @@ func (w *walker) content(p *part) (c content) {
 	return c
 }
 
-// countParts compares a layout with the numbers in its header. Those read as 0 before SBE 2.0.
+// countParts notes if a header counts more parts than the layout knows, because the later fields cannot be found then.
+// Only SBE 2.0 has these counts. Otherwise they read as 0.
 func (w *walker) countParts(header *entry, l *layout) {
 	sent := header.number(header.partCounts[0]) + header.number(header.partCounts[1])
 	w.surplus = max(w.surplus, int(sent)-len(l.parts))

@@ -10,8 +10,8 @@ import (
 // Symbols are those of a generated flow.
 var Symbols = []string{"PENNY", "ZAA", "ZBIG", "ZLONGER"}
 
-// The quotes of each symbol lie around its middle. With the names, these need each of Cboe's
-// short, long and expanded messages.
+// The orders of each symbol lie some ticks from its middle price, in 1/10,000 of a dollar. The prices and the lengths of
+// the symbols are chosen so that Cboe needs its short, long and expanded messages.
 var (
 	middles = map[string]uint64{"PENNY": 4_321, "ZAA": 125_000, "ZBIG": 29_000_000, "ZLONGER": 500_000}
 	ticks   = map[string]uint64{"PENNY": 1, "ZAA": 100, "ZBIG": 100, "ZLONGER": 100}
@@ -46,23 +46,23 @@ func (g *generator) next(i, n int) (e Event, ok bool) {
 	if i < len(Symbols) {
 		return Event{Kind: Resume, Symbol: Symbols[i]}, true
 	}
-	if i == n/4 {
+	if i == n/4 { // Each flow has one clear.
 		return Event{Kind: Clear}, true
 	}
 	g.lastID++
 	e.Symbol = Symbols[g.random.IntN(len(Symbols))]
-	switch share := g.random.IntN(100); {
-	case share < 2 && g.market.Halted[e.Symbol]:
+	switch percentile := g.random.IntN(100); {
+	case percentile < 2 && g.market.Halted[e.Symbol]:
 		e.Kind = Resume
-	case share < 1 && i > n/4: // The venues differ in what a clear does to a halt.
+	case percentile < 1 && i > n/4: // No halt precedes the clear, because the venues differ in what a clear does to one.
 		e.Kind = Halt
-	case share < 40:
+	case percentile < 40:
 		e = Event{Kind: Add, Symbol: e.Symbol, ID: g.lastID, Side: "BS"[g.random.IntN(2)], Size: g.size()}
 		e.Price = g.price(e)
-	case share < 46:
+	case percentile < 46:
 		e = Event{Kind: Hidden, Symbol: e.Symbol, Trade: g.lastID, Price: middles[e.Symbol], Size: g.size()}
 		return g.traded(e)
-	case share < 48 && len(g.breakables) > 0:
+	case percentile < 48 && len(g.breakables) > 0:
 		at := g.random.IntN(len(g.breakables))
 		e = g.breakables[at]
 		e.Kind = Break
@@ -96,12 +96,13 @@ func (g *generator) change() (e Event, ok bool) {
 	e.Remaining = e.Size - part
 	e.Size = part
 	if e.Kind == Cancel {
-		return e, e.Remaining > 0
+		return e, e.Remaining > 0 // A cancel is always partial.
 	}
 	e.Trade = g.lastID
 	return g.traded(e)
 }
 
+// traded accepts a trade unless its symbol is halted, and remembers it for a later break.
 func (g *generator) traded(e Event) (_ Event, ok bool) {
 	ok = !g.market.Halted[e.Symbol]
 	if ok {
@@ -110,11 +111,12 @@ func (g *generator) traded(e Event) (_ Event, ok bool) {
 	return e, ok
 }
 
-// size is an odd lot, a round lot, or more than 16 bits.
+// size returns an odd lot, a round lot, or a size that needs more than 16 bits.
 func (g *generator) size() uint64 {
 	return []uint64{1, 100, 100, 70_000}[g.random.IntN(4)] * (1 + g.random.Uint64N(9))
 }
 
+// price returns a bid below the middle or an offer above it, so the book never crosses.
 func (g *generator) price(e Event) uint64 {
 	distance := ticks[e.Symbol] * (1 + g.random.Uint64N(12))
 	if e.Side == 'B' {

@@ -15,7 +15,8 @@ import (
 // Kind says what an Event does.
 type Kind int
 
-// The kinds, with the fields that a Market reads.
+// The kinds, with the fields of an Event that a Market reads. Hidden is a trade of an order that the feed does not show,
+// and Break cancels an earlier trade.
 const (
 	Add       Kind = iota // ID, Symbol, Side, Price, Size
 	Modify                // ID, and the new Price and Size
@@ -36,7 +37,7 @@ type Event struct {
 	Kind            Kind
 	Time            time.Time
 	Symbol          string
-	ID, Trade       uint64
+	ID, Trade       uint64 // the IDs of the order and of the trade
 	Side            byte   // 'B' or 'S'
 	Price           uint64 // in 1/10,000 of a dollar
 	Size, Remaining uint64

@@ -9,6 +9,10 @@ import (
 	_ "time/tzdata" // A test machine may lack the zones.
 )
 
+// This file encodes a flow of events as the datagrams of each venue. A call such as m("A", id, size) lists the type of a
+// message and then its fields, in the order of the venue's specification. The Go type of each value gives its width.
+// Literals fill the fields that no test varies.
+
 // NewYork is the time zone of all four venues.
 var NewYork, _ = time.LoadLocation("America/New_York")
 
@@ -23,6 +27,7 @@ type Datagram struct {
 type Venue interface {
 	// opening returns the messages with which a day begins, in packets.
 	opening(t time.Time) [][][]byte
+	// messages returns the messages of one event, which share a packet.
 	messages(e Event) [][]byte
 	datagram(t time.Time, first uint64, messages [][]byte) []byte
 }
@@ -96,12 +101,13 @@ type itch struct {
 	replaced map[uint64]uint64 // the ID of each order at the venue
 }
 
+// message puts the common header before the values: type, stock locate, tracking number, and a time of 6 bytes.
 func (*itch) message(code string, t time.Time, symbol string, values ...any) []byte {
 	return be(code, uint16(number(symbol)), uint16(0), be(sinceMidnight(t))[2:], be(values...))
 }
 
 func (v *itch) opening(t time.Time) [][][]byte {
-	messages := one(v.message("S", t, "", "O"))
+	messages := one(v.message("S", t, "", "O")) // the start of the day; a stock directory follows
 	for _, s := range Symbols {
 		messages = append(messages, v.message("R", t, s, padded(s, 8), "QN", uint32(100), "NCZ PNN2N", uint32(0), "N"))
 	}
@@ -120,7 +126,7 @@ func (v *itch) messages(e Event) (messages [][]byte) {
 		v.replaced[e.ID] = e.ID
 		return m("A", e.ID, e.Side, size, symbol, price)
 	case Modify:
-		v.replaced[e.ID] += 1 << 32
+		v.replaced[e.ID] += 1 << 32 // a new ID that no other order has
 		return m("U", id, v.replaced[e.ID], size, price)
 	case Cancel:
 		return m("X", id, size)
@@ -139,7 +145,8 @@ func (v *itch) messages(e Event) (messages [][]byte) {
 	case Resume:
 		return m("H", symbol, "T     ")
 	}
-	messages = one(v.message("S", e.Time, "", "Q")) // The market may be empty, but a packet may not.
+	// A Clear becomes a delete of each order. There may be none, so a harmless system event keeps the packet from being empty.
+	messages = one(v.message("S", e.Time, "", "Q"))
 	for _, id := range slices.Sorted(maps.Keys(v.market.Orders)) {
 		messages = append(messages, v.message("D", e.Time, v.market.Orders[id].Symbol, v.replaced[id]))
 	}
@@ -151,7 +158,9 @@ func (*itch) datagram(_ time.Time, first uint64, messages [][]byte) []byte {
 }
 
 // pitch is Cboe's Multicast PITCH 2.x for equities, in unit 1.
-type pitch struct{ second uint32 }
+type pitch struct {
+	second uint32 // of the last Time message; other messages have only nanoseconds
+}
 
 func (*pitch) message(code byte, values ...any) []byte {
 	body := le(values...)
@@ -212,7 +221,7 @@ func (v *pitch) event(e Event) []byte {
 	case e.Kind == Resume:
 		return m(0x31, padded(e.Symbol, 8), "T0  ")
 	}
-	return m(0x97)
+	return m(0x97) // Clear
 }
 
 func (*pitch) datagram(_ time.Time, first uint64, messages [][]byte) []byte {
@@ -262,7 +271,7 @@ func (v *pillar) about(t time.Time, symbol string) []byte {
 func (v *pillar) messages(e Event) (messages [][]byte) {
 	if e.Time.Unix() != v.second {
 		v.second = e.Time.Unix()
-		messages = one(v.message(2, uint32(pillarEngine), uint32(0), uint32(v.second)))
+		messages = one(v.message(2, uint32(pillarEngine), uint32(0), uint32(v.second))) // announces the second
 	}
 	if e.Kind != Clear {
 		return append(messages, v.event(e))
@@ -306,13 +315,13 @@ func (v *pillar) event(e Event) []byte {
 	case Halt:
 		return status("4D")
 	}
-	return status("5~")
+	return status("5~") // Resume
 }
 
 func (*pillar) datagram(t time.Time, first uint64, messages [][]byte) []byte {
-	flag := uint8(11)
+	flag := uint8(11) // an original packet
 	if first == 1 {
-		flag = 12
+		flag = 12 // a reset
 	}
 	body := slices.Concat(messages...)
 	return le(uint16(16+len(body)), flag, uint8(len(messages)), uint32(first), uint32(t.Unix()), uint32(t.Nanosecond()), body)
@@ -348,7 +357,7 @@ func (*deepPlus) messages(e Event) (messages [][]byte) {
 	case Resume:
 		return m("HT", "    ")
 	}
-	for _, e.Symbol = range Symbols {
+	for _, e.Symbol = range Symbols { // A Clear needs one message for each symbol. m reads e.Symbol.
 		messages = append(messages, m("C\x00")...)
 	}
 	return messages
