@@ -25,7 +25,7 @@ type AckConfig struct {
 
 // AckNode identifies this archive in each acknowledgement. The channels of one process share it.
 type AckNode struct {
-	ID    quorum.NodeID // is stored in the archive, so a copy of the archive has it too
+	ID    quorum.NodeID // is stored in the archive, so a copy of its directory has the same ID
 	Place uint64        // a hash of the machine and the directory, which distinguishes an archive from its copy
 	Epoch uint64        // counts the starts of a capture into the archive, from 1
 	acks  atomic.Uint64 // counts the acknowledgements since this start
@@ -67,7 +67,7 @@ type acker struct {
 	socket mcast.Socket
 	wake   chan struct{} // gets a value after each sync
 
-	takes         sync.Map                // from moldcast.Session to *ackedTake
+	takes         sync.Map                // from moldcast.Session to *ackedTake; a take is one recording of a session
 	node          atomic.Pointer[AckNode] // nothing is sent while it is nil
 	sent, notSent atomic.Uint64
 	failure       atomic.Pointer[ackFailure] // the latest one, or nil
@@ -117,7 +117,7 @@ func (a *acker) follow(rec *store.Recording) {
 func (a *acker) run(stop <-chan struct{}) {
 	const firstPause, longestPause = hashEvery, quorum.AckKeepAlive / 4
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		if a.sendDue(false) {
+		if a.sendDue(onlyDue) {
 			pause = firstPause
 			time.Sleep(ackMinPause)
 		}
@@ -126,12 +126,15 @@ func (a *acker) run(stop <-chan struct{}) {
 		case <-time.After(pause):
 		case <-stop:
 			// The last state is sent twice, because a datagram may be lost.
-			a.sendDue(true)
-			a.sendDue(true)
+			a.sendDue(finalState)
+			a.sendDue(finalState)
 			return
 		}
 	}
 }
+
+// These are the values for the argument isLast of sendDue.
+const onlyDue, finalState = false, true
 
 // sendDue acknowledges each take whose state has changed or is due to be repeated. If isLast is set, it acknowledges all
 // takes. It reports whether any state has changed.
@@ -147,7 +150,7 @@ func (a *acker) sendDue(isLast bool) (changed bool) {
 		}
 		ack := t.current(now, isLast)
 		isDue := isLast || ack != t.last || now.Sub(t.sentAt) >= quorum.AckKeepAlive
-		hasBegun := ack.Held.First != 0
+		hasBegun := ack.Held.First != 0 // Sequence numbers begin at 1.
 		if node == nil || !hasBegun || !isDue {
 			continue
 		}
@@ -162,8 +165,9 @@ func (a *acker) sendDue(isLast bool) (changed bool) {
 	return changed
 }
 
-// current returns the state of the take: its durable range, and the hash of a message in that range. It keeps the previous
-// hash for hashEvery, unless mustHash is set or that message is no longer in the range.
+// current returns the state of the take: its durable range (Held), the number of one message in that range (Checked), and the
+// hash of that message (Check). It keeps the previous hash for hashEvery, unless mustHash is set or that message is no longer in
+// the range.
 func (t *ackedTake) current(now time.Time, mustHash bool) quorum.Ack {
 	ack := t.last
 	ack.Session = t.rec.Ref().Session
@@ -175,7 +179,9 @@ func (t *ackedTake) current(now time.Time, mustHash bool) quorum.Ack {
 	isHashDue := mustHash || now.Sub(t.hashedAt) >= hashEvery
 	if newest := ack.Held.Next - 1; isHashDue && !ack.Held.Empty() && newest != ack.Checked {
 		t.hashedAt = now
-		if framed, n, _ := t.rec.View().Append(nil, newest, 1, moldcast.MaxDatagram, true); n == 1 {
+		// Append reads the message with its length prefix. If that fails, the previous hash stays.
+		const count, mayReadDisk = 1, true
+		if framed, n, _ := t.rec.View().Append(nil, newest, count, moldcast.MaxDatagram, mayReadDisk); n == count {
 			ack.Checked, ack.Check = newest, quorum.AckCheck(newest, framed[moldcast.LengthSize:])
 		}
 	}

@@ -35,32 +35,34 @@ const (
 )
 
 // A Channel captures one channel, which is one feed with all its lines (the venue's redundant copies, A and B). It connects a
-// receiver, which decides what is new and requests what is missing, to the archive.
+// receiver, whose arbiter decides what is new and what is missing, to the archive. Datagrams wait for it in a queue, the inbox.
+// Each session is stored as a take, which is one recording. If the sender restarts its numbers, another take begins.
 //
 // A feed does not wait, so the goroutine of Run must keep reading whatever the disk does. It runs this loop:
 //
 //	congested   If the archive has no room, the packets stay in the inbox and the kernel, which can hold far more.
 //	a batch     inbox ─► receiver ─► arbiter ─► recording.Append, which only copies into the archive's write buffer
-//	step        stores the doubts that a kill would otherwise hide, and decides whether to stop
+//	step        stores possible losses that a kill would otherwise hide (doubts.go), and decides whether to stop
 //	review      every 500 ms: finds problems (rules.go), samples the rates, and stores the statistics of the lines
 //
 // That goroutine owns all fields that are not atomic, so the path of a datagram needs no lock of the channel. Any goroutine
 // may call the other exported methods. Those that need this state pass a function to the loop with receiver.Do or
 // receiver.Post.
 type Channel struct {
-	cfg      Config
-	clock    mcast.Clock
-	log      *slog.Logger
-	inbox    *mcast.Inbox
-	receiver *receiver.Receiver
-	feed     feed.Properties
-	sink     *sink
-	copies   *sink  // for Config.RecordLines, or nil
-	acks     *acker // nil without Config.Acks
+	cfg        Config
+	clock      mcast.Clock
+	log        *slog.Logger
+	inbox      *mcast.Inbox
+	receiver   *receiver.Receiver
+	feed       feed.Properties
+	sink       *sink  // opens the recordings for the arbiter
+	lineCopies *sink  // stores each line as received; nil without Config.RecordLines
+	acks       *acker // nil without Config.Acks
 
 	calendar atomic.Pointer[hours.Calendar] // replaces cfg.Calendar, because a reload may change it
 
-	// The watch is the time since a line was first open. A verdict counts the time before it as an outage.
+	// The watch is the period in which the channel could receive. It starts when a line is first open. The verdict on a day's
+	// completeness counts the time before it as an outage.
 	watchStart atomic.Int64 // a moldcast.Stamp
 	hasOpened  bool         // any line has been open
 
@@ -79,14 +81,14 @@ type Channel struct {
 	drops             drops
 
 	// Other goroutines read these.
-	silences     atomic.Uint64 // counts the silences of all lines that have ended; each makes the healer search again
+	silences     atomic.Uint64 // counts the silences of all lines that have ended; each makes the healer (heal.go) search again
 	splitAt      atomic.Int64  // when a take began that a slower line has not reached yet, or 0; see awaitSlowLines
 	isRecovering atomic.Bool   // a recovery stream was delivering at the last review
-	creating     atomic.Bool   // Run waits until the disk has created a recording
+	isCreating   atomic.Bool   // Run waits until the disk has created a recording
 
-	// These describe the end of Run. After a reload, the successor continues from the first two; see continueWatch.
+	// These describe the end of Run. If a reload replaces the channel, the new one continues from watchEnd and handover.
 	watchEnd moldcast.Stamp
-	handover arbiter.Handover
+	handover arbiter.Handover   // the sessions that were open at the end
 	stop     context.CancelFunc // ends Run; a Node sets it
 	err      error              // of Run
 	stopped  chan struct{}      // is closed when err and final are set
@@ -104,12 +106,13 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c.noteOpening()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	cfg.Receiver.Peers.Channel = cfg.Channel
-	cfg.Receiver.Peers.AreWatched = true
+	cfg.Receiver.Peers.AreWatched = true // The channel reports unusable peers, so the receiver need not log them.
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
 	c.health = healthState{conditions: newConditions(cfg), log: problems}
 	c.units.received = map[string]receivedUnit{}
 	c.units.expected.Store(new(expectedUnits))
+	// Other feeds than MoldUDP64 are requested from a peer (another moldtape node) as whole packets of a named recording.
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
 			channel, f := c.sink.channelAndFeed(req.Unit)
@@ -119,8 +122,8 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Congested = c.congested
 	cfg.Receiver.StepEvery = reviewEvery / 2
 	if cfg.RecordLines {
-		c.copies = newSink(c, feed.Raw{}.Properties())
-		cfg.Receiver.LineCopies = c.copies
+		c.lineCopies = newSink(c, feed.Raw{}.Properties())
+		cfg.Receiver.LineCopies = c.lineCopies
 	}
 	c.receiver, err = receiver.New(cfg.Receiver, inbox, c.sink)
 	if err == nil && len(cfg.Acks.To) > 0 {
@@ -129,7 +132,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	return c, err
 }
 
-// started returns since when the channel has had an open line. A verdict counts the time before as an outage.
+// started returns the start of the watch.
 func (c *Channel) started() moldcast.Stamp { return moldcast.Stamp(c.watchStart.Load()) }
 
 // noteOpening moves the start of the watch to the present for as long as no line has been open.
@@ -173,14 +176,14 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	defer c.Close()
 	c.began = c.clock.Now()
 	c.sink.archive = archive
-	if c.copies != nil {
-		c.copies.archive = archive
+	if c.lineCopies != nil {
+		c.lineCopies.archive = archive
 	}
 	if c.cfg.UntilEnd && c.feed.Endless {
 		c.log.Warn("--until-end will not stop the capture, because this feed has no end; set end_timeout, or send a signal", "feed", c.feed.Name)
 	}
 	var acks sync.WaitGroup
-	durable := make(chan struct{})
+	durable := make(chan struct{}) // is closed after the last sync, so that the last acknowledgement covers it
 	if c.acks != nil {
 		acks.Go(func() { c.acks.run(durable) })
 	}
@@ -198,14 +201,14 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	c.noteOpening()
 	c.inbox.Close()
 	c.watchEnd = c.clock.Wall()
-	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
+	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.lineCopies.close(c.receiver.LineCopies))
 	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
 	}
 	close(durable)
 	acks.Wait()
 
-	if cause := archive.Err(); cause != nil {
+	if cause := archive.Err(); cause != nil { // A failed archive is the cause of the other errors.
 		err = cause
 	}
 	c.final = c.status(c.receiver.Arbiter.Stats())
@@ -237,7 +240,7 @@ func (c *Channel) step(now moldcast.Instant) error {
 	return c.sink.archive.Err()
 }
 
-// warnOfUnstarted names the units for which Config.UntilEnd does not wait, because they may never send.
+// warnOfUnstarted names the sessions for which Config.UntilEnd does not wait, because they may never send.
 func (c *Channel) warnOfUnstarted() {
 	for t := range c.receiver.Arbiter.Takes {
 		if !t.Ended && !t.HasMessages() {
@@ -252,6 +255,7 @@ func (c *Channel) timedOut(now moldcast.Instant) bool {
 	if limit <= 0 || now.Sub(c.lastPacket()) < limit {
 		return false
 	}
+	// After an End of Session the lines are rightly silent, and UntilEnd must wait until the open gaps are filled.
 	repairsLastGaps := c.cfg.UntilEnd && c.receiver.Arbiter.Ending()
 	return !repairsLastGaps && c.inbox.Idle()
 }
@@ -264,8 +268,8 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 	}
 	c.batchAt = now
 	// KeepAlive makes a full inbox hold back its receive ring instead of dropping packets, and other channels may share that
-	// ring. After a start this costs nothing, because all channels wait for the same journal. But a channel that loads while
-	// others already write must not delay them.
+	// ring. Until the archive's first write this costs nothing, because all channels wait for the same journal. But a channel
+	// that loads while others already write must not delay them.
 	isLoading := c.sink.loading()
 	if !isLoading || c.sink.archive.Health().Writes == 0 {
 		c.inbox.KeepAlive()
@@ -300,18 +304,18 @@ func (c *Channel) review(now moldcast.Instant) {
 	c.applyRules(now)
 	c.sample(now)
 	c.isRecovering.Store(len(c.receiver.Recovering()) > 0)
-	since, _ := c.expectsPackets(now)
-	c.receiver.Arbiter.IsTrading = since != 0
-	c.lineSamples.take(now, c.receiver.Arbiter)
+	openedAt, _ := c.expectsPackets(now) // It is 0 outside the trading hours, and if none are configured.
+	c.receiver.Arbiter.IsTrading = openedAt != 0
+	c.lineSamples.rotate(now, c.receiver.Arbiter)
 	// The stored statistics claim that the lines were watched until now. While packets wait unread, a kill would lose them and
 	// make that claim false, so nothing is stored then.
 	isBehind := c.congestedAt == c.batchAt || c.inbox.IsBehind()
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
-		t.Forget(rec.Floor())
+		t.Forget(rec.Floor()) // What retention has deleted must not be requested again.
 		rec.reportDiscontinuitiesIfDue()
-		// A verdict needs to know which lines have delivered, so a further line is stored at once.
-		isDue := now.Sub(rec.statsAt) >= statsEvery || c.linesOf(t) > rec.statsLines
+		// A verdict needs to know which lines have delivered, so the statistics are stored at once when a further line has.
+		isDue := now.Sub(rec.statsAt) >= statsEvery || c.countLinesOf(t) > rec.statsLines
 		if isDue && !isBehind {
 			rec.storeStats(t)
 		}

@@ -7,12 +7,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A line may take its packet times from the network card or from a switch (the key timestamps) instead of the host. This file
-// reports a line on which those times are missing, or differ from the host's clock.
+// A line may take its packet times from the network card or from a switch (the configuration key `timestamps`) instead of the
+// host. This file reports a line on which those times are missing, or differ from the host's clock.
 
 // adviseOnClock warns once for each line whose clock has a notable offset, and suggests the setting that corrects it.
 func (c *Channel) adviseOnClock(line int) {
 	if skew := c.receiver.Clock(line).Skew; skew.Abs() >= moldcast.NotableSkew {
+		// The skew is the line's time minus the host's. A device that counts TAI instead of UTC is 37 s ahead.
 		c.health.clocks[line].Do(func() {
 			skew := skew.Round(time.Second)
 			c.log.Warn("the line's times differ from the host's; if its clock counts TAI, set timestamp_offset", "line", moldcast.LineName(line),
@@ -21,7 +22,8 @@ func (c *Channel) adviseOnClock(line int) {
 	}
 }
 
-// inexactTimes is the rule (see rules.go) that finds a line with a recent packet without a usable time.
+// inexactTimes is a health rule (see rules.go). It describes the problem if a recent packet of the line had no time, or one too
+// far from the host's. Otherwise it returns "".
 func (c check) inexactTimes() string {
 	line := c.cond.line
 	clock, source := c.receiver.Clock(line), c.cfg.Receiver.Timestamps.Source

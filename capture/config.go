@@ -66,11 +66,11 @@ func (l Line) Overlaps(o Line) bool {
 
 // Config configures one channel.
 type Config struct {
-	Channel   string
+	Channel   string // its name
 	Lines     []Line // 1 to MaxLines
 	Interface string // of the groups and taps that name none; empty lets the system choose
 	Receiver  receiver.Config
-	Acks      AckConfig
+	Acks      AckConfig // where durable messages are acknowledged; the zero value sends nothing
 
 	// Remotes repeats the servers of Receiver and Acks, so that the channel can report one whose name does not resolve.
 	Remotes []mcast.Remote
@@ -83,7 +83,8 @@ type Config struct {
 	Settings string
 	Inputs   map[string]any
 
-	// JoinsWithPeers says that the messages before a late join are no hole if a peer has joined after them too.
+	// JoinsWithPeers applies if the capture starts in the middle of a session. The messages that it has missed are then no hole,
+	// provided that a peer (another moldtape node) has started too late for them as well.
 	JoinsWithPeers bool
 
 	// RecordLines also keeps each line as received, in the channels CHANNEL.A, CHANNEL.B and so on.
@@ -92,7 +93,7 @@ type Config struct {
 	UntilEnd   bool          // stop when all sessions have ended and are repaired
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
-	RX       mcast.Backend // a Node uses the value of the first channel for all channels
+	RX       mcast.Backend // sockets or a receive ring; a Node uses the value of the first channel for all
 	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 
 	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of a Node must have the same one.
@@ -107,19 +108,20 @@ type Config struct {
 // CPU time, because each wake-up then handles more packets. A few channels are cheap enough without one. The caller subtracts
 // the result from store.Options.Sync, so that the sum stays within the limit.
 func DelayFor(channels int, sync time.Duration) time.Duration {
-	const few, longest = 8, 20 * time.Millisecond
-	if channels <= few {
+	const fewChannels, longestDelay = 8, 20 * time.Millisecond
+	if channels <= fewChannels {
 		return 0
 	}
-	return min(sync/5*2, longest)
+	return min(sync/5*2, longestDelay) // Most of the limit is left for the disk.
 }
 
 // ErrEndTimeout is wrapped by the error of a Run that Config.EndTimeout has ended.
 var ErrEndTimeout = errors.New("no packet for the end_timeout of")
 
+// socketBuffer is the size in bytes that is requested for the kernel's buffer of each line.
 const socketBuffer = 32 << 20
 
-// listen returns the sockets of c. If several is set, errors name the channel.
+// listen returns the settings for the socket of each line. Set several if the node has other channels, so that errors name this one.
 func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
 		line := l.On(c.Interface).Socket(c.Receiver.Timestamps.Source)

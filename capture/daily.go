@@ -14,8 +14,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// LinesOfDays finds the lines that were dead or lossy on the days that `verify DATE` has judged. A day can be complete
-// although one line has failed, and the operator should learn of that before the other one fails too.
+// LinesOfDays finds the lines that were dead or lossy on the days that `verify DATE` has judged. A venue sends each feed
+// on redundant lines, A and B. So a day can be complete although one has failed, and the operator should learn of that before
+// the other one fails too.
 //
 // It reads only the stored statistics. The units of a channel (its partitions, which have their own numbers) count together,
 // because a line may carry only some of them.
@@ -44,14 +45,16 @@ type channelDay struct {
 	lines   map[string]lineDay
 }
 
+// A lineDay is the part of a channelDay for one line.
 type lineDay struct {
 	packets    uint64
 	owed, lost uint64 // the messages that the line should have delivered, and those that it has missed
-	isStandby  bool
+	isStandby  bool   // the line is configured as one that may be silent
 }
 
+// add adds the statistics of one recording. messages is how many it should have, including the missing ones.
 func (d *channelDay) add(v *store.View, day *verify.Day, messages uint64) {
-	if v.Feed().LineCopy {
+	if v.Feed().LineCopy { // A raw copy of one line repeats packets that the merged recording has counted.
 		return
 	}
 	for _, configured := range linesAtEndOf(v, day) {
@@ -70,7 +73,7 @@ func (d *channelDay) add(v *store.View, day *verify.Day, messages uint64) {
 }
 
 // linesAtEndOf returns the lines that were configured in the last capture of a day. The measurements alone would not show a
-// dead line, because they lack a line that has never delivered the unit.
+// dead line, because they lack a line that has never delivered a packet of this recording.
 func linesAtEndOf(v *store.View, day *verify.Day) []LineStatus {
 	var last store.CaptureInfo
 	for f := range v.Files() {
@@ -91,7 +94,7 @@ func (d *channelDay) problems(name string) (problems []health.Problem) {
 			problems = append(problems, health.Problem{Kind: kind, Channel: name, Line: line, Text: text})
 		}
 		switch share := float64(l.lost) / float64(max(l.owed, l.lost, 1)); {
-		case l.isStandby, d.packets == 0:
+		case l.isStandby, d.packets == 0: // A standby line may be silent. If no line has delivered, none stands out.
 		case l.packets == 0:
 			add(health.DayDead, "no message")
 		case share >= lossyShare:

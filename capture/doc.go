@@ -6,13 +6,13 @@
 // Package receiver decides what is new and requests what is missing. This
 // package adds the rest. Begin with channel.go, which has the loop.
 //
-//	sink.go, doubts.go       what the arbiter stores, and what only the capture can see
+//	sink.go, doubts.go       opens recordings for the receiver, and stores possible losses that leave no gap
 //	rules.go, health.go      the problems of a channel; status.go reports its state
 //	node.go, reload.go       many channels in one process
-//	heal.go, repairs.go      repairs beside the receiver: automatic ones, and those of other processes
+//	heal.go, repairs.go      automatic repairs from other nodes, and the server side of `moldtape repair`
 //	acks.go, retention.go    acknowledgements to a publisher, and the deletion of old segments
 //
-// The goroutine of a channel does not write itself, and reads stored messages
-// in the background. If the disk is slow, the packets stay in the inbox and the kernel. If it is full or hangs,
-// the archive refuses messages. They stay missing and are requested when there is room again.
+// The goroutine of a channel leaves writing, and the reading of stored messages, to other goroutines. If the disk is slow, the
+// packets stay in the channel's queue (the inbox) and in the kernel. If it is full or hangs, the archive refuses messages. They
+// stay missing and are requested when there is room again.
 package capture

@@ -14,7 +14,9 @@ import (
 // the packets after message 3, and the capture is then stopped. The recording 1..3 has no hole, and would look intact.
 //
 // Only the running capture knows of such events, and it may be killed at any time. So it stores each doubt at once, and ends
-// it when a later packet or an answer has settled it.
+// it when a later packet or the answer to a request has settled it.
+//
+// A take is one recording of a session. A discontinuity is a doubt whether the sender has restarted between two messages.
 
 const (
 	dropsEvery = 50 * time.Millisecond // between two readings of the drop counters of the sockets
@@ -25,14 +27,14 @@ const (
 
 // drops is what a channel knows of the packets that this host has dropped.
 type drops struct {
-	due     moldcast.Instant // the next reading of the counters
-	ofLine  [MaxLines]uint64 // the drops that noteRawDrops has turned into holes
-	total   uint64
-	noticed moldcast.Stamp // when the total last rose, or 0
+	due       moldcast.Instant // the next reading of the counters
+	ofLine    [MaxLines]uint64 // the drops that noteRawDrops has turned into holes
+	total     uint64           // of all lines, at the last reading
+	noticedAt moldcast.Stamp   // when the total last rose, or 0
 }
 
-// noteDrops stores what this host has dropped. The kernel does not say which line of a ring
-// has lost a datagram, so each of them is affected.
+// noteDrops stores what this host has dropped. Several lines may share a receive ring, and the kernel does not say which of them
+// has lost a datagram. So such a drop (SharedDropped) counts for each of them.
 func (c *Channel) noteDrops(now moldcast.Instant) {
 	d := &c.drops
 	d.due = now.Add(dropsEvery)
@@ -52,7 +54,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 
 // noteUnknownLoss stores in each current take that packets have arrived, but were not read.
 func (c *Channel) noteUnknownLoss() {
-	c.drops.noticed = c.clock.Wall()
+	c.drops.noticedAt = c.clock.Wall()
 	for t := range c.receiver.Arbiter.Takes {
 		if t.IsCurrent() {
 			recordingOf(t).noteDrop()
@@ -60,24 +62,27 @@ func (c *Channel) noteUnknownLoss() {
 	}
 }
 
-// noteRawDrops turns dropped datagrams into holes, because a raw feed has no numbers that would show them.
+// noteRawDrops turns dropped datagrams into holes in recordings that number datagrams by arrival, where no gap would show them.
+// Those are the recordings of a raw feed, and the copies of single lines (Config.RecordLines). dropped is the line's total.
 func (c *Channel) noteRawDrops(now moldcast.Instant, line int, dropped uint64) {
-	raw := c.receiver.LineCopies
+	raw := c.receiver.LineCopies // the arbiter of such recordings, or nil
 	if c.feed.Counts == feed.CountsArrivals {
 		raw = c.receiver.Arbiter
 	}
 	noted := &c.drops.ofLine[line]
+	// Dropped returns false while the line has no recording. The next reading then tries again.
 	if raw != nil && dropped > *noted && raw.Dropped(now, line, dropped-*noted) {
 		*noted = dropped
 	}
 }
 
-// noteDrop stores a recent drop as a loss of unknown size. A later packet ends it.
+// noteDrop stores a recent drop as a loss of unknown size. A later packet ends that doubt, because its number shows what is
+// missing. A raw feed gets holes instead; see noteRawDrops.
 func (r *recording) noteDrop() {
 	c := r.sink.channel
-	isRecent := time.Duration(c.clock.Wall()-c.drops.noticed) < dropReach
+	isRecent := time.Duration(c.clock.Wall()-c.drops.noticedAt) < dropReach
 	if isRecent && r.sink.feed.Counts != feed.CountsArrivals {
-		r.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped, Time: c.drops.noticed})
+		r.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped, Time: c.drops.noticedAt})
 	}
 }
 
@@ -86,7 +91,7 @@ func (r *recording) noteDrop() {
 func (r *recording) noteUndecided(undecided bool) {
 	d := moldcast.Doubt{Reason: moldcast.Undecided, State: moldcast.Provisional}
 	switch {
-	case undecided == r.undecided:
+	case undecided == r.undecided: // Nothing has changed.
 	case undecided:
 		r.AddDoubt(d)
 	default:
@@ -106,8 +111,8 @@ func (r *recording) noteTail(t *merge.Take) {
 // OpenDiscontinuity stores a possible restart of the sender. Most are ruled out within milliseconds, so it is not logged yet.
 func (r *recording) OpenDiscontinuity(d moldcast.Doubt) {
 	d.Time = r.sink.channel.clock.Wall()
-	if r.unreported == 0 {
-		r.unreported = d.Time
+	if r.unreportedSince == 0 {
+		r.unreportedSince = d.Time
 	}
 	r.AddDoubt(d)
 }
@@ -116,7 +121,7 @@ func (r *recording) EndDiscontinuity(d moldcast.Doubt) { r.EndDoubt(d) }
 
 // reportDiscontinuitiesIfDue calls reportDiscontinuities once the oldest unreported one has had warnEvery to be ruled out.
 func (r *recording) reportDiscontinuitiesIfDue() {
-	if r.unreported != 0 && time.Duration(r.sink.channel.clock.Wall()-r.unreported).Abs() >= warnEvery {
+	if r.unreportedSince != 0 && time.Duration(r.sink.channel.clock.Wall()-r.unreportedSince).Abs() >= warnEvery {
 		r.reportDiscontinuities()
 	}
 }
@@ -124,11 +129,12 @@ func (r *recording) reportDiscontinuitiesIfDue() {
 // reportDiscontinuities writes the first new discontinuity that is still open to the log and to the audit log.
 // The recording has them all, and there may be very many.
 func (r *recording) reportDiscontinuities() {
-	since := r.unreported
-	r.unreported = 0
+	since := r.unreportedSince
+	r.unreportedSince = 0
 	if since == 0 {
 		return
 	}
+	// The audit log is on the disk, for which the channel must not wait.
 	r.sink.background.Go(func() {
 		doubts := r.View().Info().Doubts
 		i := slices.IndexFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenDiscontinuity() && d.Time >= since })

@@ -33,7 +33,7 @@ const (
 
 	longestSkip = 4 // the most rounds from one attempt of a failing task to the next
 
-	healTimeout = 3 * time.Second // after which a silent source has failed
+	healTimeout = 3 * time.Second // A source that is silent for so long has failed.
 	healWorkers = 4               // channels that are healed at the same time
 
 	// A recording without a packet for so long may have stopped. That is three heartbeat intervals of CME.
@@ -48,7 +48,7 @@ const (
 // ended while this host was down.
 //
 // A search is costly, and on most days it finds nothing. So the healer works in rounds. Each round gets one brief list from
-// each peer, and describes in a string what both sites lack (stateOf). Only if that string has changed, or the last search has
+// each peer, and describes in a string what it and this node lack (stateOf). Only if that string has changed, or the last search has
 // failed, does a repair.Sync search for the difference:
 //
 //	round    1        2       3                      4       5
@@ -67,23 +67,23 @@ type healer struct {
 // A healTask uses one source for one channel.
 type healTask struct {
 	addr   string
-	source receiver.Config
-	peer   *peerList // stays empty for a request server, which gives no list
+	source receiver.Config // names only this peer or request server
+	peer   *peerList       // stays empty for a request server, which gives no list
 
 	// synced is the time before which the peer has nothing new: the beginning of the last search that has
 	// succeeded, or the end of an older recording that has changed since then. It is 0 after a start.
 	synced moldcast.Stamp
 	known  map[store.Ref]string // stateOfOne for each recording of the peer, in the last round
 
-	feed repair.FeedCheck
+	feed repair.FeedCheck // remembers whether the peer records the same feed under the name of our channel
 
-	state  string // the last result of stateOf
-	rounds uint   // since the state has changed, or 0 after a success
+	state         string // the last result of stateOf
+	pendingRounds uint   // the rounds since the state has changed; 0 once a search has succeeded
 }
 
 // A peerList is the latest brief list of a peer, for all its channels.
 type peerList struct {
-	site       repair.Site
+	site       repair.Site // the client for the peer
 	recordings []*listing.Recording
 	rejections uint  // rounds since it has first rejected the request for a list
 	fault      error // of the last request
@@ -112,18 +112,23 @@ func (c *Channel) faultOf(f sourceFault) string {
 	return text
 }
 
-// isDue selects the rounds 0, 1, 2, 4, 8, 12 and so on. So the pause doubles after each failure, up to longestSkip.
+// isDue reports whether something that keeps failing is tried after so many rounds: 0, 1, 2, 4, 8, 12 and so on.
+// So the pause doubles after each failure, up to longestSkip.
 func isDue(rounds uint) bool { return bits.OnesCount(rounds) <= 1 || rounds%longestSkip == 0 }
 
 // Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. Its first search covers
 // a week, and each later one reaches a day before the last success or change. So it also covers an outage, a new disk,
-// a peer that was unreachable for days, or one that has repaired an older day. The servers of other venues allow only the receiver's login.
+// a peer that was unreachable for days, or one that has repaired an older day. It does not use the request servers of other
+// protocols, because they allow only one login, which the receiver has.
 func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote.Dialer, by string) {
 	h := &healer{archive: archive, dial: dial, by: by, tasks: map[*Channel][]*healTask{}, peers: map[string]*peerList{}}
 	for _, c := range cs {
 		h.addTasks(c)
 	}
-	for rounds := 0; len(h.tasks) > 0 && h.pause(ctx, gap.Backoff(firstRoundPause, longestRoundPause, rounds-1)) == nil; rounds++ {
+	for rounds := 0; len(h.tasks) > 0; rounds++ {
+		if h.pause(ctx, gap.Backoff(firstRoundPause, longestRoundPause, rounds-1)) != nil {
+			return
+		}
 		h.round(ctx, cs[0].clock.Wall())
 	}
 }
@@ -154,7 +159,7 @@ func (h *healer) addTasks(c *Channel) {
 		h.tasks[c] = append(h.tasks[c], &healTask{addr: addr, source: source, peer: h.peers[key], feed: repair.FeedCheck{Groups: slices.Clone(groups)}})
 	}
 	for _, server := range all.Servers {
-		if !server.IsAtSender() { // Such a server has the address of the sender, which only a live packet shows.
+		if !server.IsAtSender() { // A server at the sender is left out, because only a live packet shows its address.
 			source := receiver.Config{Servers: []receiver.Server{server}, Host: all.Host, Clock: all.Clock}
 			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
 			h.tasks[c] = append(h.tasks[c], &healTask{addr: server.String(), source: source, peer: new(peerList)})
@@ -201,6 +206,7 @@ func (h *healer) updatePeers(ctx context.Context, selects func(*peerList) bool) 
 	}
 }
 
+// update requests the list. A peer that works but rejects that request is asked less and less often.
 func (p *peerList) update(ctx context.Context, q listing.Query) {
 	if !isDue(p.rejections) {
 		p.rejections++
@@ -238,15 +244,16 @@ func peerAdvice(err error) string {
 	return "check the TLS settings of both nodes, and the key allow and the log of the peer"
 }
 
-// reportPeer passes the state of the peer to the channel. One failed connection may be only a restart of the peer.
+// reportPeer passes the state of the peer to the channel. A single failed connection is not reported, because the peer may only
+// be restarting. A refused login is reported at once.
 func (t *healTask) reportPeer(c *Channel) {
 	p := t.peer
 	if p.failures != 1 || isRefusal(p.fault) {
 		c.setFault(sourceFault{health.Peer, t.addr}, p.fault)
 	}
 	if p.fault != nil {
-		t.rounds = min(t.rounds, 1) // A task that has failed runs as soon as the peer is back.
-		c.setFault(sourceFault{health.NotFetched, t.addr}, nil)
+		t.pendingRounds = min(t.pendingRounds, 1)               // A task that has failed runs as soon as the peer is back.
+		c.setFault(sourceFault{health.NotFetched, t.addr}, nil) // The fault of the peer explains a failed search.
 	}
 }
 
@@ -254,27 +261,30 @@ func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
 	return slices.DeleteFunc(slices.Clone(list), func(r *listing.Recording) bool { return r.Channel != c.feed.Channel(c.Name(), r.Feed.Unit) })
 }
 
-// runIfDue runs a task if the state of either site has changed, or if a failed task is due again.
+// runIfDue runs a task if the state of this node or of the source has changed, or if a failed task is due again.
 func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
-	isFull := h.archive.Health().Err != nil
-	if isFull || t.peer.fault != nil || c.isRecovering.Load() { // The receiver's own requests go first.
+	cannotStore := h.archive.Health().Err != nil
+	if cannotStore || t.peer.fault != nil || c.isRecovering.Load() { // The receiver's own requests go first.
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
 	// A source without a list can only fill a recording that has a message to compare. And the receiver itself requests what
 	// the open recordings lack.
 	if len(theirs) == 0 {
-		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local || len(r.Held) == 0 })
+		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool {
+			isOpenHere := r.View.Activity().Local
+			return isOpenHere || len(r.Held) == 0
+		})
 	}
 	t.noteChanges(theirs, c.clock.Wall())
 	if state := stateOf(c, ours, theirs); state != t.state {
 		t.state = state
-		t.rounds = 0
-	} else if t.rounds == 0 {
+		t.pendingRounds = 0
+	} else if t.pendingRounds == 0 {
 		return // The last search has succeeded, and nothing has changed since.
 	}
-	t.rounds++
-	if !isDue(t.rounds) {
+	t.pendingRounds++
+	if !isDue(t.pendingRounds) {
 		return
 	}
 	s := h.newSync(c)
@@ -290,10 +300,10 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	}
 }
 
-// report passes the result of a run to the channel.
+// report passes the result of a search to the channel. A peer that records another feed is a problem of its own kind.
 func (t *healTask) report(c *Channel, err error) {
 	if err == nil {
-		t.rounds = 0
+		t.pendingRounds = 0
 	}
 	var otherFeed error
 	if refused, ok := errors.AsType[*repair.OtherFeedError](err); ok {
@@ -301,7 +311,7 @@ func (t *healTask) report(c *Channel, err error) {
 		err = nil
 	}
 	c.setFault(sourceFault{health.OtherFeed, t.addr}, otherFeed)
-	if err == nil || t.rounds >= longestSkip { // Most failures end by themselves.
+	if err == nil || t.pendingRounds >= longestSkip { // Most failures end by themselves.
 		c.setFault(sourceFault{health.NotFetched, t.addr}, err)
 	}
 }
@@ -318,9 +328,9 @@ func (t *healTask) noteChanges(theirs []*listing.Recording, now moldcast.Stamp) 
 	t.known = known
 }
 
-// stateOfOne describes what one recording lacks. The result stays the same while the recording grows without a loss. It
-// includes the number of failovers, because a doubt may be listed as one only later, when the recording shows the new address
-// and that the capture was running.
+// stateOfOne describes what one recording lacks. The result stays the same while the recording grows without a loss. It includes
+// the number of failovers (changes to another sender), because a possible restart may be recognized as one only later, when the
+// recording shows the new address and that the capture was running.
 func stateOfOne(r *listing.Recording, now moldcast.Stamp) string {
 	state := fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Failovers), len(r.Restarts))
 
@@ -332,13 +342,16 @@ func stateOfOne(r *listing.Recording, now moldcast.Stamp) string {
 	return state
 }
 
-// stateOf describes what both sites lack, and the evidence that can settle their doubts. The result is only compared with an
-// earlier one. It must change whenever a search could find something new, and stay the same while both sites receive the feed.
+// stateOf describes what this node and the source lack, and the evidence that can settle their doubts (possible losses or
+// restarts). The result is only compared with an earlier one. It must change whenever a search could find something new, and
+// stay the same while both receive the feed.
 func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
-	var last [2]moldcast.Stamp
-	for site, list := range [][]*listing.Recording{ours, theirs} {
+	const us, them = 0, 1
+	var last [2]moldcast.Stamp // the time of the newest packet of each
+	for site, list := range [][]*listing.Recording{us: ours, them: theirs} {
 		for _, r := range list {
 			state += stateOfOne(r, c.clock.Wall())
+			// A witness says when a capture was running. Only the time before our start counts, because the rest grows all day.
 			for _, w := range r.Witnesses() {
 				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started()}); len(before) > 0 {
 					state += fmt.Sprintln(before)
@@ -348,16 +361,16 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 		}
 	}
 	// The lead of the peer grows while only our lines are silent.
-	lead := max(time.Duration(last[1]-last[0]), 0)
-	// The peer can cover our last outage only when its packets have passed our start, by each measured offset of its clock.
-	hasPassedStart := last[1] > c.started()+highestOffset(ours)
+	lead := max(time.Duration(last[them]-last[us]), 0)
+	// The peer can cover our last outage only when it has a packet from after our start, even if its clock is ahead.
+	hasPassedStart := last[them] > c.started()+highestOffset(ours)
 	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load(), hasPassedStart)
 }
 
 // highestOffset returns how far the clock of any source has been ahead of ours.
 func highestOffset(ours []*listing.Recording) (highest moldcast.Stamp) {
 	for _, r := range ours {
-		for _, w := range r.Relayed {
+		for _, w := range r.Relayed { // the evidence that earlier repairs have copied from other nodes
 			if w.Offset != nil {
 				highest = max(highest, *w.Offset)
 			}
@@ -371,7 +384,8 @@ func (h *healer) newSync(c *Channel) *repair.Sync {
 	s := repair.NewSync(h.archive, h.by, slog.New(slog.DiscardHandler))
 	s.Dial = h.dial
 	s.Sessions = cfg.Arbiter.Sessions
-	s.Beginning.IsUnwanted = cfg.Arbiter.From == 0
+	startsLive := cfg.Arbiter.From == 0 // The user wants no messages from before the first received one.
+	s.Beginning.IsUnwanted = startsLive
 	s.Beginning.IsOptional = c.cfg.JoinsWithPeers
 	s.HasOnlyPeers = c.hasOnlyPeers()
 	return s

@@ -16,9 +16,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file turns the rules of rules.go into the state of a channel. Each review applies all rules. A condition remembers the
-// result, so that the beginning and the end of a problem are each logged once, and so that Status can say how long it has
-// lasted.
+// This file turns the rules of rules.go, each of which finds one kind of problem, into the state of a channel. The loop of the
+// channel applies all rules twice a second, in its review. A condition remembers the result, so that the beginning and the end
+// of a problem are each logged once, and so that Status can say how long it has lasted.
 
 // The states of a channel.
 const (
@@ -34,7 +34,7 @@ const (
 	ReasonGap        = "gap"         // Messages are missing and not lost yet.
 	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals, or its interface is down.
-	ReasonNoPackets  = "no_packets"  // All lines are silent, or one unit is silent on all.
+	ReasonNoPackets  = "no_packets"  // All lines are silent, or one unit (a partition of the feed) is silent on all.
 
 	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
 	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
@@ -65,8 +65,8 @@ type Degraded struct {
 type condition struct {
 	health.Problem
 	rule *rule
-	line int
-	peer string // its address
+	line int    // the index of the line, if the rule is for lines
+	peer string // the address of the peer, if the rule is for peers
 
 	on         bool // The problem exists now.
 	logged     bool // Its beginning is in the log, and its end is not.
@@ -134,16 +134,19 @@ func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 	}
 }
 
+// gapCondition is the index of the condition for open gaps in healthState.conditions.
+const gapCondition = 0
+
 // healthState is what a channel remembers of its problems.
 type healthState struct {
-	conditions []condition // in the order of rules, so the first one is that of the gaps
-	log        *health.Log
-	senders    [MaxLines]senderAdvice
-	clocks     [MaxLines]sync.Once // see adviseOnClock
-	interfaces [MaxLines]lineInterface
-	sources    sync.Map       // from sourceFault to its text; the healer writes it
-	wasSilent  bool           // all lines were silent when the rules were last applied
-	overflowed moldcast.Stamp // when the write buffer last dropped messages
+	conditions   []condition // in the order of rules
+	log          *health.Log
+	senders      [MaxLines]senderAdvice
+	clocks       [MaxLines]sync.Once // see adviseOnClock
+	interfaces   [MaxLines]lineInterface
+	sources      sync.Map       // from sourceFault to its text; the automatic repair (heal.go) writes it
+	wasSilent    bool           // all lines were silent when the rules were last applied
+	overflowedAt moldcast.Stamp // when the write buffer last dropped messages
 
 	warned   merge.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
@@ -160,8 +163,8 @@ func (c *Channel) interfaceOf(line int) lineInterface {
 	return lineInterface{cmp.Or(opened, c.cfg.Lines[line].On(c.cfg.Interface).Interface), mcast.InterfaceFault(opened)}
 }
 
-// noteGaps notes whether a gap is open, and what each take still waits for. It runs after every batch, because most gaps are
-// closed long before the next review.
+// noteGaps notes whether a gap is open, and what each open recording still waits for: undecided packets, a sync, or its last
+// messages. It runs after every batch of packets, because most gaps are closed long before the next review.
 func (c *Channel) noteGaps(now moldcast.Instant) {
 	open := false
 	for t := range c.receiver.Arbiter.Takes {
@@ -173,13 +176,13 @@ func (c *Channel) noteGaps(now moldcast.Instant) {
 			rec.noteTail(t)
 		}
 	}
-	c.health.conditions[0].set(now, open)
+	c.health.conditions[gapCondition].set(now, open)
 }
 
 // applyRules applies the rules, and logs the problems that have lasted or ended.
 func (c *Channel) applyRules(now moldcast.Instant) {
 	h := &c.health
-	at := check{Channel: c, now: now, stored: c.sink.storage(), venues: c.receiver.Venues()}
+	at := check{Channel: c, now: now, storageStatus: c.sink.storage(), venues: c.receiver.Venues()}
 	at.expectedSince, at.packetsExpected = c.expectsPackets(now)
 	for line := range c.cfg.Lines {
 		h.interfaces[line] = c.interfaceOf(line)
@@ -201,12 +204,12 @@ func (c *Channel) applyRules(now moldcast.Instant) {
 		at.cond = cond
 		explains := func(k health.Kind) bool { return k.Explains(cond.Kind) }
 		switch {
-		case cond.on == cond.logged:
-		case cond.logged:
+		case cond.on == cond.logged: // The log is up to date.
+		case cond.logged: // The problem has ended.
 			cond.logged = false
 			cond.quietUntil = now.Add(cond.rule.quiet)
 			ended = append(ended, c.problemOf(cond))
-		case slices.ContainsFunc(lasting, explains): // Only its cause is logged.
+		case slices.ContainsFunc(lasting, explains): // It only follows from another problem, so only that one is logged.
 		case now >= cond.quietUntil && c.problemOf(cond).HasLasted(c.wall(now)):
 			cond.logged = true
 			begun = append(begun, at.diagnosed())
@@ -214,14 +217,14 @@ func (c *Channel) applyRules(now moldcast.Instant) {
 	}
 	h.log.Note(now, begun, ended)
 	if h.wasSilent && at.isRecent(c.lastPacket(), c.silenceLimit()) {
-		c.silences.Add(1)
+		c.silences.Add(1) // A silence has ended. The peers may have what was sent during it.
 	}
 	h.wasSilent = at.lacksPackets()
 	for i := range c.cfg.Lines {
 		c.adviseIfAllHaveSent(now, i)
 		c.adviseOnClock(i)
 	}
-	c.warnOfCounters(now, at.stored)
+	c.warnOfCounters(now, at.storageStatus)
 }
 
 func (c *Channel) problemOf(cond *condition) health.Problem {
@@ -239,8 +242,9 @@ func (c check) diagnosed() health.Problem {
 	return p
 }
 
-// expectsPackets reports whether a silence is a problem now. Only the silence after since counts.
-// Trading hours expect packets also after an End of Session, because that may be of an earlier day.
+// expectsPackets reports whether a silence is a problem now. Without trading hours, that is so until an End of Session, and
+// since is 0. With them, it is so while the venue is open, and since is when it opened. An End of Session does not count then,
+// because it may be of an earlier day.
 func (c *Channel) expectsPackets(now moldcast.Instant) (since moldcast.Instant, expected bool) {
 	if !c.calendar.Load().IsSet() {
 		return 0, !c.receiver.Arbiter.Ending()
@@ -253,8 +257,8 @@ func (c *Channel) expectsPackets(now moldcast.Instant) (since moldcast.Instant, 
 	return now.Add(opened.Sub(wall)), true
 }
 
-// wrongFeed reports whether only malformed packets have arrived.
-func (c *Channel) wrongFeed() bool {
+// hasWrongFeed reports whether only malformed packets have arrived.
+func (c *Channel) hasWrongFeed() bool {
 	n := &c.receiver.Arbiter.Counters
 	return n.Malformed > 0 && n.Packets+n.WrongSession == 0
 }
@@ -269,8 +273,8 @@ func (c *Channel) warnOfCounters(now moldcast.Instant, stored Storage) {
 		c.log.Warn("packets were dropped, because they do not fit the recorded sequence; check for another sender on the group, or a request server with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}
-	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring {
-		h.overflowed = c.clock.Wall() // The rule hostDrops reports it once for all channels.
+	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring { // A failed disk is reported as such.
+		h.overflowedAt = c.clock.Wall() // The rule hostDrops reports it once for all channels.
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
@@ -296,7 +300,7 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 		st.Trading = &isOpen
 		st.isClosed = !isOpen && !slices.ContainsFunc(st.Lines, func(l LineStatus) bool { return l.State == LineLive })
 	}
-	if c.health.conditions[0].on {
+	if c.health.conditions[gapCondition].on {
 		st.Open = c.openGaps()
 	}
 	for _, cond := range c.health.conditions {
@@ -310,6 +314,8 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	}
 }
 
+// addReason adds a condition to the totals of its reason, and degrades s if its problem exists now. Conditions with the same
+// reason follow each other, so only the last entry of Degraded can be theirs.
 func (s *Status) addReason(cond *condition, p health.Problem, now moldcast.Instant) {
 	reason := cond.rule.reason
 	if n := len(s.Degraded); n == 0 || s.Degraded[n-1].Reason != reason {
@@ -324,7 +330,7 @@ func (s *Status) addReason(cond *condition, p health.Problem, now moldcast.Insta
 	}
 }
 
-// Facts returns what health.Judge needs.
+// Facts converts s to the input of health.Judge, which judges all channels of a node together.
 func (s Status) Facts() health.Channel {
 	c := health.Channel{Name: s.Channel, Activity: s.activity(), Problems: slices.Clone(s.Problems)}
 	if s.State == StateFailed {

@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// HostClock returns a function for store.Options.HostClock, which reads the state of the
-// clock from the kernel. If that fails, the state is unknown, and the first error is logged.
+// HostClock returns a function for store.Options.HostClock. It asks the kernel whether the clock is synchronized, so that the
+// archive can record how far its times can be trusted. If that fails, the state is unknown, and the first error is logged.
 func HostClock(log *slog.Logger) func() store.Clock { return hostClock(unix.Adjtimex, log) }
 
 func hostClock(adjtimex func(*unix.Timex) (int, error), log *slog.Logger) func() store.Clock {
@@ -24,7 +24,7 @@ func hostClock(adjtimex func(*unix.Timex) (int, error), log *slog.Logger) func()
 			})
 			return store.Clock{State: store.ClockUnknown}
 		}
-		c := store.Clock{State: store.Synchronized, MaxError: float64(t.Maxerror) / 1e6}
+		c := store.Clock{State: store.Synchronized, MaxError: float64(t.Maxerror) / 1e6} // from microseconds to seconds
 		if state == unix.TIME_ERROR || t.Status&unix.STA_UNSYNC != 0 {
 			c.State = store.Unsynchronized
 		}

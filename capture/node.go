@@ -40,7 +40,7 @@ type Node struct {
 	channels atomic.Pointer[Channels]
 	names    atomic.Pointer[[]string]
 	lastSeal atomic.Int64            // the last request for a seal; see repairConn.Seal
-	ackNode  atomic.Pointer[AckNode] // nil until the archive has recorded this start
+	ackNode  atomic.Pointer[AckNode] // our identity in acknowledgements; nil until the archive has recorded this start
 
 	// All channels stop together, because they share their receive rings. So a stop first waits until a reload has finished.
 	changing  chan struct{}   // the lock that a reload or a stop holds; see lockChanges
@@ -51,7 +51,8 @@ type Node struct {
 
 // Open opens the lines of one or more channels, and keeps trying those that the host cannot open yet.
 // Lines with the same group and port must differ in sender or interface. It fails if no line opens.
-// All channels must have the same Receiver.Host. Nothing is open after an error. If mayReload is set, the queues can hold the packets of a reload.
+// All channels must have the same Receiver.Host. Nothing is open after an error.
+// Set mayReload if Reload may be called: the queues are then large enough for the packets that arrive during it.
 func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
 	host := mcast.HostOrSystem(cfgs[0].Receiver.Host)
 	n := newNode(log, host.NewClock())
@@ -79,8 +80,8 @@ func (n *Node) lockChanges() (unlock func()) {
 	return func() { <-n.changing }
 }
 
-// open returns new channels that do not run yet. They take over the unchanged lines of the replaced ones; see mcast.Hub.Open.
-// If several is set, the errors of a line name its channel.
+// open returns new channels that do not run yet. They take over the unchanged lines of the channels that a reload replaces. Set
+// several if the node has more than one channel, so that the errors of a line name its channel.
 func (n *Node) open(cfgs []Config, several bool, replaced Channels) (channels Channels, err error) {
 	var lines [][]mcast.ListenConfig
 	for _, cfg := range cfgs {
@@ -121,7 +122,9 @@ func (n *Node) use(channels Channels) {
 	n.channels.Store(&channels)
 	n.names.Store(new(channels.names()))
 	// The heartbeats of the channels are up to a second apart, so they notice one cause at different times.
-	n.problems.SetGather(time.Duration(min(len(channels)-1, 4)) * reviewEvery)
+	// The log waits a few reviews (each channel's periodic check), and then reports them in one line.
+	const maxReviews = 4
+	n.problems.SetGather(time.Duration(min(len(channels)-1, maxReviews)) * reviewEvery)
 }
 
 // Channels returns the current channels, in the order of their configurations. The caller must not change the list.
@@ -143,6 +146,8 @@ func (n *Node) Lock(archive *store.Archive) error {
 
 // Start runs the channels until ctx is done or each has ended; see Channel.Run.
 func (n *Node) Start(ctx context.Context) {
+	// The end of ctx stops the channels only indirectly. A reload must finish first, and a slower line must pass a sequence
+	// reset that another line has passed.
 	n.receiving, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
 		unlock := n.lockChanges()
@@ -161,6 +166,7 @@ func (n *Node) start(c *Channel) {
 	c.health.log = &n.problems
 	go func() {
 		_, err := c.Run(ctx, n.archive)
+		// If it is the only channel, or if the archive has failed, the node ends, and Wait reports the error.
 		if err != nil && len(n.Channels()) > 1 && n.archive.Err() == nil {
 			n.log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", err)
 		}
@@ -172,7 +178,7 @@ func (n *Node) start(c *Channel) {
 }
 
 // StoreHours stores the trading hours of the channels. Call it after Start and after each Reload,
-// and again if it fails, as on a full disk. For source, see calendar.StoreForCapture.
+// and again if it fails, as on a full disk. source names the configuration that has listed the channels.
 func (n *Node) StoreHours(source string) error {
 	calendars := map[string]hours.Calendar{}
 	for _, c := range n.Channels() {
@@ -236,7 +242,7 @@ func (cs Channels) Named(name string) *Channel {
 	return nil
 }
 
-// WithSources returns the channels for which Heal has work.
+// WithSources returns the channels that have a request server or a peer, from which Heal can fetch missed messages.
 func (cs Channels) WithSources() Channels {
 	return slices.DeleteFunc(slices.Clone(cs), func(c *Channel) bool { return len(c.cfg.Receiver.Servers)+len(c.cfg.Receiver.Peers.Addrs) == 0 })
 }
@@ -279,7 +285,11 @@ func (cs Channels) Status(ctx context.Context) ([]Status, error) {
 // that waits for the disk is alive: a restart would not help, and would lose its queued packets.
 func (cs Channels) Alive(ctx context.Context) error {
 	for _, c := range cs {
-		if !c.creating.Load() && !c.receiver.Do(ctx, func() {}) && ctx.Err() != nil {
+		if c.isCreating.Load() { // It waits until the disk has created a recording.
+			continue
+		}
+		hasAnswered := c.receiver.Do(ctx, func() {}) // It is also false for a channel that has ended.
+		if !hasAnswered && ctx.Err() != nil {
 			return fmt.Errorf("channel %s: %w", c.Name(), ctx.Err())
 		}
 	}
@@ -302,8 +312,9 @@ func (u Upstream) Want(s moldcast.Session, r moldcast.Range) {
 	}
 }
 
-// Acknowledge starts the acknowledgements of some channels in the name of the archive. The
-// archive must first record this start. On a full disk, that is retried until ctx is done.
+// Acknowledge makes some channels tell their publishers which messages are durable (acks.go). Each acknowledgement names the
+// archive and the number of this start, so the archive must first record the start. On a full disk, that is retried until ctx is
+// done.
 func (n *Node) Acknowledge(ctx context.Context, channels Channels) {
 	for n.ackNode.Load() == nil {
 		id, err := n.archive.Identify()

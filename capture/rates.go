@@ -21,27 +21,28 @@ type Rate struct {
 	Bytes    float64 `json:"bytes"`
 }
 
-// A sample has the counters at one review.
+// A sample has the counters at one review, which is the channel's periodic check, every reviewEvery.
 type sample struct {
 	at       moldcast.Instant
 	counters merge.Counters
 }
 
+// sample adds the current counters, and drops the samples that are too old for Rate.
 func (c *Channel) sample(now moldcast.Instant) {
 	const kept = int(4 * time.Second / reviewEvery)
 	c.samples = append(c.samples[max(0, len(c.samples)-kept):], sample{now, c.receiver.Arbiter.Counters})
 }
 
-// lineSamples has the counters of the lines at the last two full minutes of the channel, and the latest ones. The difference
-// between older and latest is the loss of the last one to two minutes. In the totals, days without a fault would hide a new
-// one.
+// lineSamples has three readings of the counters of each line: newer is from the last rotation, older is from the one a minute
+// before, and latest is the most recent. So the difference between older and latest is the loss of the last one to two minutes.
+// In the totals, days without a fault would hide a new one.
 type lineSamples struct {
 	older, newer, latest [MaxLines]measure.LineCounters
-	due                  moldcast.Instant
+	due                  moldcast.Instant // of the next rotation
 }
 
-// take shifts the samples once a minute.
-func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
+// rotate shifts the samples once a minute.
+func (s *lineSamples) rotate(now moldcast.Instant, arb *arbiter.Arbiter) {
 	if now < s.due {
 		return
 	}
@@ -51,7 +52,7 @@ func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
 	s.newer = s.latest
 }
 
-// note sets the latest counters. Only take and Channel.Status call it, because the totals are too costly for each review.
+// note sets the latest counters. Only rotate and Channel.Status call it, because the totals are too costly for each review.
 func (s *lineSamples) note(totals *measure.LineTotals) {
 	for i := range min(len(totals.Lines), MaxLines) {
 		s.latest[i] = totals.Lines[i].LineCounters
@@ -73,18 +74,18 @@ func (c *Channel) rate(now moldcast.Instant) Rate {
 
 // A lag remembers when the messages arrived that are not durable yet.
 type lag struct {
-	points []lagPoint
-	due    moldcast.Instant
+	points []lagPoint       // the oldest first
+	due    moldcast.Instant // when note should be called again
 }
 
-// A lagPoint says that the messages below head had been stored at that instant.
+// A lagPoint says that the messages below head had been received by that instant.
 type lagPoint struct {
 	at   moldcast.Instant
 	head moldcast.Seq
 }
 
-// note adds a point. The distance between points grows with the lag, so that a
-// lag of a year needs fewer than 200.
+// note drops the points whose messages are durable by now, and may add one. Points are an eighth of the lag apart, so that even
+// a lag of a year needs fewer than 200.
 func (l *lag) note(now moldcast.Instant, rec *store.Recording) {
 	_, durable, head := rec.Watermarks()
 	l.due = now.Add(10 * time.Millisecond)

@@ -21,8 +21,8 @@ import (
 //   2. admit: the change is refused if it would leave a channel without a working line. Nothing has stopped so far.
 //   3. replace: the old channels stop and close their recordings, and the successors continue those.
 
-// Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused by their venue.
-// Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
+// Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused
+// by their venue. Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
 //
 // An error leaves all as it was. That happens if another capture has one of the channels, or
 // if the node or a channel that receives would be left without a working line.
@@ -50,10 +50,14 @@ func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
 }
 
 // IsRerouted reports whether c runs, and a line that has not found its feed yet has got a route to another interface.
-func (c *Channel) IsRerouted() bool { return c.isRunning() && c.inbox.IsRerouted(false) }
+func (c *Channel) IsRerouted() bool { return c.isRunning() && c.inbox.IsRerouted(onlyUnusedLines) }
 
-// lacksInputOf reports whether cfg has a new or changed input. It ignores an input that only c has, because a file that has
-// become unreadable is no reason to stop using its content.
+// These are the arguments of Inbox.IsRerouted. A line is unused until it has received a datagram.
+const onlyUnusedLines, anyLine = false, true
+
+// lacksInputOf reports whether cfg has a new or changed input, which is something that the host provides, such as a password
+// from a file. It ignores an input that only c has, because a file that has become unreadable is no reason to stop using its
+// content.
 func (c *Channel) lacksInputOf(cfg Config) bool {
 	for name, input := range cfg.Inputs {
 		if c.cfg.Inputs[name] != input {
@@ -71,7 +75,7 @@ func (c *Channel) differsFrom(cfg Config) bool {
 	if hasFailed || isRefused || hasChanged {
 		return true
 	}
-	return c.isRunning() && c.inbox.IsRerouted(true)
+	return c.isRunning() && c.inbox.IsRerouted(anyLine)
 }
 
 // change gives the node the channels of cfgs. It keeps each running one for which needsSuccessor is false.
@@ -119,10 +123,10 @@ func (n *Node) admit(added, kept Channels) (err error) {
 		switch old := n.Channels().Named(c.Name()); {
 		case old == nil:
 			err = n.archive.LockChannel(c.Name())
-		case c.waitsForPortOf(old):
-		case old.receiveErr() == nil:
+		case c.waitsForPortOf(old): // It can be opened only after old has stopped.
+		case old.receiveErr() == nil: // The successor must be at least as well off as old: it must receive,
 			err = c.receiveErr()
-		case old.openErr() == nil:
+		case old.openErr() == nil: // or at least have an open line.
 			err = c.openErr()
 		}
 		if err != nil {
@@ -162,6 +166,7 @@ func (c *Channel) waitsForPortOf(old *Channel) bool {
 	return errors.Is(c.openErr(), syscall.EADDRINUSE) && slices.ContainsFunc(old.cfg.Lines, hasPort)
 }
 
+// unlockUnused releases the archive's locks of those candidates whose names the node does not record now.
 func (n *Node) unlockUnused(candidates Channels) {
 	for _, name := range candidates.names() {
 		if !slices.Contains(n.Names(), name) {
@@ -189,13 +194,14 @@ func (n *Node) replace(replaced, added Channels) {
 // slowLineWait is how long after a reset a stop waits for a slower line.
 const slowLineWait = 4 * time.Second
 
-// awaitSlowLines delays a stop while one line of a channel has passed a sequence reset and another has not. A successor loads
-// only the newest take, so it would store the rest of the slower line as a further one. All channels record meanwhile.
+// awaitSlowLines delays a stop while one line of a channel has passed a sequence reset and another has not. A reset begins a new
+// recording, and a successor loads only the newest one. So it would store the rest of the slower line as yet another recording.
+// All channels keep receiving meanwhile.
 func (cs Channels) awaitSlowLines() {
 	ctx, cancel := context.WithTimeout(context.Background(), slowLineWait)
 	defer cancel()
 	isSplit := func(c *Channel) bool {
-		at := moldcast.Instant(c.splitAt.Load())
+		at := moldcast.Instant(c.splitAt.Load()) // when the first line passed the reset; 0 if none lags
 		return at != 0 && c.isRunning() && c.clock.Now().Sub(at) < slowLineWait
 	}
 	for slices.ContainsFunc(cs, isSplit) {
@@ -210,7 +216,7 @@ func (cs Channels) awaitSlowLines() {
 // predecessor must have stopped, and c must not run yet.
 func (c *Channel) continueWatch(old *Channel) {
 	switch {
-	case old == nil || !old.hasOpened || old.final.State == StateFailed:
+	case old == nil || !old.hasOpened || old.final.State == StateFailed: // There is no watch to continue.
 	case old.watchKey() == c.watchKey():
 		c.hasOpened = true
 		c.watchStart.Store(int64(old.started()))

@@ -35,7 +35,8 @@ func (n *Node) ServeRepairs(ctx context.Context, c *Channel) {
 }
 
 // A repairConn serves one connection of a repair. It is the server side of remote.Recording, which describes the methods. Each
-// change goes to the recording, and where necessary also to the arbiter's take, so that the two stay in agreement.
+// change goes to the recording. Where necessary it also goes to the merge.Take, which is what the live receiver (the arbiter)
+// knows of that recording, so that the two stay in agreement.
 //
 // The methods have the form that net/rpc demands. Their names must stay, because the repair may be of another version than the
 // running capture.
@@ -50,7 +51,11 @@ type repairConn struct {
 	awaitTurn func() // waits until no other repair of the channel runs
 }
 
+// nothing is the reply of a method without a result. An unnamed bool is the argument of one that needs none.
 type nothing = struct{}
+
+// mayReadDisk is for compare.Messages. A repairConn compares outside the loop of the channel, so it may wait.
+const mayReadDisk = true
 
 // withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
 func (r *repairConn) withTake(use func(t *merge.Take)) error {
@@ -70,7 +75,8 @@ func (r *repairConn) withTake(use func(t *merge.Take)) error {
 	return nil
 }
 
-// Open selects the recording. It reports whether its lines are silent, because only then may the repair raise the head.
+// Open selects the recording. It reports whether its lines are silent, because only then may the repair add messages above
+// the highest one.
 func (r *repairConn) Open(ref store.Ref, isSilent *bool) error {
 	r.awaitTurn()
 	r.ref = ref
@@ -91,7 +97,8 @@ func (r *repairConn) Start(first moldcast.Seq, _ *nothing) error {
 
 func (r *repairConn) Expect(next moldcast.Seq, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
-		t.SkipTo(next, 0)
+		const unknownTime = 0
+		t.SkipTo(next, unknownTime)
 		recordingOf(t).Expect(next)
 	})
 }
@@ -109,28 +116,28 @@ func (r *repairConn) Mark(m moldcast.ControlPacket, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddControl(m) })
 }
 
-// Append stores pieces like the answers to the channel's own requests.
 // Append stores pieces like the answers to the channel's own requests. The lines may have delivered some of their messages
 // meanwhile. It fails unless the recording then holds exactly the bytes of the pieces.
 func (r *repairConn) Append(encoded []remote.Piece, _ *nothing) error {
 	if err := r.archive.AwaitRoom(r.ctx); err != nil {
 		return err
 	}
-	var doubtful []moldcast.Piece // The take had some of their messages already, or has refused them.
+	var toCompare []moldcast.Piece // The take had some of their messages already, or has refused them.
 	err := r.withTake(func(t *merge.Take) {
 		for _, e := range encoded {
 			p := e.Decode()
-			t.Discontinuities.NoteRepair(p.Range())
-			if t.Store(new(p), gap.Live) < p.Msgs.Len() {
-				doubtful = append(doubtful, p)
+			t.Discontinuities.NoteRepair(p.Range()) // The sender may have restarted between these messages and the live ones.
+			stored := t.Store(new(p), gap.Live)     // It may change the piece, so it gets a copy.
+			if stored < p.Msgs.Len() {
+				toCompare = append(toCompare, p)
 			}
 		}
 	})
 	if err != nil {
 		return err
 	}
-	for _, p := range doubtful {
-		c, err := compare.Messages(r.view, p.First, p.Msgs, true)
+	for _, p := range toCompare {
+		c, err := compare.Messages(r.view, p.First, p.Msgs, mayReadDisk)
 		if err != nil {
 			return err
 		}
@@ -145,12 +152,13 @@ func (r *repairConn) Compare(e remote.Piece, c *compare.Comparison) (err error) 
 	if r.view == nil {
 		return remote.ErrNotOpen
 	}
-	*c, err = compare.Messages(r.view, e.First, e.Decode().Msgs, true)
+	*c, err = compare.Messages(r.view, e.First, e.Decode().Msgs, mayReadDisk)
 	return err
 }
 
-// AddDoubt stores d. If the repair could not link its messages to the stored ones, the arbiter then requests the proof. The
-// repair may not be able to, because only the capture may use its login at a venue's server.
+// AddDoubt stores d, a possible loss or restart. The reason Source means that the repair could not compare its source with a
+// stored message. The arbiter then requests one for that comparison. The repair may be unable to, because only the capture may
+// use its login at a venue's server.
 func (r *repairConn) AddDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).AddDoubt(d)
@@ -174,7 +182,7 @@ func (r *repairConn) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
 	})
 }
 
-// endDiscontinuity stops the arbiter's requests for a proof.
+// endDiscontinuity stops the arbiter's requests for messages that would settle d.
 func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
 	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.Reason == d.Reason && open.Range == d.Range })
 }
@@ -185,7 +193,7 @@ func (r *repairConn) Filled(f store.Fill, _ *nothing) error {
 
 func (r *repairConn) AddWitness(w store.Witness, _ *nothing) error {
 	if w.IsEmpty() {
-		w.Offset = new(moldcast.Stamp) // Package gob sends a pointer to 0 as nil.
+		w.Offset = new(moldcast.Stamp) // It had only a clock offset of 0, and package gob sends a pointer to 0 as nil.
 	}
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddWitness(w) })
 }
@@ -197,9 +205,9 @@ func (r *repairConn) JoinAt(first moldcast.Seq, _ *nothing) error {
 	})
 }
 
-// Reload closes the recordings of a session, so that the next packet loads the take that a repair has made the current one. It
-// waits for a moment at which no packet is undecided. If it finds none, the lines may begin a needless take, which a later
-// repair joins.
+// Reload closes the recordings of a session, so that the next packet loads the one that a repair has made current. The arbiter
+// refuses that while it holds packets whose recording it has not chosen yet, so Reload retries. If it never succeeds, the lines
+// may begin a needless further recording, which a later repair joins.
 func (r *repairConn) Reload(s remote.Session, _ *nothing) error {
 	const attempts, pause = 50, 100 * time.Millisecond
 	r.awaitTurn()
@@ -214,6 +222,7 @@ func (r *repairConn) Reload(s remote.Session, _ *nothing) error {
 	return remote.ErrNotOpen
 }
 
+// tryReload is one attempt of Reload. It waits until the archive has released the closed recordings.
 func (r *repairConn) tryReload(id arbiter.ID) bool {
 	c := r.channel
 	var closing []*recording
@@ -233,7 +242,8 @@ func (r *repairConn) tryReload(id arbiter.ID) bool {
 
 func (r *repairConn) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }
 
-// Seal seals the journal, unless another channel has done so for the same request.
+// Seal turns the journal into segments. All channels share the journal, and each gets the request with the same number, so
+// only the first one acts.
 func (r *repairConn) Seal(request int64, _ *nothing) error {
 	if r.lastSeal.Swap(request) == request {
 		return nil

@@ -13,14 +13,14 @@ import (
 // Retention removes old segments while a node captures. Package retention decides what to delete; this type only repeats that,
 // and logs the results.
 //
-// New limits that would delete most of the archive may be a typing error. So they first wait (retention.Guard), and meanwhile
-// delete only what keeps the disk from filling.
+// New limits that would delete most of the archive may be a typing error. So retention.Guard delays them for a day, and
+// meanwhile deletes only what keeps the disk from filling.
 type Retention struct {
 	Rules retention.Rules
 	By    string // the user, for the audit log
 	Log   *slog.Logger
 
-	// OnWait is called after each round with the reason why the limits wait, or with nil.
+	// OnWait is called after each run with the reason why the limits are delayed, or with nil.
 	OnWait func(error)
 
 	// OnResult gets the error of each run, or nil.
@@ -34,7 +34,7 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	for {
 		report, err := guard.Apply(ctx, archive)
 		r.OnWait(guard.Waiting)
-		if report.ClockSteps > last.ClockSteps { // A failed run has found them too.
+		if report.ClockSteps > last.ClockSteps { // This is logged even if the run has failed later on.
 			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
 			last.ClockSteps = report.ClockSteps
 		}
@@ -53,7 +53,7 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	}
 }
 
-// pause waits for a minute. While the limits wait, it watches the disk, which could fill in that time.
+// pause waits for a minute. While the limits are delayed, it watches the disk, which could fill in that time.
 func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *retention.Guard) error {
 	end := time.Now().Add(time.Minute)
 	for guard.Waiting != nil && time.Now().Before(end) {
@@ -66,7 +66,8 @@ func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *ret
 			break
 		}
 		wait := 2 * time.Second
-		if hasSearchedInVain := report.Removed == 0 && report.BytesBefore > 0; hasSearchedInVain { // A search loads many recordings.
+		hasSearched := report.BytesBefore > 0   // The report is empty while the disk has room.
+		if hasSearched && report.Removed == 0 { // A search loads many recordings, so one in vain is not repeated soon.
 			wait = 15 * time.Second
 		}
 		if err := mcast.Sleep(ctx, wait); err != nil {
@@ -84,7 +85,8 @@ func (r Retention) log(report, last retention.Report) {
 	if report.Removed > 0 {
 		r.Log.Info("retention has deleted segments", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)
 	}
-	switch over, wasOver := report.Over > 0, last.Over > 0; {
+	over, wasOver := report.Over > 0, last.Over > 0 // Over is the number of bytes above the limit.
+	switch {
 	case over && !wasOver:
 		r.Log.Warn("retention cannot reach --max-bytes; lower --segment-size, or release recordings on hold",
 			"max_bytes", r.Rules.MaxBytes, "bytes", report.BytesAfter,

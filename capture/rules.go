@@ -17,12 +17,15 @@ import (
 )
 
 // This file lists the problems that a channel can find in itself, with one function for each. Channel.applyRules runs them all
-// at each review and for each Status. A rule only says what is wrong now. Package health knows how severe each kind is, how
-// long it must last to be reported, and what the operator should do.
+// twice a second and for each Status. A rule only says what is wrong now. Package health knows how severe each kind is, how long
+// it must last to be reported, and what the operator should do.
+//
+// A line is one of the redundant copies of a feed (A, B). A unit is a partition of a feed with its own sequence numbers. A peer
+// is another moldtape node from which missed messages are fetched.
 
 const (
 	lossyShare = 0.01 // of the messages that a line must miss to be lossy
-	lossySkips = 5    // One outage, or one packet of a sparse channel, does not make a line lossy.
+	lossySkips = 5    // It must also skip so often, so that one outage, or one packet of a sparse channel, does not count.
 
 	maxLag          = 30 * time.Second // until a message is durable; an open gap alone causes a lag of up to gap_timeout
 	maxLineLag      = 10 * time.Second // of one line behind another
@@ -33,9 +36,9 @@ const (
 // A rule finds one problem of a channel, or of each of its lines or peers.
 type rule struct {
 	kind   health.Kind
-	reason string // is set if the problem makes the channel StateDegraded
-	ofLine bool
-	ofPeer bool
+	reason string             // is set if the problem makes the channel StateDegraded
+	ofLine bool               // the rule runs once for each line
+	ofPeer bool               // the rule runs once for each peer
 	find   func(check) string // returns a description, or "" without the problem; it may set the Cause of the condition
 
 	quiet    time.Duration      // the pause before the problem is logged again
@@ -79,12 +82,12 @@ type check struct {
 	now  moldcast.Instant
 
 	// These are computed once for all rules.
-	stored          Storage
+	storageStatus   Storage
 	venues          []receiver.VenueStatus
 	packetsExpected bool             // a silence is a problem now; see expectsPackets
 	expectedSince   moldcast.Instant // when the trading hours began, or 0
 
-	silentUnits []string // see findSilentUnits
+	silentUnits []string // the units that should send, but are silent on all lines
 }
 
 // isRecent reports whether something has happened within d. The instant 0 means never.
@@ -141,7 +144,7 @@ func (c check) blameInterfaces() string {
 	case len(up) == 0:
 		c.cond.Cause = "interface " + all[0].name
 		return fmt.Sprint(": ", all[0].fault)
-	case up[0] == "":
+	case up[0] == "": // A line has no known interface, as with unicast, so none can be blamed.
 		return ""
 	}
 	c.cond.Cause = english.PluralWord(len(up), "interface", "") + " " + english.WordSeries(up, "and")
@@ -165,6 +168,7 @@ func (c check) diagnosisOf(line int) string {
 	return fmt.Sprintf("%v: %s", Line{Addr: info.Addr, Interface: info.Interface}, c.inbox.Diagnose(line))
 }
 
+// gap only describes the problem. noteGaps has already set the condition, after the last batch of packets.
 func (c check) gap() string {
 	if !c.cond.on {
 		return ""
@@ -174,21 +178,22 @@ func (c check) gap() string {
 }
 
 func (c check) storage() string {
-	if c.stored.kind != c.cond.Kind {
+	if c.storageStatus.kind != c.cond.Kind {
 		return ""
 	}
-	return c.stored.Error + "; " + c.stored.Advice
+	return c.storageStatus.Error + "; " + c.storageStatus.Advice
 }
 
 // lacksPackets reports whether all lines are silent although packets are expected. It is false for a raw feed, which has no
 // heartbeats, and so is silent whenever it is idle.
 func (c check) lacksPackets() bool {
-	return c.packetsExpected && c.now.Sub(max(c.lastPacket(), c.expectedSince)) > c.silenceLimit() && c.feed.Counts != feed.CountsArrivals
+	isRaw := c.feed.Counts == feed.CountsArrivals
+	return c.packetsExpected && c.now.Sub(max(c.lastPacket(), c.expectedSince)) > c.silenceLimit() && !isRaw
 }
 
 func (c check) noPackets() string {
 	switch {
-	case c.wrongFeed():
+	case c.hasWrongFeed():
 		c.cond.Cause = ""
 		return fmt.Sprintf("packets arrive, but none is %s; check --feed (%v)", c.feed.Name, c.receiver.Malformed())
 	case c.lacksPackets():
@@ -200,18 +205,19 @@ func (c check) noPackets() string {
 	return ""
 }
 
-// silentLine compares a line with the others, so it finds a dead line before the open.
+// silentLine compares a line with the others, so it finds a dead line even before the trading hours begin.
 func (c check) silentLine() string {
 	own := c.receiver.LastPacket(c.cond.line)
 	if own != 0 && !c.isRecent(c.lastPacket(), c.silenceLimit()) {
-		own = own.Add(maxLineLag) // The last packet before this pause may be the copy on a slower line.
+		// All lines pause now. The very last packet may be a slower line's copy of one that this line had delivered earlier.
+		own = own.Add(maxLineLag)
 	}
 	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silenceLimit()
 	sendsWhileClosed := c.calendar.Load().IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.packetsExpected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
 	cannotReceive := c.health.interfaces[c.cond.line].fault != nil || c.inbox.LineErr(c.cond.line) != nil
-	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || cannotReceive
-	if !isBehind || !isDue || isReported {
+	hasOtherRule := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || cannotReceive
+	if !isBehind || !isDue || hasOtherRule {
 		return ""
 	}
 	return c.lineName() + " is silent, but another line delivers packets"
@@ -227,7 +233,8 @@ func (c check) silentUnit() string {
 	for t := range c.receiver.Arbiter.Takes {
 		hasStopped := len(t.SendersOn(line)) > 0 && !t.FollowedOn(line)
 		unit := recordingOf(t).Ref().Channel
-		if hasStopped && t.IsCurrent() && t.End == 0 && !slices.Contains(c.silentUnits, unit) {
+		hasEnded := t.End != 0
+		if hasStopped && t.IsCurrent() && !hasEnded && !slices.Contains(c.silentUnits, unit) {
 			return fmt.Sprintf("%s no longer carries the unit %s", c.lineName(), unit)
 		}
 	}
@@ -292,6 +299,7 @@ func (c check) unresolved() string {
 
 func (c check) blameServer(addr string) { c.cond.Cause = "request server " + hostOf(addr) }
 
+// peerFault and serverFault return what the automatic repair (heal.go) has last stored about a source.
 func (c check) peerFault() string { return c.faultOf(sourceFault{c.cond.Kind, c.cond.peer}) }
 
 func (c check) serverFault() string {
@@ -314,6 +322,7 @@ func (c check) unsentAcks() string {
 	return ""
 }
 
+// lowQuota finds a daily quota at a venue's server of which less than a quarter is left.
 func (c check) lowQuota() string {
 	for _, v := range c.venues {
 		for _, q := range v.Quota {
@@ -325,8 +334,9 @@ func (c check) lowQuota() string {
 	return ""
 }
 
+// hostDrops reports recent drops by the sockets, or by the write buffer of the archive.
 func (c check) hostDrops() string {
-	if c.clock.Wall().Time().Sub(max(c.drops.noticed, c.health.overflowed).Time()) > rememberProblem {
+	if c.clock.Wall().Time().Sub(max(c.drops.noticedAt, c.health.overflowedAt).Time()) > rememberProblem {
 		return ""
 	}
 	return fmt.Sprintf("full buffers have dropped %d packets and %d messages since the start", c.drops.total, c.health.warned.QueueDropped)

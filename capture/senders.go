@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A line without source= records every host that sends to its group, so a test sender could spoil the recording. This file
-// reports a second sender, and advises the operator how to configure the line.
+// A line (one multicast group of a feed) without the option source= records every host that sends to its group, so a test sender
+// could spoil the recording. This file reports a second sender, and advises the operator how to configure the line.
 
 // senderWarnEvery is long, so that another sender cannot fill the log.
 const senderWarnEvery = 10 * time.Minute
@@ -24,8 +24,9 @@ type senderAdvice struct {
 // have any number of senders.
 func (c check) unknownSender() string {
 	seen := c.receiver.Senders(c.cond.line)
-	isWatched := len(c.cfg.Lines[c.cond.line].Senders) == 0 && c.feed.Counts != feed.CountsArrivals
-	if !isWatched || !c.isRecent(seen.ChangedAt, warnEvery) {
+	hasSource := len(c.cfg.Lines[c.cond.line].Senders) > 0
+	isRaw := c.feed.Counts == feed.CountsArrivals
+	if hasSource || isRaw || !c.isRecent(seen.ChangedAt, warnEvery) {
 		return ""
 	}
 	return fmt.Sprintf("both %v and %v have sent messages on line %s", seen.From, seen.To, c.cond.Line)
@@ -34,7 +35,8 @@ func (c check) unknownSender() string {
 // adviseIfAllHaveSent waits until each sender of the line has had time to send, so that the suggested source= is complete.
 func (c *Channel) adviseIfAllHaveSent(now moldcast.Instant, line int) {
 	seen := c.receiver.Senders(line)
-	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silenceLimit()/2 // An idle host sends heartbeats.
+	// Half the silence limit is one and a half heartbeat intervals, in which even an idle host sends.
+	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silenceLimit()/2
 	if allHaveSent {
 		c.adviseOnSenders(line)
 	}

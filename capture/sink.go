@@ -34,8 +34,8 @@ const (
 )
 
 // A sink is the arbiter.Sink of a live channel. The arbiter calls Load for the first packet of a session, to continue what an
-// earlier process has stored. It calls Create to begin a take, which is one run of the session's numbers. Both return a
-// recording.
+// earlier process has stored. It calls Create to begin a take, which is one recording of the session; a sender that
+// restarts its numbers begins another.
 //
 // The arbiter runs on the channel's goroutine, which must keep reading packets. So loading, comparing with old messages and
 // closing happen in the background. The call returns "pending" meanwhile, and the arbiter repeats it:
@@ -49,9 +49,9 @@ type sink struct {
 	feed    feed.Properties
 	archive *store.Archive
 
-	loads    map[arbiter.ID]chan loaded // the results of the calls of Load that are pending
-	closed   []*recording               // for Status; the archive may still be closing them
-	stopping time.Time                  // when the channel began to stop, or zero
+	loads         map[arbiter.ID]chan loaded // the results of the calls of Load that are pending
+	closed        []*recording               // for Status; the archive may still be closing them
+	stoppingSince time.Time                  // when the channel began to stop, or zero
 
 	// These serve Status and the log.
 	loadBegan    map[arbiter.ID]time.Time // of each pending Load
@@ -70,9 +70,9 @@ type sink struct {
 
 // loaded is the result of sink.load: the current take of a session. rec is nil if there is none.
 type loaded struct {
-	rec       *store.Recording
-	held      moldcast.Held
-	idleUntil moldcast.Stamp
+	rec       *store.Recording // open for writing
+	held      moldcast.Held    // its bounds, holes and doubts
+	idleUntil moldcast.Stamp   // see sink.idleUntil
 	err       error
 }
 
@@ -85,10 +85,11 @@ func newSink(c *Channel, f feed.Properties) *sink {
 	}
 }
 
-// channelAndFeed returns the channel and the feed of the recordings of a unit.
+// channelAndFeed returns the channel and the feed of the recordings of a unit, which is a partition of a feed with its own
+// sequence numbers.
 func (s *sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 	f = s.feed.Feed(unit)
-	f.LineCopy = s == s.channel.copies
+	f.LineCopy = s == s.channel.lineCopies
 	return s.feed.Channel(s.channel.Name(), unit), f
 }
 
@@ -96,7 +97,7 @@ func (s *sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 // background, because it may have to scan a whole journal.
 func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if s.feed.Counts == feed.CountsArrivals {
-		return nil, nil // A raw feed continues no take.
+		return nil, nil // A raw feed is numbered by arrival, so it continues no take.
 	}
 	result := s.loads[id]
 	if result == nil {
@@ -109,7 +110,8 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 			s.channel.inbox.Kick()
 		})
 	}
-	if len(result) == 0 && s.stopping.IsZero() {
+	isReady := len(result) > 0
+	if !isReady && s.stoppingSince.IsZero() {
 		return nil, arbiter.ErrPending
 	}
 	l := <-result
@@ -139,7 +141,8 @@ func (s *sink) loading() bool {
 	return false
 }
 
-// load opens the current take. It first waits for those of the closing recordings that may be that take.
+// load opens the current take. It first waits for those of the closing recordings that may be that take. A dated feed has no
+// session names, and its takes are named after the day on which they began. So there any take of the channel may be current.
 func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	channel, f := s.channelAndFeed(id.Unit)
 	for _, r := range closing {
@@ -151,7 +154,8 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if s.feed.Dated() && current == nil && err == nil {
 		current, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
 	}
-	if current == nil || current.Feed().Spec != f.Spec { // A recording is read with one spec, so a changed one begins a take.
+	// A spec is the user's description of the packet format. A recording is read with one spec, so a changed one begins a take.
+	if current == nil || current.Feed().Spec != f.Spec {
 		return loaded{err: err}
 	}
 	rec, err := s.archive.TakeOver(current.Ref())
@@ -162,8 +166,9 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	return loaded{rec: rec, held: held, idleUntil: s.idleUntil(rec.View(), held)}
 }
 
-// idleUntil returns until when stored heartbeats show that the take was still running; see continuity.IdleUntil. Packets wait
-// while it reads those. So it returns 0 without reading if the highest message is recent enough to link the next packet.
+// idleUntil returns until when stored heartbeats show that the take was still running. That matters after a long time without
+// messages, which would otherwise begin a new take. Packets wait while it reads the heartbeats. So it returns 0 without reading
+// if the highest message is more recent than continuity.NewDay.
 func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
 		return 0
@@ -172,7 +177,7 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	return continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {
 		for {
 			m, err := cursor.Next()
-			if err != nil || !yield(m) { // An error of the disk only leaves a doubt.
+			if err != nil || !yield(m) { // After an error of the disk, the take only seems to have stopped earlier.
 				return
 			}
 		}
@@ -180,8 +185,8 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 }
 
 // heldForReceiver returns what rec holds, but hides one kind of hole from the receiver. If a repair has split rec off a
-// recording that mixed two takes, rec begins with a hole. The receiver would fill that from the peer's copy of the same mix.
-// So the hole is left to the healer, which compares all takes first.
+// recording that mixed two takes (IsPart), rec begins with a hole. The receiver would fill that from a peer (another moldtape
+// node) that has the same mix. So the hole is left to the automatic repair in heal.go, which compares all takes first.
 func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 	held := rec.Held()
 	beginsWithHole := len(held.Holes) > 0 && held.Holes[0].Range.First == held.First
@@ -196,12 +201,12 @@ func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
 	return held
 }
 
-// Create begins a new take of a session.
+// Create begins a new take of a session. cause says why an earlier take is not continued, or is empty.
 func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, _ := s.channelAndFeed(id.Unit)
-	s.channel.creating.Store(true)
+	s.channel.isCreating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
-	s.channel.creating.Store(false)
+	s.channel.isCreating.Store(false)
 	s.noteOpen(err)
 	if err != nil {
 		return nil, err
@@ -250,7 +255,7 @@ func (s *sink) close(arb *arbiter.Arbiter) error {
 	if s == nil {
 		return nil
 	}
-	s.stopping = time.Now()
+	s.stoppingSince = time.Now()
 	arb.Close(s.channel.clock.Now())
 	s.background.Wait()
 	if err := s.closeErr.Load(); err != nil {
@@ -267,15 +272,15 @@ type recording struct {
 	log      *slog.Logger
 	released chan struct{} // is closed when the archive has closed it
 
-	ended      bool             // it has an End of Session
-	replaced   bool             // another take or session has followed it
-	undecided  bool             // packets wait for a decision; see noteUndecided
-	unreported moldcast.Stamp   // of the oldest discontinuity that is not reported yet, or 0
-	began      moldcast.Stamp   // when this process opened it
-	statsAt    moldcast.Instant // when storeStats last ran
-	stats      []byte           // the statistics that were stored last
-	statsLines int              // how many lines had delivered by then
-	lag        lag
+	ended           bool             // it has an End of Session
+	replaced        bool             // another take or session has followed it
+	undecided       bool             // packets wait for a decision; see noteUndecided
+	unreportedSince moldcast.Stamp   // the time of the oldest possible restart that is not logged yet, or 0
+	began           moldcast.Stamp   // when this process opened it
+	statsAt         moldcast.Instant // when storeStats last ran
+	stats           []byte           // the statistics that were stored last
+	statsLines      int              // how many lines had delivered by then
+	lag             lag              // how long its messages wait until they are durable
 }
 
 func recordingOf(t *merge.Take) *recording { return t.Writer.(*recording) }
@@ -284,14 +289,15 @@ func recordingOf(t *merge.Take) *recording { return t.Writer.(*recording) }
 // background, and returns merge.Pending. Only a channel that stops waits for them, up to stopReadWait.
 func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	for s := r.sink; ; time.Sleep(time.Millisecond) {
-		c, err := compare.Messages(r.View(), first, m, false)
+		const onlyInMemory = false
+		c, err := compare.Messages(r.View(), first, m, onlyInMemory)
 		if err != store.ErrCold {
 			return merge.MatchOf(c.Same, c.Different)
 		}
 		if s.reading.CompareAndSwap(false, true) {
 			go r.read(first, m.Clone()) // The end of the channel does not wait for it.
 		}
-		if time.Since(s.stopping) > stopReadWait { // That is always so while stopping is zero.
+		if s.stoppingSince.IsZero() || time.Since(s.stoppingSince) > stopReadWait {
 			return merge.Pending
 		}
 	}
@@ -301,13 +307,13 @@ func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match
 func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
 	defer r.sink.channel.inbox.Kick()
 	defer r.sink.reading.Store(false)
-	if _, err := compare.Messages(r.View(), first, m, true); err != nil && !errors.Is(err, store.ErrClosed) {
+	if _, err := compare.Messages(r.View(), first, m, mayReadDisk); err != nil && !errors.Is(err, store.ErrClosed) {
 		r.sink.readWarning.Do(func() { r.log.Warn("stored messages cannot be read for a comparison", "err", err) })
 		time.Sleep(readRetry)
 	}
 }
 
-// Sample implements fill.Sampler.
+// Sample returns the first stored packet. It implements fill.Sampler.
 func (r *recording) Sample() (moldcast.Piece, error) { return r.View().Cursor(1).NextHeld() }
 
 func (r *recording) AddControl(m moldcast.ControlPacket) {
@@ -318,9 +324,10 @@ func (r *recording) AddControl(m moldcast.ControlPacket) {
 	}
 }
 
-// Refuse does nothing, because the counters and a discontinuity report the conflict.
+// Refuse does nothing, because the counters and a stored doubt already report a packet that contradicts the take.
 func (r *recording) Refuse(*merge.Packet) {}
 
+// Withdraw cancels the End of Session.
 func (r *recording) Withdraw() {
 	r.Recording.Withdraw()
 	if r.ended {
@@ -332,21 +339,21 @@ func (r *recording) Withdraw() {
 func (r *recording) SetCurrent(current bool) {
 	r.Recording.SetCurrent(current)
 	r.replaced = !current
-	if c := r.sink.channel; current && r.sink == c.sink {
+	if c := r.sink.channel; current && r.sink == c.sink { // The copies of single lines are not acknowledged.
 		c.acks.follow(r.Recording)
 	}
 }
 
 // Lose stores a gap that is no longer requested as a hole, with the most exact reason, and logs it.
 func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
-	hasVenue := len(r.sink.channel.cfg.Receiver.Venues) > 0
+	hasVenue := len(r.sink.channel.cfg.Receiver.Venues) > 0 // a request server with the venue's own protocol
 	if r.sink.feed.Counts == feed.CountsArrivals {
 		reason = moldcast.NotCaptured // This host has dropped them.
-	} else if !r.sink.feed.Requests && !hasVenue {
+	} else if !r.sink.feed.Requests && !hasVenue { // The feed has no MoldUDP64 requests either.
 		reason = moldcast.NoRetransmission
 	}
 	r.AddHole(moldcast.Hole{Range: lost, Reason: reason})
-	// After a restart, the old holes are lost again. That must not raise another alert.
+	// After a restart, Lose is called again for the old holes, but the counter does not rise. They must not raise another alert.
 	c := r.sink.channel
 	if total := c.receiver.Arbiter.Counters.MessagesLost; total > r.sink.messagesLost {
 		r.sink.messagesLost = total
@@ -414,8 +421,8 @@ func (r *recording) encodeStats(t *merge.Take) []byte {
 	return stats
 }
 
-// linesOf counts the lines that have delivered a take.
-func (c *Channel) linesOf(t *merge.Take) (n int) {
+// countLinesOf counts the lines that have delivered a take.
+func (c *Channel) countLinesOf(t *merge.Take) (n int) {
 	for line := range c.cfg.Lines {
 		n += min(len(t.SendersOn(line)), 1)
 	}
@@ -426,13 +433,14 @@ func (c *Channel) linesOf(t *merge.Take) (n int) {
 func (r *recording) storeStats(t *merge.Take) {
 	c := r.sink.channel
 	stats := r.encodeStats(t)
-	r.statsLines = c.linesOf(t)
+	r.statsLines = c.countLinesOf(t)
 	r.statsAt = c.clock.Now()
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
 		r.AddCapture(store.CaptureInfo{Started: c.started().Time(), Began: r.began.Time(), Until: c.clock.Wall().Time(), Stats: stats, IsRunning: true})
 	}
 	if c.receiver.Arbiter.IsTrading {
-		r.stats = nil // The next ones are stored in any case, so that a silence does not look like an outage.
+		// In the trading hours, even unchanged statistics are stored. They show that the capture ran during a silence.
+		r.stats = nil
 	}
 }

@@ -29,16 +29,16 @@ type Status struct {
 	Since      *time.Time             `json:"since,omitempty"`     // of StateDegraded
 	LastLoss   *time.Time             `json:"last_loss,omitempty"` // when this process last recorded a hole
 	Trading    *bool                  `json:"trading,omitempty"`   // nil without trading hours
-	Reasons    []Degradation          `json:"reasons"`
+	Reasons    []Degradation          `json:"reasons"`             // why the channel is degraded now
 	Open       *OpenGaps              `json:"open,omitempty"`
-	Degraded   []Degraded             `json:"degraded"`
+	Degraded   []Degraded             `json:"degraded"` // how often and how long it has been, for each reason
 	Rate       Rate                   `json:"rate_per_second"`
 	Verdicts   Verdicts               `json:"verdicts"`
 	Lines      []LineStatus           `json:"lines"`
 	Repair     Seconds                `json:"repair_seconds"` // how long recovered gaps were open
 	Sockets    []SocketStatus         `json:"sockets"`
-	Recovering []receiver.Recovering  `json:"recovering"`
-	Venues     []receiver.VenueStatus `json:"request_servers,omitempty"` // in the venue's own protocol
+	Recovering []receiver.Recovering  `json:"recovering"`                // the recovery streams that deliver now
+	Venues     []receiver.VenueStatus `json:"request_servers,omitempty"` // those that use the venue's own protocol
 	merge.Counters
 	Storage  Storage         `json:"storage"`
 	Acks     *AckStatus      `json:"acks,omitempty"`
@@ -53,7 +53,7 @@ type Status struct {
 	// Measured has the histograms behind Lines and Repair.
 	Measured *measure.LineTotals `json:"-"`
 
-	// Problems has the Reasons, and those that do not degrade the channel; see Facts.
+	// Problems has all current problems: those in Reasons, and those that do not degrade the channel, such as a lossy line.
 	Problems []health.Problem `json:"-"`
 
 	isClosed bool // It is silent outside its trading hours.
@@ -65,20 +65,20 @@ type SenderStatus struct {
 	Line string     `json:"line"`
 }
 
-// Verdicts count what the arbiter has done with the received messages; they are unrelated to store.Verdict. WrongSession
-// counts datagrams.
+// Verdicts count what the arbiter, which merges the lines, has done with the received messages. They are unrelated to
+// store.Verdict. WrongSession counts datagrams.
 type Verdicts struct {
 	InOrder      uint64 `json:"in_order"`
 	Early        uint64 `json:"early"` // stored above a gap
 	Fill         uint64 `json:"fill"`  // stored into a gap
-	Stale        uint64 `json:"stale"` // stored after they were lost
+	AfterLoss    uint64 `json:"stale"` // stored into a gap that had already been given up as lost
 	Duplicate    uint64 `json:"duplicate"`
 	Conflict     uint64 `json:"conflict"`
 	Overflow     uint64 `json:"overflow"` // refused by the archive
 	WrongSession uint64 `json:"wrong_session"`
 }
 
-// LineStatus describes the quality of one line.
+// LineStatus describes the quality of one line, which is one of the redundant copies of a feed (A, B).
 type LineStatus struct {
 	Line       string     `json:"line"`
 	Addr       string     `json:"addr"`
@@ -95,8 +95,8 @@ type LineStatus struct {
 	// Inexact counts the packets that had no usable time of the card or the switch.
 	Inexact uint64 `json:"inexact_packets,omitempty"`
 
-	Skew     Seconds  `json:"skew_seconds"`
-	Disorder Messages `json:"disorder_messages"`
+	Skew     Seconds  `json:"skew_seconds"`      // how much later than on another line its packets arrived
+	Disorder Messages `json:"disorder_messages"` // how far below its highest message its late packets began
 
 	// Latency is nil if the feed has no send time, or if the line has delivered nothing of the newest measured second.
 	Latency *Latency `json:"latency_seconds,omitempty"`
@@ -152,7 +152,8 @@ type SocketStatus struct {
 	KernelDropped uint64 `json:"kernel_dropped"`
 }
 
-// SessionStatus describes a take. NextSeq, DurableSeq and HeadSeq are exclusive.
+// SessionStatus describes one recording of a session. A session has several recordings, called takes, if its sender has
+// restarted the numbers. A missing range is a hole, and counts as an open gap while the capture still requests it.
 type SessionStatus struct {
 	Channel    string           `json:"channel"` // with the unit or line, if the feed has several
 	Session    moldcast.Session `json:"session"`
@@ -160,10 +161,10 @@ type SessionStatus struct {
 	State      string           `json:"state"` // a store.State; a take that is not the current one has ended
 	Verdict    store.Verdict    `json:"verdict"`
 	FirstSeq   moldcast.Seq     `json:"first_seq"`
-	NextSeq    moldcast.Seq     `json:"next_seq"`
-	DurableSeq moldcast.Seq     `json:"durable_seq"`
-	HeadSeq    moldcast.Seq     `json:"head_seq"`
-	Holes      int              `json:"holes"` // including open gaps
+	NextSeq    moldcast.Seq     `json:"next_seq"`    // the first missing message
+	DurableSeq moldcast.Seq     `json:"durable_seq"` // Each message below it is on disk, or is recorded there as lost.
+	HeadSeq    moldcast.Seq     `json:"head_seq"`    // one past the highest stored message
+	Holes      int              `json:"holes"`       // including open gaps
 	OpenGaps   int              `json:"open_gaps,omitempty"`
 	Segments   int              `json:"segments"`
 	Lag        uint64           `json:"lag"`              // HeadSeq - DurableSeq
@@ -174,11 +175,12 @@ type SessionStatus struct {
 	Lost     uint64         `json:"lost,omitempty"`
 	LastLost *moldcast.Hole `json:"last_lost,omitempty"` // the highest of those holes
 
-	Pruned bool `json:"pruned,omitempty"` // see store.Info.IsPruned
+	Pruned bool `json:"pruned,omitempty"` // deleted by retention; see store.Info.IsPruned
 
 	moldcast.Provenance
-	view  *store.View
-	fault string
+	view   *store.View
+	fault  string // why the recording is damaged, or ""
+	isOpen bool   // the capture still writes it
 }
 
 // Timing describes the requests of an open take. 0 means unknown.
@@ -283,14 +285,13 @@ func (s *SessionStatus) count() {
 	s.Verdict = info.Verdict
 	s.fault = info.Fault
 	s.Pruned = info.IsPruned()
-	isOpen := s.Timing != nil
 	var last moldcast.Hole
 	for _, h := range holes {
-		if !isOpen || !h.Awaited {
+		if isRequested := s.isOpen && h.Awaited; isRequested {
+			s.OpenGaps++
+		} else {
 			s.Lost += h.Range.Len()
 			last = h
-		} else {
-			s.OpenGaps++
 		}
 	}
 	if s.Lost > 0 {
@@ -309,12 +310,13 @@ func (c *Channel) status(measured *measure.LineTotals) Status {
 	if c.sink.lastLoss != 0 {
 		st.LastLoss = new(c.sink.lastLoss.Time())
 	}
-	if c.copies != nil {
-		st.LineCopies = c.copies.sessions(c.receiver.LineCopies, now)
+	if c.lineCopies != nil {
+		st.LineCopies = c.lineCopies.sessions(c.receiver.LineCopies, now)
 	}
 	n := &arb.Counters
+	// The counters overlap: Messages includes Early and Late, and Late includes Stale, the messages that had been given up.
 	st.Verdicts = Verdicts{
-		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), Stale: n.Stale,
+		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), AfterLoss: n.Stale,
 		Duplicate: n.Duplicates, Conflict: n.Conflicts, Overflow: n.QueueDropped, WrongSession: n.WrongSession,
 	}
 	st.Lines = c.lineStatus(st.Measured)
@@ -364,16 +366,18 @@ func (c *Channel) lineStatus(measured *measure.LineTotals) (lines []LineStatus) 
 	return lines
 }
 
+// sessions describes the recently closed recordings, and then the open ones.
 func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionStatus {
 	list := []SessionStatus{}
 	for _, rec := range s.closed {
-		if st := rec.status(); !st.Redundant {
+		if st := rec.status(); !st.Redundant { // A repair has moved the messages of a redundant one to other takes.
 			list = append(list, st)
 		}
 	}
 	for t := range arb.Takes {
 		rec := recordingOf(t)
 		st := rec.status()
+		st.isOpen = true
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
 		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps.RoundTrip().Seconds()}
 		list = append(list, st)

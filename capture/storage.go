@@ -11,7 +11,8 @@ import (
 )
 
 // Storage is the part of a Status that says whether received messages reach the disk, and else what the operator can do. The
-// channels of a process share one journal, so they report the same bytes and journals.
+// channels of a process append to one journal, which is later sealed into segments. So they all report the same
+// WaitingBytes and Unsealed.
 type Storage struct {
 	State        string     `json:"state"`
 	Since        *time.Time `json:"since,omitempty"`
@@ -21,7 +22,7 @@ type Storage struct {
 	Unsealed     int        `json:"unsealed_journals"` // finished, not sealed yet
 	DroppedNotes uint64     `json:"dropped_notes"`     // heartbeats and notes that were not stored
 
-	kind health.Kind
+	kind health.Kind // of the problem, or ""
 }
 
 // The states of Storage.
@@ -71,7 +72,7 @@ func (s *sink) storage() Storage {
 	switch {
 	case h.Err != nil:
 		report(storageFailing, health.NotStoring, h.Err, h.Since)
-	case s.openErr != nil:
+	case s.openErr != nil: // The last attempt to open a recording has failed.
 		report(storageFailing, health.NotStoring, s.openErr, s.openErrSince)
 	case !h.StalledSince.IsZero():
 		report(storageFailing, health.DiskSlow, errStalled, h.StalledSince)
@@ -83,10 +84,12 @@ func (s *sink) storage() Storage {
 	return st
 }
 
-// slowLoad returns the beginning of a Load that has exceeded store.StallLimit, or zero.
+// slowLoad returns since when new messages have waited for their recording to be read from the archive. It returns zero unless
+// that has taken store.StallLimit.
 func (s *sink) slowLoad() time.Time {
 	for id, began := range s.loadBegan {
-		if len(s.loads[id]) == 0 && time.Since(began) >= store.StallLimit {
+		isPending := len(s.loads[id]) == 0 // The channel has no result yet.
+		if isPending && time.Since(began) >= store.StallLimit {
 			return began
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // its sender has restarted under the same name. A later take supersedes an earlier one, but the highest number need not be the
 // current take, because an import or a repair may add an old one afterwards.
 
-// CurrentTake returns the highest take of a session that is not superseded, or else the highest one. It ignores void takes,
-// such as deleted ones. The Take of the result is 0 if there is none.
+// CurrentTake returns the highest take of a session that is not superseded, or else the highest one. It ignores void takes:
+// those that are deleted, redundant or of an unknown sender. The Take of the result is 0 if there is none.
 func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Ref, error) {
 	v, err := currentView(a, channel, s)
 	if v == nil {
@@ -21,6 +21,7 @@ func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Re
 	return v.Ref(), nil
 }
 
+// currentView is CurrentTake, but returns the loaded take, or nil.
 func currentView(a *store.Archive, channel string, s moldcast.Session) (highest *store.View, _ error) {
 	takes, err := a.Takes(channel, s)
 	if err != nil {
@@ -32,7 +33,7 @@ func currentView(a *store.Archive, channel string, s moldcast.Session) (highest 
 			return nil, err
 		}
 		switch x := v.Activity(); {
-		case x.IsVoid():
+		case x.IsVoid(): // Nothing continues it.
 		case !x.Superseded:
 			return v, nil
 		default:

@@ -17,8 +17,8 @@ import (
 // Some venues divide a channel into units, each with its own sequence numbers. If one unit stops, the others keep the lines
 // alive, and no gap shows the loss. This file finds such a silent unit for the rules in rules.go.
 //
-// A unit should send if it was received since the trading hours began, or if it is expected. The key units lists the expected
-// ones. Without that key, they are those that the archive has of the last trading day.
+// A unit should send if it was received since the trading hours began, or if it is expected. The configuration key `units` lists
+// the expected ones. Without that key, they are those that the archive has of the last trading day.
 
 // unitState remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
 type unitState struct {
@@ -28,9 +28,9 @@ type unitState struct {
 }
 
 type receivedUnit struct {
-	last     moldcast.Instant
-	lines    [MaxLines]bool // that have carried it
-	hasEnded bool
+	last     moldcast.Instant // of its last packet on any line
+	lines    [MaxLines]bool   // that have carried it
+	hasEnded bool             // its current recording has an End of Session
 }
 
 type expectedUnits struct {
@@ -40,7 +40,7 @@ type expectedUnits struct {
 
 // findSilentUnits returns the units that should send now, but are silent on all lines.
 func (c check) findSilentUnits() []string {
-	if c.feed.Covers != feed.CoversUnit {
+	if hasUnits := c.feed.Covers == feed.CoversUnit; !hasUnits {
 		return nil
 	}
 	c.noteUnits()
@@ -57,7 +57,8 @@ func (c check) findSilentUnits() []string {
 	slices.SortFunc(due, health.CompareNames)
 	return slices.DeleteFunc(slices.Compact(due), func(name string) bool {
 		u := c.units.received[name]
-		mayBeSilent := u.hasEnded && !c.calendar.Load().IsSet() // See expectsPackets.
+		// With trading hours, an End of Session excuses no silence, because it may be of an earlier day.
+		mayBeSilent := u.hasEnded && !c.calendar.Load().IsSet()
 		return mayBeSilent || c.isRecent(u.last, c.silenceLimit())
 	})
 }
@@ -101,13 +102,14 @@ func (c *Channel) expectedUnits() []string {
 	known, calendar := c.units.expected.Load(), c.calendar.Load()
 	if now := c.clock.Wall(); now >= known.until || calendar != c.units.readFor {
 		c.units.readFor = calendar
-		c.units.expected.Store(&expectedUnits{known.names, store.Forever})
+		c.units.expected.Store(&expectedUnits{known.names, store.Forever}) // so that no second read begins meanwhile
 		c.sink.background.Go(func() { c.units.expected.Store(c.readExpectedUnits(now)) })
 	}
 	return known.names
 }
 
-// readExpectedUnits uses the trading hours of the running configuration, as the other rules do, and not the stored ones.
+// readExpectedUnits returns the configured units, or else those that the archive has of the last trading day and of today. It
+// uses the trading hours of the running configuration, as the other rules do, and not the stored ones.
 func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 	cs := store.Calendars{Now: now.Time().Local(), Given: store.Hours{Default: *c.calendar.Load()}}
 	h := cs.Of(c.Name())
@@ -125,6 +127,7 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 	}
 	recordings := found.Infos()
 	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)
-	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // The units that were received today before this process started.
+	// The units that are expected tomorrow are those of today, including any that were received before this process started.
+	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings)
 	return &expectedUnits{append(names, beforeRestart...), moldcast.StampOf(today.End)}
 }

@@ -20,9 +20,9 @@ type Node struct {
 	Channels   []Channel
 	Problems   []Problem // that the process has found itself, such as a failed Reload
 	Unreadable string    // why the archive cannot be read
-	Statements string    // why the chain of statements is broken
+	Statements string    // why the chain of statements, which attest the archive's content, is broken
 	Disk       *store.Space
-	Upload     *bucket.Backlog
+	Upload     *bucket.Backlog // what is not uploaded yet
 	Clock      store.Clock
 }
 
@@ -64,7 +64,7 @@ type Channel struct {
 type Recording struct {
 	Name    string
 	Verdict store.Verdict
-	Fault   string
+	Fault   string // why it is damaged, or ""
 	Lost    uint64 // messages in holes
 	Detail  string // follows the number of lost messages in the text
 }
@@ -111,12 +111,13 @@ func Judge(n Node) *Report {
 			r.Headline = fmt.Sprintf(a.headline, english.Plural(len(doing[a.Activity]), "channel", ""))
 		}
 	}
-	tiles[""] = new(Tile) // The problems of the node have no tile.
+	tiles[""] = new(Tile) // The problems of the node have no channel, and go to this unused tile.
 	var cases []Problem
 	for _, g := range slices.Backward(r.Urgent()) {
 		r.Severity, r.Headline = g.Severity, g.Headline
 		cases = slices.Concat(g.Cases, cases)
 	}
+	// A group may mix kinds, so each tile shows the most urgent problem of its own channel.
 	slices.SortStableFunc(cases, func(a, b Problem) int { return a.Kind.rank() - b.Kind.rank() })
 	for _, p := range slices.Backward(cases) {
 		tiles[p.Channel].Severity = p.Severity()
@@ -130,12 +131,14 @@ func (r *Report) Urgent() []Group {
 	return slices.DeleteFunc(slices.Clone(r.Problems), func(g Group) bool { return !g.Severity.NeedsAttention() })
 }
 
+// ownProblems returns the problems that belong to no channel. It first lists candidates, and then drops those without a text.
 func (n Node) ownProblems() []Problem {
 	problems := []Problem{{Kind: Unreadable, Text: n.Unreadable}, {Kind: Statements, Text: n.Statements}}
 	add := func(kind Kind, format string, args ...any) {
 		problems = append(problems, Problem{Kind: kind, Text: fmt.Sprintf(format, args...)})
 	}
-	if d := n.Disk; d != nil && d.FreeBytes < d.ReserveBytes+d.SizeBytes/20 {
+	const lowShare = 20 // The disk is low if less than 1/20 of it is free above the reserve.
+	if d := n.Disk; d != nil && d.FreeBytes < d.ReserveBytes+d.SizeBytes/lowShare {
 		add(DiskLow, "%s are free, and storing stops at %s", humanize.IBytes(d.FreeBytes), humanize.IBytes(d.ReserveBytes))
 	}
 	if u := n.Upload; u != nil {
@@ -151,6 +154,8 @@ func (n Node) ownProblems() []Problem {
 	return append(problems, n.Problems...)
 }
 
+// judge returns the problems of the channel and its recordings, and the sum of their lost messages. If a recording is both in
+// use and stored, the facts of the process count, because they are newer.
 func (c Channel) judge() (problems []Problem, lost uint64) {
 	isInUse := func(stored Recording) bool {
 		return slices.ContainsFunc(c.Recordings, func(r Recording) bool { return r.Name == stored.Name })

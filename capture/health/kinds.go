@@ -22,7 +22,7 @@ const (
 	Idle     Severity = "idle"     // There is no problem, and nothing to do.
 )
 
-// NeedsAttention is also true for a severity of a later version.
+// NeedsAttention reports whether somebody must act. It is also true for an unknown severity, which a newer node may send.
 func (s Severity) NeedsAttention() bool { return !slices.Contains([]Severity{Notice, OK, Idle}, s) }
 
 // Kind is the stable name of a problem.
@@ -80,7 +80,7 @@ const (
 type Class struct {
 	Kind     Kind
 	Severity Severity
-	Patience time.Duration // A shorter problem is normal.
+	Patience time.Duration // A problem is reported only after it has lasted so long.
 	Title    string        // LINE stands for the name of the line, and CAUSE for Problem.Cause.
 	Advice   string
 }
@@ -142,7 +142,7 @@ var sharedTitles = map[Kind]string{
 	Timestamps:    "inexact times from CAUSE",
 }
 
-// effects has the problems that follow from another one. They are not reported while that lasts.
+// effects maps a problem to those that follow from it. They are not reported while their cause lasts.
 var effects = map[Kind][]Kind{
 	NotStoring:    {DiskLow, Lagging, Gap, NoSchema, NoHours},
 	DiskSlow:      {Lagging, Gap},
@@ -154,7 +154,7 @@ var effects = map[Kind][]Kind{
 // Explains reports whether a problem of the kind effect is only a result of one of the kind k.
 func (k Kind) Explains(effect Kind) bool { return slices.Contains(effects[k], effect) }
 
-// rank is the place in Classes, or -1 for a kind of another version.
+// rank is the index in Classes, so a lower one is more urgent. It is -1 for an unknown kind, as from a newer node.
 func (k Kind) rank() int {
 	return slices.IndexFunc(Classes, func(c Class) bool { return c.Kind == k })
 }

@@ -13,9 +13,10 @@ import (
 
 var levels = map[Severity]slog.Level{Critical: slog.LevelError, Warning: slog.LevelWarn, Notice: slog.LevelWarn}
 
-// Log writes the beginnings and ends of problems to the log. One cause, such as a dead interface, may hit hundreds of
-// channels. So a change waits for those of other channels, and each Group gets one line. Channels that notice the same cause
-// later are collected for spreadTime. Channels with one clock may share a Log.
+// Log writes the beginnings and ends of problems to the log. One cause, such as a dead interface, may hit hundreds of channels.
+// So a change waits for those of other channels, and the problems with one cause get one line. After that line the cause is
+// paused for spreadTime: channels that notice it later are collected for a single further line. Channels with one clock may
+// share a Log.
 type Log struct {
 	To     *slog.Logger
 	Gather time.Duration // how long a change waits for those of other channels
@@ -23,7 +24,7 @@ type Log struct {
 	mu           sync.Mutex
 	begun, ended []Problem               // are not written yet
 	due          moldcast.Instant        // when they are written
-	recent       map[Problem]*causePause // by Kind and Cause
+	recent       map[Problem]*causePause // the paused causes, by Problem.origin
 }
 
 // spreadTime is the pause between two lines about one cause. Each channel notices a dead server only at its next gap.
@@ -47,7 +48,7 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.begun)+len(l.ended) == 0 {
-		l.due = now.Add(l.Gather)
+		l.due = now.Add(l.Gather) // Nothing waits, so the wait begins with these changes.
 	}
 	for _, p := range begun {
 		if s := l.recent[p.origin()]; s != nil {
@@ -67,10 +68,10 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 	}
 }
 
-// origin is the key of Log.recent.
+// origin returns only the kind and the cause of p, which the problems of many channels may share.
 func (p Problem) origin() Problem { return Problem{Kind: p.Kind, Cause: p.Cause} }
 
-// release ends the pause of a cause.
+// release ends the pause of a cause, and queues the problems that it has held back.
 func (l *Log) release(origin Problem) {
 	if s := l.recent[origin]; s != nil {
 		l.begun = append(l.begun, s.later...)
@@ -78,7 +79,7 @@ func (l *Log) release(origin Problem) {
 	}
 }
 
-// pause begins the pause of each cause that has begun and not ended.
+// pause pauses each cause whose beginning is about to be written, and releases each one whose end is.
 func (l *Log) pause() {
 	if l.recent == nil {
 		l.recent = map[Problem]*causePause{}

@@ -30,7 +30,7 @@ func (p Problem) HasLasted(now time.Time) bool {
 	return max(now.Sub(p.Since), 0) >= p.Kind.class().Patience
 }
 
-// IsOutage reports whether the process cannot do its job. A fault of the feed or of a recording is none.
+// IsOutage reports whether the process cannot do its job. A fault of the feed or of a recording is no outage.
 func (p Problem) IsOutage() bool {
 	return slices.Contains([]Kind{Unreadable, Failed, NotStoring, DiskSlow}, p.Kind)
 }
@@ -63,7 +63,7 @@ func (p Problem) Suspect() string {
 	return p.Cause
 }
 
-// groupKey is equal for the problems of one Group. A dead interface has three symptoms,
+// groupKey is equal for the problems of one Group. Three kinds share a key, because a dead interface may show as any of them,
 // depending on its carrier and on the other lines of each channel.
 func (p Problem) groupKey() string {
 	if slices.Contains([]Kind{NoPackets, InterfaceDown, LineSilent}, p.Kind) {
@@ -72,7 +72,8 @@ func (p Problem) groupKey() string {
 	return string(p.Kind) + " " + p.Suspect()
 }
 
-// Grouped returns the most urgent group first. The problems of a channel must be neighbours, and keep their order.
+// Grouped combines the problems that share a cause, and returns the most urgent group first. In problems, those of one channel
+// must be next to each other. Equally urgent ones keep their order.
 func Grouped(problems []Problem) []Group {
 	byUrgency := func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Kind.rank(), b.Kind.rank()), cmp.Compare(a.Suspect(), b.Suspect()))
@@ -93,6 +94,7 @@ func Grouped(problems []Problem) []Group {
 	return groups
 }
 
+// groupOf makes a group of problems that have one groupKey. The first one must be the most urgent.
 func groupOf(problems []Problem) Group {
 	first := problems[0]
 	class := first.Kind.class()
@@ -108,6 +110,7 @@ func groupOf(problems []Problem) Group {
 		title = cmp.Or(sharedTitles[g.Kind], title)
 	}
 	g.Title = first.fill(title)
+	// The headline counts only the channels that have the most urgent kind, because the title describes that one.
 	worst := Group{Cases: slices.DeleteFunc(slices.Clone(g.Cases), func(p Problem) bool { return p.Kind != g.Kind })}
 	g.Headline = g.Title + where(worst.Channels())
 	return g
@@ -118,13 +121,14 @@ func (p Problem) fill(title string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(title, "LINE", p.Line), "CAUSE", p.Cause)
 }
 
-// Severity may be milder than that of the problem's Group.
+// Severity returns the severity of p's kind, which may be milder than that of its Group.
 func (p Problem) Severity() Severity { return p.Kind.class().Severity }
 
-// withoutEffects removes the problems that another one of their channel explains. Any channel may explain one of the node.
-// A missing interface also explains the servers and settings that need it.
+// withoutEffects removes the problems that only follow from another one of their channel, as a lag does from a full disk. A
+// problem of the node (without a channel) may follow from one of any channel. A missing interface also explains the servers and
+// settings that need it.
 func withoutEffects(problems []Problem) []Problem {
-	explained := map[Problem]bool{}
+	explained := map[Problem]bool{} // The keys are patterns, with only some fields set.
 	for _, p := range problems {
 		for _, effect := range effects[p.Kind] {
 			explained[Problem{Kind: effect, Channel: p.Channel}] = true

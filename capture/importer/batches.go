@@ -10,9 +10,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// This file decides which capture files are read together, as one batch. The arbiter must see the lines of a session side by
-// side, as on the network. But it must see each line only once, because numbers that go back look like a restart. So a file
-// that repeats a period of a line begins another batch:
+// This file decides which capture files are read together, as one batch. A feed is sent on redundant lines (A, B), and each
+// capfile.Flow here is one of them. The arbiter, which merges the lines, must see them side by side, as on the network. But it
+// must see each line only once, because numbers that go back look like a restart. So a file that repeats a period of a line
+// begins another batch:
 //
 //	a1.pcap     line A   09:00-10:00    batch 1
 //	b.pcap      line B   09:00-11:00    batch 1, merged with line A by time
@@ -32,7 +33,7 @@ func (s period) follows(o period) bool { return s.from >= o.to && s != o }
 // A batch is files that are imported like one merged file. A file without times or frames is alone.
 type batch struct {
 	files      []*file
-	showsLines bool                     // the files show what each line has delivered, and when
+	showsLines bool                     // the files have real addresses and times, so they can be merged by time
 	days       map[moldcast.Stamp]bool  // the UTC midnights of all files
 	lines      map[*capfile.Flow]period // the period of each line in the last file that has it
 	running    []*file                  // the files that have not ended when the last one begins
@@ -51,7 +52,7 @@ func (b *batch) add(f *file) {
 // isContinuedBy reports whether f can be added to b.
 func (b *batch) isContinuedBy(f *file) bool {
 	repeats := slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return !f.lines[line].follows(b.lines[line]) })
-	isSameDay := time.Duration(f.period.from-b.to) < continuity.NewDay
+	isSameDay := time.Duration(f.period.from-b.to) < continuity.NewDay // no pause of 12 hours lies between them
 	return b.showsLines && !repeats && isSameDay && len(b.running) < maxOpen
 }
 
@@ -62,11 +63,12 @@ func (b *batch) endsBefore(f *file) bool {
 
 // batchesOf divides files into batches, and keeps their order as far as possible.
 func (s *streams) batchesOf(files []*file) (batches []*batch) {
-	newest := slices.Repeat([]*batch{{}}, len(s.families)) // for each family, the batch that a further file may continue
+	newest := slices.Repeat([]*batch{{}}, len(s.families)) // for each family (see below), the batch that a further file may continue
 	for _, f := range files {
 		family := s.families.find(f.family)
 		previous := newest[family]
-		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsMisplaced
+		// The lines that are read last have only estimated times, because their clock was wrong.
+		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsLastLines
 		if showsLines && previous.isContinuedBy(f) {
 			previous.add(f)
 			continue
@@ -74,15 +76,15 @@ func (s *streams) batchesOf(files []*file) (batches []*batch) {
 		b := &batch{showsLines: showsLines, days: map[moldcast.Stamp]bool{}, lines: map[*capfile.Flow]period{}}
 		b.add(f)
 		batches = append(batches, b)
-		if previous.endsBefore(f) { // A mere copy must not keep the other files apart.
+		if previous.endsBefore(f) { // If f only repeats a period, as copy.pcap does, later files still continue the previous batch.
 			newest[family] = b
 		}
 	}
 	return batches
 }
 
-// families is a union-find forest over the indexes of the flows. Streams are of one family if they share
-// a session or a file. Families are imported one after another, so that few files are open at once.
+// families is a union-find forest over the indexes of the flows. Two streams (flows that parse as a feed) are of one family if
+// they share a session or a file. Families are imported one after another, so that few files are open at once.
 type families []int
 
 func (parents families) find(i int) int {
@@ -100,12 +102,13 @@ func (parents families) join(i, j int) {
 // placeFiles sets the families, and the streams and the period of each file.
 func (s *streams) placeFiles() {
 	flows := s.Flows()
-	s.families = make(families, len(flows)+1) // The files may have no flow.
+	s.families = make(families, len(flows)+1) // A file without a flow has family 0, which must exist.
 	for i, flow := range flows {
 		to, isStream := s.targets[flow]
 		if !isStream {
 			continue
 		}
+		// The parent is the first stream of the same channel that shares a session with this one.
 		s.families[i] = slices.IndexFunc(flows, func(o *capfile.Flow) bool {
 			return s.targets[o].channel == to.channel && capfile.Channel{flow}.Relation(o) != capfile.Unrelated
 		})
@@ -119,7 +122,7 @@ func (s *streams) placeFiles() {
 			f.lines[flow] = *times
 			f.period.from = moldcast.MinNonZero(f.period.from, times.from)
 			f.period.to = max(f.period.to, times.to)
-			f.line = max(f.line, to.line)
+			f.highestLine = max(f.highestLine, to.line)
 			f.family = slices.Index(flows, f.flows[0])
 			s.families.join(f.family, i)
 		}

@@ -22,8 +22,8 @@ import (
 // ErrTakenOver means that a capture has started, and needs a recording of the import. Importing the files again adds the rest.
 var ErrTakenOver = errors.New("a capture has taken the recording over; run the import again")
 
-// keyOf returns an ID that is equal for all takes that the same packet could continue. In a dated feed (one without session
-// names, whose takes are named after their dates) these are all takes of the unit.
+// keyOf returns an ID that is equal for all takes (recordings) that the same packet could continue. Usually these are the takes
+// of one session. A dated feed has no session names, and its takes are named after their dates, so there the name is ignored.
 func (c *channel) keyOf(id arbiter.ID) arbiter.ID {
 	if c.feed.Dated() {
 		id.Session = moldcast.Session{}
@@ -70,6 +70,7 @@ func (im *importer) openTemporary() error {
 func (t *take) repairLiveRecording(ctx context.Context) {
 	im, theirs := t.channel.im, listing.Describe(t.View())
 	site := repair.ArchiveSite(t.Archive, t.contribution.fill.Source)
+	// The repair must see only t, and not the other takes of the temporary archive.
 	listAll := site.List
 	site.List = func(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
 		list, err := listAll(ctx, q)
@@ -80,7 +81,7 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 		return list, err
 	}
 	s := repair.NewSync(im.archive, im.By, im.Log)
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // The repair also works without trading hours.
 	if err := s.Channel(ctx, site, calendars, t.channel.name, theirs.Times); err != nil {
 		im.report.faultf("", "%v: %v", t.Ref(), err)
 	} else if len(s.Results) == 0 {
@@ -93,15 +94,16 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 		r := t.result
 		r.describe(s.Results[ref].View)
 		r.Messages = s.Results[ref].Messages
+		// What was new to the temporary archive, but not to the real one, is a duplicate.
 		r.Duplicates += t.result.Messages - min(r.Messages, t.result.Messages)
 		im.report.add(r)
 	}
 }
 
-// distrustExport weakens theirs, the description of t, if the files may be an export of the live recording. An export repeats
-// both sides of each doubt of that recording, and so would seem to settle it. So theirs gets each of those doubts, unless it
-// has new messages within it; mayBeOwnExport is the same rule. It also loses its evidence of times, because those may be our
-// own estimates.
+// distrustExport weakens theirs, the description of t, if the files may have been exported from the live recording. That
+// recording may have doubts: places where the sender may have restarted. An export has the messages on both sides of such a
+// place, and so would seem to rule the restart out. So theirs gets each of those doubts, unless it has new messages within it.
+// It also loses its evidence of when packets arrived (Witness and Relayed), because those times may be our own estimates.
 func (t *take) distrustExport(theirs *listing.Recording) {
 	c := t.channel
 	if !c.im.hasExport() {

@@ -20,7 +20,8 @@ const (
 	maxRewind   = time.Minute            // If a line goes further back in time, another file begins there, as after `cat`.
 )
 
-// A channel passes the packets of one channel to its arbiter, and stands in for the clock of a live capture.
+// A channel passes the packets of one channel to its arbiter, which merges the redundant lines and stores the messages. It
+// also stands in for the clock of a live capture.
 //
 // The arbiter needs a clock that never goes back, but the times in files may do anything. So now only advances, by the amount
 // by which each packet exceeds the highest time so far:
@@ -28,25 +29,26 @@ const (
 //	time of the packet    10:00:00   10:00:02   10:00:01   10:00:03
 //	now                   0 s        2 s        2 s        3 s
 //
-// When a batch of files ends, or a line goes far back, the arbiter decides about all that waits, and the times begin anew.
+// When a batch (the files that are read together) ends, or a line goes far back, the arbiter stores or rejects all packets
+// that it still holds, and the times begin anew.
 type channel struct {
 	im       *importer
 	name     string
 	feed     feed.Properties
 	arbiter  *arbiter.Arbiter
-	groups   []string // the address of each line, by its number
-	controls knownControls
+	groups   []string                   // the address of each line, by its number
+	controls knownControls              // recognizes heartbeats and the like that are stored already
 	captured map[arbiter.ID]*store.View // the recordings that a running capture writes; see divert
 
-	isUnwanted bool // its packets are skipped; see repeatFor
+	isUnwanted bool // its packets are skipped, because the files are read again only for other channels
 
-	now, nextPoll moldcast.Instant
+	now, nextPoll moldcast.Instant // now begins at 1, because the instant 0 means never
 
 	// These describe the current batch.
-	latest, previous moldcast.Stamp // the highest time, and that of the last packet
-	offered          moldcast.Stamp // the time of the last packet, even if that is invented
-	lastOnLine       [moldcast.AnswerLine]position
-	waiting          []*merge.Packet // packets whose time may be wrong; see outlier.go
+	latest, previous moldcast.Stamp                // the highest time, and that of the last packet
+	offered          moldcast.Stamp                // the time of the last packet, even if that is invented
+	lastOnLine       [moldcast.AnswerLine]position // by the number of the line; all those are below AnswerLine
+	waiting          []*merge.Packet               // packets whose time may be wrong; see outlier.go
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.
@@ -99,7 +101,7 @@ func (c *channel) offer(p *merge.Packet) {
 	c.arbiter.Offer(c.now, p)
 }
 
-// addAnswer is add for the answer of a request server.
+// addAnswer imports a retransmission, which only fills gaps and does not advance the clock.
 func (c *channel) addAnswer(p *merge.Packet) error {
 	c.releaseAll()
 	c.arbiter.OfferAnswer(c.now, p)
@@ -121,14 +123,14 @@ func (c *channel) endBatch() {
 	c.decideAll()
 }
 
-// decideAll decides about the packets that wait in the arbiter. What follows is
+// decideAll makes the arbiter store or reject the packets that it still holds, and lets a long silence pass. What follows is
 // then judged as it would be in an import of its own.
 func (c *channel) decideAll() {
 	c.arbiter.Close(c.now)
 	c.now = c.now.Add(c.arbiter.Silence())
 	c.latest, c.previous = 0, 0
 	clear(c.lastOnLine[:])
-	if n := c.arbiter.Counters.QueueDropped; n > 0 {
+	if n := c.arbiter.Counters.QueueDropped; n > 0 { // The arbiter had no room to hold them until it knew their recording.
 		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))
 	}
 }

@@ -22,10 +22,10 @@ type clock func(data []byte) moldcast.Stamp
 func (im *importer) clockFor(f *file) clock {
 	start := moldcast.StampOf(f.modified)
 	switch {
-	case im.ITCH, im.Rate == 0 && im.isDayOfITCH(f):
+	case im.ITCH, im.Rate == 0 && im.isDayOfITCH(f): // The user wants ITCH times, or the file has ITCH and a known date.
 		return im.itchClock(f)
 	case im.Rate > 0:
-		step := 1e9 / im.Rate
+		step := 1e9 / im.Rate // nanoseconds for each message; im.messages counts those read so far
 		return func([]byte) moldcast.Stamp { return start + moldcast.Stamp(math.Round(float64(im.messages)*step)) }
 	}
 	return func([]byte) moldcast.Stamp { return start }
@@ -46,6 +46,7 @@ func (im *importer) itchClock(f *file) clock {
 	}
 	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
 	midnight := moldcast.StampOf(fields.ITCHMidnight(day))
+	// With --session, the files are parts of one session, so an earlier one may have passed midnight already.
 	continuesDay := im.Session != nil && im.day.midnight == midnight
 	if !continuesDay {
 		im.day = itchDay{midnight: midnight}
@@ -57,8 +58,8 @@ func (im *importer) itchClock(f *file) clock {
 // may continue past the next midnight.
 type itchDay struct {
 	midnight         moldcast.Stamp
-	calendar         fields.Calendar
-	last, beforeLast moldcast.Stamp
+	calendar         fields.Calendar // turns a time of day into a full time
+	last, beforeLast moldcast.Stamp  // the times of the two previous messages, or 0
 }
 
 func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
@@ -68,8 +69,8 @@ func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 		return last // A message without a timestamp gets that of its predecessor.
 	}
 	d.calendar.Learn(timeOfDay, d.midnight+moldcast.Stamp(timeOfDay))
-	// The calendar chooses the date by a nearby time. One message may have a wrong timestamp, so the earlier of the last two
-	// serves as that.
+	// The calendar chooses the date that puts the message near a reference time. One message may have a wrong timestamp, so the
+	// reference is the earlier of the last two. But if the result lies almost a day back, midnight has probably passed.
 	t := d.calendar.At(timeOfDay, moldcast.MinNonZero(last, d.beforeLast))
 	if mayFollowMidnight := time.Duration(last-t) > 22*time.Hour; mayFollowMidnight {
 		t = d.calendar.At(timeOfDay, last)
@@ -79,6 +80,7 @@ func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 	return t
 }
 
+// dateCandidates matches 2019-12-30, S121318, and any series of digits.
 var dateCandidates = regexp.MustCompile(`\d{4}-\d\d-\d\d|S\d{6}\b|\d+`)
 
 // dateInName finds the date in names such as 12302019.NASDAQ_ITCH50, S121318-v50.txt,

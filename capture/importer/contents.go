@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-// This file is the dry run. It reads the files like an import, but counts each packet instead of offering it to the arbiter,
-// and so reports what the files hold. It also checks a framing that the user has described with keys (a spec).
+// This file is the dry run. It reads the files like an import, but only counts each packet, and so reports what the files hold.
+// It also checks a spec, which is a packet format that the user has described in the configuration.
 
 // Content is what the files hold of one session, or of one UTC day in a feed without session names.
 type Content struct {
@@ -31,7 +31,7 @@ type Content struct {
 	from, to moldcast.Stamp
 
 	// These show whether the spec of a feed finds the numbers.
-	isOfSpec  bool
+	isOfSpec  bool                 // the user has given the spec; the import has not guessed it
 	next      map[int]moldcast.Seq // the expected number on each line
 	jumps     uint64               // packets that do not continue their line
 	firstJump jump
@@ -46,7 +46,7 @@ type jump struct {
 type contentKey struct {
 	channel *channel
 	id      arbiter.ID
-	day     moldcast.Stamp // 0 unless the feed is dated
+	day     moldcast.Stamp // the number of the UTC day in a feed without session names, or else 0
 }
 
 // count adds p to the contents.
@@ -66,7 +66,7 @@ func (c *channel) count(p *merge.Packet) {
 	x.Packets++
 	x.from = min(x.from, p.Stamp)
 	x.to = max(x.to, p.Stamp)
-	if p.First == 0 {
+	if p.First == 0 { // The packet has no sequence number.
 		return
 	}
 	x.numbers.Add(p.Range())
@@ -88,7 +88,7 @@ func (r *Report) noteFit(x *Content) {
 	switch {
 	case x.jumps == 0:
 		r.notef("%s: the framing %s fits: each of %d packets continues the numbers of its line", name, x.Feed, x.Packets)
-	case 2*x.jumps > x.Packets:
+	case 2*x.jumps > x.Packets: // Losses would not explain jumps in most packets.
 		r.faultf("", "%s: the framing %s does not fit: %s; check order, sequence and numbers", name, x.Feed, where)
 	default:
 		r.notef("%s: %s; unless the file has a loss, a restart or a loop there, check numbers and the heartbeat of the framing %s", name, where, x.Feed)
@@ -97,13 +97,13 @@ func (r *Report) noteFit(x *Content) {
 
 // addContents completes the contents, and lists them by name.
 func (r *Report) addContents(contents map[contentKey]*Content) {
-	r.Verdict = ""
+	r.Verdict = "" // A dry run stores nothing that could be judged.
 	for _, x := range contents {
 		if all := x.numbers.Bounds(); !all.Empty() {
 			x.FirstSeq = all.First
 			x.LastSeq = all.Next - 1
 			x.Missing = all.Len() - x.numbers.Count()
-			r.Holes += x.numbers.Len() - 1
+			r.Holes += x.numbers.Len() - 1 // Len counts ranges, and a hole lies between each two.
 		}
 		x.FirstTime = x.from.Time().UTC()
 		x.LastTime = x.to.Time().UTC()

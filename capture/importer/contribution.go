@@ -12,17 +12,19 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A file may be wrong, so a recording must show which of its messages were imported, from where and by whom. This file stores
-// that provenance. It also keeps a file from ending a doubt that it cannot rule out.
+// A file may be wrong, so a recording (a take) must show which of its messages were imported, from where and by whom. This file
+// stores that provenance. It also keeps an export of the recording from ending a discontinuity, which is a doubt whether the
+// sender has restarted between two messages.
 
 // A contribution is what one file has added to a take. It is stored twice: marked as unfinished with the first new message,
 // and in full when the file has ended.
 type contribution struct {
-	file  *file // nil before the first change
-	batch *batch
-	fill  store.Fill
+	file  *file      // nil before the first change
+	batch *batch     // the files that were read together with it
+	fill  store.Fill // the record that is stored
 
-	controls store.Times // when its control packets lie, if they join those of a capture; see take.storeControl
+	// controls spans the times of its heartbeats and other control packets. It is set only if a live capture has written the take.
+	controls store.Times
 }
 
 func (o *contribution) hasControls() bool { return o.controls.From != 0 }
@@ -42,6 +44,7 @@ func (t *take) beginChange() error {
 		t.contribution = t.contributions[i]
 		return nil
 	}
+	// This is the first change by f. The files that have ended before it can add nothing more, so their records are completed.
 	t.contributions = slices.DeleteFunc(t.contributions, func(o *contribution) bool {
 		isOver := o.batch != im.batch || o.file.period.to < f.period.from
 		if isOver {
@@ -74,7 +77,8 @@ func (im *importer) hasExport() bool {
 
 func (t *take) OpenDiscontinuity(d moldcast.Doubt) { t.AddDoubt(d) }
 
-// EndDiscontinuity ends a discontinuity that a file has proved. The file may be wrong, so the audit log names it.
+// EndDiscontinuity ends a discontinuity, because a file shows that the sender has not restarted there. The file may be wrong, so
+// the audit log names it.
 func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 	im := t.channel.im
 	if t.mayBeOwnExport(d.Range) {
@@ -92,7 +96,7 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 // The files of the batch that has created t count as one file.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 	current := t.channel.file()
-	hasAdded := (t.created || t.lastAddition.file == current) && !t.lastAddition.packet.Intersect(r).Empty()
+	hasAdded := (t.isNewInBatch || t.lastAddition.file == current) && !t.lastAddition.packet.Intersect(r).Empty()
 	return current.mayBeExport && !hasAdded
 }
 
@@ -139,7 +143,7 @@ func (t *take) storeContribution(o *contribution) {
 	if hasMessages {
 		t.AddFill(o.fill)
 	}
-	if o.file.lacksTimes {
+	if o.file.lacksTimes { // The rest is evidence about times, and those of this file are invented.
 		return
 	}
 	if o.hasControls() {
@@ -150,8 +154,8 @@ func (t *take) storeContribution(o *contribution) {
 	}
 }
 
-// A fileClock measures how far the times of a file differ from those that the take had before the import. The verdict of a
-// date needs that offset to use the times of the file.
+// A fileClock measures how far the times of a file differ from those that the take had before the import. To judge whether a day
+// is complete, `verify` needs that offset to use the times of the file.
 type fileClock struct {
 	offset  *moldcast.Stamp // the file's time of a message minus ours, or nil
 	highest moldcast.Seq    // Up to here, a packet is the late copy of a slower line.
@@ -161,7 +165,7 @@ type fileClock struct {
 // compareClock measures the offset with a packet that the take has already. It reads at most one stored packet for each second
 // of the file.
 func (t *take) compareClock(p *moldcast.Piece) {
-	if !t.ownTimes.Contains(p.First) {
+	if !t.ownTimes.Contains(p.First) { // Our time of this message is invented or copied.
 		return
 	}
 	f := t.channel.file()
@@ -169,6 +173,7 @@ func (t *take) compareClock(p *moldcast.Piece) {
 	if p.First > clock.highest && p.Time >= clock.due {
 		clock.due = p.Time + moldcast.Stamp(time.Second)
 		ours, err := t.View().Cursor(p.First).Next() // The comparison of the messages reports an error.
+		// A repaired packet has the time of its retransmission.
 		if err == nil && (ours.Flags|p.Flags)&moldcast.Repaired == 0 {
 			clock.offset = new(p.Time - ours.Time)
 		}
@@ -177,7 +182,8 @@ func (t *take) compareClock(p *moldcast.Piece) {
 	t.clocks[f] = clock
 }
 
-// expectedLines returns the configured lines for store.Fill.Lines. It is empty unless the feed has units.
+// expectedLines returns the configured lines for store.Fill.Lines. It is empty unless the feed has units, which are partitions
+// with their own sequence numbers.
 func (c *channel) expectedLines() string {
 	if c.feed.Covers != feed.CoversUnit {
 		return ""

@@ -18,21 +18,22 @@ const maxControls = 1 << 23
 
 // knownControls counts the stored control packets of a channel by their hash.
 type knownControls struct {
-	counts   map[uint64]controlCount
-	unread   []*take // the takes whose stored control packets are not counted yet
-	overflow bool    // maxControls was reached, and the report has a note
+	counts    map[uint64]controlCount
+	uncounted []*take // the takes (recordings) whose stored control packets are not counted yet
+	overflow  bool    // maxControls was reached, and the report has a note
 }
 
 // A controlCount counts equal control packets. A line may deliver several with the same time.
 type controlCount struct {
-	stored, seen int32
-	file         int32 // to which seen applies
+	stored int32 // in the recording
+	seen   int32 // so far in the file
+	file   int32 // the number of the file to which seen applies
 }
 
 var controlSeed = maphash.MakeSeed()
 
-// hash identifies a control packet of t. A datagram is identified without its take and position,
-// because the arbiter chooses these by what is stored already.
+// hash identifies a control packet of t. groups are the addresses of t's lines. If the whole datagram is kept, its bytes and its
+// group identify it, without its take and position, because those depend on what was stored before it.
 func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 	key := struct {
 		take     *take
@@ -54,15 +55,17 @@ func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 
 // AddControl stores a control packet unless it is stored already.
 func (t *take) AddControl(m moldcast.ControlPacket) {
-	t.used = true
+	t.isUsed = true
 	m.Line = t.ownLine(m.Line)
 	switch m.Kind {
 	case moldcast.End:
+		// A new end is always stored. A repetition is stored only if the capture has missed it, and is then counted below.
 		end, _ := t.View().Ended()
-		if end != m.Next && t.beginChange() == nil {
+		isNewEnd := end != m.Next
+		if isNewEnd && t.beginChange() == nil {
 			t.storeControl(m)
 		}
-		if end != m.Next || !t.hasMissed(m) {
+		if isNewEnd || !t.wasDownAt(m) {
 			return
 		}
 	case moldcast.Unsequenced:
@@ -71,7 +74,8 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 		t.result.Heartbeats++
 	}
 	c := t.channel
-	c.controls.unread = slices.DeleteFunc(c.controls.unread, func(o *take) bool {
+	// Count the stored packets of each take that may hold m. In a feed without session names (Dated), that is any take.
+	c.controls.uncounted = slices.DeleteFunc(c.controls.uncounted, func(o *take) bool {
 		needed := o == t || c.feed.Dated()
 		if needed {
 			o.failOn(o.countControls())
@@ -80,6 +84,7 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	})
 	hash := t.hash(m, t.View().Groups())
 	n := c.controls.counts[hash]
+	// Each file counts from 0. Packets without a datagram cannot be told apart, so only one of them is stored.
 	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 {
 		n.file, n.seen = file, 0
 	}
@@ -91,10 +96,10 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	c.setCount(hash, n)
 }
 
-// hasMissed reports whether the capture of t was down when this repetition of its End of Session was sent. The packet is then
-// worth storing, because it helps a verdict to link the next session.
-func (t *take) hasMissed(end moldcast.ControlPacket) bool {
-	return t.isOfCapture && !t.channel.file().lacksTimes && t.watched.Lacks(store.Times{From: end.Stamp, To: end.Stamp + 1})
+// wasDownAt reports whether the capture of t was down when this repetition of its End of Session was sent. The packet is then
+// worth storing, because it helps `verify` to show that nothing was missed before the next session.
+func (t *take) wasDownAt(end moldcast.ControlPacket) bool {
+	return t.isOfCapture && !t.channel.file().lacksTimes && t.captureTimes.Lacks(store.Times{From: end.Stamp, To: end.Stamp + 1})
 }
 
 // storeControl stores m. In a recording of a live capture, it also marks the control packets of this file as imported. They
@@ -103,7 +108,7 @@ func (t *take) hasMissed(end moldcast.ControlPacket) bool {
 func (t *take) storeControl(m moldcast.ControlPacket) {
 	if t.isOfCapture {
 		if !t.contribution.hasControls() {
-			t.AddControlImport(t.contribution.fill, store.Times{})
+			t.AddControlImport(t.contribution.fill, store.Times{}) // The times follow when the file has ended.
 		}
 		t.contribution.controls.Add(m.Stamp)
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// maxNoted bounds the senders and the units that are remembered of one stream.
+// maxNoted bounds the senders and the units that are remembered of one stream. A stream is the datagrams to one address and
+// port that parse as a feed. A unit is a partition of a feed with its own sequence numbers.
 const maxNoted = 256
 
 // A Plant is what capture files show of the feeds on a network: their groups, senders and units. Discover returns it, so that
@@ -40,7 +41,7 @@ type FoundChannel struct {
 // A FoundLine is the destination of a stream.
 type FoundLine struct {
 	Addr    netip.AddrPort
-	Senders []netip.Addr // of its valid packets, ascending; an export shows none
+	Senders []netip.Addr // of its valid packets, ascending; a file that moldtape has exported shows none
 }
 
 // traffic is what a dry run has seen in the valid packets of a stream.
@@ -52,7 +53,8 @@ type traffic struct {
 func (t traffic) add(p *merge.Packet) {
 	sender := p.Sender.Addr()
 	isHost := sender.IsGlobalUnicast() || sender.IsLoopback() || sender.IsLinkLocalUnicast()
-	if isHost && !capfile.IsWriter(sender) && len(t.senders) < maxNoted {
+	isInvented := capfile.IsWriter(sender) // Our exports have this address.
+	if isHost && !isInvented && len(t.senders) < maxNoted {
 		t.senders[sender] = true
 	}
 	if p.First != 0 && len(t.units) < maxNoted { // An unsequenced packet may belong to no unit.
@@ -84,10 +86,11 @@ func Discover(ctx context.Context, cfg Config, names []string) (*Plant, error) {
 	return im.plant(), nil
 }
 
+// plant returns what the dry run has found.
 func (im *importer) plant() *Plant {
 	p := &Plant{Report: &im.report}
 	for _, name := range slices.Sorted(slices.Values(im.report.Unread)) {
-		dst, _ := netip.ParseAddrPort(name) // Anything else is no flow.
+		dst, _ := netip.ParseAddrPort(name) // An entry that is no address is kept as it is.
 		if f := im.streams.Flow(dst); f != nil {
 			name = fmt.Sprintf("%v,source=%v (datagrams: %d): %s", dst, f.Src.Addr(), f.Datagrams, f.Why)
 		}
@@ -95,7 +98,7 @@ func (im *importer) plant() *Plant {
 	}
 	channels := im.streams.Channels()
 	for _, flows := range channels {
-		if flows[0].Resends {
+		if flows[0].Resends { // Retransmission groups come last, so this channel has no line.
 			p.Unknown = append(p.Unknown, fmt.Sprintf("%v: a retransmission group whose lines are unclear; name it in answers= of a request server", flows[0].Dst))
 			continue
 		}
@@ -134,12 +137,15 @@ func (im *importer) foundChannel(flows capfile.Channel) FoundChannel {
 // mayPair returns the group of another channel that may be the second line of flows, or the zero value. Both must have only
 // one line, and the packets must show neither that they belong together nor that they differ.
 func mayPair(flows capfile.Channel, all []capfile.Channel) (group netip.AddrPort) {
-	if len(flows) > 1 || flows[0].Feed.Properties().Counts == feed.CountsArrivals {
+	if len(flows) > 1 || flows[0].Feed.Properties().Counts == feed.CountsArrivals { // A raw feed has no numbers to compare.
 		return group
 	}
 	others := slices.DeleteFunc(slices.Clone(all), func(c capfile.Channel) bool {
-		areLive := rankOf(c)+rankOf(flows) == 0
-		return len(c) > 1 || c[0] == flows[0] || c.Relation(flows...) == capfile.Differing || areLive && runApart(flows, c)
+		if len(c) > 1 || c[0] == flows[0] { // It has its second line, or is the channel itself.
+			return true
+		}
+		areLive := rankOf(c) == rankLive && rankOf(flows) == rankLive
+		return c.Relation(flows...) == capfile.Differing || areLive && arePlainlySeparate(flows, c)
 	})
 	_, group = closest(flows, others)
 	return group

@@ -20,10 +20,11 @@ import (
 // writer, which then flushes its buffer.
 const drainTime = 500 * time.Millisecond
 
-// A file is one input. An import reads a capture file at least twice (see streams.go), so a pipe is first copied to a
-// temporary file. Any other file is open only while it is read, because a folder may have thousands.
+// A file is one input. An import reads a capture file (pcap or pcapng) in two passes: the first finds the feeds in it, and the
+// second stores them. So a pipe is first copied to a temporary file.
+// Any other file is open only while it is read, because a folder may have thousands.
 type file struct {
-	File
+	File               // the part that the report shows
 	number    int32    // its index in importer.files; each packet carries it
 	spooled   *os.File // the copy of a pipe, or nil
 	size      int64
@@ -32,21 +33,21 @@ type file struct {
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
-	// These describe the streams in a capture file; see batches.go.
-	flows  []*capfile.Flow
-	lines  map[*capfile.Flow]period
-	period period // of all lines
-	line   uint8  // the highest number of its lines
-	family int    // an index into streams.families
+	// These describe the lines of feeds in a capture file. They decide which files are read together; see batches.go.
+	flows       []*capfile.Flow
+	lines       map[*capfile.Flow]period // when each of flows begins and ends in this file
+	period      period                   // of all lines
+	highestLine uint8                    // orders files whose packets have equal times
+	family      int                      // identifies the files that share a session with it; an index into streams.families
 
 	damage error // ended the first pass early; the second pass reports it
 
-	inFolder    bool // no argument names it
+	inFolder    bool // it was found in a folder, and no argument names it
 	interrupted bool // it is a pipe that a cancellation may have cut
 	mayBeExport bool // moldtape may have written it; see take.mayBeOwnExport
 	lacksTimes  bool // a message or a frame has no time
 
-	hasWrongLine bool // a line in it has a wrong clock
+	hasWrongClock bool // the times of one of its lines are corrected
 }
 
 func fileOf(name string, info fs.FileInfo) *file {
@@ -67,7 +68,8 @@ func (im *importer) spool(ctx context.Context, name string, pipe io.Reader) erro
 		_, err := io.Copy(temp, struct{ io.Reader }{pipe}) // Without splice(2), which would lock the file while it waits.
 		stop(cmp.Or(err, io.EOF))
 	}()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainTime, func() { stop(io.EOF) }) })()
+	stopWatching := context.AfterFunc(ctx, func() { time.AfterFunc(drainTime, func() { stop(io.EOF) }) })
+	defer stopWatching()
 	<-copying.Done()
 	if err := context.Cause(copying); err != io.EOF {
 		return fmt.Errorf("%s: %w", name, err)
@@ -93,7 +95,7 @@ func (f *file) open() (io.ReadCloser, error) {
 // close deletes the copy of a pipe.
 func (f *file) close() { f.spooled.Close() } // For nil, that only returns an error.
 
-// head returns the first bytes of the content, also those before an error.
+// head returns the first bytes of the decompressed content. If it fails, it still returns those that it could read.
 func (f *file) head() ([]byte, error) {
 	raw, err := f.open()
 	if err != nil {
@@ -143,8 +145,8 @@ func (p progressReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// CutFile reports whether an argument is FILE or FILE/REST, where FILE has a known format by
-// its name or its content. The name of a pcap need not exist, so that the import reports it.
+// CutFile splits a command's argument of the form FILE or FILE/REST. ok reports whether FILE has a known format by its name or
+// its content. The name of a pcap that does not exist is accepted too, so that the import reports it as missing.
 func CutFile(arg string) (name, rest string, ok bool) {
 	for name = arg; name != ""; name = name[:max(0, strings.LastIndexByte(name, '/'))] {
 		info, err := os.Stat(name)

@@ -13,16 +13,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
-// A fileReader reads the datagrams of one capture file, in both passes. The second pass merges many files by time: each has a
-// fileReader in a queue, and the one with the earliest packet is next. The first call of read opens the file, so only the
-// files whose periods overlap are open together.
+// A fileReader reads the datagrams of one capture file. An import does that twice: the first pass finds the streams (the
+// destinations that carry a feed), and the second one stores them. The second pass merges many files by time: each has a
+// fileReader in a queue, and the one with the earliest packet is next. The first call of read opens the file, so only the files
+// whose periods overlap are open together.
 type fileReader struct {
 	im     *importer
 	file   *file
 	raw    io.ReadCloser
 	reader *capfile.Reader // nil unless the file is open
-	count  int
-	packet capfile.Packet // the last one that was read
+	count  int             // the calls of read
+	packet capfile.Packet  // the last one that was read
 
 	flow *capfile.Flow  // the stream of packet; nil if that is not to be imported
 	due  moldcast.Stamp // its place in the queue: the time of packet, or at first the beginning of the file
@@ -56,14 +57,15 @@ func (s *fileReader) read(ctx context.Context) error {
 	if err := s.reader.Read(&s.packet); err != nil {
 		return err
 	}
+	// The first pass may have found that the times of this line disagree with those of the other line of its feed.
 	if clock := s.im.wrongClocks[s.packet.Dst]; clock != nil {
 		clock.Correct(&s.packet)
-		s.file.hasWrongLine = true
+		s.file.hasWrongClock = true
 	}
 	return nil
 }
 
-// close frees the file and its buffers.
+// close keeps the reader's findings for the report, and frees the file and its buffers.
 func (s *fileReader) close() {
 	if s.reader == nil {
 		return
@@ -79,7 +81,7 @@ func (s *fileReader) close() {
 
 // compare orders the queue. At equal times, the lower line is first, and then the earlier file.
 func (s *fileReader) compare(o *fileReader) int {
-	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.period.from, o.file.period.from))
+	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.highestLine, o.file.highestLine), cmp.Compare(s.file.period.from, o.file.period.from))
 }
 
 // readPackets calls each for every datagram of a capture file.
@@ -96,7 +98,8 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 	}
 }
 
-// importCaptures is the second pass for one batch of capture files. It merges them by time.
+// importCaptures is the second pass for one batch of capture files. It merges them by time. A file itself is only roughly
+// in order, so each datagram then passes through im.sorter, which holds back the latest sortWindow of them.
 func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
 	c := batchReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
 	var queue []*fileReader
@@ -110,7 +113,7 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 		s := queue[0]
 		if s.flow != nil {
 			im.sorter.push(&s.packet, s.flow)
-			if err := c.release(sortWindow - 1); err != nil {
+			if err := c.release(sortWindow - 1); err != nil { // That leaves room for the next one.
 				return err
 			}
 		}
@@ -125,11 +128,12 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 		if s.flow != nil && s.packet.Stamp <= s.file.period.to {
 			s.due = s.packet.Stamp
 		}
+		// Move s back to its new place in the queue.
 		for i := 1; i < len(queue) && queue[i].compare(s) < 0; i++ {
 			queue[i-1], queue[i] = queue[i], s
 		}
 	}
-	if err := c.release(0); err != nil {
+	if err := c.release(0); err != nil { // That empties the sorter.
 		return err
 	}
 	return ctx.Err()
@@ -138,15 +142,15 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 // reportEnd reports why a file could not be read to its end in either pass.
 func (c *batchReader) reportEnd(ctx context.Context, f *file, err error) {
 	if err == io.EOF {
-		err = f.damage
+		err = f.damage // the error of the first pass, or nil
 	}
 	report := &c.im.report
 	bad, isBad := errors.AsType[*capfile.FormatError](err)
 	switch {
-	case err == nil, ctx.Err() != nil:
+	case err == nil, ctx.Err() != nil: // The file is complete, or the import was cancelled.
 	case !isBad:
 		report.faultf(f.Name, "%v; the rest of the file may not be imported", causeOf(err))
-	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
+	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed): // Ctrl-C has cut a pipe.
 		report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
 	default:
 		problem := strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": ")

@@ -1,8 +1,9 @@
 // Package importer stores the messages of pcap, pcapng, BinaryFILE and ndjson files in an archive. The first two are capture
 // files, which hold datagrams with their addresses and times. The others are message files.
 //
-// Each channel has an arbiter, as in a live capture, and the times in the files are its clock. So an import merges lines and
-// notices restarts by the same rules. It runs in these steps:
+// Each channel has an arbiter, as in a live capture, and the times in the files are its clock. So an import merges the redundant
+// lines (A, B) of a feed by the same rules, and begins a new take (a recording of a session) when the sender has restarted. A
+// flow is the datagrams to one address and port, and a stream is a flow that parses as a feed. An import runs in these steps:
 //
 //	find the files     inputs.go
 //	first pass         Which flows are feeds, and which are lines of one channel?   streams.go, names.go
@@ -96,17 +97,17 @@ type importer struct {
 	Config
 	report Report
 
-	files       []*file         // by their numbers
-	folders     map[string]bool // the real paths of the folders that were listed
-	unreadable  []string        // the inputs that were left out, with the reasons
-	batch       *batch          // the files that are being read
-	done, total uint64          // bytes, for Config.Progress; a capture file counts once for each pass
-	isRead      bool            // all files were read without an error
-	streams     *streams        // the result of the first pass
-	sorter      sorter
+	files       []*file                                // by their numbers
+	folders     map[string]bool                        // the real paths of the folders that were listed
+	unreadable  []string                               // the inputs that were left out, with the reasons
+	batch       *batch                                 // the files that are being read
+	done, total uint64                                 // bytes, for Config.Progress; a capture file counts once for each pass
+	isRead      bool                                   // all files were read without an error
+	streams     *streams                               // the result of the first pass
+	sorter      sorter                                 // puts datagrams into the order of time
 	guessed     map[netip.AddrPort]feed.Framing        // the feeds that guessFeeds has assumed
-	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines; see correctClocks
-	misplaced   map[netip.AddrPort]bool                // those of these lines that are read last; see secondPass
+	wrongClocks map[netip.AddrPort]*capfile.WrongClock // the corrections for lines whose times disagree with the other line
+	isReadLast  map[netip.AddrPort]bool                // those of the corrected lines that the second pass reads last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
 
@@ -121,7 +122,7 @@ type importer struct {
 	archive     *store.Archive // nil until there is something to import
 	channels    []*channel
 	takes       []*take        // in the order in which they were opened
-	takeNotices rate.Sometimes // A plant has hundreds of new takes, and the Report lists them all.
+	takeNotices rate.Sometimes // limits the log, because there may be hundreds of new takes, and the Report lists them all
 	byRef       map[store.Ref]*take
 	err         error // the first failure of the archive; it ends the import
 }
@@ -156,7 +157,8 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 	}
 	err := cmp.Or(readErr, storeErr, im.err)
 	found := len(im.report.Sessions) + len(im.report.Contents)
-	if err == nil && found == 0 && im.report.Faults == 0 && cfg.Session != nil {
+	isEmptyWithoutReason := err == nil && found == 0 && im.report.Faults == 0
+	if isEmptyWithoutReason && cfg.Session != nil {
 		im.report.faultf("", "--session %v: the files have no such session (have: %s)", *cfg.Session, im.report.sessionNames())
 	}
 	return &im.report, err
@@ -231,9 +233,10 @@ func (im *importer) readFiles(ctx context.Context) (err error) {
 // secondPass reads the files again, and passes their packets to the channels that the first pass has chosen.
 func (im *importer) secondPass(ctx context.Context) error {
 	files, streams := slices.Clone(im.files), im.streams
-	streams.readsMisplaced = false
+	streams.readsLastLines = false
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
-	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
+	hasMessageFile := slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() })
+	if !hasMessageFile {
 		slices.SortStableFunc(files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
 	}
 	if err := im.importFiles(ctx, files, streams); err != nil {
@@ -241,8 +244,8 @@ func (im *importer) secondPass(ctx context.Context) error {
 	}
 	// A wrong clock may have put its line anywhere in the files, and the corrected times are estimates.
 	// So such a line is read last, like a file of its own, and only adds what the other lines lack.
-	streams.readsMisplaced = true
-	again := slices.DeleteFunc(files, func(f *file) bool { return !f.hasWrongLine })
+	streams.readsLastLines = true
+	again := slices.DeleteFunc(files, func(f *file) bool { return !f.hasWrongClock })
 	if err := im.importFiles(ctx, again, streams); err != nil {
 		return err
 	}
@@ -250,6 +253,7 @@ func (im *importer) secondPass(ctx context.Context) error {
 	return nil
 }
 
+// importFiles imports the files batch by batch. A batch is capture files that are merged by time, or a single other file.
 func (im *importer) importFiles(ctx context.Context, files []*file, streams *streams) (err error) {
 	for _, b := range streams.batchesOf(files) {
 		im.batch = b
@@ -312,9 +316,9 @@ func (im *importer) finish(ctx context.Context) (err error) {
 		if err == nil {
 			err = finishErr
 		}
-		if t.Archive == im.temporary {
+		if t.Archive == im.temporary { // A running capture writes this session, so the messages must pass through it.
 			t.repairLiveRecording(ctx)
-		} else if t.used {
+		} else if t.isUsed {
 			im.report.add(t.result)
 		}
 	}
@@ -330,6 +334,7 @@ func (im *importer) finish(ctx context.Context) (err error) {
 	if err == nil {
 		err = im.Seal(im.archive, refs)
 	}
+	// This brings the views of the results up to date with the seal and the audit log, for addVerdicts.
 	if err == nil && len(refs) > 0 {
 		_, err = im.archive.Load(store.Query{Refs: refs, Check: store.OwnLines})
 	}

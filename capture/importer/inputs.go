@@ -34,7 +34,7 @@ func (im *importer) findFiles(ctx context.Context, names []string) error {
 	})
 	im.skipOtherFiles()
 	nothingIsLeft := len(im.files) == 0 && len(im.unreadable) > 0
-	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.continuesNumbering)
+	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.continuesNumbering) // So far, each fault is an unreadable input.
 	if nothingIsLeft || mayMisnumber {
 		return errors.New("nothing was imported: " + brief.List(im.unreadable, 5, "; "))
 	}
@@ -53,8 +53,9 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 		return err // The command is mistyped.
 	}
 	info, err := os.Stat(name)
-	if err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeDevice) == 0 {
-		im.addPath(name, "")
+	isPipe := err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeDevice) != 0
+	if !isPipe {
+		im.addPath(name, "") // It also reports the error.
 		return nil
 	}
 	pipe, err := os.Open(name)
@@ -71,7 +72,7 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 func (im *importer) addPath(path, parent string) {
 	info, err := os.Stat(path)
 	switch {
-	case err != nil:
+	case err != nil: // It is reported below.
 	case info.IsDir():
 		err = im.addFolder(path, parent)
 	case info.Mode().IsRegular():
@@ -97,7 +98,7 @@ func (im *importer) addFolder(path, parent string) error {
 		return err
 	}
 	toParent, _ := filepath.Rel(resolved, parent) // For an argument, it is empty.
-	leadsUp := filepath.IsLocal(toParent)
+	leadsUp := filepath.IsLocal(toParent)         // It is a link to a folder above itself.
 	if leadsUp || im.folders[resolved] {
 		return nil
 	}
@@ -122,18 +123,20 @@ func (im *importer) setFormat(f *file) error {
 	}
 	f.Format = formatOf(f.Name, head)
 	switch {
-	case len(head) == 0 && !isDamaged && !isAlone:
+	case len(head) == 0 && !isDamaged && !isAlone: // An empty file among others is skipped.
 		f.Format = ""
 	case im.Format != "" && (isAlone || f.Format != "" || !im.Format.HasFrames()):
-		f.Format = im.Format // Its first bytes show a capture file, but not every message file.
+		// --format applies, except that --format pcap does not claim an unrecognized file among others. A real pcap would have
+		// been recognized by its first bytes, which is not so for every message file.
+		f.Format = im.Format
 	case f.Format == "" && isDamaged:
-		f.Format = capfile.Pcap // It may be one, so reading it must report the damage.
+		f.Format = capfile.Pcap // It may be a pcap, so it is not skipped. Reading it reports the damage.
 	}
 	return nil
 }
 
-// skipOtherFiles removes the files without a format. If there are capture files, it also removes the message files that only a
-// folder has supplied, such as the logs of an archive.
+// skipOtherFiles removes the files without a format. If there are capture files (pcap, pcapng), it also removes the message
+// files (BinaryFILE, ndjson) that only a folder has supplied, such as the logs of an archive.
 func (im *importer) skipOtherFiles() {
 	hasCaptures := slices.ContainsFunc(im.files, func(f *file) bool { return f.Format.HasFrames() })
 	im.files = slices.DeleteFunc(im.files, func(f *file) bool {

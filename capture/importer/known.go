@@ -13,17 +13,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Without --channel, a channel is named after its lowest group. But files may come one line at a time: line A today, and line
-// B of the same session tomorrow. Both must end up in one channel. So this file compares the streams of the files with the
-// recordings in the archive, and finds the channel that they continue.
+// Without --channel, a channel is named after its lowest multicast group. But files may come one line at a time: line A today,
+// and line B of the same session tomorrow. Both must end up in one channel. So this file compares the streams of the files (the
+// groups that carry a feed) with the recordings in the archive, and finds the channel that they continue.
 
 // A knownRecording is a stored recording in a channel that is named after a group, as far as the comparison needs it.
 type knownRecording struct {
 	capfile.Recording
 	ref      store.Ref
-	channel  string // without the unit
+	channel  string // without the suffix of a unit (a partition of the feed)
 	groups   []string
-	from, to moldcast.Stamp // see timesOf
+	from, to moldcast.Stamp // the times of its first and last message
 }
 
 // knownRecordings returns the recordings that streams without --channel may continue. In each
@@ -34,10 +34,12 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 	for _, f := range slices.Concat(channels...) {
 		for _, name := range f.Sessions {
 			sessions[name] = true
+			// A dated feed has no session names, and a flow lists only its first day. So --session may select a later one.
 			selected = selected || im.Session == nil || *im.Session == name || f.Feed.Properties().Dated()
 		}
 	}
-	if !selected || im.DryRun || im.Channel != "" || im.Feed == (feed.Raw{}) {
+	needsNoLookup := im.DryRun || im.Channel != "" || im.Feed == (feed.Raw{})
+	if !selected || needsNoLookup {
 		return nil, nil
 	}
 	if err := im.openArchive(); err != nil {
@@ -76,6 +78,7 @@ func refsAround(refs []store.Ref, sessions map[moldcast.Session]bool) (found []s
 	return slices.Compact(found)
 }
 
+// isGroupName reports whether a channel has a name such as 239.1.1.1:26400.
 func isGroupName(channel string) bool {
 	_, err := netip.ParseAddr(channel[:max(strings.LastIndex(channel, ":"), 0)])
 	return err == nil
@@ -123,14 +126,14 @@ func (k knownRecording) likenessTo(flows capfile.Channel, s *streams) likeness {
 	case hasGroup:
 		return sameLines
 	case slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool { return f.Feed != nil && k.hasLine(f) }):
-		return unrelated // Its own lines are in the files, and the first pass has compared them.
+		return unrelated // Other streams of the files are the lines of k, and were already found not to belong with flows.
 	}
-	// In a dated feed, a session can run for days under the name of its first one.
+	// A dated feed names a session after its first day, and the session can run for days under that name.
 	mayContinue := hasName || props.Dated() && k.isNear(flows[0], s)
 	switch relation := flows.RelationTo(k.Recording); {
-	case relation == capfile.Agreeing:
+	case relation == capfile.Agreeing: // Their common messages are equal.
 		return sameMessages
-	case relation == capfile.Disjoint && mayContinue:
+	case relation == capfile.Disjoint && mayContinue: // Their ranges of numbers lie apart.
 		return sameName
 	}
 	return unrelated
@@ -156,7 +159,7 @@ func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 // note if another channel may hold a part of the same session.
 func (im *importer) continuedName(flows capfile.Channel, known []knownRecording, s *streams) string {
 	group := lowestGroup(flows)
-	name, best := groupName(group), sameName
+	name, best := groupName(group), sameName // A name alone is too weak to choose a channel.
 	likenesses := make([]likeness, len(known))
 	for i, k := range known {
 		likenesses[i] = k.likenessTo(flows, s)

@@ -29,14 +29,14 @@ func (im *importer) isSelected(f *capfile.Flow) bool {
 // Unicast is rarely a feed, so it also needs numbers that count up, or traffic other than requests.
 func (im *importer) mayBeFeed(f *capfile.Flow) bool {
 	switch {
-	case im.isSelected(f), f.CountsUp, f.Ambiguous:
+	case im.isSelected(f), f.CountsUp, f.Ambiguous: // Ambiguous means that several feeds fit.
 		return true
 	case isService(f.Dst):
 		return false
 	case f.Dst.Addr().IsMulticast():
 		return true
 	}
-	return !isService(f.Src) && f.Datagrams-f.Requests >= minTraffic
+	return !isService(f.Src) && f.Datagrams-f.Requests >= minTraffic // Requests for retransmissions do not count.
 }
 
 // unreadFeeds returns the flows that may be feeds, but are no streams.
@@ -84,23 +84,24 @@ func isService(dst netip.AddrPort) bool {
 	return hasPort || 0 < dst.Port() && dst.Port() < 1024
 }
 
-// reportLeftOut reports the flows that are no streams. It gets only the files that also have a stream, because requireStream
-// has reported the others.
+// reportLeftOut reports the flows that are no streams. It gets only the files that also have a stream, because a file without
+// one has been reported as a whole.
 func (im *importer) reportLeftOut(files []fileScan, s *streams) {
 	var unknown []*capfile.Flow
 	var unknownNames, unicastNames []string
 	for _, f := range s.Flows() {
-		isLeftOut := f.Feed == nil && !f.Ambiguous
+		isLeftOut := f.Feed == nil && !f.Ambiguous // An ambiguous flow has its own fault.
 		if !isLeftOut || !slices.ContainsFunc(files, func(scan fileScan) bool { return scan.has(f.Dst) }) {
 			continue
 		}
-		switch examined := f.Unreadable == capfile.Whole; {
-		case examined && im.Named[f.Dst].Feed != nil:
+		examined := f.Unreadable == capfile.Whole // Otherwise most of its datagrams are cut or damaged.
+		switch {
+		case examined && im.Named[f.Dst].Feed != nil: // It does not fit the feed that the configuration names.
 			im.report.faultf("", "%v was not imported: %s; check the feed of channel %s", f.Dst, f.Why, im.Named[f.Dst].Name)
-		case im.mayBeFeed(f) && examined:
+		case im.mayBeFeed(f) && examined: // It fits no known feed.
 			unknown = append(unknown, f)
 			unknownNames = append(unknownNames, f.Dst.String())
-		case im.isSelected(f), im.mayBeFeed(f) && f.Dst.Addr().IsMulticast():
+		case im.isSelected(f), im.mayBeFeed(f) && f.Dst.Addr().IsMulticast(): // It is probably a feed, but could not be examined.
 			im.report.faultf("", "%v was not imported: %v (datagrams: %d)", f.Dst, f.Unreadable, f.Datagrams)
 		case !examined && !isService(f.Dst):
 			unicastNames = append(unicastNames, f.Dst.String())
@@ -121,6 +122,7 @@ func (im *importer) reportLeftOut(files []fileScan, s *streams) {
 // reportPortless reports the groups of a file of which no UDP header could be read.
 func (im *importer) reportPortless(scan fileScan, s *streams) {
 	for _, addr := range slices.SortedFunc(maps.Keys(scan.portless), netip.Addr.Compare) {
+		// If the address has a stream or an unreadable flow, the damage is reported with that.
 		isReported := slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool {
 			return f.Dst.Addr() == addr && (f.Feed != nil || f.Unreadable != capfile.Whole)
 		})

@@ -16,8 +16,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// This file imports message files: BinaryFILE and ndjson. They hold single messages, but the arbiter takes packets. So a
-// packer combines the messages into MoldUDP64 packets, and supplies the numbers and times that the file lacks.
+// This file imports message files: BinaryFILE and ndjson. They hold single messages, but the arbiter, which stores them,
+// takes packets. So a packer combines the messages into MoldUDP64 packets, and supplies the numbers and times that the file lacks.
 
 // packMTU limits the packets that are built from a BinaryFILE, which has no packet boundaries.
 const packMTU = 1500
@@ -25,7 +25,7 @@ const packMTU = 1500
 // A message is a record of a message file. Fields that the file lacks are 0.
 type message struct {
 	capfile.Message
-	pos, line int64
+	pos, line int64 // its byte offset in the file, and its line in ndjson
 }
 
 // A messageReader reads the next message into m. It sets the position also if it fails.
@@ -35,7 +35,7 @@ func readBinary(content io.Reader) messageReader {
 	r := capfile.NewBinaryReader(content)
 	return func(m *message) (err error) {
 		m.pos = r.Pos()
-		m.More = true
+		m.More = true // The next message may join the same packet.
 		m.Data, err = r.Next()
 		return err
 	}
@@ -64,7 +64,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	defer closePlain()
 	content := readahead.NewReader(plain) // Another core decompresses.
 	defer content.Close()
-	f.mayBeExport = true
+	f.mayBeExport = true // Nothing in a message file shows whether moldtape has written it.
 	k := &packer{file: f, channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session = im.beginSession(f)
 	k.packet.File = f.number
@@ -73,10 +73,10 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	var next messageReader
 	if f.Format == capfile.NDJSON {
 		next = readNDJSON(content)
-		k.size = moldcast.MaxMessage + moldcast.LengthSize
+		k.maxBytes = moldcast.MaxMessage + moldcast.LengthSize // ndjson marks the packet boundaries itself.
 	} else {
 		next = readBinary(content)
-		k.size = moldcast.PayloadSize(packMTU) - moldcast.HeaderSize
+		k.maxBytes = moldcast.PayloadSize(packMTU) - moldcast.HeaderSize
 	}
 	readErr := im.packMessages(ctx, next, k)
 	flushErr := k.flush() // The messages before an error are kept.
@@ -92,13 +92,13 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 		seq := cmp.Or(m.Seq, im.nextSeq)
 		switch {
 		case err == io.EOF:
-			if k.packet.First == 0 {
+			if k.packet.First == 0 { // No packet was ever begun.
 				im.report.faultf(k.file.Name, "the file holds no message")
 			}
 			return nil
 		case err != nil:
 			return im.readFailed(k.file, m, err)
-		case seq == math.MaxUint64:
+		case seq == math.MaxUint64: // The number after it would overflow.
 			return im.readFailed(k.file, m, errors.New("the sequence number is above 2^64-2"))
 		}
 		im.nextSeq = seq + 1
@@ -126,15 +126,15 @@ func (im *importer) readFailed(f *file, m *message, err error) error {
 
 // A packer combines the messages of a file into packets.
 type packer struct {
-	file    *file
-	channel *channel
-	clock   clock
-	size    int // the limit of len(framed)
+	file     *file
+	channel  *channel
+	clock    clock // invents the time of a message that has none
+	maxBytes int   // the limit of len(framed)
 
 	packet merge.Packet // First is 0 before the first message.
-	origin merge.Origin
-	framed []byte
-	count  int // messages in framed
+	origin merge.Origin // where packet is in the file, and how it was received
+	framed []byte       // the messages of packet, each with its length prefix
+	count  int          // messages in framed
 }
 
 // add appends m to the packet if it continues it and fits. Otherwise m begins the next packet.
@@ -146,7 +146,7 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 	}
 	continues := seq == k.packet.First+moldcast.Seq(k.count) && at == k.packet.Stamp &&
 		arrival == k.origin.Arrival && m.Line == k.origin.Line && m.Flags == k.origin.Flags
-	fits := k.count < moldcast.MaxCount && len(k.framed)+moldcast.LengthSize+len(m.Data) <= k.size
+	fits := k.count < moldcast.MaxCount && len(k.framed)+moldcast.LengthSize+len(m.Data) <= k.maxBytes
 	if !continues || !fits {
 		if err := k.flush(); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 	}
 	k.framed = moldcast.AppendMessage(k.framed, m.Data)
 	k.count++
-	if m.More {
+	if m.More { // The file does not end the packet here.
 		return nil
 	}
 	return k.flush()

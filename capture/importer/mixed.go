@@ -14,15 +14,16 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// If a capture was down while the sender restarted, its recording may mix two takes: the beginning of one run of numbers, and
-// the end of the next. A file that covers the restart can reveal that, and this file then splits the recording.
+// A take is the recording of one session from one start of its sender. If a capture was down while the sender restarted, its
+// recording may mix two takes: the low numbers from before the restart, and the high ones from after it. A file that covers the
+// restart can reveal that, and this file then splits the recording.
 //
 // In the real archive, the mix has already attracted packets of both takes. So the files are imported again into a temporary
 // archive, where only their own packets decide. That is then the source of a repair, which does the split.
 
 // mayBeMixed reports whether t is older than the import, and the files have another take of its session at the same time.
 func (t *take) mayBeMixed() bool {
-	isRival := func(o *take) bool { return o != t && o.used && o.key() == t.key() && o.overlaps(t) }
+	isRival := func(o *take) bool { return o != t && o.isUsed && o.key() == t.key() && o.overlaps(t) }
 	return t.heldBefore.Len() > 0 && slices.ContainsFunc(t.channel.im.takes, isRival)
 }
 
@@ -62,7 +63,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		paths = append(paths, f.path())
 	}
 	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // The repair also works without trading hours.
 	for _, t := range mixed {
 		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
 	}
@@ -71,7 +72,8 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		return err
 	}
 	for _, t := range mixed {
-		if t.View().Activity().Redundant { // The packets that it has refused are now in their own take.
+		// The repair has replaced t by its parts. The packets that conflicted with t are now stored, and so are no faults.
+		if t.View().Activity().Redundant {
 			im.report.Faults -= t.refusals
 			im.report.FaultList = slices.DeleteFunc(im.report.FaultList, func(f Fault) bool { return f.refusedBy == t })
 		}
@@ -80,14 +82,14 @@ func (im *importer) splitMixed(ctx context.Context) error {
 }
 
 // repeatFor returns a second importer for the same files, which logs nothing and skips all channels but those of the takes. It
-// reuses the result of the first pass, so im must read no more.
+// takes over what im has found out about the files (im.streams) and redirects it, so im must read no more.
 func (im *importer) repeatFor(takes []*take) *importer {
 	again := newImporter(im.Config)
 	again.Log = slog.New(slog.DiscardHandler)
 	again.Progress = func(_, _ uint64) {}
 	again.files = im.files
 	again.wrongClocks = im.wrongClocks
-	again.misplaced = im.misplaced
+	again.isReadLast = im.isReadLast
 	again.streams = im.streams
 	for flow, to := range im.streams.targets {
 		c := again.channel(to.channel.name, flow.Feed)
@@ -97,12 +99,12 @@ func (im *importer) repeatFor(takes []*take) *importer {
 		again.streams.targets[flow] = to
 	}
 	for i, f := range im.files {
-		im.report.Files[i] = new(f.File) // Its packets must not count twice.
+		im.report.Files[i] = new(f.File) // The report keeps a copy, because reading f again counts its packets again.
 	}
 	return again
 }
 
-// addSync updates the results after a repair.
+// addSync updates the results after a repair: it adds the recordings that have got messages, and removes those that are replaced.
 func (r *Report) addSync(s *repair.Sync) {
 	for _, ref := range slices.SortedFunc(maps.Keys(s.Results), store.Ref.Compare) {
 		i := slices.IndexFunc(r.Sessions, func(o Result) bool { return o.Ref == ref })

@@ -21,18 +21,25 @@ import (
 //
 // If two channels may be lines of one, a note says so.
 
-// rankOf puts live streams first, because an idle, looping or resending one must not take the name of --channel.
+// Channels are named in the order of these ranks, so that a live one gets the name of --channel.
+const (
+	rankLive       = iota
+	rankIdleOrLoop // It has only heartbeats, or repeats snapshots or definitions.
+	rankResends    // It has only retransmission groups.
+)
+
+// rankOf looks at the streams of one channel, which has its retransmission groups last.
 func rankOf(flows capfile.Channel) int {
 	switch {
 	case flows[0].Resends:
-		return 2
+		return rankResends
 	case flows[0].Loops, !slices.ContainsFunc(flows, (*capfile.Flow).IsLive):
-		return 1
+		return rankIdleOrLoop
 	}
-	return 0
+	return rankLive
 }
 
-// lowestGroup returns the group after which a new channel is named.
+// lowestGroup returns the group after which a new channel is named. A retransmission group counts only if there is no line.
 func lowestGroup(flows capfile.Channel) netip.AddrPort {
 	if i := slices.IndexFunc(flows, func(f *capfile.Flow) bool { return f.Resends }); i > 0 {
 		flows = flows[:i]
@@ -53,7 +60,7 @@ func compareGroups(a, b netip.AddrPort) int {
 // groupName omits the brackets of IPv6, which a channel name cannot have.
 func groupName(group netip.AddrPort) string { return fmt.Sprintf("%v:%d", group.Addr(), group.Port()) }
 
-// assignChannels sets the target of each stream.
+// assignChannels sets the target of each stream: its channel, and its line in that.
 func (im *importer) assignChannels(s *streams) error {
 	channels := s.Channels()
 	slices.SortFunc(channels, func(a, b capfile.Channel) int {
@@ -73,16 +80,17 @@ func (im *importer) assignChannels(s *streams) error {
 		} else {
 			im.noteSeparate(channels[:i+1], names)
 		}
-		// A group that fits none of the lines, or several, is kept as a channel of its own.
-		isOrphan := flows[0].Resends && !channels[0][0].Resends
+		// A retransmission group that fits the lines of no channel, or of several, is stored like a line of its own channel.
+		// That does not apply if the files have nothing but retransmissions, which then fill gaps in the archive.
+		hasUnknownLines := flows[0].Resends && !channels[0][0].Resends
 		for _, f := range flows {
-			t := target{channel: im.channelOf(f, names[i]), line: moldcast.AnswerLine, isOrphan: isOrphan}
+			t := target{channel: im.channelOf(f, names[i]), line: moldcast.AnswerLine, hasUnknownLines: hasUnknownLines}
 			t.seen = traffic{senders: map[netip.Addr]bool{}, units: map[uint32]bool{}}
-			if isOrphan || !flows.IsAnswer(f) {
+			if hasUnknownLines || !flows.IsAnswer(f) {
 				t.line = lineIn(&t.channel.groups, f.Dst.String())
 			}
 			if f.Resends {
-				t.resender = len(s.targets)
+				t.resendGroup = len(s.targets) // Any number that is unique will do.
 			}
 			im.noteRole(f, t)
 			s.targets[f] = t
@@ -106,7 +114,7 @@ func (im *importer) channelOf(f *capfile.Flow, name string) *channel {
 // noteRole adds a note if f is not stored like an ordinary line.
 func (im *importer) noteRole(f *capfile.Flow, t target) {
 	switch {
-	case t.isOrphan:
+	case t.hasUnknownLines:
 		im.report.notef("%v is a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
 	case f.Resends:
 		im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
@@ -128,7 +136,7 @@ func (im *importer) defaultNames(channels []capfile.Channel, s *streams) ([]stri
 	names := slices.Clone(continued)
 	for i, flows := range channels {
 		for j, other := range channels {
-			wereLines := continued[i] == continued[j]
+			wereLines := continued[i] == continued[j] // The archive has both in one channel.
 			if wereLines && other.Relation(flows...) == capfile.Differing {
 				names[i] = groupName(lowestGroup(flows)) // The venue has reassigned a group.
 			}
@@ -140,7 +148,8 @@ func (im *importer) defaultNames(channels []capfile.Channel, s *streams) ([]stri
 	return names, nil
 }
 
-// closest returns the strongest relation of flows to one of the other channels, and the lowest group of that channel.
+// closest returns the highest relation of flows to one of the other channels, and the lowest group of that channel. The order is
+// Unrelated (no common session name), Disjoint, Interleaved, Complementary (one continues the other), Agreeing, Differing.
 func closest(flows capfile.Channel, others []capfile.Channel) (relation capfile.Relation, group netip.AddrPort) {
 	for _, c := range others {
 		if r := c.Relation(flows...); r > relation {
@@ -158,18 +167,19 @@ const sameSession = "%v and %v have the same session name but "
 const toMerge = "if they are lines of one channel, list them as its lines in a file for --config"
 
 // noteSeparate adds a note if the last channel is kept apart from an earlier one with the
-// same session name, or the same unit of a dated feed.
+// same session name, or the same partition of a feed without session names.
 func (im *importer) noteSeparate(channels []capfile.Channel, names []string) {
 	last := len(channels) - 1
 	flows := channels[last]
 	group, props := lowestGroup(flows), flows[0].Feed.Properties()
 	var others []capfile.Channel
 	for i, c := range channels[:last] {
-		if names[i] != names[last] && !runApart(flows, c) {
+		if names[i] != names[last] && !arePlainlySeparate(flows, c) {
 			others = append(others, c)
 		}
 	}
 	switch relation, other := closest(flows, others); {
+	// No note is needed if they share nothing, if a raw feed has no numbers to compare, or if the configuration has decided.
 	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals, im.Named[group].Name != "":
 	case relation == capfile.Complementary:
 		im.report.notef("%v and %v complement each other, but another group fits as well, so they are separate channels; %s", other, group, toMerge)
@@ -180,10 +190,10 @@ func (im *importer) noteSeparate(channels []capfile.Channel, names []string) {
 	}
 }
 
-// runApart reports whether a and b are plainly two channels of a feed without session names. There all channels get the same
+// arePlainlySeparate reports whether a and b are two channels of a feed without session names. There all channels get the same
 // names, so a common name means nothing. Two lines of one channel that run at the same time would have equal messages, or
 // complement each other.
-func runApart(a, b capfile.Channel) bool {
+func arePlainlySeparate(a, b capfile.Channel) bool {
 	relation := a.Relation(b...)
 	areUnlinked := relation == capfile.Disjoint || relation == capfile.Interleaved
 	return a[0].Feed.Properties().Dated() && (relation == capfile.Differing || areUnlinked && a.RunsBeside(b))
@@ -194,12 +204,12 @@ func (im *importer) givenName(channels []capfile.Channel) string {
 	last := len(channels) - 1
 	flows, earlier := channels[last], channels[:last]
 	group := lowestGroup(flows)
-	isApart := slices.ContainsFunc(earlier, func(c capfile.Channel) bool { return runApart(flows, c) })
+	isApart := slices.ContainsFunc(earlier, func(c capfile.Channel) bool { return arePlainlySeparate(flows, c) })
 	switch relation, other := closest(flows, earlier); {
 	case flows[0].Loops && flows[0].Feed != channels[0][0].Feed:
 		im.report.notef("%v is a loop beside other streams, so it is a separate channel in spite of --channel", group)
 		return groupName(group)
-	case relation == capfile.Unrelated, flows[0].Feed.Properties().Counts == feed.CountsArrivals:
+	case relation == capfile.Unrelated, flows[0].Feed.Properties().Counts == feed.CountsArrivals: // No numbers can collide.
 	case relation >= capfile.Complementary, isApart:
 		im.report.notef(sameSession+"do not carry one sequence, so %[2]v is a separate channel in spite of --channel; %s", other, group, toMerge)
 		return groupName(group)

@@ -29,14 +29,15 @@ func beginsWithITCH(head []byte) bool {
 	}
 }
 
-// isDayOfITCH reports whether both the times and the date of a message file are known.
+// isDayOfITCH reports whether f holds ITCH messages, which have their time of day, and its date is known too.
 func (im *importer) isDayOfITCH(f *file) bool {
 	_, hasDate := im.sessionOf(f)
 	head, _ := f.head() // The import reports the error.
 	return hasDate && beginsWithITCH(head)
 }
 
-// sessionOf returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
+// sessionOf returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX. The result is false if the file's
+// name has no date, unless AssumesDate lets the modification time stand in for it.
 func (im *importer) sessionOf(f *file) (moldcast.Session, bool) {
 	day, hasDate := dateInName(f.Name)
 	if !hasDate {
@@ -47,13 +48,13 @@ func (im *importer) sessionOf(f *file) (moldcast.Session, bool) {
 	return session, hasDate
 }
 
-// checkSessionNames fails unless the name of each message file gives a session of its own.
+// checkSessionNames fails unless the name of each message file (BinaryFILE or ndjson) gives a session of its own.
 func (im *importer) checkSessionNames() error {
 	nameOf := map[moldcast.Session]string{}
 	for _, f := range im.files {
 		session, ok := im.sessionOf(f)
 		switch {
-		case f.Format.HasFrames():
+		case f.Format.HasFrames(): // The packets of a pcap name their sessions.
 			continue
 		case !ok:
 			return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name, and the name " + f.Name + " has no date")

@@ -13,8 +13,8 @@ import (
 // An import that silently stores nothing would look like a success. So a capture file without a stream (a flow of datagrams
 // that parses as a feed) is a fault. This file words that fault: what the file holds instead, and which flag may import it.
 
-// requireStream reports whether a file has a stream. If not, it adds a fault. An idle file is only listed as skipped, provided
-// that other files have streams.
+// requireStream reports whether a file has a stream. If not, it adds a fault. A file with nothing but ordinary network
+// traffic is only listed as skipped, provided that other files have streams.
 func (im *importer) requireStream(scan fileScan, s *streams) bool {
 	var refused []*capfile.Flow
 	var reasons []string
@@ -22,19 +22,20 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 		if !scan.has(f.Dst) {
 			continue
 		}
-		if f.Feed != nil || f.Ambiguous { // An ambiguous flow has its own fault.
+		if f.Feed != nil || f.Ambiguous { // A flow that fits several feeds has its own fault.
 			return true
 		}
 		refused = append(refused, f)
 		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
 	}
 	none, advice := im.explainRefusal(refused)
+	othersHaveStreams := len(s.targets) > 0
 	switch name := scan.file.Name; {
-	case len(s.targets) > 0 && im.isIdle(scan, refused):
+	case othersHaveStreams && im.isIdle(scan, refused):
 		im.report.Skipped = append(im.report.Skipped, name)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
-	case scan.file.damage != nil: // The second pass reports the damage.
+	case scan.file.damage != nil: // The file is damaged, which is reported when it is read again for storing.
 	case len(scan.destinations) > 0 && len(im.Filter) > 0:
 		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
 	default:
@@ -47,7 +48,8 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 func (im *importer) isIdle(scan fileScan, refused []*capfile.Flow) bool {
 	mayBeFeed := slices.ContainsFunc(refused, im.mayBeFeed)
 	undecoded := slices.ContainsFunc(scan.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
-	return !mayBeFeed && !undecoded && scan.file.damage == nil && scan.headerFault == capfile.Whole
+	isDamaged := scan.file.damage != nil || scan.headerFault != capfile.Whole
+	return !mayBeFeed && !undecoded && !isDamaged
 }
 
 // explainRefusal returns two parts of a message about flows that are no streams: what was not found, such as "no stream of a
@@ -66,6 +68,7 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 		return none, "; the packets fit `--feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`, and --feed raw stores any datagrams"
 	}
 	for _, f := range refused {
+		// A filter helps if the flow only needs to be selected, or if --feed raw was given without one.
 		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
 			advice = "; `moldtape import --filter G:P` imports a flow anyway"
 		}
@@ -79,7 +82,7 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 	return none, advice
 }
 
-// fitsOf returns the framings that were not tried, but fit one of the flows that are no streams.
+// fitsOf returns the packet formats that fit one of the flows, but that the detection has not chosen by itself.
 func fitsOf(flows []*capfile.Flow) []feed.Framing {
 	return slices.DeleteFunc(slices.Clone(feed.All), func(framing feed.Framing) bool {
 		return !slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Fits, framing) })

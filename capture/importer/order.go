@@ -7,10 +7,10 @@ import (
 )
 
 // A capture of several ports is only roughly in the order of time. But a message must be
-// stored from the line that had it first, so datagrams are sorted before they reach the arbiter.
+// stored from the redundant line (A or B) that had it first, so datagrams are sorted before the lines are merged.
 
 const (
-	sortWindow = 2048        // datagrams
+	sortWindow = 2048        // how many datagrams are held back for sorting
 	maxSkew    = time.Second // A larger step back is a wrong time, or another file.
 )
 
@@ -20,7 +20,8 @@ type datagram struct {
 	flow *capfile.Flow
 }
 
-// precedes reports whether d belongs before a datagram that the file has earlier. Each flow keeps its order.
+// precedes reports whether d must move in front of o, which was read before it. The datagrams to one address (a flow) keep
+// their order.
 func (d *datagram) precedes(o *datagram) bool {
 	return d.Stamp < o.Stamp && d.flow != o.flow && time.Duration(o.Stamp-d.Stamp) <= maxSkew
 }
@@ -28,7 +29,7 @@ func (d *datagram) precedes(o *datagram) bool {
 // A sorter is a ring of datagrams that an insertion sort keeps in order. It reuses their memory.
 type sorter struct {
 	ring       [sortWindow]datagram
-	first, end uint
+	first, end uint // They only grow, and at maps them into the ring.
 }
 
 func (s *sorter) at(i uint) *datagram { return &s.ring[i%sortWindow] }
@@ -38,7 +39,7 @@ func (s *sorter) len() int { return int(s.end - s.first) }
 // push adds a copy of p. The ring must not be full.
 func (s *sorter) push(p *capfile.Packet, flow *capfile.Flow) {
 	d := datagram{Packet: *p, flow: flow}
-	d.Payload = append(s.at(s.end).Payload[:0], p.Payload...)
+	d.Payload = append(s.at(s.end).Payload[:0], p.Payload...) // The free slot still has the buffer of an earlier datagram.
 	i := s.end
 	for ; i > s.first && d.precedes(s.at(i-1)); i-- {
 		*s.at(i) = *s.at(i - 1)

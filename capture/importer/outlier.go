@@ -10,17 +10,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// This file defends against single wrong times in a capture file. A silence of continuity.NewDay (12 hours) begins a new take,
-// so one such time could split a day, or join two:
+// This file defends against single wrong times in a capture file. A silence of continuity.NewDay (12 hours) begins a new take
+// (another recording), so one such time could split a day, or join two:
 //
 //	message   41         42               43
 //	time      09:30:00   1970-01-01       09:30:01       42 is an outlier, and stays in the take
 //
 // So a packet that is so far from its predecessor waits for its followers, and moldcast.JudgeTime compares it with both sides.
-// The arbiter sees an outlier with the time of a neighbour, but its own time is stored.
+// The arbiter, which chooses the take, sees an outlier with the time of a neighbour, but its own time is stored.
 //
-// The first and the last packet of a batch of files have neighbours on one side only. They belong to the day of those
-// neighbours if the sequence numbers of their line continue.
+// The first and the last packet of a batch (the files that are read together) have neighbours on one side only. They belong to
+// the day of those neighbours if the sequence numbers of their line continue.
 
 const (
 	maxWaiting = 16  // packets; enough to include the next one of the same line
@@ -30,8 +30,8 @@ const (
 // A position describes a packet of a line. The zero value continues with nothing.
 type position struct {
 	stamp moldcast.Stamp
-	id    arbiter.ID
-	next  moldcast.Seq // 0 if the packet has no number
+	id    arbiter.ID   // its session and unit
+	next  moldcast.Seq // the number after its last message, or 0 if the packet has no number
 }
 
 func positionOf(p *merge.Packet) position {
@@ -54,6 +54,7 @@ func (c *channel) add(p *merge.Packet) error {
 		return c.im.err
 	}
 	c.waiting = append(c.waiting, new(p.Clone()))
+	// The oldest packet is judged once it has enough followers. Those that are near it in time then follow at once.
 	for len(c.waiting) == maxWaiting || len(c.waiting) > 0 && !c.isSuspicious(c.waiting[0]) {
 		c.releaseFirst()
 	}
@@ -81,7 +82,7 @@ func (c *channel) releaseFirst() {
 	if isFar && moldcast.JudgeTime(before, p.Stamp, after, continuity.NewDay/2) == moldcast.Outlier {
 		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
 			c.im.files[p.File].Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
-		p.Origin.Time = p.Stamp
+		p.Origin.Time = p.Stamp // This time is stored.
 		p.Stamp = before
 	}
 	c.offer(p)
@@ -89,7 +90,7 @@ func (c *channel) releaseFirst() {
 
 // neighboursOf returns two times to compare p with. Both are its own if it has no neighbours.
 func (c *channel) neighboursOf(p *merge.Packet) (before, after moldcast.Stamp) {
-	isFirst, isLast := c.previous == 0, len(c.waiting) == 0
+	isFirst, isLast := c.previous == 0, len(c.waiting) == 0 // in the batch
 	switch {
 	case !isFirst && !isLast:
 		return c.previous, c.waiting[0].Stamp
@@ -107,8 +108,9 @@ func (c *channel) isContinued(p *merge.Packet) bool {
 	return i >= 0 && positionOf(p).continuesWith(c.waiting[i])
 }
 
-// ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the
-// archive, so the take would otherwise seem to reach into another day.
+// ignoreOutliers corrects what the arbiter is told about a stored take: the times of its ends (h), and of its highest message
+// (held). An outlier keeps its own time in the archive, so the take would otherwise seem to reach into another day. The median
+// of the first or the last packets replaces such a time.
 func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {
 	const reach = maxWaiting * maxLost // messages that hold maxWaiting packets
 	coverage := t.View().Coverage()

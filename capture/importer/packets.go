@@ -10,15 +10,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A batchReader is the middle of the second pass. It takes the datagrams of one batch of capture files from the sorter, parses
-// each with the framing of its stream, and passes it to its channel. A datagram that cannot be parsed becomes a fault with its
-// position in the file, and the import continues.
+// A batchReader turns the datagrams of capture files into packets of their channels. It takes them from the sorter, which has
+// put those of one batch of files into the order of time, and parses each with the packet format of its stream. A stream is the
+// datagrams to one address and port that carry a feed. A datagram that cannot be parsed becomes a fault with its position in the
+// file, and the import continues.
 type batchReader struct {
 	im      *importer
 	streams *streams
 
 	flow    *capfile.Flow    // of the current packet
-	target  target           // of flow
+	target  target           // the channel and the line of flow
 	out     merge.Packet     // is reused for each packet
 	session moldcast.Session // of the last accepted packet
 }
@@ -27,7 +28,10 @@ type batchReader struct {
 func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
 	flow, fault := c.streams.Judge(p)
 	switch {
-	case flow == nil, c.im.misplaced[p.Dst] != c.streams.readsMisplaced:
+	case flow == nil:
+		return nil
+	case c.im.isReadLast[p.Dst] != c.streams.readsLastLines:
+		// Some lines with a wrong clock are read after all others, in a further round. Each round skips the lines of the other.
 		return nil
 	case fault != capfile.Whole:
 		_ = c.reject(p, fault.String())
@@ -76,14 +80,14 @@ func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	file := c.im.files[p.File]
 	err := c.flow.Feed.Parse(payload, &out.Packet)
-	// In such a feed, each line has its own numbers, and so its own recording.
+	// In a feed whose numbers cover only one line, the lines cannot be merged. So each becomes a unit with its own recording.
 	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
 		out.Unit = uint32(to.line) + 1
 	}
 	out.Line = int(to.line)
 	out.File = p.File
 	out.Sender = p.Src
-	out.Stamp = cmp.Or(p.Stamp, file.firstTime)
+	out.Stamp = cmp.Or(p.Stamp, file.firstTime) // A frame without a time gets the first one of its file.
 	isUntimed := out.Stamp == 0
 	if isUntimed {
 		out.Stamp = moldcast.StampOf(file.modified)
@@ -91,9 +95,12 @@ func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	switch {
 	case err != nil:
 		return c.addMerged(p, err)
-	case to.channel.isUnwanted, c.im.Session != nil && to.channel.sessionOf(out) != *c.im.Session:
+	case to.channel.isUnwanted: // The files are read again, but only for other channels.
+		return nil
+	case c.im.Session != nil && to.channel.sessionOf(out) != *c.im.Session: // --session selects another one.
 		return nil
 	case out.Session != c.session && len(c.im.Filter) == 0 && !capfile.Plausible(c.flow.Feed, out.Session):
+		// Each new session name is checked, so that garbage begins no recording. --filter allows any name.
 		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(out.Session)))
 	}
 	// Only an IPv6 datagram is long enough to need this check.
@@ -106,25 +113,26 @@ func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
 	if c.im.DryRun {
 		to.seen.add(out)
 	}
-	if capfile.IsWriter(p.Src.Addr()) {
+	if capfile.IsWriter(p.Src.Addr()) { // Our own exports have this sender.
 		file.mayBeExport = true
 	}
 	c.session = out.Session
 	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: cmp.Or(p.Arrival, out.Stamp), Line: to.line, IsExact: p.IsExact}
-	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
+	// A retransmission only fills gaps. But a group of them whose lines are unknown is stored like a line of its own.
+	out.Resent = (out.Resent || c.flow.Resends) && !to.hasUnknownLines
 	if out.Resent && out.Reset {
 		return nil // It resets the retransmission group, and not the feed.
 	}
 	isAnswer := to.line == moldcast.AnswerLine || out.Resent
 	if isAnswer && !c.im.DryRun {
-		out.Line = to.resender
+		out.Line = to.resendGroup // For an answer, Line only distinguishes the retransmission groups.
 		out.Origin.Flags = moldcast.Repaired
 		return to.channel.addAnswer(out)
 	}
 	return to.channel.add(out)
 }
 
-// sessionOf returns the name by which --session selects p. In a dated feed, that selects a UTC day.
+// sessionOf returns the name by which --session selects p. In a feed without session names, that is its UTC day.
 func (c *channel) sessionOf(p *merge.Packet) moldcast.Session {
 	return c.feed.TakeName(p.Session, p.Unit, p.Stamp)
 }

@@ -13,21 +13,21 @@ import (
 
 const (
 	maxListed = 100 // faults, and refused flows
-	maxOfKind = 10  // notes; in a plant, one kind would otherwise displace all others
+	maxOfKind = 10  // notes; with hundreds of channels, one kind would otherwise displace all others
 )
 
 // Report is the result of an import, and the output of `import --json`. A fault is something that could not be imported. A
 // note is an assumption or an oddity. Both lists are bounded, because a damaged file may cause one for each packet.
 type Report struct {
-	Verdict     store.Verdict `json:"verdict,omitempty"` // of Sessions, but at best intact with Unread; a dry run has none
+	Verdict     store.Verdict `json:"verdict,omitempty"` // the worst of Sessions, but never complete if Unread has entries; a dry run has none
 	Files       []*File       `json:"files"`
 	Skipped     []string      `json:"skipped,omitempty"`  // files that hold nothing to import
 	Contents    []*Content    `json:"contents,omitempty"` // of a dry run
-	Streams     []Flow        `json:"streams"`
-	Refused     []Flow        `json:"refused"`          // the first 100 flows that are not streams
-	Unread      []string      `json:"unread,omitempty"` // what may be a feed, and was not imported
-	Sessions    []Result      `json:"sessions"`
-	Messages    uint64        `json:"messages"` // This and the next four are sums over Sessions.
+	Streams     []Flow        `json:"streams"`            // the flows that parse as a feed
+	Refused     []Flow        `json:"refused"`            // the first 100 flows that are not streams
+	Unread      []string      `json:"unread,omitempty"`   // what may be a feed, and was not imported
+	Sessions    []Result      `json:"sessions"`           // one for each recording
+	Messages    uint64        `json:"messages"`           // This and the next four are sums over Sessions.
 	Duplicates  uint64        `json:"duplicates"`
 	Conflicts   uint64        `json:"conflicts"`
 	NotStored   uint64        `json:"not_stored"`
@@ -38,7 +38,7 @@ type Report struct {
 	Interrupted bool          `json:"interrupted"`
 	CanRepeat   bool          `json:"-"` // no file is a pipe
 
-	Recordings []store.Summary `json:"-"` // as in Sessions
+	Recordings []store.Summary `json:"-"` // one for each of Sessions
 
 	kinds map[string]noteKind
 }
@@ -85,8 +85,8 @@ type Fault struct {
 	FirstSeq moldcast.Seq `json:"first_seq,omitempty"`
 	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
 
-	refusedBy *take  // nil unless the packet conflicts with a take
-	place     string // the other fields as text
+	refusedBy *take  // the recording with which the packet conflicts, or nil
+	place     string // the file and the position, or the messages, as text
 }
 
 func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason, ": ") }
@@ -106,7 +106,7 @@ func appendBounded[T any](list []T, item T) []T {
 	return append(list, item)
 }
 
-// notef adds a note whose kind is its format.
+// notef adds a note. Notes with the same format string count as one kind.
 func (r *Report) notef(format string, args ...any) { r.addNote(format, fmt.Sprintf(format, args...)) }
 
 func (r *Report) addNote(kind, text string) {
@@ -144,9 +144,10 @@ func (r *Report) faultAt(in *file, f Fault, reason string) {
 	r.addFault(f)
 }
 
+// add adds the result of one recording, and a fault for each range that a failed disk may not have stored.
 func (r *Report) add(s Result) {
 	r.Sessions = append(r.Sessions, s)
-	for _, lost := range s.lost {
+	for _, lost := range s.unsynced {
 		r.addFault(Fault{
 			Session: s.Ref.String(), FirstSeq: lost.First, LastSeq: lost.Next - 1,
 			place:  fmt.Sprintf("%v: messages %v", s.Ref, lost),
@@ -169,18 +170,18 @@ func (r *Report) addVerdicts() {
 	}
 	r.Verdict = store.WorstOf(r.Recordings)
 	if r.Verdict == store.Complete && len(r.Unread) > 0 {
-		r.Verdict = store.Intact
+		r.Verdict = store.Intact // What is stored is sound, but the files may hold more.
 	}
 }
 
-// addFlows lists the streams and the refused flows that the first pass has found.
+// addFlows lists the streams and the refused flows that the scan of the files has found.
 func (r *Report) addFlows(s *streams) {
 	for _, f := range s.Flows() {
 		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}
 		if f.Feed == nil {
 			flow.Reason = f.Why
 			r.Refused = appendBounded(r.Refused, flow)
-			if f.Ambiguous {
+			if f.Ambiguous { // Several feeds fit it.
 				r.faultf("", "%v was not imported: %s", f.Dst, f.Why)
 			}
 			continue

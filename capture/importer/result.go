@@ -8,15 +8,15 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Result is what an import did to one take. It is an element of Report.Sessions.
+// Result is what an import did to one take, which is one recording of a session. It is an element of Report.Sessions.
 type Result struct {
 	Channel     string            `json:"channel"`
 	Session     string            `json:"session"`
 	Take        int               `json:"take"`
 	Verdict     store.Verdict     `json:"verdict"`
 	FirstSeq    moldcast.Seq      `json:"first_seq"`
-	NextSeq     moldcast.Seq      `json:"next_seq"`
-	HeadSeq     moldcast.Seq      `json:"head_seq"`
+	NextSeq     moldcast.Seq      `json:"next_seq"`   // the first missing message
+	HeadSeq     moldcast.Seq      `json:"head_seq"`   // one past the highest stored message
 	Messages    uint64            `json:"messages"`   // stored for the first time, and durable
 	Duplicates  uint64            `json:"duplicates"` // stored before, with the same bytes
 	Conflicts   uint64            `json:"conflicts"`  // stored before, with other bytes
@@ -27,9 +27,9 @@ type Result struct {
 	HoleList    moldcast.HoleList `json:"hole_list"`
 	NotStored   uint64            `json:"not_stored"` // new, but not durable because the disk failed
 
-	Ref  store.Ref `json:"-"`
-	view *store.View
-	lost []moldcast.Range // what NotStored counts
+	Ref      store.Ref `json:"-"`
+	view     *store.View
+	unsynced []moldcast.Range // what NotStored counts
 }
 
 // describe sets the fields that describe the whole recording, as opposed to the counters of this import.
@@ -50,14 +50,15 @@ func (r *Result) describe(v *store.View) {
 
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
-	for _, o := range t.contributions {
+	for _, o := range t.contributions { // These say which file has added which messages.
 		t.storeContribution(o)
 	}
 	r := &t.result
 	r.describe(t.View())
-	// Only now is it certain that no further file fills a gap. One without a time is not stored as a hole yet.
+	// Only now is it certain that no further file fills a gap. A take to which no packet has belonged stays unchanged.
 	for _, h := range r.HoleList {
-		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
+		isUnrecorded := h.Time == 0 && h.Reason == moldcast.NotCaptured // A hole that is stored has a time.
+		if t.isUsed && isUnrecorded {
 			t.AddHole(h)
 		}
 	}
@@ -65,19 +66,19 @@ func (t *take) finish() error {
 		r.dropUnsynced(t.View().Coverage(), t.Unsynced())
 		return fmt.Errorf("%v: %w", t.Ref(), err)
 	}
-	t.failOn(nil) // A capture may have closed it earlier.
+	t.failOn(nil) // Even without an error, this fails the import if a capture has taken the recording over.
 	return nil
 }
 
 // dropUnsynced removes from the result what a failed disk may not have stored, so that the report claims only durable
 // messages.
 func (r *Result) dropUnsynced(held, unsynced []moldcast.Range) {
-	r.lost = unsynced
+	r.unsynced = unsynced
 	if len(unsynced) == 0 {
 		return
 	}
 	durable := moldcast.SetOf(held)
-	for _, lost := range r.lost {
+	for _, lost := range r.unsynced {
 		r.NotStored += lost.Len()
 		durable.Remove(lost)
 	}

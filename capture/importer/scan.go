@@ -13,9 +13,10 @@ import (
 // These bound the memory for one file, which may hold any traffic.
 const maxDestinations, maxDays = 1 << 14, 1 << 12
 
-// A fileScan is what the first pass (streams.go) has found in one capture file. The Survey judges the flows of all files
-// together. But the second pass also needs to know which file has which flow at which times, to order and merge the files. And
-// a file without any feed needs an explanation.
+// A fileScan is what the first pass has found in one capture file. That pass only looks, and its capfile.Survey decides for all
+// files together which flows (the datagrams to one address and port) are feeds. But the second pass, which stores them, also
+// needs to know which file has which flow at which times, to order and merge the files. And a file without any feed needs an
+// explanation.
 type fileScan struct {
 	file         *file
 	destinations map[netip.AddrPort]*period   // when each flow begins and ends in this file
@@ -36,11 +37,13 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 		dst   netip.AddrPort
 		times *period
 	}
-	var recent [2]destination // Nearly all packets go to two lines, so this saves the map access.
-	before, today := s.DataPackets(), moldcast.Stamp(0)
+	var recent [2]destination     // Nearly all packets go to two lines, so this saves the map access.
+	dataBefore := s.DataPackets() // The count rises with the first packet of f that has a message.
+	var today moldcast.Stamp
+	// The files may be scanned more than once.
 	f.firstTime = 0
 	f.began = 0
-	f.period.from = math.MaxInt64 // A file without a stream is sorted last.
+	f.period.from = math.MaxInt64 // It stays so in a file without a feed, which is then sorted last.
 	f.lines = map[*capfile.Flow]period{}
 	f.days = map[moldcast.Stamp]bool{}
 	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) {
@@ -52,13 +55,14 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 			scan.addPortless(p)
 			return
 		}
-		if f.began == 0 && s.DataPackets() > before {
+		if f.began == 0 && s.DataPackets() > dataBefore {
 			f.began = p.Stamp
 		}
 		if midnight := p.Stamp - p.Stamp%day; midnight != today && len(f.days) < maxDays {
 			f.days[midnight] = true
 			today = midnight
 		}
+		// Bring the destination of p to recent[0]: from recent[1] if it is there, and else from the map.
 		if p.Dst != recent[0].dst {
 			recent[0], recent[1] = recent[1], recent[0]
 		}
@@ -89,7 +93,8 @@ func (scan *fileScan) periodOf(p *capfile.Packet) *period {
 	return times
 }
 
-// addPortless notes a datagram whose UDP header could not be read.
+// addPortless notes a datagram whose UDP header could not be read. If it was only cut short, its IP address is still valid,
+// so the group can be reported as not imported.
 func (scan *fileScan) addPortless(p *capfile.Packet) {
 	scan.headerFault = p.Fault
 	partIsMissing := p.Fault == capfile.Cut || p.Fault == capfile.Incomplete

@@ -16,12 +16,13 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// maxEarlier is the number of earlier session names of a dated feed that are searched
-// for a take that is still running. The names between are those of stray takes.
+// A dated feed has no session names, so its recordings are named after the day on which they began. maxEarlier is how many
+// earlier names are searched for a recording that is still running. One is not enough, because stray packets may have begun
+// recordings with later names.
 const maxEarlier = 8
 
 // A sink is the arbiter.Sink of an imported channel. The arbiter calls Load for the first packet of a session, and Create to
-// begin a take (one run of the session's numbers).
+// begin a take (one recording of the session; a sender that restarts its numbers begins another).
 //
 // A live capture continues only the current take. But a file may be old, or imported for the second time. So Load returns
 // every stored take that the packets may continue or repeat, and the arbiter chooses among them. The takes stay open until the
@@ -36,14 +37,14 @@ func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	return stored, nil
 }
 
-// channelAndFeed returns the channel and the feed of the recordings of a unit.
+// channelAndFeed returns the channel and the feed of the recordings of a unit, which is a partition with its own numbers.
 func (s sink) channelAndFeed(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.name, unit), s.feed.Feed(unit)
 }
 
-// takes lists the recordings that the current batch of files may continue or repeat, oldest first. Usually these are the takes
-// of the session. A dated feed has no session names, so its takes are named after the day on which they began. There they are
-// the takes that began on a day of the batch, or were still running shortly before it.
+// takes lists the recordings that the files being read (the batch) may continue or repeat, oldest first. Usually these are the
+// takes of the session. In a dated feed they are the takes that began on a day of the batch, or were still running shortly
+// before it.
 func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.channelAndFeed(id.Unit)
 	a := s.archiveOf(id)
@@ -58,7 +59,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	refs, err := a.Refs(channel)
 	for _, ref := range slices.Backward(refs) {
 		if !inFile[ref.Session] {
-			if bytes.Compare(ref.Session[:], id.Session[:]) > 0 {
+			if isLater := bytes.Compare(ref.Session[:], id.Session[:]) > 0; isLater {
 				continue
 			}
 			earlier[ref.Session] = true
@@ -71,6 +72,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 			return nil, err
 		}
 		lastPacket := v.PacketTimes().To // A session of a week sends only heartbeats at night.
+		// s.offered is the time of the packet for which the arbiter loads the takes.
 		running := lastPacket != 0 && time.Duration(s.offered-lastPacket) < continuity.NewDay
 		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)
@@ -80,7 +82,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	return found, err
 }
 
-// hasOtherSpec reports whether a recording must not be continued, because it is read with another spec.
+// hasOtherSpec reports whether a recording must not be continued, because the user has described its packet format
+// (the spec) differently.
 func (s sink) hasOtherSpec(a *store.Archive, ref store.Ref) bool {
 	v, err := a.LoadOne(ref, store.FilesOnly)
 	return err == nil && v.Feed().Spec != s.feed.Spec // Load reports the error.
@@ -111,11 +114,12 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool {
 		v, err := a.LoadOne(ref, store.FilesOnly) // Record reports the error.
 		views[ref] = v
-		return err == nil && v.Activity().IsVoid()
+		return err == nil && v.Activity().IsVoid() // Nothing continues a take that is deleted or replaced.
 	})
 	if err != nil || len(refs) == 0 {
 		return nil, err
 	}
+	// A take that is being written, but not by this import, may belong to a capture.
 	isCaptured := func(ref store.Ref) bool {
 		return im.byRef[ref] == nil && views[ref] != nil && views[ref].Activity().Writing
 	}
@@ -138,12 +142,12 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 				return nil, err
 			}
 			t = s.newTake(rec)
-			s.controls.unread = append(s.controls.unread, t)
+			s.controls.uncounted = append(s.controls.uncounted, t)
 		}
 		held := t.Held()
 		history := t.history()
-		history.Pruned = held.Floor
-		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
+		history.Pruned = held.Floor // Retention has deleted the messages below the floor.
+		held.Floor = 0              // Pruned messages reach Append, which counts them as duplicates.
 		t.ignoreOutliers(&held, &history)
 		v := t.View()
 		stored = append(stored, arbiter.Stored{
@@ -171,20 +175,21 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 				"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
 		})
 	}
+	// A loop of snapshots restarts its numbers in each round, and so begins one take after another.
 	const manyTakes = 8
 	if rec.Ref().Take == manyTakes {
 		s.im.report.notef("%s/%v has many takes; if they are the rounds of a snapshot loop, import it with --filter G:P --feed NAME%s", channel, name, feed.LoopSuffix)
 	}
 	t := s.newTake(rec)
-	t.created = true
-	t.used = true
+	t.isNewInBatch = true
+	t.isUsed = true
 	t.previous = s.im.byRef[previous]
 	s.noteLaterRecording(t.Archive, rec.Ref(), id.Unit)
 	return t, nil
 }
 
 // noteLaterRecording adds a note if a new recording of a dated feed may be the earlier part of a
-// stored one. A recording cannot be extended backwards across a roll-over, or to an earlier date.
+// stored one. A recording cannot be extended backwards across a reset of the numbers, or to an earlier date.
 func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint32) {
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
 		return
@@ -194,11 +199,13 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 		refs, _ := a.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {
 			v, err := a.LoadOne(ref, store.FilesOnly)
-			isNew := s.im.byRef[ref] != nil && s.im.byRef[ref].created
+			isNew := s.im.byRef[ref] != nil && s.im.byRef[ref].isNewInBatch
 			if err != nil || isNew {
 				continue
 			}
-			if began, _ := timesOf(v); s.im.batch.files[0].began < began && began < horizon {
+			began, _ := timesOf(v)
+			followsSoon := s.im.batch.files[0].began < began && began < horizon
+			if followsSoon {
 				s.im.report.notef("%v is earlier than %v and is stored separately, so messages that are missing between them "+
 					"leave no hole; import the oldest file first", created, ref)
 				return
@@ -210,12 +217,12 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 // newTake wraps an opened recording, and remembers its state before the import.
 func (s sink) newTake(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: rec.View().Archive()}, channel: s.channel, contribution: new(contribution)}
-	rec.GiveWay(func() { t.isTakenOver.Store(true) })
+	rec.GiveWay(func() { t.isTakenOver.Store(true) }) // A capture that starts takes precedence.
 	rec.SetTimestamps(s.im.Timestamps)
 	t.heldBefore = everHeld(rec.View())
 	t.ownTimes = listing.OwnTimes(rec.View())
 	t.isOfCapture = listing.IsCaptured(rec.View())
-	t.watched = store.Watched(rec.View())
+	t.captureTimes = store.Watched(rec.View())
 	t.clocks = map[*file]fileClock{}
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t

@@ -21,7 +21,7 @@ import (
 //	channel   the streams that are lines of one feed      the first two together, if their messages agree
 //
 // capfile.Survey makes these decisions. This file runs it, repeats it if a result changes how the files must be read, and
-// gives each stream its target.
+// gives each stream its target. The second pass then reads the files again, and stores the messages.
 
 const day = moldcast.Stamp(24 * time.Hour)
 
@@ -30,10 +30,11 @@ type streams struct {
 	*capfile.Survey
 	targets  map[*capfile.Flow]target // has only the flows that are streams
 	scans    []fileScan               // one for each capture file
-	families families                 // see batches.go
+	families families                 // groups the streams that share a session or a file
 
-	// readsMisplaced says that the second pass has reached the lines that it reads last, and now skips all others.
-	readsMisplaced bool
+	// The second pass has two rounds, because some lines with a wrong clock are read after all others (importer.isReadLast).
+	// readsLastLines is set during the round for those.
+	readsLastLines bool
 }
 
 // A target is where the packets of a stream go.
@@ -41,10 +42,10 @@ type target struct {
 	channel *channel
 	line    uint8 // its number in the channel, or moldcast.AnswerLine for retransmissions
 
-	resender int  // distinguishes the retransmission groups, which may all have one sender
-	isOrphan bool // it is a retransmission group whose lines are unknown, so it is stored like a line
+	resendGroup     int  // distinguishes the retransmission groups, which may all have one sender
+	hasUnknownLines bool // it is a retransmission group whose lines are unknown, so it is stored like a line
 
-	seen traffic // only in a dry run
+	seen traffic // its senders and units; only a dry run collects them
 }
 
 // scanAll reads every capture file once into a new Survey.
@@ -52,7 +53,8 @@ func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
-		if c.Feed == (feed.Loop{Venue: im.Feed}) { // --feed names only the venue.
+		// --feed overrides the configuration, except where that names the snapshot loop of the same feed.
+		if c.Feed == (feed.Loop{Venue: im.Feed}) {
 			options.Known[line] = c.Feed
 		}
 	}
@@ -71,7 +73,7 @@ func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 }
 
 // guessFeeds handles the flows that may be feeds, but that the Survey has not recognized. If the user has named no feed for
-// one, and exactly one further framing fits its packets, that framing is assumed, and the files are scanned again. Otherwise
+// one, and exactly one packet format (Flow.Fits) can read it, that format is assumed, and the files are scanned again. Otherwise
 // it returns s.
 func (im *importer) guessFeeds(ctx context.Context, s *streams) (*streams, error) {
 	im.guessed = map[netip.AddrPort]feed.Framing{}
@@ -103,9 +105,9 @@ func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, er
 		return s, nil
 	}
 	im.wrongClocks = map[netip.AddrPort]*capfile.WrongClock{}
-	im.misplaced = map[netip.AddrPort]bool{}
+	im.isReadLast = map[netip.AddrPort]bool{}
 	for _, c := range clocks {
-		im.misplaced[c.Line] = c.IsMisplaced
+		im.isReadLast[c.Line] = c.IsMisplaced // The corrected times may not fit the order of its file.
 		im.wrongClocks[c.Line] = c
 		im.report.notef("%v, so its packets get the times of that line; if both clocks are plausible, the first --filter names the right one", c)
 	}
@@ -140,7 +142,7 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 	s.placeFiles()
 	var useful []fileScan
 	for _, scan := range s.scans {
-		if scan.file.began == 0 {
+		if scan.file.began == 0 { // The file has no message, so its first heartbeat places it.
 			scan.file.began = scan.file.period.from
 		}
 		if im.requireStream(scan, s) {

@@ -15,7 +15,8 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A take is a recording that the import has opened. It is the merge.TakeWriter through which the arbiter stores packets.
+// A take is a recording that the import has opened. It is the merge.TakeWriter through which the arbiter, which merges
+// the redundant lines of a feed, stores packets.
 //
 // It differs from the writer of a live capture, because a file can wait and a feed cannot. So it waits for the disk, compares
 // each duplicate with the stored bytes, and reports each conflict with its place in the file. And it declares no gap lost
@@ -24,23 +25,23 @@ type take struct {
 	capture.Adapter
 	channel       *channel
 	result        Result
-	contribution  *contribution   // of the last change
+	contribution  *contribution   // what the file that has last changed it has added
 	contributions []*contribution // of the files that may still add messages
-	lastAddition  addition        // see mayBeOwnExport
-	created       bool            // by the current batch
-	used          bool            // a packet of the files has belonged to it
+	lastAddition  addition        // the last packet with a message that the take never had
+	isNewInBatch  bool            // the files that are being read have created it
+	isUsed        bool            // a packet of the files has belonged to it
 	previous      *take           // the current take of the name when this one was created, or nil
 
 	heldBefore  moldcast.Set // the messages before the import, including damaged ones
 	refusals    int64        // how many of Report.Faults are conflicts with it
-	notedPruned bool
-	isTakenOver atomic.Bool // a capture has started, and has closed the recording
+	notedPruned bool         // notePruned has added its note
+	isTakenOver atomic.Bool  // a capture has started, and has closed the recording
 
 	// These describe the recording before the import.
-	ownTimes    moldcast.Set   // the messages whose times are neither invented nor copied
-	isOfCapture bool           // a live capture has written it
-	watched     *store.TimeSet // when a capture was running
-	clocks      map[*file]fileClock
+	ownTimes     moldcast.Set        // the messages whose times are neither invented nor copied
+	isOfCapture  bool                // a live capture has written it
+	captureTimes *store.TimeSet      // when a capture was running
+	clocks       map[*file]fileClock // how far the times of each file differ from ours
 
 	// The arbiter compares a packet twice: while it waits for a decision, and when it is accepted. The two positions differ,
 	// so each has its own reader.
@@ -59,6 +60,7 @@ func (t *take) failOn(err error) {
 	}
 }
 
+// history returns what the arbiter needs to decide whether a packet of an old file belongs to t.
 func (t *take) history() merge.History {
 	from, to := timesOf(t.View())
 	return merge.History{From: from, To: to, Holds: t.holds, Place: t.placeRaw}
@@ -84,6 +86,7 @@ func (t *take) holds(p *merge.Packet) bool {
 // one recording. Otherwise the result is 0.
 func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 	v := t.View()
+	// Several datagrams may have the time of p, so each of them is compared.
 	for p.First = 1; ; p.First++ {
 		found, err := span.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
 		t.failOn(err)
@@ -95,7 +98,9 @@ func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 			return found
 		}
 	}
-	if from, to := timesOf(v); t.used && to <= p.Stamp && from/day == p.Stamp/day {
+	from, to := timesOf(v)
+	followsOnSameDay := to <= p.Stamp && from/day == p.Stamp/day
+	if t.isUsed && followsOnSameDay {
 		return v.Extent().Next
 	}
 	return 0
@@ -104,13 +109,14 @@ func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 // ownLine converts the channel's number of a line to the take's. They may differ, because an earlier import or capture may
 // have stored other groups, or the same ones in another order.
 func (t *take) ownLine(number uint8) uint8 {
-	if int(number) >= len(t.channel.groups) {
+	if int(number) >= len(t.channel.groups) { // It is no group, as for a retransmission or a message file.
 		return number
 	}
 	if t.lines[number] == 0 {
 		groups := t.View().Groups()
 		for n, group := range t.channel.groups[:number+1] {
-			// The lower lines keep their order, unless they may carry only other units.
+			// The lower lines are added first, so that A stays before B. But in a feed with units (partitions), a lower line may
+			// carry only other units, and so may not belong to this take.
 			if n == int(number) || t.channel.feed.Covers != feed.CoversUnit {
 				t.lines[n] = lineIn(&groups, group) + 1
 			}
@@ -138,7 +144,7 @@ func (t *take) AddLineStats(s measure.Second) {
 	t.Adapter.AddLineStats(s)
 }
 
-// seqRegressions returns the stored sequence regressions with the channel's numbers for their lines.
+// seqRegressions returns the stored places at which the numbers of a line went back, with the channel's numbers for their lines.
 func (t *take) seqRegressions() []moldcast.SeqRegression {
 	seqRegressions, groups := t.View().Senders().SeqRegressions, t.View().Groups()
 	for i, d := range seqRegressions {
@@ -154,10 +160,12 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	if err := t.channel.im.err; err != nil {
 		return 0, err // A comparison may have failed.
 	}
-	t.used = true
-	if line := t.ownLine(p.Line); line != p.Line { // A write would delay the copy of p below.
+	t.isUsed = true
+	// The test is for speed: the CPU copies p more slowly just after a write to one of its fields.
+	if line := t.ownLine(p.Line); line != p.Line {
 		p.Line = line
 	}
+	// The audit log must name a file before its first new message is stored.
 	if t.contribution.file != t.channel.file() && t.addsTo(p.Range()) {
 		if err := t.beginChange(); err != nil {
 			return 0, err
@@ -208,14 +216,16 @@ func (r *sequentialReader) equal(v *store.View, first moldcast.Seq, m moldcast.M
 
 // compare compares m with the stored messages. It first tries the cheap cases: all are equal, or none is stored.
 func (t *take) compare(r *sequentialReader, first moldcast.Seq, m moldcast.Messages) compare.Comparison {
-	if same, _ := t.View().CompareRecent(first, m); same == m.Len() || same == 0 && r.equal(t.View(), first, m) {
+	sameInMemory, _ := t.View().CompareRecent(first, m)
+	if sameInMemory == m.Len() || sameInMemory == 0 && r.equal(t.View(), first, m) {
 		return compare.Comparison{Same: m.Len()}
 	}
 	all := moldcast.Range{First: first, Next: first + moldcast.Seq(m.Len())}
 	if part, stored := t.View().Covers(all); part == all && !stored {
 		return compare.Comparison{}
 	}
-	c, err := compare.Messages(t.View(), first, m, true)
+	const mayReadDisk = true
+	c, err := compare.Messages(t.View(), first, m, mayReadDisk)
 	t.failOn(err)
 	return c
 }
@@ -234,12 +244,12 @@ func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, dif
 // Refuse counts a packet that contradicts the take, and reports its place in the file.
 func (t *take) Refuse(p *merge.Packet) {
 	c := t.compare(&t.accepted, p.First, p.Msgs)
-	t.used = true
+	t.isUsed = true
 	t.result.Duplicates += uint64(c.Same)
 	t.result.Conflicts += uint64(c.Different)
 	reason := fmt.Sprintf("%v: message %d differs from the one in the archive", t.Ref(), c.At)
 	switch {
-	case c.Same == p.Msgs.Len():
+	case c.Same == p.Msgs.Len(): // All are stored already, so nothing is lost.
 		return
 	case c.Different == 0:
 		reason = fmt.Sprintf("%v: messages %v were not stored, because they follow a conflict or the End of Session", t.Ref(), p.Range())
@@ -261,14 +271,15 @@ func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
 // take the current one. Close decides about new takes.
 func (t *take) SetCurrent(bool) {}
 
-// Close decides whether a take that this batch has created is the current one. The recording stays open; see finish.
+// Close decides whether a take that the files have just created is the current one, which a capture would continue. closed is
+// the arbiter's state of t, and next is the take that continues it, or nil. The recording stays open until finish.
 func (t *take) Close(closed, next *merge.Take) {
-	if !t.created {
+	if !t.isNewInBatch {
 		return
 	}
-	t.created = false
+	t.isNewInBatch = false
 	t.Recording.SetCurrent(closed.IsCurrent())
-	// A stray take replaces nothing: it is not current, and no take continues it.
+	// If t is not current and no take continues it, it holds only stray packets, and must not replace the previous take.
 	if t.previous != nil && (closed.IsCurrent() || next != nil) {
 		t.previous.Supersede(t.Ref().String())
 	}

@@ -12,7 +12,7 @@ import (
 
 var errPacked = errors.New("it is an archive of files; unpack it first")
 
-// packedStart matches the first bytes, in hex, of zip, 7z, rar and tar.
+// packedStart matches the first bytes, in hex, of zip, 7z, rar and tar, which has "ustar" at byte 257.
 var packedStart = regexp.MustCompile(`^(504b0304|504b0708|377abcaf271c|526172211a07|.{514}7573746172(00|2020))`)
 
 // noCapture matches the names of system folders, checksums and documents.
@@ -20,7 +20,7 @@ var noCapture = regexp.MustCompile(`(?i)^(` +
 	`lost\+found|System Volume Information|\$RECYCLE\.BIN|\.Trash.*|\.Spotlight-V100|\.fseventsd|\.DS_Store|` +
 	`README|LICENSE|MANIFEST|(MD5|SHA\d+|CHECK)SUMS?(\.txt)?|.*\.(md5|sha\d+)(sum)?|` +
 	`.*\.(sig|asc|md|pdf|html|xml|csv|log|yaml|docx|xlsx)|` +
-	`\D*\.txt|manifest\.json` + // Nasdaq's days have names such as S013020-v50.txt.
+	`\D*\.txt|manifest\.json` + // A .txt with digits may be data, such as Nasdaq's S013020-v50.txt.
 	`)$`)
 
 // aliasName matches the usual names of a link to the newest of the other files.
@@ -46,8 +46,8 @@ func causeOf(err error) error {
 	return err
 }
 
-// continuesNumbering reports whether the messages of f may get their numbers from the files before it.
-// Then no file may be left out, because all later numbers would be wrong.
+// continuesNumbering reports whether the messages of f may get their numbers from the files before it. That is so with --session
+// for BinaryFILE and ndjson, which may lack numbers. Then no file may be left out, because all later numbers would be wrong.
 func (im *importer) continuesNumbering(f *file) bool {
 	return im.Session != nil && !f.Format.HasFrames()
 }

@@ -15,14 +15,16 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
-// batchBytes is the most bytes of messages that delay the loop of a channel at one time.
+// batchBytes is the size at which buffered messages are sent. It is small, because the capture reads no packets while it
+// stores a batch.
 const batchBytes = 64 << 10
 
-// ErrNotOpen means that the capture runs, but does not write the recording. Its text must stay, because only that crosses the socket.
+// ErrNotOpen means that the capture runs, but does not write the recording. Its text must stay, because net/rpc
+// transmits an error only as text.
 const ErrNotOpen = rpc.ServerError("it does not have the recording open")
 
 // Recording writes a recording through the capture that has it open. The methods have the contracts of
-// store.Recording, but an error may be reported by a later call. After it, nothing more is changed.
+// store.Recording, but an error may be reported by a later call. After an error, nothing more is changed.
 // One goroutine owns it.
 type Recording struct {
 	client   *rpc.Client
@@ -32,10 +34,13 @@ type Recording struct {
 	isStale  bool         // the view lacks a change
 	appended moldcast.Set // the messages that were appended since the view was last refreshed
 	isSilent bool         // the lines were silent when Open was called
-	err      error
+	err      error        // the first failure
 }
 
-// A Piece is a moldcast.Piece as net/rpc can send it.
+// noArgument is sent to a method that needs none, because net/rpc demands one.
+const noArgument = true
+
+// A Piece is a moldcast.Piece (consecutive messages with their time) as net/rpc can send it.
 type Piece struct {
 	First   moldcast.Seq
 	Encoded []byte // by moldcast.AppendPiece
@@ -91,6 +96,8 @@ func (r *Recording) send(method string, argument, result any) {
 	}
 }
 
+// change calls a method that changes the recording. Some names differ from those here, and must stay, because the capture may be
+// of another version.
 func (r *Recording) change(method string, argument any) {
 	r.isStale = true
 	r.call(method, argument, nil)
@@ -105,7 +112,7 @@ func (r *Recording) View() *store.View {
 	if r.isStale {
 		r.isStale = false
 		r.appended.Clear()
-		r.call("Flush", true, nil)
+		r.call("Flush", noArgument, nil)
 		refreshErr := r.view.Refresh()
 		if r.err == nil {
 			r.err = refreshErr
@@ -114,17 +121,18 @@ func (r *Recording) View() *store.View {
 	return r.view
 }
 
-// Compare is compare.Messages. For messages that the view lacks, the capture compares, which saves the sync that View would
-// need.
+// Compare compares p with the stored messages. If some of them were appended since the view was refreshed, the capture compares,
+// which saves the sync that View would need.
 func (r *Recording) Compare(p moldcast.Piece) (c compare.Comparison, err error) {
 	if !r.appended.Overlaps(p.Range()) {
-		return compare.Messages(r.view, p.First, p.Msgs, true)
+		const mayReadDisk = true
+		return compare.Messages(r.view, p.First, p.Msgs, mayReadDisk)
 	}
 	r.call("Compare", encode(p), &c)
 	return c, r.err
 }
 
-// Append fails if the capture has meanwhile stored other bytes under the same numbers.
+// Append buffers p for the next batch. That batch fails if the capture has meanwhile stored other bytes under the same numbers.
 func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 	r.isStale = true
 	r.appended.Add(p.Range())
@@ -136,7 +144,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 	return p.Msgs.Len(), r.err
 }
 
-// MayExtend reports whether the repair may raise the head. While the lines deliver, only they do.
+// MayExtend reports whether the repair may add messages above the highest one. While the feed delivers, only the capture does.
 func (r *Recording) MayExtend() bool { return r.isSilent }
 
 // Start records where the session begins.
@@ -146,7 +154,7 @@ func (r *Recording) Start(first moldcast.Seq) { r.change("Start", first) }
 func (r *Recording) Expect(next moldcast.Seq) { r.change("Expect", next) }
 
 // Withdraw cancels the End of Session.
-func (r *Recording) Withdraw() { r.change("Withdraw", true) }
+func (r *Recording) Withdraw() { r.change("Withdraw", noArgument) }
 
 // AddLostUnsequenced records that so many unsequenced packets are lost.
 func (r *Recording) AddLostUnsequenced(packets uint64) { r.change("AddLostUnsequenced", packets) }
@@ -154,7 +162,7 @@ func (r *Recording) AddLostUnsequenced(packets uint64) { r.change("AddLostUnsequ
 // AddControl records an End of Session or an unsequenced packet.
 func (r *Recording) AddControl(m moldcast.ControlPacket) { r.change("Mark", m) }
 
-// AddDoubt records a doubt.
+// AddDoubt records a possible loss or restart that the sequence numbers do not show.
 func (r *Recording) AddDoubt(d moldcast.Doubt) { r.change("AddDoubt", d) }
 
 // EndDoubt removes what AddDoubt has recorded.
@@ -169,9 +177,10 @@ func (r *Recording) AddFill(f store.Fill) { r.change("Filled", f) }
 // JoinAt records that the messages below first precede a late join.
 func (r *Recording) JoinAt(first moldcast.Seq) { r.change("JoinAt", first) }
 
-// AddWitness records what another site has seen. A capture of version 1.1 refuses that, which only leaves out evidence.
+// AddWitness records what another node has observed, such as when it was running. The error is ignored, because a capture of
+// version 1.1 lacks the method, and the recording then only lacks that evidence.
 func (r *Recording) AddWitness(w store.Witness) {
-	r.View()
+	r.View() // It sends the waiting messages first.
 	if r.err == nil {
 		r.isStale = true
 		_ = r.client.Call(service+".AddWitness", w, nil)
@@ -180,7 +189,7 @@ func (r *Recording) AddWitness(w store.Witness) {
 
 // Close waits until all changes are durable. The capture continues.
 func (r *Recording) Close() error {
-	r.View()
+	r.View() // It makes the capture sync.
 	r.client.Close()
 	return r.err
 }
