@@ -19,11 +19,13 @@ import (
 // control. Repairs of one channel take turns.
 
 const (
-	service      = "Capture1" // A change of an existing method needs a new name.
+	// service is the name under which net/rpc offers the methods. An incompatible change of a method needs a new name.
+	service = "Capture1"
+
 	socketSuffix = ".sock"
 )
 
-// Sockets are Unix domain sockets. A simulated file system implements them, to hold those of its archives.
+// Sockets opens Unix domain sockets. A simulated file system implements it too, so that its archives need no real sockets.
 type Sockets interface {
 	// ListenAt replaces a socket that a killed process has left. Only the owner may connect.
 	ListenAt(path string) (net.Listener, error)
@@ -41,10 +43,11 @@ func pathOf(a *store.Archive, channel string) string {
 	return filepath.Join(a.Dir(), store.SocketDir, channel+socketSuffix)
 }
 
+// hostSockets are the real sockets of the operating system.
 type hostSockets struct{}
 
-// shortAddress returns an address that leads through the open directory, because an address
-// may have only 107 bytes. It is valid until the caller closes the directory.
+// shortAddress returns a short alias of path, because the address of a Unix socket may have only 107 bytes. The alias leads
+// through the descriptor of the opened directory, so it is valid until the caller closes dir.
 func shortAddress(path string) (address string, dir *os.File, err error) {
 	dir, err = os.Open(filepath.Dir(path))
 	if err != nil {
@@ -105,13 +108,13 @@ func HasCapture(a *store.Archive, channel string) bool {
 	return true
 }
 
-// A NewHandler returns a value with the methods that one connection calls. Those that begin to change a recording
-// first call awaitTurn. It waits until each other connection that has done so is closed.
+// A NewHandler returns the value whose methods one connection calls. A method that begins to change a recording must first
+// call awaitTurn. That blocks while another connection has the turn, and a connection keeps the turn until it is closed.
 type NewHandler func(awaitTurn func()) any
 
 // Serve serves the socket of a channel, until ctx is done or the socket fails. The caller holds the lock of the channel.
 func Serve(ctx context.Context, a *store.Archive, channel string, newHandler NewHandler) error {
-	turn := make(chan struct{}, 1)
+	turn := make(chan struct{}, 1) // is full while a connection has the turn
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	listener, err := socketsOf(a).ListenAt(pathOf(a, channel))
@@ -130,12 +133,14 @@ func Serve(ctx context.Context, a *store.Archive, channel string, newHandler New
 	}
 }
 
-// restrictToOwner runs before the socket is bound. Linux then creates its file with this mode.
+// restrictToOwner sets the mode of a socket before it is bound. Linux then creates its file with that mode, so no other user
+// can connect even for a moment.
 func restrictToOwner(_, _ string, socket syscall.RawConn) (err error) {
 	controlErr := socket.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) })
 	return cmp.Or(controlErr, err)
 }
 
+// serveInTurn serves one connection, and then releases the turn if the handler has taken it.
 func serveInTurn(ctx context.Context, conn net.Conn, turn chan struct{}, newHandler NewHandler) {
 	endTurn := func() {}
 	awaitTurn := sync.OnceFunc(func() {

@@ -9,13 +9,14 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file stores the answers of a source. The danger is a source with another take, whose messages have the same numbers but
-// other content. One answer is always of one take, so an answer that repeats a stored neighbour of its hole shows that its new
+// This file stores the answers of a source of repairs. An answer is a range of messages that the source has sent together.
+// The danger is a source with another take: after a restart of the sender, its messages have the same numbers as ours but other
+// content. One answer is always of one take, so an answer that repeats a stored neighbour of its hole shows that its new
 // messages fit:
 //
 //	stored    1 2 3 - - - 7 8
 //	answer        3 4 5 6 7       repeats 3 and 7, so 4..6 are stored without a doubt
-//	answer          4 5           repeats nothing, so 4..5 are stored behind a discontinuity (a possible restart)
+//	answer          4 5           repeats nothing, so 4..5 are stored with a discontinuity: a recorded doubt that the sender may have restarted
 //
 // Package continuity has the exact rule. Each answer passes four steps: checkEqual compares it with the stored messages, admit
 // opens a discontinuity if it needs one, storeWanted stores it, and noteShown ends the discontinuities that it rules out.
@@ -39,13 +40,14 @@ func (f *filler) loadDiscontinuities() {
 }
 
 // recordDiscontinuity stores that a discontinuity has begun or ended. If the current source has both caused and ended it, it
-// is removed without a trace. An older one, which has a time, is left to prove, which records that it was proved.
+// is removed without a trace. The end of an older one is left to filler.prove, which keeps a record of the proof.
 func (f *filler) recordDiscontinuity(d moldcast.Doubt) {
+	isOfCurrentSource := d.Time == 0 // Only a doubt that was loaded from the recording has a time.
 	switch {
 	case d.State != moldcast.Proved:
 		f.w.AddDoubt(d)
-	case d.Time == 0:
-		d.State = moldcast.Open
+	case isOfCurrentSource:
+		d.State = moldcast.Open // as it was added
 		f.w.EndDoubt(d)
 	}
 }
@@ -58,7 +60,7 @@ func (f *filler) settle(d moldcast.Doubt) {
 }
 
 // compare fetches stored messages from the source, and returns a *ConflictError if one differs. It skips those that are
-// confirmed already. It also fails if the source answers neither for them nor for the holes.
+// confirmed already, which means found equal at this source. It also fails if the source answers neither for them nor for the holes.
 func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
 	return f.fetchStored(ctx, query{want: f.confirmed.Missing(stored...)}, holes)
 }
@@ -68,7 +70,7 @@ func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Rang
 		return nil
 	}
 	if err := f.src.Reach(ctx, q.want, holes); err != nil {
-		f.silent = append(f.silent, f.src.Name())
+		f.unreachable = append(f.unreachable, f.src.Name())
 		return err
 	}
 	return f.src.Fetch(ctx, q, f.compareAnswer)
@@ -79,7 +81,7 @@ func (f *filler) compareAnswer(a answer) error {
 	if err := f.checkEqual(a.pieces, f.held); err != nil {
 		return err
 	}
-	f.lastTime = a.pieces[len(a.pieces)-1].Time
+	f.theirLastTime = a.pieces[len(a.pieces)-1].Time
 	before := f.confirmed.Count()
 	f.noteShown(a)
 	f.Compared += f.confirmed.Count() - before
@@ -134,19 +136,20 @@ func (f *filler) storeAnswers(batch []answer, to *target) error {
 	return nil
 }
 
-// admit opens a discontinuity if the missing messages r need one. It must precede their storing, so that a crash cannot leave
-// the messages without their doubt.
+// admit opens a discontinuity if the missing messages r need one, given what their answer has shown to be of one take. It must
+// precede their storing, so that a crash cannot leave the messages without their doubt.
 func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 	fill := continuity.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
-	if f.held.Len() == 0 {
+	if f.held.Len() == 0 { // The recording has no message that the answer could repeat.
 		switch doubted := shown.Declared.Intersect(r); {
-		case !f.isSameTake:
+		case !f.isSameTake: // Nothing else has shown that the source has our take either.
 			f.discontinuities.Open(moldcast.Replaced, fill.Hole)
-		case doubted.Len() > 1: // The first answer needs no link to a stored message, but it keeps the doubts of its source.
+		case doubted.Len() > 1: // The source has our take, but itself suspects a restart between two of these messages.
 			f.discontinuities.Open(moldcast.Source, doubted)
 		}
 		return
 	}
+	// Earlier answers may have filled a part of the hole, so it now reaches only to the nearest stored messages.
 	for _, q := range neighboursOf(r, f.held.Ranges()) {
 		if q.First < r.First {
 			fill.HasLower = true
@@ -180,10 +183,11 @@ func (f *filler) storeWanted(p moldcast.Piece, to *target) error {
 	return nil
 }
 
-// appendPiece stores a piece that lies in a hole. A packet that the lines of another archive have delivered keeps its time.
+// appendPiece stores a piece that lies in a hole. A packet that another site has received by multicast keeps its time.
 // For any other one, Hole.Place chooses a time that fits between the neighbours of the hole.
 func (f *filler) appendPiece(p moldcast.Piece, hole moldcast.Hole) error {
-	if p.Flags&moldcast.Repaired == 0 && p.Time != 0 {
+	hasTimeOfLine := p.Flags&moldcast.Repaired == 0 && p.Time != 0
+	if hasTimeOfLine {
 		_, err := f.w.Append(p)
 		return err
 	}
@@ -207,12 +211,13 @@ func (f *filler) recordSource(to *target) {
 // noteShown notes which stored messages an equal answer has confirmed and shown to be of one take. That may end
 // discontinuities.
 func (f *filler) noteShown(a answer) {
-	for _, run := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
-		shown := continuity.Shown{Range: run, Declared: a.shown.Declared}
-		f.confirmed.Add(run)
+	for _, stored := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
+		shown := continuity.Shown{Range: stored, Declared: a.shown.Declared}
+		f.confirmed.Add(stored)
 		f.discontinuities.Show(shown)
+		// Boundary n lies between the messages n-1 and n.
 		for _, boundaries := range shown.Boundaries() {
-			f.shown.Add(boundaries)
+			f.shownBoundaries.Add(boundaries)
 			f.proof.Messages.Add(moldcast.Range{First: boundaries.First - 1, Next: boundaries.Next})
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 // This file fetches the messages before a late join. A capture that began with message 500 has no hole, but a source may still
 // have 1..499. These have a stored neighbour on one side only, so the source must match all of our first messages.
+// Otherwise it may hold another take, in which a restarted sender has used the same numbers.
 //
 // They are stored backwards, from 499 down to 1, in steps. So the recording has no hole at any time, wherever the source ends
 // or the repair is killed.
@@ -23,7 +24,11 @@ import (
 // deleted the beginning of the recording.
 func (f *filler) fillBeginning(ctx context.Context) {
 	info := f.w.View().Info()
-	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 || f.beginning.IsUnwanted {
+	hasJoinedLate := info.NeverRecorded > 0 && info.FirstTime != nil
+	if !hasJoinedLate || f.beginning.IsUnwanted {
+		return
+	}
+	if isPruned := f.w.View().Held().Floor > 0; isPruned {
 		return
 	}
 	err := f.extendBackwards(ctx, info)
@@ -31,7 +36,7 @@ func (f *filler) fillBeginning(ctx context.Context) {
 		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
 	}
 	if errors.Is(err, errOtherTake) {
-		f.otherTakeErr = err
+		f.otherTakeErr = err // It fails the repair, unless a later source supplies the beginning.
 	}
 }
 
@@ -49,7 +54,8 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 		if err := f.storeBackwards(answers, moldcast.Hole{Range: end, After: joined}); err != nil {
 			return err
 		}
-		// A lost answer leaves a discontinuity, which would grow with each further step.
+		// After a lost answer, the others may not overlap, which leaves a doubt that the sender has restarted between them.
+		// It would grow with each further step, so those places are fetched again at once.
 		if err := f.showBoundaries(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
 			return err
 		}
@@ -58,7 +64,8 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 	return nil
 }
 
-// compareBeginning fails unless the source has our first messages, as many as its Edge, with equal bytes.
+// compareBeginning fails unless the source has our first messages, with equal bytes. source.Edge says how many are compared.
+// The argument joined is the time of our first message.
 func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
 	var edge moldcast.Set
 	for _, r := range intersect(f.src.Coverage(), f.held) {
@@ -81,9 +88,9 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 	return nil
 }
 
-// checkOwnPast refuses a source that has none of our messages to compare. The exception is an earlier state of this same
-// archive, whose disk has since gone back in time. The capture would have continued those messages too, with the same doubt
-// that the join gets now.
+// checkOwnPast refuses a source that has none of our messages to compare. The exception is a backup of this same archive whose
+// messages all precede ours, as after our disk has gone back in time. If our capture had still had those messages, it would
+// have continued their recording, with the same doubt about the gap that they get now.
 func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
 	archive, isArchive := f.src.(*archiveSource)
 	theirs := setOf(f.src.Coverage()).Bounds()
@@ -97,21 +104,21 @@ func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
 // a gap.
 func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, err error) {
 	lacking := setOf([]moldcast.Range{step})
-	var cut moldcast.Range
+	var lowest moldcast.Range // the packet with the first message of the step
 	err = f.src.Fetch(ctx, query{want: []moldcast.Range{step}, stored: f.held.Bounds()}, func(a answer) error {
 		answers = append(answers, a)
 		for _, p := range a.pieces {
 			lacking.Remove(p.Range())
 			if p.Range().Contains(step.First) {
-				cut = p.Range()
+				lowest = p.Range()
 			}
 		}
 		return f.checkEqual(a.pieces, f.held)
 	})
 	end = moldcast.Range{First: max(step.First, lacking.Bounds().Next), Next: step.Next}
-	if step.First > 1 && cut.Next < step.Next {
+	if step.First > 1 && lowest.Next < step.Next {
 		// The step may have cut its lowest packet, so the next step fetches that whole.
-		end.First = max(end.First, cut.Next)
+		end.First = max(end.First, lowest.Next)
 	}
 	return answers, end, err
 }
@@ -120,7 +127,7 @@ func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []a
 // because the highest piece is stored first. The seal restores the order.
 func (f *filler) storeBackwards(answers []answer, before moldcast.Hole) error {
 	to := newTarget([]moldcast.Hole{before})
-	f.admit(before.Range, to, continuity.Shown{})
+	f.admit(before.Range, to, continuity.Shown{}) // No answer counts yet, so the whole range is in doubt until noteShown.
 	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(b.shown.Next, a.shown.Next) })
 	for _, a := range answers {
 		slices.Reverse(a.pieces)

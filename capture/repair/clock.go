@@ -15,24 +15,27 @@ import (
 // The verdict of a date may rely on the times of another site, to prove that the trading hours were covered while our capture
 // was down. That is only sound if we know how its clock differs from ours. So this file compares the times of messages that
 // both sites have received on their own lines, and stores the offset with the recording, as a store.Witness.
+//
+// In such a Witness, Offset is the clock of Site minus that of Base. An empty Base is our own clock. An empty Site is one whose
+// name is unknown, so only Source identifies it.
 
 // Offsets that differ by at most sameOffset count as equal, because the delays of two lines differ by so much.
-const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
+const sameOffset = 10 * time.Millisecond
 
 // sitesOf returns, for each site behind a source, a function that finds the packets which that site has received on its own
-// lines. A bucket may have several sites. A server without a list has none.
+// lines. A bucket may have several sites. A server that does not list its recordings has none.
 func sitesOf(of source) map[string]listing.ReceivedFunc {
 	sites := map[string]listing.ReceivedFunc{}
 	switch src := of.(type) {
 	case *archiveSource:
-		parts := listing.PartsOf(src.View)
-		parts[0].Node = src.Site
-		for _, part := range parts {
-			sites[part.Node] = listing.ReceivedBy(part.View)
+		copies := listing.PartsOf(src.View) // one for each node that has uploaded the recording; a directory has one
+		copies[0].Node = src.Site           // The first node is the one that the list names as its site.
+		for _, c := range copies {
+			sites[c.Node] = listing.ReceivedBy(c.View)
 		}
 	case *server:
-		if src.listed != nil {
-			sites[src.listed.Site] = src.lastReceived
+		if src.listEntry != nil {
+			sites[src.listEntry.Site] = src.lastReceived
 		}
 	}
 	return sites
@@ -41,10 +44,10 @@ func sitesOf(of source) map[string]listing.ReceivedFunc {
 // lastReceived is the listing.ReceivedFunc of a peer. It requests a list, because a recovery stream does not mark the messages
 // that its site has only copied.
 func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none store.Observation, _ error) {
-	probe := listing.Probe{Recording: s.listed.Ref().String(), Below: below}
-	list, err := PeerSite(s.config, s.timeout).List(ctx, listing.Query{Channel: s.listed.Channel, Times: s.listed.Times, IsBrief: true, Probe: probe})
+	probe := listing.Probe{Recording: s.listEntry.Ref().String(), Below: below}
+	list, err := PeerSite(s.config, s.timeout).List(ctx, listing.Query{Channel: s.listEntry.Channel, Times: s.listEntry.Times, IsBrief: true, Probe: probe})
 	for _, r := range list {
-		if r.Ref() == s.listed.Ref() {
+		if r.Ref() == s.listEntry.Ref() {
 			return r.Probed, nil
 		}
 	}
@@ -68,7 +71,7 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 		return nil
 	}
 	// The source's own offsets are copied too, so that its times prove the hours here just as they do there.
-	if f.isListed() {
+	if f.isPaired() {
 		f.addOffsets(filter(f.pair.theirs.Relayed, func(w store.Witness) bool { return w.Offset != nil }))
 	}
 	if wasMeasured && !adds {
@@ -76,10 +79,12 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	}
 	own := listing.Received(f.w.View())
 	compared := own.Bounds()
-	if f.isListed() && f.pair.theirs.From <= f.pair.since { // Its first messages may be of an earlier take that begins alike.
+	// If the source began while we still received an earlier take (before a restart of the sender), its first messages may be of
+	// that take although they equal ours. Their times would give a false offset, so only our last message is used.
+	if f.isPaired() && f.pair.theirs.From <= f.pair.earlierTakeEnd {
 		compared = lastOf(own.Ranges(), 1)
 	}
-	delete(clocks, store.ThisSite)
+	delete(clocks, store.ThisSite) // Our own clock needs no offset.
 	for _, site := range slices.Sorted(maps.Keys(clocks)) {
 		measured, err := listing.MeasureOffsets(ctx, f.w.View(), clocks[site], compared)
 		if err != nil {
@@ -120,7 +125,8 @@ func useOf(v *store.View, source string) (wasUsed, wasMeasured bool) {
 		wasUsed = wasUsed || slices.ContainsFunc(f.Fills, func(fill store.Fill) bool { return fill.Source == source })
 		for _, w := range f.Witnesses {
 			wasUsed = wasUsed || w.Source == source
-			wasMeasured = wasMeasured || w.Source == source && w.Offset != nil && w.Base == ""
+			isOffsetToOurClock := w.Offset != nil && w.Base == ""
+			wasMeasured = wasMeasured || w.Source == source && isOffsetToOurClock
 		}
 	}
 	return wasUsed, wasMeasured

@@ -9,11 +9,13 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file keeps a copy from being better than its source. If a source doubts its own messages, our copy of them must be in
-// doubt too. Otherwise copying would turn an unverified recording into a complete one.
+// This file keeps a copy from being better than its source. A doubt records that the sender may have restarted, or that packets
+// may be lost. If a source of repairs doubts its own messages, our copy of them must be in doubt too.
+// Otherwise copying would turn an unverified recording into a complete one.
 //
-// Most doubts precede their messages, so each answer declares them (answers.go). Two kinds do not fit that rule. A loss
-// of unknown size lies after the last message. And a conflict concerns messages that another site may have copied already:
+// Most doubts arrive together with the messages that they concern (answers.go). Two kinds cannot, and the source lists them as
+// Inherited. A loss of unknown size lies after the last message. And a conflict, in which a sender has repeated numbers with
+// other bytes, concerns messages that another site may have copied already:
 //
 //	site 1    stores 1..100          a standby repeats 3..5 with other bytes
 //	site 2                 copies 1..100                                      inherits the conflict, and cannot settle it
@@ -21,7 +23,8 @@ import (
 // inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
 func (f *filler) inheritDoubts() {
 	theirs := f.listedSource()
-	if theirs == nil || f.confirmed.Len() == 0 {
+	hasCommonMessage := f.confirmed.Len() > 0
+	if theirs == nil || !hasCommonMessage {
 		return
 	}
 	for _, d := range theirs.Inherited {
@@ -36,7 +39,7 @@ func (f *filler) inheritDoubts() {
 // outermost messages. A loss does if our last message is from that source, and we know nothing of what followed it.
 func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	v := f.w.View()
-	if d.IsDiscontinuity() {
+	if isConflict := d.IsDiscontinuity(); isConflict {
 		return slices.ContainsFunc(conflictingMessages(d), f.isCopied)
 	}
 	_, hasEnded := v.Ended()
@@ -54,10 +57,12 @@ func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
 // isCopied reports whether the current source has supplied our message q.
 func (f *filler) isCopied(q moldcast.Seq) bool {
 	v := f.w.View()
-	if f.added.Contains(q) {
-		return !f.ownTimes.Contains(q)
+	if f.added.Contains(q) { // It was stored just now, possibly from our own packet in a recording that is being split.
+		return !f.ownPackets.Contains(q)
 	}
-	if own := listing.Received(v); own.Contains(q) { // The receiver does not record who has answered its requests.
+	if own := listing.Received(v); own.Contains(q) {
+		// Our capture has stored q, and does not record who has answered its requests. If it has no request server, each
+		// requested message is from a peer.
 		return f.hasOnlyPeers && pieceAt(v, q).Flags&moldcast.Repaired != 0
 	}
 	return sourceOf(v, q) == f.src.Name()
@@ -98,8 +103,9 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	d.Range = d.Range.Intersect(f.w.View().Extent()) // A conflict at the end of a take includes a number that no site can have.
 	for _, lastReceived := range sites {
 		isOnlyACopy := func(q moldcast.Seq) bool {
-			seen, _ := lastReceived(ctx, q+1) // An error leaves the doubt.
-			return seen.First != q || f.isOurPacket(seen)
+			seen, _ := lastReceived(ctx, q+1) // After an error, q counts as not received, so the doubt stays.
+			hasReceivedIt := seen.First == q
+			return !hasReceivedIt || f.isOurPacket(seen)
 		}
 		if !slices.ContainsFunc(conflictingMessages(d), isOnlyACopy) {
 			return true

@@ -15,8 +15,12 @@ import (
 // If a capture stops early, its recording has no hole: nothing shows that further messages exist. This file learns from a
 // source where the take really ends. The missing messages then become an ordinary hole, which the filler fills.
 //
-// Later numbers may also be those of another take. So the source is normally believed only if it has our last messages too. An
-// archive or a peer says where it ends. A request server does not, so it gets requests for as long as it answers.
+// Later numbers may also be those of another take, which a restart of the sender has begun. So the source is normally believed
+// only if it has our last messages too. An archive or a peer says where it ends. A request server does not, so it gets requests
+// for as long as it answers.
+//
+// A source is paired if it is a recording from the list of another site, which was matched with ours beforehand. f.pair then
+// describes both recordings. "Loss" here means a doubt that packets were lost whose numbers nobody has seen.
 
 // findEnd learns what follows the last known message. Blind requests to a venue's server cost quota, so they need a known
 // loss.
@@ -28,25 +32,26 @@ func (f *filler) findEnd(ctx context.Context) error {
 		return err
 	}
 	_, hasEnded := f.w.View().Ended()
-	isDefault := v.Feed().Name == moldcast.DefaultFeed
+	isPlainMold := v.Feed().Name == moldcast.DefaultFeed
+	// The repair must not move the end while a capture still receives the take, or after an End of Session without a loss.
 	isFinal := !f.w.MayExtend() || hasEnded && !hasLoss
-	if isFinal && !f.isListed() {
+	if isFinal && !f.isPaired() {
 		return nil
 	}
 	theirs := f.src.Describe(ctx)
-	if theirs == nil {
-		if (isDefault || hasLoss) && f.isNewestTake() { // A later recording may be the continuation, and then has those messages too.
+	if theirs == nil { // The source does not say where it ends.
+		if (isPlainMold || hasLoss) && f.isNewestTake() { // A later recording may be the continuation, and then has those messages too.
 			return f.extendForwards(ctx)
 		}
 		return nil
 	}
-	if !f.isListed() && theirs.Extent.Next < f.held.Bounds().Next {
-		return nil
+	if !f.isPaired() && theirs.Extent.Next < f.held.Bounds().Next {
+		return nil // It ends before our last message.
 	}
 	hasLast, err := f.compareLast(ctx)
 	f.isSameTake = f.isSameTake || hasLast
-	// Without a stored message, the fill records that nothing could be compared.
-	isReplaced := hasLoss && f.held.Len() == 0 && isDefault
+	// If we have lost all messages, none can be compared. The source is used anyway, and its messages are stored with a doubt.
+	isReplaced := hasLoss && f.held.Len() == 0 && isPlainMold
 	if !isFinal && (f.isSameTake || isReplaced || f.pair.beginsAboveOurs()) {
 		f.adoptEnd(theirs)
 	}
@@ -54,7 +59,7 @@ func (f *filler) findEnd(ctx context.Context) error {
 }
 
 // beginsAboveOurs reports whether the other site holds only later messages of our session, so that none can be compared.
-// Its messages are then stored behind a doubt, like those that our own lines deliver after an outage.
+// Its messages are then stored with a doubt, like those that our own lines deliver after an outage.
 func (p pair) beginsAboveOurs() bool {
 	if !p.hasOneNameAndGroup() || len(p.ours.Held) == 0 || len(p.theirs.Held) == 0 {
 		return false
@@ -71,7 +76,7 @@ func (f *filler) withdrawEarlyEnd(ctx context.Context) error {
 	hasLast, err := f.compareLast(ctx)
 	if hasLast {
 		f.w.Withdraw()
-		f.w.Expect(end)
+		f.w.Expect(end) // Withdraw forgets the numbers that the end has announced, but those messages exist.
 	}
 	if errors.Is(err, errOtherTake) { // That is expected after an end.
 		return nil
@@ -84,10 +89,11 @@ func (f *filler) withdrawEarlyEnd(ctx context.Context) error {
 // A request server does not say where it ends, and gets no request beyond the end that its sender has announced.
 func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
 	isNewest := f.isNewestTake()
-	if f.isListed() {
+	if f.isPaired() {
 		theirs := f.pair.theirs
 		mayHaveRestarted := !theirs.Declared(moldcast.Only(end).Widen()).Empty()
-		return theirs.Extent.Next > end && overlap(f.pair.ours, theirs) >= -skew && (isNewest || !mayHaveRestarted)
+		isOfSameTime := overlap(f.pair.ours, theirs) >= -skew
+		return theirs.Extent.Next > end && isOfSameTime && (isNewest || !mayHaveRestarted)
 	}
 	if !isNewest {
 		return false
@@ -102,13 +108,15 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 	if err := f.compare(ctx, []moldcast.Range{last}, nil); err != nil {
 		return false, err
 	}
-	if areOfTwoDays(f.lastTime, pieceAt(f.w.View(), last.Next-1).Time) && !f.isListed() {
+	if areOfTwoDays(f.theirLastTime, pieceAt(f.w.View(), last.Next-1).Time) && !f.isPaired() {
 		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
 		return false, nil
 	}
 	return f.confirmed.Contains(last.Next - 1), nil
 }
 
+// isLoss reports whether d is a loss that a source may explain. Unexplained is none: it records files that a person has
+// accepted.
 func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
 
 // adoptEnd turns the further messages of a source into a hole, and copies its End of Session.
@@ -117,12 +125,13 @@ func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != 
 // its next take explains the loss. A recovery stream without a list settles none, because it does not show its own losses.
 func (f *filler) adoptEnd(theirs *listing.Recording) {
 	ours := f.w.View().Info()
-	if ours.HeadSeq == 0 {
+	if ours.HeadSeq == 0 { // We know no number of this take yet.
 		f.w.Start(theirs.Extent.First)
 	}
 	f.w.Expect(theirs.Extent.Next)
-	if !theirs.Declared(moldcast.Range{First: min(ours.HeadSeq, theirs.Extent.Next), Next: theirs.Extent.Next}.Widen()).Empty() {
-		return
+	further := moldcast.Range{First: min(ours.HeadSeq, theirs.Extent.Next), Next: theirs.Extent.Next}
+	if mayHaveRestarted := !theirs.Declared(further.Widen()).Empty(); mayHaveRestarted {
+		return // The end of the source may be that of a later take, so it says nothing about ours.
 	}
 	hasEnded := theirs.End == theirs.Extent.Next && theirs.End >= f.w.View().Extent().Next
 	if hasEnded {
@@ -137,8 +146,9 @@ func (f *filler) adoptEnd(theirs *listing.Recording) {
 	}
 }
 
-// wasOfSuccessor reports whether the undecided packets of a killed capture were the first ones after a reset.
-// That is so if the other site was already receiving the next take when they began to wait.
+// wasOfSuccessor reports whether the packets that d has lost belonged to the next take, and so are not missing from ours. A
+// capture holds back packets whose take is undecided, and loses them if it is killed. They were of the next take if the other
+// site was already receiving that take when they began to wait.
 func (p pair) wasOfSuccessor(d moldcast.Doubt) bool {
 	wasRunning := func(next store.Times) bool { return next.From <= d.Time && d.Time < next.To }
 	return d.Reason == moldcast.Undecided && slices.ContainsFunc(p.successors, wasRunning)
@@ -159,11 +169,12 @@ func (f *filler) noteEndMessage() {
 	}
 }
 
-// extendForwards stores the messages of a request server that follow the head. It does not say
-// where it ends, so a loss stays open.
+// extendForwards stores the messages of a request server that follow our last one. That server does not say
+// where the take ends, so a loss stays open.
 func (f *filler) extendForwards(ctx context.Context) error {
 	held := f.w.View().Held()
-	if held.Ended || f.held.Bounds().Next != held.HighWaterMark {
+	endsWithHole := f.held.Bounds().Next != held.HighWaterMark
+	if held.Ended || endsWithHole {
 		return nil
 	}
 	hasLast, err := f.compareLast(ctx)
@@ -193,7 +204,8 @@ func (f *filler) extendForwards(ctx context.Context) error {
 	return err
 }
 
-// turnTime is much longer than a request waits for a message that the server lacks.
+// turnTime is the length of one turn of extendForwards. It is much longer than a request waits for a message that the server
+// lacks, so a turn can notice that the server has no more.
 const turnTime = 5 * time.Second
 
 // extendFor stores the messages after the head, with the time at, for at most the limit. It is done if the server has no more,

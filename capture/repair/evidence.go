@@ -16,18 +16,23 @@ import (
 // that the venue sent nothing then. So this file copies the evidence of a listed source: which packets it has seen at which
 // times, and when its capture was running. That is a store.Witness.
 //
-// The source may hold the evidence of further sites. Each site's stays apart, with that site's restarts and clock offsets. So
+// The source may relay the evidence of further sites. Each site's stays apart, with that site's restarts and clock offsets. So
 // a copy is judged like its source.
+//
+// In a Witness, Watched is when the capture was running, Repeated is when the venue repeated its End of Session, and Timed has
+// the messages whose stored times are from that site's clock. An empty Site means that the name of the site is unknown.
+// f.pair has our recording and that of the source ("theirs"), which should be of one take: the messages between two restarts of
+// the sender.
 
 // nameSites converts the site names in a listed recording to those that our archive stores. self is the ID of our archive.
 func nameSites(r *listing.Recording, self string) {
 	if r.Site == self { // This is our backup, or a clone of our disk on a host with another clock.
-		r.Site = ""
+		r.Site = "" // So its clock counts as an unknown one.
 	}
 	for i, w := range r.Relayed {
 		r.Relayed[i] = listing.StoredAs(self, w)
 	}
-	// With an offset of our own clock, the wrong clock of a peer could spoil what we have proved ourselves.
+	// A peer's measurement of our own clock is dropped. If the peer's clock is wrong, it would spoil what our own times prove.
 	r.Relayed = slices.DeleteFunc(r.Relayed, func(w store.Witness) bool { return w.Offset != nil && w.Site == store.ThisSite })
 }
 
@@ -54,18 +59,19 @@ func (f *filler) addWitness(w store.Witness) {
 // even if the source has failed afterwards. The messages of a recovery stream need no record, because they are marked as
 // repaired.
 func (f *filler) storeTimed() {
-	f.addWitness(store.Witness{Site: store.ThisSite, Timed: slices.Clone(f.ownTimes.Ranges())})
-	if !f.isListed() || f.pair.theirs.View == nil {
+	f.addWitness(store.Witness{Site: store.ThisSite, Timed: slices.Clone(f.ownPackets.Ranges())})
+	if isArchive := f.isPaired() && f.pair.theirs.View != nil; !isArchive {
 		return
 	}
 	for _, w := range f.pair.theirs.Witnesses() {
-		f.addWitness(store.Witness{Site: w.Site, Timed: f.ownTimes.Missing(intersect(w.Timed, &f.added)...)})
+		copied := f.ownPackets.Missing(intersect(w.Timed, &f.added)...) // added, except where we have stored our own packets
+		f.addWitness(store.Witness{Site: w.Site, Timed: copied})
 	}
 }
 
 // adoptEvidence stores the evidence of each site that has seen something which we have not.
 func (f *filler) adoptEvidence(ctx context.Context) error {
-	if !f.isListed() {
+	if !f.isPaired() {
 		return nil
 	}
 	v := f.w.View()
@@ -77,7 +83,7 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 		return nil
 	}
 	if known := min(ours.Extent.First, theirs.Extent.First); f.mayHaveJoinedLate() && known > v.Extent().First {
-		f.w.JoinAt(known)
+		f.w.JoinAt(known) // Neither site has seen earlier messages, so they no longer count as a hole.
 	}
 	var news []store.Witness
 	for _, listed := range theirs.Witnesses() {
@@ -90,7 +96,9 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	if len(news) == 0 {
 		return nil
 	}
-	if err := f.storeOffsets(ctx, true); err != nil { // Without it, these times would be trusted as they are.
+	// The offsets of the clocks come first, because without them these times would be trusted as they are.
+	const adds = true
+	if err := f.storeOffsets(ctx, adds); err != nil {
 		return err
 	}
 	for _, w := range news {
@@ -104,9 +112,10 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 // recording that it replaces.
 func (f *filler) mayHaveJoinedLate() bool {
 	ours, theirs := f.pair.ours, f.pair.theirs
-	isPeer := theirs.View == nil
-	mayHaveRefusedIt := listing.RefusedTime(f.w.View()) != 0 && ours.From < theirs.From
-	return f.beginning.IsOptional && isPeer && ours.CopyOf == "" && !mayHaveRefusedIt
+	isPeer := theirs.View == nil // Only the recording of an archive can be opened here.
+	isCopy := ours.CopyOf != ""
+	mayBeLostToFullDisk := listing.RefusedTime(f.w.View()) != 0 && ours.From < theirs.From
+	return f.beginning.IsOptional && isPeer && !isCopy && !mayBeLostToFullDisk
 }
 
 // validPart returns the evidence of one site that holds for our recording.
@@ -114,7 +123,9 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 	ours, theirs := f.w.View().Extent(), f.pair.theirs
 	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
 	w.Packets = filter(listed.Packets, func(s store.Observation) bool {
-		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
+		// The packet may be of another take if we still received an earlier one then, or if the source suspects a restart
+		// there.
+		isInDoubt := s.Time <= f.pair.earlierTakeEnd || !theirs.Declared(s.Seqs().Widen()).Empty()
 		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
 		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
 	})
@@ -143,22 +154,23 @@ func (f *filler) needs(w, stored store.Witness) bool {
 		}
 		return slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return s.Time < seen.From || s.Time > seen.To })
 	}
-	hasTimedMessages := len(stored.Timed) > 0 || f.added.Len() > 0
-	if !hasTimedMessages && f.pair.mayHaveBegunAgain() {
+	hasItsMessages := len(stored.Timed) > 0 || f.added.Len() > 0 // now or from an earlier repair
+	if !hasItsMessages && f.pair.mayHaveBegunAgain() {
 		return false
 	}
 	isInUse := !stored.IsEmpty() || f.added.Len() > 0
 	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Observation) bool { return !hasSamePacket(ours.Packets, s) })
 	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
 
-	// If we have missed one side of a change, the clock of that site must link both takes alone, because ours may differ or step.
+	// If we have missed one side of a restart, the verdict must measure the pause between the two takes on the clock of that site
+	// alone, because ours may differ or step. So it needs even the packets that we have seen too.
 	return isInUse || addsPacket || addsTime || f.pair.isAtMissedChange
 }
 
 // mayHaveBegunAgain reports whether theirs has continued after our last packet, but with numbers that we had long passed.
 // It may have missed a reset, and be within the identical beginning of the next take. Its times would then spoil both takes.
 func (p pair) mayHaveBegunAgain() bool {
-	passed := pieceAt(p.ours.View, p.theirs.Extent.Next).Time
+	passed := pieceAt(p.ours.View, p.theirs.Extent.Next).Time // when we received the number after their last one, or 0
 	return passed != 0 && passed+skew < p.ours.To && p.ours.To+skew < p.theirs.To
 }
 

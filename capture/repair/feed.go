@@ -12,10 +12,10 @@ import (
 )
 
 // A FeedCheck keeps a capture from copying another feed that a peer records under the name of our channel.
-// A name and a framing do not show the feed. A common group does, or a common message on some day.
+// A name and a framing do not show the feed. A common multicast group does, or a common message on some day.
 type FeedCheck struct {
-	// Groups begins with our lines, such as "239.1.1.1:26400". The check adds those
-	// of the peer that have delivered one of our messages, because a venue may use other groups for each site.
+	// Groups are known to carry our feed. The caller sets those of our lines, such as "239.1.1.1:26400". The check adds each
+	// group on which the peer has received one of our messages, because a venue may use other groups for each site.
 	Groups []string
 }
 
@@ -38,11 +38,13 @@ func groupsOf(r *listing.Recording) []string {
 	return r.Lines
 }
 
+// refuses reports whether none of the groups of r is known to carry our feed.
 func (f *FeedCheck) refuses(r *listing.Recording) bool {
 	return !slices.ContainsFunc(groupsOf(r), func(group string) bool { return slices.Contains(f.Groups, group) })
 }
 
-// learnFrom adds the groups of each of their recordings that has messages in common with one of ours.
+// learnFrom adds the groups of each of the peer's recordings that has messages in common with one of ours. A pairing holds the
+// recordings of both sites for some period, ours and theirs, and the results of comparing them.
 func (f *FeedCheck) learnFrom(found *pairing) {
 	for _, p := range found.pairs {
 		if p.IsSameTake() && f.refuses(p.theirs) {
@@ -71,7 +73,7 @@ func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
 // searchCommonMessage teaches the FeedCheck the groups of the peer. If the listed days have no common message, as when our
 // capture was down, it goes back through earlier days.
 func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
-	const maxDays = 10 // with recordings; the days between them cost nothing
+	const maxDays = 10 // Days without recordings are skipped, and do not count.
 	found := c.pairing
 	for range maxDays {
 		c.Feed.learnFrom(found)
@@ -79,6 +81,8 @@ func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
 		if hasNothingEarlier || !slices.ContainsFunc(c.pairing.theirs, c.Feed.refuses) {
 			return nil
 		}
+		// The lists are in the order of time. The next period ends before their earliest recording, and at the latest soon
+		// after our last one. newDay is the silence that separates two trading days.
 		until := min(found.theirs[0].From-1, found.ours[len(found.ours)-1].To+newDay)
 		earlier := listing.Query{Channel: c.query.Channel, Times: store.Times{From: until - 2*newDay, To: until}, IsBrief: true}
 		found, err = newPairing(ctx, c.Archive, c.site, earlier)

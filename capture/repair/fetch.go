@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	answersPerStep = 256
-	stepEvery      = 50 * time.Millisecond
+	answersPerStep = 256                   // After so many answers, the requests that are due get their turn.
+	stepEvery      = 50 * time.Millisecond // the longest wait between two calls of the function step of run
 )
 
 // A fetch gets some ranges from one server over the network. It is a small receiver without lines: it reuses the schedule and
@@ -34,7 +34,7 @@ type fetch struct {
 	timeout time.Duration // of a range without progress
 	deliver func(answer) error
 
-	source     *continuity.Source // says which packets belong to one answer
+	grouper    *continuity.Source // says which packets belong to one answer
 	lacksQuota bool               // a range was given up because the quota is spent
 
 	schedule   *gap.Schedule
@@ -61,7 +61,7 @@ func (f *fetch) run(ctx context.Context, cfg receiver.Config, ranges []moldcast.
 	rules := cfg.Arbiter.Gap
 	rules.Sources = sources.Limits()
 	rules.Timeout = f.timeout
-	rules.NoLines = true
+	rules.NoLines = true // All gaps are known at the start, and no multicast line can fill one.
 	f.schedule = gap.New(rules, f, new(gap.Counters))
 	f.clock = cfg.Clock
 	f.quietSince = time.Now()
@@ -83,7 +83,7 @@ func (f *fetch) run(ctx context.Context, cfg receiver.Config, ranges []moldcast.
 
 func (f *fetch) isOver() bool { return f.wanted.Len() == 0 || !f.schedule.Busy(f.clock.Now()) }
 
-// work handles the answers that wait, and sends the requests that are due.
+// work handles the answers that wait, and sends the requests that are due. It returns the time until the next ones are.
 func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.Duration, err error) {
 	for range answersPerStep {
 		d := inbox.Pop()
@@ -98,7 +98,8 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 	}
 	now := f.clock.Now()
 	f.due = f.due[:0]
-	next := f.schedule.Poll(now, 0) // The newest message of the source is unknown.
+	const unknownHead = 0                     // A repair does not know the newest message of the source.
+	next := f.schedule.Poll(now, unknownHead) // It calls Request, which fills f.due.
 	sources.Send(now, f.due)
 	return next.Sub(now), inbox.Err()
 }
@@ -121,15 +122,19 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	answers := collector{deliver: f.deliver}
 	for i := range packets {
 		p := &packets[i]
-		shown := f.source.Accept(now, p.First, p.Msgs)
+
+		// shown is the range within which this answer rules out a restart of the sender. Its field Declared has the exceptions,
+		// such as the range that a recovery stream marks as Unchecked because it has a doubt there itself.
+		shown := f.grouper.Accept(now, p.First, p.Msgs)
 		shown.Declared = cmp.Or(p.Unchecked, shown.Declared)
 		received := p.Range()
-		if f.query.isForBoundaries {
+		if f.query.isForBoundaries { // A message then counts only if the same answer has the one before it.
 			received = continuity.Boundaries(shown.Range)
 		}
 		f.schedule.Answered(now, p.Source, p.Range())
 		f.schedule.Fill(now, gap.Arrival{Range: received, Source: p.Source})
 		f.wanted.Remove(received)
+		// Requests include their stored neighbours, and this packet is about to become one.
 		if !f.query.stored.Empty() {
 			f.query.stored = f.query.stored.Span(p.Range())
 		}
@@ -140,23 +145,28 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	return answers.flush()
 }
 
+// Finish tells the schedule how a request has ended.
 func (f *fetch) Finish(now moldcast.Instant, req fill.Request, outcome gap.Outcome) {
-	f.source.Forget() // The next packet begins another answer.
+	f.grouper.Forget() // The next packet begins another answer.
 	precedesRecording := req.Next <= f.query.stored.First
 	if outcome == gap.NotYet && precedesRecording {
-		outcome = gap.Lacking // The peer has joined late too. Waiting would cost seconds for each channel.
+		// "Not yet" for messages before our first one means that the peer has joined late too, and will never have them.
+		// Waiting would cost seconds for each channel.
+		outcome = gap.Lacking
 	}
 	f.schedule.Finish(now, req.Source, req.Range, outcome)
 }
 
+// Request queues a request that the schedule has chosen. The first argument is the index of the source, and there is only one.
 func (f *fetch) Request(_ int, r moldcast.Range, spare bool) {
 	req := f.request
 	req.Range = r
 	req.Spare = spare
-	f.source.Requested(r.First)
+	f.grouper.Requested(r.First)
 	f.due = append(f.due, req)
 }
 
+// Lose is called when the schedule gives up a range. The range stays in f.wanted.
 func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 	f.lacksQuota = f.lacksQuota || reason == moldcast.Quota
 }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	stepMessages = 16384 // that are fetched at a time before a late join, or after the head
+	stepMessages = 16384 // are fetched at a time before our first message, or after our last one
 	logEvery     = 5 * time.Second
 
 	// Answers may arrive in any order. They wait in a batch and are sorted, because they then need fewer discontinuities, and
@@ -48,8 +48,9 @@ type Result struct {
 // A filler completes one recording from a list of sources. Both a Job and a Sync use it.
 //
 // A stored message never changes, so a wrong one could not be taken back. And a source may hold another take: the same session
-// name and numbers, but other messages. So no message is stored unless the source has matched stored ones, or a doubt is
-// recorded first. Each source passes these steps, and the first difference ends its use:
+// name and numbers, but other messages, because the sender has restarted. So no message is stored unless the source has matched
+// stored ones, or a doubt about a restart is recorded first.
+// Each source passes these steps, and the first difference ends its use:
 //
 //	stored              - - 3 4 5 - - 8 9
 //	findEnd                               10 11   become a hole if the source has them (end.go)
@@ -69,22 +70,22 @@ type filler struct {
 	progress     rate.Sometimes
 	fatal        error    // ends the repair; other errors end only the use of one source
 	otherTakeErr error    // of a source whose end or beginning is of another take
-	silent       []string // the sources that could not be reached
+	unreachable  []string // the sources that could not be reached
 
-	hasOnlyPeers bool // see Sync.HasOnlyPeers
+	hasOnlyPeers bool // Our capture has no request server, so each message that it has requested is from a peer.
 
-	held  *moldcast.Set // the messages that the recording has now
-	shown moldcast.Set  // the boundaries between two messages that any source has shown to lie within one take
+	held            *moldcast.Set // the messages that the recording has now
+	shownBoundaries moldcast.Set  // the boundaries between two messages that any source has shown to lie within one take
 
 	// These describe the use of the current source.
 	src             source
-	pair            pair // zero unless a pairing has chosen the source
+	pair            pair // our recording and the source's, if that was chosen from the list of a site; else zero
 	isSameTake      bool // its last messages or its list have shown that it holds our take
 	discontinuities *continuity.Table
 	confirmed       moldcast.Set   // the stored messages that it has too, with equal bytes
-	lastTime        moldcast.Stamp // its time for the last compared message, or 0
-	added           moldcast.Set   // the part of them that it has supplied
-	ownTimes        moldcast.Set   // the part of those for which we have stored our own packets; see split.go
+	theirLastTime   moldcast.Stamp // its time for the last compared message, or 0
+	added           moldcast.Set   // the messages that it has supplied
+	ownPackets      moldcast.Set   // the part of added for which our own packets were stored instead; see split.go
 }
 
 // after adds an earlier result for the same recording.
@@ -97,8 +98,8 @@ func (r Result) after(earlier Result) Result {
 	return r
 }
 
-// isListed reports whether the current source is a recording from the list of a site, which a pairing has chosen.
-func (f *filler) isListed() bool { return f.pair.theirs != nil }
+// isPaired reports whether the current source is a recording from the list of a site, which a pairing has chosen.
+func (f *filler) isPaired() bool { return f.pair.theirs != nil }
 
 // listedSource describes the recording of an archive or a peer. It returns nil for any other source.
 func (f *filler) listedSource() *listing.Recording {
@@ -137,6 +138,8 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 	f.fatal = nil
 	before := w.View().Held()
 	f.Holes = max(f.Holes, len(before.Holes))
+	// A doubt whose first or last message is damaged is widened to an intact one. Otherwise the source that supplies that
+	// message would be compared with its own bytes.
 	for _, d := range before.WidenedDiscontinuities() {
 		w.AddDoubt(d)
 	}
@@ -166,8 +169,8 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 	return f.fatal
 }
 
-// remaining returns the holes that the repair has not filled. A capture may have opened
-// new gaps above the earlier head, and it still requests those.
+// remaining returns the holes that the repair has not filled. It leaves out the gaps that a running capture has opened above
+// head, which was the end before the repair, because the capture still requests those.
 func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 	holes := slices.DeleteFunc(f.w.View().Holes(), func(h moldcast.Hole) bool {
 		return !f.w.MayExtend() && h.Awaited && h.Range.First >= head
@@ -180,30 +183,30 @@ func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 
 // useSource runs all steps with one source.
 func (f *filler) useSource(ctx context.Context, src source) error {
-	p, isListed := src.(pair)
-	f.src = cmp.Or(p.source, src)
+	p, isPaired := src.(pair)
+	f.src = cmp.Or(p.source, src) // A pair wraps the source that reads its messages.
 	f.pair = p
 	// Before our first message, only the times and numbers of heartbeats can show the take.
-	f.isSameTake = isListed && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
+	f.isSameTake = isPaired && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
 	if f.isSameTake && !f.beginning.IsUnwanted {
 		f.w.Start(p.theirs.Extent.First)
 	}
-	f.isSameTake = f.isSameTake || p.continuesPruned
+	f.isSameTake = f.isSameTake || p.continuesPruned // Retention has left nothing to compare, but our last packet has matched.
 	f.held = setOf(f.w.View().Coverage())
 	f.confirmed.Clear()
-	f.ownTimes.Clear()
-	f.lastTime = 0
+	f.ownPackets.Clear()
+	f.theirLastTime = 0
 	f.loadDiscontinuities()
 	defer f.reportFills()
 	defer f.storeTimed()
 	if err := f.verifySource(ctx); err != nil {
 		return err
 	}
-	if isListed && p.isTail() {
+	if isPaired && p.isTail() { // It has only the heartbeats after our last message, so there is nothing to fetch.
 		f.isSameTake = true
 		return f.adoptEvidence(ctx)
 	}
-	defer f.inheritDoubts() // What a failed source has added stays.
+	defer f.inheritDoubts() // It runs after a failure too, because the messages that were added stay.
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {
 		f.otherTakeErr = endErr
@@ -214,7 +217,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	}
 	f.fillBeginning(ctx)
 	if f.fatal != nil {
-		return nil
+		return nil // run reports it.
 	}
 	if err := f.prove(ctx); err != nil {
 		return fmt.Errorf("%s proves nothing: %w", src.Name(), err)
@@ -249,12 +252,12 @@ func (f *filler) fillHoles(ctx context.Context) error {
 // same on each day. A pairing has ruled that out for a listed source. A server gives no times, but in a feed without session
 // names it holds today's session.
 func (f *filler) mayOnlyBeginAlike() bool {
-	if f.isListed() || f.confirmed.Len() == 0 {
+	if f.isPaired() || f.confirmed.Len() == 0 {
 		return false
 	}
 	last := f.confirmed.Bounds().Next - 1
-	theirTime := f.lastTime
-	if theirTime == 0 && feed.IsDated(f.w.View().Feed()) {
+	theirTime := f.theirLastTime
+	if theirTime == 0 && feed.IsDated(f.w.View().Feed()) { // a server, for a feed without session names
 		theirTime = moldcast.StampOf(f.archive.Now())
 	}
 	return last <= moldcast.LongestAlike && areOfTwoDays(theirTime, pieceAt(f.w.View(), last).Time)
@@ -265,10 +268,11 @@ func (f *filler) mayOnlyBeginAlike() bool {
 func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
 	common := intersect(f.src.Coverage(), f.held)
 	size := f.src.Edge()
-	if size == edgeMessages {
+	if hasQuota := size != edgeMessages; !hasQuota {
 		return edgesOf(missing, common, moldcast.Seq(size))
 	}
-	// Requests cost quota. Short edges may be equal on each day, but the highest messages are not.
+	// A venue's own server has a quota, so only the first hole gets its edges. So few messages may be equal on each day, so the
+	// highest common ones are compared too.
 	few := setOf(edgesOf(missing[:1], common, moldcast.Seq(size)))
 	few.Add(lastOf(common, size))
 	return few.Ranges()
@@ -277,7 +281,8 @@ func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
 // judgeUncompared decides about a source that has none of our messages to compare. It fails if the source is likely to hold
 // another take.
 func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
-	if f.w.View().Feed().Name != moldcast.DefaultFeed && !f.pair.hasOneNameAndGroup() {
+	isVenueFeed := f.w.View().Feed().Name != moldcast.DefaultFeed
+	if isVenueFeed && !f.pair.hasOneNameAndGroup() {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", f.src.Name())
 	}

@@ -11,17 +11,19 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A recording that mixes takes is redundant: a repair replaces it with one recording for each take, and it leaves the verdict.
+// Each restart of the sender begins a new take, which should have its own recording. A recording that mixes takes is redundant:
+// a repair replaces it with one recording for each take, and it no longer counts in the verdict on its date.
 // But it may be the only record of a loss, and a lossy day would then pass. For example, a heartbeat has shown that the first
 // take reached message 100, but no site has stored more than 1..90.
 //
 // This file keeps such losses. Holes between messages need no care, because the new recordings have them too. A lost beginning
-// becomes a hole of its take. A lost end that no take accounts for gets a recording that consists only of the hole.
+// becomes a hole of its take. A lost end that no take accounts for gets a recording that consists only of the hole,
+// called a kept end.
 
 // A lostEnd says that some take has reached a number, although its last messages were not stored.
 type lostEnd struct {
-	next        moldcast.Seq
-	store.Times // The take was running at From, and had reached the number by To.
+	next        moldcast.Seq // one past the last message that is known to exist
+	store.Times              // The take was running at From, and had reached the number by To.
 
 	// isUntimed says that only a source's list has shown the number, so the take may have reached it after To.
 	isUntimed bool
@@ -33,6 +35,8 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		return []lostEnd{{next: r.Extent.Next, Times: r.Times}}
 	}
 	since := r.From
+	// Such a doubt marks a hole that a source has filled without any comparison. The first one may cover only the messages
+	// before our capture started, which are no loss, unless a full disk has refused them.
 	for i, d := range filter(r.View.Info().Doubts, isReplaced) {
 		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
@@ -41,9 +45,13 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		}
 		since = until
 	}
-	if next := r.View.Extent().Next; next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First) {
+	next := r.View.Extent().Next
+	endsWithHole := next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First)
+	if endsWithHole {
 		showsNext := func(seen store.Observation) bool { return seen.Next >= next }
-		isUntimed := r.CopyOf != "" && listing.RefusedTime(r.View) == 0 && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
+		isCopy := r.CopyOf != ""
+		hadFullDisk := listing.RefusedTime(r.View) != 0
+		isUntimed := isCopy && !hadFullDisk && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
 		ends = append(ends, lostEnd{next: next, Times: store.Times{From: r.To, To: r.To}, isUntimed: isUntimed})
 	}
 	return ends
@@ -69,8 +77,9 @@ func (s *pairing) unknownEndsOf(r *listing.Recording) []lostEnd {
 	})
 }
 
-// toleranceOf returns how far the copied times of some recordings may differ from our own ones.
-// It allows only for a measured lag, because a loss that is kept by mistake ends with the next measurement.
+// toleranceOf returns how far the copied times of some recordings may differ from our own ones: the usual skew of two clocks,
+// plus the largest offset that was measured. It assumes no unmeasured lag. Too small a tolerance only keeps a loss by mistake,
+// and that loss ends after the next measurement.
 func toleranceOf(takes []*listing.Recording) moldcast.Stamp {
 	tolerance := skew
 	for _, take := range takes {
@@ -83,8 +92,9 @@ func toleranceOf(takes []*listing.Recording) moldcast.Stamp {
 	return tolerance
 }
 
-// keepLosses stores the losses of a redundant recording elsewhere. Each take must begin no later than it does, because the
-// source of that take may have joined later than we. An end of an unknown take gets a recording without messages.
+// keepLosses stores the losses of a redundant recording elsewhere. Each take of the same time is extended down to the first
+// number of the redundant one, because the source of that take may have joined later than we. A lost end of an unknown take
+// becomes a kept end.
 func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recording) error {
 	for _, take := range c.pairing.takesBeside(redundant) {
 		if overlap(take, redundant) < 0 || take.View.Extent().First <= redundant.Extent.First {
@@ -118,9 +128,11 @@ func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 	return r
 }
 
-// isKeptEnd reports whether r is a recording of keepLosses that still has no message.
+// isKeptEnd reports whether r is a kept end that still has no message. asRecording makes it from an empty part of the
+// redundant recording, so the name of its origin ends with the first number 0.
 func isKeptEnd(r *listing.Recording) bool {
-	return strings.HasSuffix(r.CopyOf, listing.PartMark+"0") && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
+	isOfEmptyPart := strings.HasSuffix(r.CopyOf, listing.PartMark+"0")
+	return isOfEmptyPart && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
 }
 
 // isNeedlessEnd reports whether r only keeps a loss, and one of our takes now accounts for that.

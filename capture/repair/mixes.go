@@ -18,13 +18,18 @@ import (
 //
 // A mix of ours is split, and a mix of theirs is not copied. Both sites apply these rules to each other, and must get the same
 // result. The best sign is equal messages with one partner and then with another. Where takes begin alike, or have no common
-// message, the times must help. A run is a stretch of messages within which the take cannot change; see
-// listing.Recording.Runs.
+// message, the times must help.
+//
+// A take has the messages between two restarts, and a doubt marks a place where a restart is possible. Declared returns the
+// doubts of a recording within a range. A run is a stretch of messages within which the take cannot change. A pair compares one
+// of our recordings with one of theirs, which are then partners. Its Equal and Unequal span the compared messages that were
+// equal and different.
 
 // mixesTakes reports whether r, of either site, has continued across a change of take that the other site has seen. The times
 // alone do not show that, because a line may lag.
 func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	pairs := filter(s.pairs, func(p pair) bool { return p.has(r) })
+	// r equals a partner that reaches at least as far as r.
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
@@ -32,6 +37,7 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	if cannotBeSplit {
 		return false
 	}
+	// The messages first differ and then become equal, and r alone has a doubt in between. So r has changed its take.
 	hasSwitched := func(p pair) bool {
 		return p.mayHaveSwitched(r) && p.mayHaveSwitched(p.ours) != p.mayHaveSwitched(p.theirs)
 	}
@@ -41,6 +47,8 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
 	}
+	// Only the times are left. r must have had a chance to miss a restart, differ from a partner of the same time, and span a
+	// change of take at the other site.
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
 	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, mayBeWithin(r, pairs))
 	return wasInterrupted && !isWithinOneTake && isShownByTimes
@@ -50,15 +58,15 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 // overlap with r. A partner that begins before r must not differ from its first run. Any other one must have that run, or not
 // differ from its last message.
 func mayBeWithin(r *listing.Recording, pairs []pair) (partners []*listing.Recording) {
-	var first moldcast.Range
+	var firstRun moldcast.Range
 	if runs := r.Runs(); len(runs) > 0 {
-		first = runs[0]
+		firstRun = runs[0]
 	}
 	for _, p := range pairs {
 		o := p.partnerOf(r)
 		edge := moldcast.Only(r.Extent.Next - 1) // It is a hole if only a heartbeat of the later take has arrived.
-		if o.From < r.From || p.IsEqualIn(first) {
-			edge = first
+		if o.From < r.From || p.IsEqualIn(firstRun) {
+			edge = firstRun
 		}
 		if !p.Unequal.Overlaps(edge) {
 			partners = append(partners, o)
@@ -86,13 +94,16 @@ func (p pair) doubtsOnlyAPart() bool {
 func switchesUnseen(r *listing.Recording, pairs []pair) bool {
 	return slices.ContainsFunc(pairs, func(later pair) bool {
 		q := later.Unequal.First
+
+		// isLeft recognizes the take that r leaves. It equals r at q, where the later take still differs.
 		isLeft := func(p pair) bool {
 			// If the other site has mixed the takes, its copy of our beginning may end at the switch too. Only the order shows who has.
 			endsAtSwitch := p.Equal.Next == later.Unequal.Next && p.partnerOf(r).From < later.partnerOf(r).From
 			return p.IsEqualIn(moldcast.Only(q)) && (p.Unequal.First > q || endsAtSwitch)
 		}
-		isExplained := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
-		return later.Equal.Next > later.Unequal.Next && !isExplained && slices.ContainsFunc(pairs, isLeft)
+		hasDoubtAtSwitch := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
+		endsEqual := later.Equal.Next > later.Unequal.Next
+		return endsEqual && !hasDoubtAtSwitch && slices.ContainsFunc(pairs, isLeft)
 	})
 }
 
@@ -105,7 +116,8 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 				isEarlier := func(p pair) bool {
 					continuesOtherwise := p.Unequal.Overlaps(second) && p.partnerOf(r).Declared(first.Span(second)).Empty()
 					showsDifference := continuesOtherwise || later.Unequal.Overlaps(first)
-					// Without a difference, a part is not split again, because a source would only join it once more.
+
+					// Without a difference, the result of an earlier split is not split again, because a source would only join it once more.
 					isShown := showsDifference || areTwoTakes(r, p, later) && !r.IsPart()
 					return p.sharesOnly(first, second) && isShown
 				}
@@ -139,9 +151,11 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 	}
 	replaced := filter(ours.View.Info().Doubts, isReplaced)
 	if ours.From >= theirs.From {
-		// Our clock may be ahead, or our line may lag. But a source of another time must not clear the doubt that it has caused.
-		seen := cmp.Or(listing.RefusedTime(ours.View), store.Forever)
-		for _, p := range ours.Packets { // The fill may be much later than the packets of our lines, for example after a full disk.
+		// Ours seems to begin later, but our clock may be ahead, or our line may lag. So it is still split if a source has
+		// supplied all its messages uncompared. But a split ends that doubt, which a source of another time must not do. So theirs
+		// must be near in time, unless the split cannot hide a loss.
+		seen := cmp.Or(listing.RefusedTime(ours.View), store.Forever) // our first packet, even if a full disk has refused it
+		for _, p := range ours.Packets {                              // The fill may be much later than the packets of our lines, for example after a full disk.
 			seen = min(seen, p.Time)
 		}
 		next := setOf(theirs.Held).Bounds().Next
@@ -151,6 +165,8 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 		isOnlyTail := next == ours.Extent.Next && listing.RefusedTime(ours.View) == 0
 		return len(replaced) > 0 && (keepsLoss || isOnlyTail || distance(theirs, min(replaced[0].Time, seen)) <= longestLag)
 	}
+	// Ours begins before theirs. It has missed the restart if the capture was down or its lines were silent when theirs began,
+	// unless the other site has then merely joined a running take.
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
 	hasMissedRestart := hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First)
@@ -163,7 +179,8 @@ func (s *pairing) mayHoldBeginning(ours *listing.Recording) []*listing.Recording
 	first := pieceAt(ours.View, setOf(ours.Held).Bounds().First)
 	return filter(s.theirs, func(theirs *listing.Recording) bool {
 		differs := func(p pair) bool { return p.ours == ours && p.theirs == theirs && p.Unequal.Contains(first.First) }
-		return first.Time != ours.From || !slices.ContainsFunc(s.pairs, differs)
+		beginsWithMessage := first.Time == ours.From
+		return !beginsWithMessage || !slices.ContainsFunc(s.pairs, differs)
 	})
 }
 

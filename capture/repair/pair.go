@@ -19,19 +19,24 @@ import (
 // Equal bytes are the best evidence, but they are not always there or conclusive. The two may have no common number, retention
 // may have deleted ours, and different takes often begin alike. The times and the numbers of the packets then decide.
 //
+// A doubt marks a place where the sender may have restarted, and Declared returns the doubts of a recording within a range.
+// Times of two sites may differ by skew because of their clocks, and by up to longestLag because of a slow line.
+//
 // A pair is also a source, which reads theirs. So a filler that gets one knows what the pairing has found.
 type pair struct {
-	ours, theirs *listing.Recording
-	source                      // reads theirs
-	since        moldcast.Stamp // Their packets up to this time may be of an earlier take that begins alike; see endOfEarlier.
+	ours, theirs   *listing.Recording
+	source                        // reads theirs
+	earlierTakeEnd moldcast.Stamp // Their packets up to this time may be of an earlier take that begins alike; see endOfEarlier.
+
+	// Equal and Unequal of the Match span the compared messages that were equal and different.
 	compare.Match
 
-	isAtMissedChange bool // see pairing.isAtMissedChange
+	isAtMissedChange bool // theirs borders on a restart, and we have missed the other side of it
 	continuesPruned  bool // theirs continues the take that retention has deleted here; see outlastsPruned
 
 	// sourcesOf sets these.
-	originals  []*original   // may have our own packets of their take
-	successors []store.Times // see pairing.successorsOf
+	originals  []*original   // our mixed or repeated recordings that may have our own packets of their take
+	successors []store.Times // when the other site has received the takes after theirs
 }
 
 func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs == r }
@@ -95,7 +100,8 @@ func announcedBy(r *listing.Recording) moldcast.Seq {
 	return next
 }
 
-// wasPruned reports whether retention has deleted what we have received at the same time. Ours may have mixed several of their takes.
+// wasPruned reports whether retention has deleted all messages of ours, and theirs was received at the same time. Nothing can
+// be compared then, and ours may have covered several of their takes. A recording that a person has deleted does not count.
 func (p pair) wasPruned() bool {
 	info := p.ours.View.Info()
 	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
@@ -110,7 +116,7 @@ func (p pair) outlastsPruned() bool {
 // hasOurLastPacket reports whether the other site has received the number of our last pruned message at the same time, and
 // continues it without a doubt. No bytes are left to compare, and a mere overlap of the times may be due to a lag or a clock.
 func (p pair) hasOurLastPacket(ctx context.Context) (bool, error) {
-	next := p.ours.Extent.First
+	next := p.ours.Extent.First // After pruning, the extent begins just above the last deleted message.
 	for _, lastReceived := range sitesOf(p.source) {
 		seen, err := lastReceived(ctx, next)
 		if err != nil {
@@ -153,10 +159,10 @@ func (p *pair) compare(ctx context.Context) (err error) {
 	}
 	p.Match, err = compare.Takes(ctx, p.ours, p.theirs, p.read)
 	if errors.Is(err, errOtherTake) {
-		return nil
+		return nil // That is a result of the comparison, and no failure.
 	}
 	if hasGoneBack := skipBetween(p.ours, p.theirs) < 0; hasGoneBack && !p.IsSameTake() {
-		p.Agreement = compare.Different
+		p.Agreement = compare.Different // Numbers go back only after a restart.
 	}
 	return err
 }

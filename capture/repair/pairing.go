@@ -38,9 +38,9 @@ type pairing struct {
 	redundant []*listing.Recording // ours that mix takes, or repeat the take of a better one
 	refused   []*listing.Recording // theirs that mix takes
 
-	parts    []*listing.Recording // the pieces into which the redundant ones are cut
+	parts    []*listing.Recording // the redundant ones, cut wherever their take may change
 	compared []pair               // all pairs, also those of the recordings that are set aside
-	copies   map[string]int       // counts our recordings by their CopyOf, also the retired ones
+	copies   map[string]int       // how many of our recordings were copied from each origin, also the retired ones
 }
 
 // newPairing lists and pairs the recordings of both sites. Call setAsideMixed before anything is copied.
@@ -50,6 +50,7 @@ func newPairing(ctx context.Context, a *store.Archive, site Site, q listing.Quer
 	if err != nil {
 		return nil, err
 	}
+	// Our partner of a recording may lie outside the period of the query, so our own list covers more.
 	for _, r := range s.theirs {
 		q.Add(r.From-newDay, r.To+newDay)
 	}
@@ -65,7 +66,8 @@ func newPairing(ctx context.Context, a *store.Archive, site Site, q listing.Quer
 	for _, r := range s.ours {
 		s.copies[r.CopyOf]++
 	}
-	// A deleted recording stays in the list, so that it is not fetched again.
+	// Retired recordings, and those from a sender that is not known to be the venue, stand for no take. But a deleted recording
+	// stays in the list, so that it is not fetched again.
 	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().UnknownSender })
 	return s, s.addPairs(ctx, site, s.theirs)
 }
@@ -80,9 +82,9 @@ func (s *pairing) setAsideMixed(ctx context.Context, a *store.Archive) error {
 	if err := s.setAsideRepeated(ctx, ArchiveSite(a, a.Dir())); err != nil {
 		return err
 	}
-	s.setAside(s.isNeedlessEnd)
+	s.setAside(s.isNeedlessEnd) // It only records a loss that another recording now shows.
 	s.setAside(s.isSecondCopy)
-	s.setAside(func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })
+	s.setAside(func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) }) // It would replace our own times.
 	for _, r := range s.redundant {
 		s.parts = append(s.parts, s.partsOf(ctx, r)...)
 	}
@@ -115,7 +117,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 		for _, ours := range s.ours {
 			seemOfTwoDays := overlap(ours, theirs) <= -newDay
 			mayBeOneTake := haveOneSession(ours, theirs) && (!seemOfTwoDays || mayReachBack(ours, theirs))
-			if !mayBeOneTake || isKeptEnd(ours) {
+			if !mayBeOneTake || isKeptEnd(ours) { // A kept end only records a loss, and is never filled.
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
@@ -123,6 +125,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
+			// The first messages may be equal on each day, so recordings of two days must agree beyond those.
 			if !seemOfTwoDays || p.IsBeyondBeginning() {
 				s.pairs = append(s.pairs, p)
 			}
@@ -133,7 +136,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 		return cmp.Or(cmp.Compare(o.Agreement, p.Agreement), closer)
 	})
 	for i, p := range s.pairs {
-		s.pairs[i].since = s.endOfEarlier(p)
+		s.pairs[i].earlierTakeEnd = s.endOfEarlier(p)
 	}
 	return nil
 }
@@ -175,13 +178,14 @@ func (s *pairing) holdsApart(ours, theirs *listing.Recording) bool {
 // matchOf returns the recording that has most messages in common with one of ours, or nil.
 func (s *pairing) matchOf(ours *listing.Recording) *listing.Recording {
 	pairs := s.pairsOf(ours.Ref())
-	if pairs == nil || pairs[0].Agreement == compare.Incomparable {
+	if pairs == nil || pairs[0].Agreement == compare.Incomparable { // They have no common message.
 		return nil
 	}
 	return pairs[0].theirs
 }
 
-// isAtMissedChange reports whether the other site has seen a change to or from one of its takes, and we lack the far side of that change.
+// isAtMissedChange reports whether the other site has another take just before or after theirs, with packets that we have not
+// received. We have then missed one side of that restart.
 func (s *pairing) isAtMissedChange(theirs *listing.Recording) bool {
 	isMissed := func(seen store.Observation) bool {
 		isNear := theirs.From-verify.LongestChange <= seen.Time && seen.Time <= theirs.To+verify.LongestChange
@@ -200,8 +204,10 @@ func (s *pairing) isSecondCopy(r *listing.Recording) bool {
 		return false
 	}
 	return slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
-		staysInDoubt := o.Declared(o.Extent).Next > theirs.Extent.Next+1 // Such a recording must not replace a sound one.
-		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs && !staysInDoubt
+		// If the doubts of o reach beyond their last message, theirs cannot end them. Then o must not replace a sound recording.
+		staysInDoubt := o.Declared(o.Extent).Next > theirs.Extent.Next+1
+		isLater := o.Ref().Compare(r.Ref()) > 0
+		return isLater && len(o.Held) > 0 && s.takeOf(o) == theirs && !staysInDoubt
 	})
 }
 
@@ -236,16 +242,18 @@ func (s *pairing) takeOf(r *listing.Recording) *listing.Recording {
 // pairsOf returns the pairs from which one of our recordings may be filled, the best first. These are all with equal messages.
 // If there is none, it is the nearest in time that has no message to compare.
 func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
-	above := compare.Different // After the first pair, only equal messages count.
+	// Agreements are ordered: Different, Incomparable (no common message), and then those with equal messages.
+	mustExceed := compare.Different
 	for _, p := range s.pairs {
-		if p.ours.Ref() != ref || p.Agreement <= above || p.cannotBeFilled() {
+		if p.ours.Ref() != ref || p.Agreement <= mustExceed || p.cannotBeFilled() {
 			continue
 		}
+		// A further source is suspect if it is of another time, and the numbers go back between it and the best one.
 		seemsAnotherTake := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
 		onlyBeginsAlike := seemsAnotherTake && !s.differOnlyInClock(p)
 		if !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
 			pairs = append(pairs, p)
-			above = compare.Incomparable
+			mustExceed = compare.Incomparable // After the first pair, only equal messages count.
 		}
 	}
 	return pairs
@@ -264,7 +272,8 @@ func (s *pairing) isPlacedElsewhere(p pair) bool {
 	})
 }
 
-// sourcesOf returns the sources of pairsOf, and the tails of that take.
+// sourcesOf returns the sources for one of our recordings: those of pairsOf, and then the tails. A tail has only the
+// heartbeats or ends that follow our last message.
 func (s *pairing) sourcesOf(ref store.Ref) (sources []source) {
 	takes := slices.DeleteFunc(s.pairsOf(ref), pair.isTail)
 	tails := filter(s.pairs, func(p pair) bool { return p.ours.Ref() == ref && p.isTail() })
@@ -298,6 +307,8 @@ func (s *pairing) lacks(theirs *listing.Recording) bool {
 		isOtherFeed := chosen == nil && p.clashes() && !p.differsAfterOurDoubt()
 		isPruned := p.wasPruned() && !p.outlastsPruned()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
+		// A tail has no message of its own. If the two end alike, a copy would repeat our last messages. And what retention
+		// has deleted is not fetched again.
 		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || isPruned)
 	})
 }

@@ -13,7 +13,8 @@ import (
 )
 
 // This file ends discontinuities (possible restarts of the sender), and collects the proof that ends faults (damaged or
-// missing files). Both need a source that has the same messages, and shows them to be of one take.
+// missing files). Both need a source that has the same messages, and shows them to be of one take, which means
+// that no restart lies between them. An answer, which the source has sent in one piece, is always of one take.
 //
 // A boundary lies between two neighbouring messages, and an equal answer shows each boundary within it. A discontinuity ends
 // when all its boundaries are shown. That may take several answers, which must overlap:
@@ -34,14 +35,18 @@ func (f *filler) verifySource(ctx context.Context) error {
 			return err
 		}
 	}
-	isSoundPart := archive.Site == store.ThisSite && archive.View.Info().Fault == "" // partsOf has narrowed its doubts.
+
+	// The source may be a part of one of our own recordings that is being split. partsOf has narrowed the doubts of such a part
+	// on purpose, so they are widened again only if it has a fault.
+	isSoundPart := archive.Site == store.ThisSite && archive.View.Info().Fault == ""
 	if !isSoundPart {
 		archive.Doubts = slices.Concat(archive.Doubts, listing.Describe(archive.View).Doubts)
 	}
 	return nil
 }
 
-// storedDiscontinuities returns the open and the accepted discontinuities that answers can end.
+// storedDiscontinuities returns the open and the accepted discontinuities that answers can end. Replaced is not
+// among them: a source has then supplied all messages, so an answer could only confirm that source.
 func (f *filler) storedDiscontinuities() []moldcast.Doubt {
 	return slices.DeleteFunc(f.w.View().Info().Doubts, func(d moldcast.Doubt) bool {
 		return !d.IsDiscontinuity() || d.Reason == moldcast.Replaced
@@ -63,7 +68,7 @@ func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
 // prove compares what is in doubt with the source, and ends the discontinuities that it confirms.
 func (f *filler) prove(ctx context.Context) error {
 	stored := f.storedDiscontinuities()
-	links := linker{f.w.View().Extent(), messagesOf(stored).Missing(f.held.Ranges()...)}
+	links := linker{extent: f.w.View().Extent(), trusted: messagesOf(stored).Missing(f.held.Ranges()...)}
 	wanted := f.needsOfFaults()
 	for _, d := range stored {
 		wanted = append(wanted, links.of(d)...)
@@ -71,7 +76,8 @@ func (f *filler) prove(ctx context.Context) error {
 	if err := f.showBoundaries(ctx, wanted); err != nil {
 		return err
 	}
-	if s, isServer := f.src.(*server); isServer && s.source.HasPending() {
+	// A server may have changed its take between two answers that only adjoin. Their boundary is pending until a further answer.
+	if s, isServer := f.src.(*server); isServer && s.grouper.HasPending() {
 		if err := f.showBoundaries(ctx, wanted); err != nil {
 			return err
 		}
@@ -88,7 +94,7 @@ func (f *filler) prove(ctx context.Context) error {
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
 	f.discontinuities.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
 	for _, d := range f.storedDiscontinuities() {
-		if isProved(d) && f.isIndependentOf(ctx, d) {
+		if isProved(d) && f.isIndependentOf(ctx, d) { // A mere copy of our own messages cannot settle a conflict.
 			f.settle(d)
 		} else {
 			f.narrowToSource(d)
@@ -101,13 +107,17 @@ func (f *filler) prove(ctx context.Context) error {
 // 1..484 from a site with the doubt 448..459. No answer links message 1 to our lines, so all of 1..485 is in doubt at first.
 // The days before message 448 would then fail here, although they pass at that site.
 func (f *filler) narrowToSource(d moldcast.Doubt) {
-	if !d.HasTwoSides() || d.State != moldcast.Open || !f.isListed() || !f.isSameTake {
+	if !d.HasTwoSides() || d.State != moldcast.Open || !f.isPaired() || !f.isSameTake {
 		return
 	}
-	unshown := setOf(f.shown.Missing(continuity.Boundaries(d.Range))).Bounds()
+	unshown := setOf(f.shownBoundaries.Missing(continuity.Boundaries(d.Range))).Bounds()
 	rest := moldcast.Range{First: unshown.First - 1, Next: unshown.Next}
-	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2 // Our copy would then confirm that of the source.
-	if rest != d.Range && !f.pair.theirs.Declared(rest).Empty() && !looksLikeFailover {
+
+	// A skip between two adjacent messages is how a failover is recorded. Ours would look like a second, independent sighting of
+	// the source's failover, and combineSites would settle both.
+	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2
+	isDoubtedBySource := !f.pair.theirs.Declared(rest).Empty()
+	if rest != d.Range && isDoubtedBySource && !looksLikeFailover {
 		f.discontinuities.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
 	}
@@ -115,7 +125,7 @@ func (f *filler) narrowToSource(d moldcast.Doubt) {
 
 // isShown reports whether r is shown to be of one take.
 func (f *filler) isShown(r moldcast.Range) bool {
-	return f.shown.Includes(continuity.Boundaries(r))
+	return f.shownBoundaries.Includes(continuity.Boundaries(r))
 }
 
 func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
@@ -138,7 +148,7 @@ type linker struct {
 func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	r := d.Range.Intersect(l.extent) // One side may be pruned, or may never have existed.
 	switch {
-	case d.HasTwoSides() && r.Len() > 1:
+	case d.HasTwoSides() && r.Len() > 1: // Its two ends are trusted, and both still exist.
 		return []moldcast.Range{r}
 	case len(l.trusted) == 0:
 		return []moldcast.Range{l.extent}
@@ -156,16 +166,17 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
 		boundaries.Add(continuity.Boundaries(r))
 	}
-	want := f.shown.Missing(boundaries.Ranges()...)
+	want := f.shownBoundaries.Missing(boundaries.Ranges()...)
 	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForBoundaries: true}, nil)
 }
 
-// equalsAllUntil returns verify.Proof.AllUntil for the source. A recording without an
-// End of Session, as one of CME or NYSE, is proved up to the last packet of that source.
+// equalsAllUntil returns the time until which the source has the same messages as we, and has seen no others. That is
+// store.Forever if both have seen the same End of Session, and 0 if the source proves nothing. A recording without an End of
+// Session, as one of CME or NYSE, is proved up to the last packet of the source.
 func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	v := f.w.View()
 	compared := moldcast.Range{First: v.Extent().First, Next: theirs.Extent.Next}
-	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered
+	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered // Packets without a number cannot be compared.
 	isEqual := len(f.confirmed.Missing(compared)) == 0 && theirs.Declared(compared.Widen()).Empty()
 	end, hasEnded := v.Ended()
 	switch {
@@ -185,8 +196,8 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 	for _, ours := range skipsOf(f.w.View()) {
 		for _, theirs := range skipsOf(src.View) {
-			pair := ours.Intersect(theirs)
-			if pair.Len() != 2 || pair == ours || pair == theirs {
+			common := ours.Intersect(theirs)
+			if common.Len() != 2 || common == ours || common == theirs {
 				continue
 			}
 			// Equal messages on both sides show that the sites have received the same take.
@@ -194,13 +205,13 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 			if err := f.compare(ctx, sides, nil); err != nil {
 				return err
 			}
-			lower, upper := f.w.View(), src.View
-			if pair.First == theirs.First {
+			lower, upper := f.w.View(), src.View // whose lines have delivered the lower and the upper of the two messages
+			if common.First == theirs.First {
 				lower, upper = upper, lower
 			}
 			isEqual := len(f.confirmed.Missing(sides...)) == 0
-			if isEqual && followsOnLine(pieceAt(lower, pair.First), pieceAt(upper, pair.First+1)) {
-				f.shown.Add(continuity.Boundaries(pair))
+			if isEqual && followsOnLine(pieceAt(lower, common.First), pieceAt(upper, common.First+1)) {
+				f.shownBoundaries.Add(continuity.Boundaries(common))
 			}
 		}
 	}
@@ -208,25 +219,27 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 }
 
 // combineSites shows two kinds of boundaries that no answer can. A listed recording is of one take wherever it has no doubt,
-// even across a hole that both sites have. And two sites settle a failover that both have seen. An equal time for that doubt
-// means that the other site has only a copy of our own.
+// even across a hole that both sites have. And two sites settle a failover that both have seen: another address has
+// continued with the next number. An equal time for that doubt means that the other site has only a copy of our own.
 func (f *filler) combineSites() {
-	if !f.isListed() {
+	if !f.isPaired() {
 		return
 	}
 	for _, hole := range f.confirmed.Missing(f.confirmed.Bounds()) {
 		if !f.held.Overlaps(hole) && f.pair.theirs.Declared(hole.Widen()).Empty() {
-			f.shown.Add(continuity.Boundaries(hole.Widen()))
+			f.shownBoundaries.Add(continuity.Boundaries(hole.Widen()))
 		}
 	}
 	for _, ours := range f.pair.ours.Failovers {
 		confirms := func(theirs moldcast.Doubt) bool { return theirs.Range == ours.Range && theirs.Time != ours.Time }
 		if slices.ContainsFunc(f.pair.theirs.Failovers, confirms) && f.confirmed.Includes(ours.Range) {
-			f.shown.Add(continuity.Boundaries(ours.Range))
+			f.shownBoundaries.Add(continuity.Boundaries(ours.Range))
 		}
 	}
 }
 
+// skipsOf returns where the numbers have jumped after a pause. Each range includes the last message before the jump and the
+// first one after it.
 func skipsOf(v *store.View) (skips []moldcast.Range) {
 	for _, d := range v.Info().Doubts {
 		if d.Reason == moldcast.Skipped {

@@ -12,12 +12,13 @@ import (
 
 func setOf(ranges []moldcast.Range) *moldcast.Set { return new(moldcast.SetOf(ranges)) }
 
-// intersect returns the parts of some ranges that are in s.
+// intersect returns the parts of some ranges that are in s. Set.Missing subtracts a set from ranges, so the result is ranges -
+// (ranges - s).
 func intersect(ranges []moldcast.Range, s *moldcast.Set) []moldcast.Range {
 	return setOf(s.Missing(ranges...)).Missing(ranges...)
 }
 
-// lastOf returns the highest messages of some ranges, at most so many.
+// lastOf returns the upper end of the last range, with at most so many messages.
 func lastOf(ranges []moldcast.Range, most uint64) moldcast.Range {
 	if len(ranges) == 0 {
 		return moldcast.Range{}
@@ -42,13 +43,16 @@ func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.R
 	return nearest
 }
 
-// edgesOf returns the parts of common that are nearest to each hole, on both sides.
-// size is a power of 2, and each part reaches to the next multiple of it.
+// edgesOf returns the messages that a repair compares with a source before it fills some holes. common has the messages that
+// both hold. For the nearest of those on each side of a hole, it takes the aligned block of size messages around it. size is a
+// power of 2. With size 8, the hole 21..26 has the edges 16..20 and 27..31.
 func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range {
 	var near moldcast.Set
 	for _, h := range holes {
 		for _, q := range neighboursOf(h, common) {
-			near.Add(moldcast.Range{First: q.First &^ (size - 1), Next: min(q.First|(size-1), math.MaxUint64-1) + 1})
+			first := q.First &^ (size - 1)
+			last := min(q.First|(size-1), math.MaxUint64-1) // last+1 must not overflow.
+			near.Add(moldcast.Range{First: first, Next: last + 1})
 		}
 	}
 	return intersect(common, &near)
@@ -58,7 +62,8 @@ func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range
 func mergeAdjacent(holes []moldcast.Hole) (merged []moldcast.Hole) {
 	for _, h := range holes {
 		if n := len(merged); n > 0 && merged[n-1].Range.Next == h.Range.First {
-			merged[n-1].Range.Next, merged[n-1].After = h.Range.Next, h.After
+			merged[n-1].Range.Next = h.Range.Next
+			merged[n-1].After = h.After // the time of the message after the hole
 		} else {
 			merged = append(merged, h)
 		}
@@ -73,7 +78,7 @@ func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
 	return ranges
 }
 
-// holeOf returns the hole that contains q.
+// holeOf returns the hole that contains q. There must be one.
 func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
 	return holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
 }

@@ -4,7 +4,10 @@
 // A [Job] repairs one recording, and a [Sync] fetches all that another site has and we lack. Both store through a filler (fill.go).
 //
 // A session name does not identify its messages, because a sender may restart under
-// the same name. So each source is first compared with up to 4,096 stored messages
+// the same name. Each restart begins a new take. A doubt records that a restart or a loss is possible at some place, and a
+// fault that a file is damaged or missing.
+//
+// So that two takes are never mixed, each source is first compared with up to 4,096 stored messages
 // on each side of every hole. One difference ends its use. For a venue's feed, a source
 // that has none of those messages is not used. At a venue's own server each request costs
 // quota, so only 32 messages on each side of one hole and the 32 highest ones are compared.
@@ -101,7 +104,7 @@ type Job struct {
 	opened        []*store.Archive
 	restoredLines []restore.Restored // of the audit log
 
-	hasReached bool // see HasReached
+	hasReached bool // A source has answered.
 }
 
 // Report is the result of a Job, and the output of "repair --json".
@@ -119,7 +122,7 @@ type Report struct {
 	Silent       []string           `json:"silent,omitempty"`       // the servers that have not answered; see Job.Silent
 	Result
 
-	hasWorked  bool // see HasWorked
+	hasWorked  bool // The archive and all sources have worked.
 	acceptable bool // --accept would end a fault that remains
 }
 
@@ -162,7 +165,7 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.Duration) {
 	cfg.Log = j.Log
 	s := newServer(j.ours, cfg, timeout)
-	if slices.Contains(j.Silent, s.Name()) {
+	if slices.Contains(j.Silent, s.Name()) { // It has not answered the previous job.
 		s.timeout /= 10
 	} else if s.isStream() && j.addListed(ctx, PeerSite(cfg, timeout)) {
 		return
@@ -189,7 +192,10 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 	pairs := found.pairsOf(ours.Ref())
 	for _, p := range pairs {
 		p.originals = found.originalsOf(p.theirs)
-		p.theirs.Watched = nil // A bucket may have hidden the other sessions.
+
+		// The times in which their capture was running are not copied. They would claim that no other session was sent then, but
+		// a bucket that is opened for one recording may hide the others.
+		p.theirs.Watched = nil
 		for i := range p.theirs.Relayed {
 			p.theirs.Relayed[i].Watched = nil
 		}
@@ -198,6 +204,7 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 			j.archives = append(j.archives, archive)
 		}
 	}
+	// If their recordings were refused because they mix takes, the site must not be used without a list either.
 	// A recording that only keeps a loss must not be filled without a list, because any take of that name would fit its hole.
 	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours)
 }
@@ -217,6 +224,7 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	j.restoreLog(j.ours.Archive(), a)
 	j.opened = append(j.opened, a)
 	j.hasReached = true
+	// The list is matched by times, which a damaged recording may have lost. matchingTake needs only messages.
 	if j.ours.Info().Fault == "" && j.addListed(ctx, ArchiveSite(a, a.Dir())) {
 		return nil
 	}
@@ -292,17 +300,17 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if j.isPatch(a) {
+	if j.isPatch(a) { // The local copy of a bucket does not show all faults of the bucket.
 		found.Faults = append(found.Faults, j.ours.Info().Faults...)
 	}
 	f := newFiller(j.Log, j.By, found)
 	err = f.runOn(ctx, remote.DialerOf(a), viewOf(found), j.sources)
-	if f.w == nil {
+	if f.w == nil { // The recording could not be opened.
 		return nil, err
 	}
 	j.hasReached = j.hasReached || slices.ContainsFunc(j.sources, func(src source) bool { return f.reaches(ctx, src) })
 	report.Result = f.Result.after(report.Result).after(j.Synced)
-	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.silent, j.Silent...))))
+	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.unreachable, j.Silent...))))
 	sealErr := j.seal(j.Hurry, a) // What was filled before an error is kept.
 	report.Verdict = f.w.View().Info().Verdict
 	if err := cmp.Or(err, sealErr); err != nil {
@@ -424,15 +432,15 @@ func (j *Job) HasReached() bool { return j.hasReached }
 // server gets no such request, because that would cost quota.
 func (f *filler) reaches(ctx context.Context, src source) bool {
 	if v, isVenue := src.(*venue); isVenue {
-		return v.hasAnswered || !v.wasRequested
+		return v.hasAnswered || !v.wasRequested // Without a request, nothing speaks against it.
 	}
-	if slices.Contains(f.silent, src.Name()) {
+	if slices.Contains(f.unreachable, src.Name()) {
 		return false
 	}
 	last := lastOf(f.w.View().Coverage(), 1)
 	err := src.Reach(ctx, []moldcast.Range{last}, nil)
 	if err != nil {
-		f.silent = append(f.silent, src.Name())
+		f.unreachable = append(f.unreachable, src.Name())
 		f.log.Warn("a source has failed", "recording", f.w.Ref(), "err", err)
 	}
 	return err == nil

@@ -18,6 +18,10 @@ import (
 // So it compares our recordings with each other, as a pair whose "theirs" is ours too. One of two copies becomes redundant:
 // its messages move to the other one, and it leaves the verdict (retire.go). The difficulty is that different takes often
 // begin with equal messages, and those must both stay.
+//
+// A take has the messages between two restarts of the sender. A doubt marks a place where a restart is possible, and Declared
+// returns the doubts of a recording within a range. Equal and Unequal of a pair span the compared messages that were equal and
+// different.
 
 // setAsideRepeated makes recordings redundant until each message is in only one of ours. A recording that may mix takes gives
 // way to one that cannot.
@@ -25,6 +29,8 @@ func (s *pairing) setAsideRepeated(ctx context.Context, self Site) error {
 	all := slices.SortedFunc(slices.Values(s.ours), func(a, b *listing.Recording) int { return a.Ref().Compare(b.Ref()) })
 	for i, older := range all {
 		for _, newer := range all[i+1:] {
+			// Two recordings can share messages if they are close in time. One with a doubt may have continued in a later
+			// take, so for it the same day is enough.
 			mayMix := len(older.Doubts)+len(newer.Doubts) > 0 && overlap(older, newer) > -newDay
 			mayShare := overlap(older, newer) >= -verify.LongestChange || mayMix
 			isDecided := slices.Contains(s.redundant, older) || slices.Contains(s.redundant, newer)
@@ -51,11 +57,12 @@ func (s *pairing) setAsideRepeated(ctx context.Context, self Site) error {
 
 // worseCopy returns the one of two copies of a take that becomes redundant. That is the older one, because a capture continues
 // the newer. There are two exceptions. A newer one that only repairs have filled, and that no capture continues, must not
-// replace our own packets. And one that will be set aside itself (hidesOurTimes) must not replace anything, because no copy
+// replace our own packets. And one that will become redundant itself, because it lacks our own times, must not replace anything, because no copy
 // would be left.
 func (s *pairing) worseCopy(ctx context.Context, older, newer *listing.Recording) *listing.Recording {
 	hasOurPackets := func(r *listing.Recording) bool { return new(listing.Received(r.View)).Len() > 0 }
-	isOnlyFilled := newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older)
+	isContinued := !newer.View.Activity().Superseded
+	isOnlyFilled := !isContinued && !hasOurPackets(newer) && hasOurPackets(older)
 	if isOnlyFilled || s.hidesOurTimes(ctx, newer) {
 		return newer
 	}
@@ -75,7 +82,9 @@ func (p pair) isStoredTwice() bool {
 // times. A lagging line or a wrong clock causes that. Takes that only begin alike look the same, but then
 // the first one has an end, or a site has seen the numbers go back. Each site is judged by its own clock alone.
 func (s *pairing) differOnlyInClock(p pair) bool {
-	if endsBefore(p.ours, p.theirs) || endsBefore(p.theirs, p.ours) || overlap(p.ours, p.theirs) < -verify.LongestChange {
+	hasEarlierEnd := endsBefore(p.ours, p.theirs) || endsBefore(p.theirs, p.ours)
+	areFarApart := overlap(p.ours, p.theirs) < -verify.LongestChange
+	if hasEarlierEnd || areFarApart {
 		return false
 	}
 	hasCommonPacket := func(r *listing.Recording) bool {
@@ -129,15 +138,18 @@ func (p pair) mayHaveSwitched(r *listing.Recording) bool {
 // mustSplit reports whether r, which is one side of p, mixes takes: it has messages of the other side, and further ones beyond
 // a doubt.
 func (p pair) mustSplit(r *listing.Recording) bool {
-	if r.IsPart() && p.IsSameTake() { // A source has joined them again after a split, and would do so after the next one.
+	// If r is itself the result of a split, a source has joined its messages again, and would do so after the next split too.
+	if r.IsPart() && p.IsSameTake() {
 		return false
 	}
 	held := setOf(r.Held).Bounds()
-	below := r.Declared(moldcast.Range{First: held.First, Next: p.Equal.First + 1})
-	above := r.Declared(moldcast.Range{First: p.Equal.Next - 1, Next: held.Next})
-	isUnprovedCopy := !p.Equal.Empty() && r.Declared(p.Equal).Includes(p.Equal) && overlap(p.ours, p.theirs) > skew // It has the times of another clock.
+	doubtsBelow := r.Declared(moldcast.Range{First: held.First, Next: p.Equal.First + 1})
+	doubtsAbove := r.Declared(moldcast.Range{First: p.Equal.Next - 1, Next: held.Next})
+	// If r doubts all the equal messages, a source has supplied them with the times of another clock. isStoredTwice cannot
+	// recognize those, so it is enough that both recordings were running at once.
+	isUnprovedCopy := !p.Equal.Empty() && r.Declared(p.Equal).Includes(p.Equal) && overlap(p.ours, p.theirs) > skew
 	isShared := p.isStoredTwice() || isUnprovedCopy
-	return p.mayHaveSwitched(r) || isShared && !below.Span(above).Empty()
+	return p.mayHaveSwitched(r) || isShared && !doubtsBelow.Span(doubtsAbove).Empty()
 }
 
 // setAsideWithCopies makes one of our recordings redundant. It refuses the same mix at the other site, which would join the parts again.

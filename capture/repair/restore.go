@@ -20,32 +20,34 @@ type ForRestore struct {
 	Log *slog.Logger
 }
 
-// Sync is Sync.Channel for the unit, the session and the time of one recording.
+// Sync fetches into a what the archive of v has of the session of v, around the time of v. It fills the recordings of the same
+// take (the messages between two restarts of the sender), and creates those that a lacks.
 func (r ForRestore) Sync(ctx context.Context, a *store.Archive, v *store.View) error {
 	s, theirs := NewSync(a, r.By, r.Log), listing.Describe(v)
-	s.Dial = nil
+	s.Dial = nil // There is no capture to call.
 	s.Sessions = []moldcast.Session{theirs.Session}
 	if err := s.checkUndamaged(theirs.Channel, theirs.Times); err != nil {
 		return err
 	}
-	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
+	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // After an error, the query only lacks the trading hours.
 	c := &channelSync{Sync: s, site: ArchiveSite(v.Archive(), v.Archive().Dir())}
 	c.query = queryFor(calendars, theirs.BaseChannel(), store.Times{From: theirs.From, To: theirs.To + newDay})
-	c.query.Channel = theirs.Channel
+	c.query.Channel = theirs.Channel // Unlike the base channel, this names one unit.
 	err := c.run(ctx)
 	return errors.Join(err, c.failure)
 }
 
-// Fill runs a Job with theirs as its only source. Holes and doubts that remain are no error.
+// Fill repairs ours with theirs as the only source. Holes and doubts that remain are no error.
 func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
-	if len(theirs.Info().Faults) > 0 { // A repair may have ended them, and the copy would still get their doubts.
+	// The faults of a source become doubts of its copy. An earlier repair may have ended them, and a verification finds that out.
+	if len(theirs.Info().Faults) > 0 {
 		if _, err := verify.Inspect(ctx, theirs.Archive(), []store.Ref{theirs.Ref()}); err != nil {
 			return err
 		}
 	}
 	src := &archiveSource{theirs.Archive().Dir(), listing.Describe(theirs)}
 	j := &Job{By: r.By, Log: r.Log, Hurry: ctx, ours: ours, oursDir: ours.Archive().Dir(), sources: []source{src}, archives: []*archiveSource{src}}
-	j.Progress = func(string) (func(store.Progress), func()) { return nil, func() {} }
+	j.Progress = func(string) (func(store.Progress), func()) { return nil, func() {} } // shows nothing
 	report, err := j.repair(ctx, ours.Archive())
 	if err != nil {
 		return err
@@ -53,7 +55,8 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 	return errors.Join(report.failures...)
 }
 
-// CopyUnsequenced copies each unsequenced packet of theirs into the take of its time, as after a split.
+// CopyUnsequenced copies the packets of theirs that have no sequence number, which Sync and Fill do not fetch. Each goes to
+// the one of takes that is nearest to its time.
 func (r ForRestore) CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error {
 	c := &channelSync{Sync: NewSync(takes[0].Archive(), r.By, r.Log), pairing: new(pairing)}
 	for _, v := range takes {

@@ -17,6 +17,7 @@ import (
 
 // This file retires a redundant recording: one of ours that mixes two takes, or repeats another recording. Retiring deletes
 // nothing, but takes the recording out of the verdict. That is safe only once our other recordings hold all its messages.
+// A take has the messages between two restarts of the sender, and a doubt marks a place where a restart is possible.
 //
 // Until then, the date has those messages twice. So each message must find a place, even if no source knows its take.
 // The recording is cut into parts wherever its take may change, and a message goes to the first of these that fits:
@@ -35,7 +36,7 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 		cuts.Add(narrow(ctx, redundant.View, d.Range))
 	}
 	for _, r := range s.theirs {
-		q, _ := span.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
+		q, _ := span.SeqAt(redundant.View, 0, r.From) // our message when r began; the later comparison reports a read error
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
 		if beginsWithin && !hasOnlyJoined(redundant, r, q) {
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
@@ -64,7 +65,7 @@ func withNarrowDoubts(ctx context.Context, r *listing.Recording, doubts ...moldc
 	for i, w := range witnesses {
 		witnesses[i].Packets = filter(w.Packets, isPlaced)
 	}
-	narrowed.Witness = witnesses[0]
+	narrowed.Witness = witnesses[0] // The site's own evidence is first.
 	narrowed.Relayed = witnesses[1:]
 	return &narrowed
 }
@@ -76,8 +77,10 @@ func narrow(ctx context.Context, v *store.View, doubted moldcast.Range) moldcast
 	if v.Info().Fault != "" || slices.ContainsFunc(v.Info().Doubts, needsSource) {
 		return doubted
 	}
+	// ofLines has the messages whose times were measured on a line, by our capture or in an imported file.
 	ofLines, other := listing.Received(v), listing.OtherTimesOf(v)
 	ofLines.AddAll(setOf(other.Invented.Missing(other.Imported.Ranges()...)))
+	// open has the boundaries at which a restart is still possible. Boundary n lies between the messages n-1 and n.
 	open := setOf([]moldcast.Range{continuity.Boundaries(doubted.Intersect(v.Extent()))})
 	var previous moldcast.Piece
 	for block, err := range v.Scan(doubted.First).HeldBelow(ctx, doubted.Next) {
@@ -90,7 +93,7 @@ func narrow(ctx context.Context, v *store.View, doubted moldcast.Range) moldcast
 			}
 			linked := p.Range()
 			if previous.Range().Next == p.First && haveOneTime(previous.Time, p.Time) {
-				linked.First--
+				linked.First-- // The packet continues the previous one without a pause.
 			}
 			open.Remove(continuity.Boundaries(linked))
 			previous = p
@@ -104,7 +107,7 @@ func narrow(ctx context.Context, v *store.View, doubted moldcast.Range) moldcast
 
 // needsSource reports whether a doubt concerns even packets that follow each other, as after a conflict or a failover.
 func needsSource(d moldcast.Doubt) bool {
-	isAcrossGap := d.Reason == moldcast.Skipped && d.Range.Len() > 2
+	isAcrossGap := d.Reason == moldcast.Skipped && d.Range.Len() > 2 // A skip between two adjacent messages is a failover.
 	return !isAcrossGap && d.Reason != moldcast.Source && d.Reason != moldcast.Replaced
 }
 
@@ -123,7 +126,7 @@ func partOf(redundant *listing.Recording, r moldcast.Range) *listing.Recording {
 	part := *redundant
 	part.Held = intersect([]moldcast.Range{r}, setOf(redundant.Held))
 	part.Extent = setOf(part.Held).Bounds()
-	origin, _, _ := strings.Cut(originOf(redundant), listing.PartMark) // A part of a part counts towards the same maxCopies.
+	origin, _, _ := strings.Cut(originOf(redundant), listing.PartMark) // A part of a part keeps the origin, whose copies are limited.
 	part.CopyOf = fmt.Sprint(origin, listing.PartMark, part.Extent.First)
 	part.Site = store.ThisSite
 	part.Relayed = withoutUptimes(part.Witnesses())
@@ -161,7 +164,7 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 		return err
 	}
 	w.MarkRedundant()
-	w.SetCurrent(false) // Version 1.1 must not continue it either.
+	w.SetCurrent(false) // Version 1.1 does not know the mark, and must not continue this recording either.
 	c.Redundant = append(c.Redundant, w.Ref())
 	return w.Close()
 }
@@ -189,7 +192,10 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 	if err := c.addContained(ctx, &contained, redundant, redundant.View.Extent()); err != nil {
 		return 0, err
 	}
-	isStoredOnce := contained.Count() == 0 // A guess would only copy the whole recording.
+
+	// The take of the remaining messages must be guessed. That waits while the recording or the peer may still receive more. And
+	// if no message is stored twice, a guess would only copy the whole recording.
+	isStoredOnce := contained.Count() == 0
 	if redundant.View.Activity().Writing || c.awaitsPeer(redundant) || isStoredOnce {
 		return contained.Count(), nil
 	}
@@ -207,7 +213,7 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 // awaitsPeer reports whether the lines of the peer may not have delivered the last messages of r yet. A running capture then
 // waits for its next search instead of guessing their take, because the peer would copy that guess.
 func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
-	isCapture := c.Feed != nil
+	isCapture := c.Feed != nil // Only a running capture checks the feed of its peer.
 	return isCapture && c.Archive.Now().Sub(r.View.Activity().LastTime.Time()).Abs() < moldcast.LongestLag
 }
 
@@ -231,14 +237,14 @@ func (c *channelSync) addContained(ctx context.Context, contained *moldcast.Set,
 
 // holds reports whether p has messages, and a take has them all.
 func holds(take *listing.Recording, p moldcast.Piece) bool {
-	c, _ := compare.Messages(take.View, p.First, p.Msgs, true) // What cannot be read is not the same.
+	c, _ := compare.Messages(take.View, p.First, p.Msgs, mayReadDisk) // What cannot be read is not the same.
 	return c.Same > 0 && c.Same == p.Msgs.Len()
 }
 
 // oldestAfterPruning returns the oldest message that retention has left of a take, if a redundant recording has the same one. Otherwise it returns 0.
 func oldestAfterPruning(takes []*listing.Recording, redundant *listing.Recording) (oldest moldcast.Seq) {
 	for _, take := range takes {
-		floor := take.View.Held().Floor
+		floor := take.View.Held().Floor // Retention has deleted the messages below it.
 		if p := pieceAt(redundant.View, floor); p.First == floor && holds(take, p) {
 			oldest = max(oldest, floor)
 		}
@@ -298,7 +304,7 @@ func (c *channelSync) placeRest(ctx context.Context, redundant *listing.Recordin
 	if err := c.create(c.self(), own); err != nil {
 		return err
 	}
-	created := c.pairing.ours[len(c.pairing.ours)-1]
+	created := c.pairing.ours[len(c.pairing.ours)-1] // create has appended it.
 	return c.fillFromPart(ctx, created, own)
 }
 

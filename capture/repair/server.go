@@ -30,24 +30,27 @@ const (
 const streamThrough = 10_000
 
 // A server is a source on the network: a MoldUDP64 request server, or a recovery stream (SoupBinTCP), such as that of a peer.
-// Unless a list describes it, nothing is known of what it holds. So this type mainly decides what a silence means.
+// A peer may list its recordings. Otherwise nothing is known of what it holds. So this type mainly decides what a silence means.
 type server struct {
-	session moldcast.Session
-	config  receiver.Config    // names one server or one peer
-	timeout time.Duration      // how long it may be silent
-	listed  *listing.Recording // nil without a list
+	session   moldcast.Session
+	config    receiver.Config    // names one server or one peer
+	timeout   time.Duration      // how long it may be silent
+	listEntry *listing.Recording // the peer's description of the recording; nil without a list
 
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
 
 	knownSeq  moldcast.Seq      // a message that it has sent, for the checks; the highest one that began an answer
-	source    continuity.Source // says which packets belong to one answer
+	grouper   continuity.Source // says which packets belong to one answer
 	streamErr error             // of the last connection, unless a message has arrived since
 }
 
-// newServer returns the one server of cfg as a source without a list. The server then chooses which of its takes it sends.
+// newServer returns the one server of cfg as a source without a list. If the sender has restarted, the server may have several
+// takes with that session name, and chooses which one it sends.
 func newServer(ours *store.View, cfg receiver.Config, timeout time.Duration) *server {
 	cfg.Peers.Channel = ours.Ref().Channel
+
+	// The session name does not identify a recording of a venue's feed, so the login to a peer also has the feed and our times.
 	if f, times := ours.Feed(), ours.Activity(); f.Name != moldcast.DefaultFeed {
 		take := soup.Take{Channel: ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
 		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
@@ -88,8 +91,8 @@ func (s *server) Name() string {
 
 // Coverage is everything for a server without a list.
 func (s *server) Coverage() []moldcast.Range {
-	if s.listed != nil {
-		return setOf(s.listed.Held).Ranges()
+	if s.listEntry != nil {
+		return setOf(s.listEntry.Held).Ranges()
 	}
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
@@ -98,14 +101,15 @@ func (s *server) Edge() uint64 { return edgeMessages }
 
 func (*server) Close() {}
 
-// Reach waits for the first message of the server.
+// Reach waits for the first message of the server. It requests the edges, which are stored messages next to the holes, and
+// then the holes themselves.
 func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
 	if s.knownSeq != 0 {
-		return nil
+		return nil // It has answered before.
 	}
 	// The holes come second, because their messages cannot be stored yet.
-	first := min(checkAfter, s.timeout/2)
-	if s.await(ctx, edges, first) == nil {
+	edgeTime := min(checkAfter, s.timeout/2)
+	if s.await(ctx, edges, edgeTime) == nil {
 		return nil
 	}
 	// A server answers from the first requested message, so the holes must not merge with their edges.
@@ -113,14 +117,16 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 	for _, r := range holes {
 		near.Add(r.Widen())
 	}
-	return s.await(ctx, slices.Concat(near.Missing(edges...), holes), s.timeout-first)
+	return s.await(ctx, slices.Concat(near.Missing(edges...), holes), s.timeout-edgeTime)
 }
 
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
 	f := s.newFetch(query{want: among}, func(answer) error { return receiver.ErrDone })
 	f.timeout = limit
-	if err := s.run(ctx, f, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
+	err := s.run(ctx, f, limit, func() error { return receiver.ErrDone })
+	hasAnswered := f.err != nil // The first answer has set it to ErrDone.
+	if err != nil || hasAnswered {
 		return err
 	}
 	return s.failure()
@@ -143,7 +149,8 @@ func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) erro
 	for round := 0; f.wanted.Len() > 0; round++ {
 		before := f.wanted.Count()
 		err := s.run(ctx, f, silence, check)
-		if err != nil || round > 0 && f.wanted.Count() == before {
+		isExhausted := round > 0 && f.wanted.Count() == before
+		if err != nil || isExhausted {
 			return err
 		}
 	}
@@ -156,8 +163,8 @@ func (s *server) newFetch(q query, fn func(answer) error) *fetch {
 		s.knownSeq = max(s.knownSeq, a.pieces[0].First)
 		return fn(a)
 	}
-	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver, source: &s.source}
-	s.source.IsServer = !s.isStream()
+	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver, grouper: &s.grouper}
+	s.grouper.IsServer = !s.isStream()
 	return f
 }
 
@@ -191,8 +198,8 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 // Describe returns the entry of the list. Without one, a recovery stream shows its end by sending its newest message. A
 // request server cannot, so the result is nil.
 func (s *server) Describe(ctx context.Context) *listing.Recording {
-	if s.listed != nil || !s.isStream() {
-		return s.listed
+	if s.listEntry != nil || !s.isStream() {
+		return s.listEntry
 	}
 	head := new(listing.Recording)
 	cfg := s.config
@@ -203,7 +210,8 @@ func (s *server) Describe(ctx context.Context) *listing.Recording {
 		return head
 	}
 	defer conn.Close()
-	// The login is accepted, the newest message follows, and an end follows at once.
+	// A login without a number asks for the newest message. Up to three events follow: the acceptance, that message, and the End
+	// of Session. An end comes at once or not at all, so its timeout is short.
 	for _, timeout := range []time.Duration{receiver.StreamTimeout, receiver.StreamTimeout, checkAfter} {
 		e, _ := conn.Read(math.MaxUint64, timeout) // After an error, the event is of no kind.
 		switch e.Kind {

@@ -16,8 +16,8 @@ import (
 )
 
 // A Site is another archive or another moldtape node. Unlike a plain server, it lists its recordings, with their times, holes
-// and doubts. So a repair can choose the right take, and find sessions that we lack altogether. It must use the same channel
-// names as we do.
+// and doubts. So a repair can choose the right take if the sender has restarted, and find sessions that we lack altogether.
+// The site must use the same channel names as we do.
 type Site struct {
 	Name string
 	List func(context.Context, listing.Query) ([]*listing.Recording, error)
@@ -35,8 +35,9 @@ func ArchiveSite(a *store.Archive, name string) Site {
 	}
 }
 
-// PeerSite returns the first of some recovery streams as a Site. It has failed if it is silent for the timeout.
-// The error of List is a *soup.RejectedError if the server gives no list.
+// PeerSite returns another node as a Site, which it reaches through the first recovery stream (a SoupBinTCP server) of cfg. A
+// fetch fails if the node is silent for the timeout. The error of List wraps a *soup.RejectedError if the server gives no
+// list.
 func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
 	cfg.EnsureDefaults()
 	site := Site{Name: "tcp://" + cfg.Peers.Addrs[0]}
@@ -52,7 +53,8 @@ func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
 		return slices.DeleteFunc(list, func(r *listing.Recording) bool { return r == nil }), nil
 	}
 	site.open = func(r *listing.Recording) source {
-		s := &server{session: r.Session, config: cfg, timeout: timeout, listed: r}
+		s := &server{session: r.Session, config: cfg, timeout: timeout, listEntry: r}
+		// Each login names exactly this recording. Otherwise the node would choose among the takes of the session.
 		s.config.Peers.Take = func(fill.Request) soup.Take { return soup.Take{Channel: r.Channel, Feed: r.Feed, Number: r.Take} }
 		return s
 	}
@@ -63,9 +65,9 @@ func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
 // our dates begin, and where the trading hours open and close. A verdict needs both kinds, because a loss fails each date on
 // which it may lie.
 func queryFor(cs store.Calendars, channel string, within store.Times) listing.Query {
-	const longest = moldcast.Stamp(28 * 24 * time.Hour) // The query must fit a login, and each day adds 60 bytes.
+	const longest = moldcast.Stamp(28 * 24 * time.Hour) // The query must fit a login, and the borders of a day add 60 bytes.
 	q := listing.Query{Channel: channel, Times: within}
-	history := cs.Of(channel)
+	history := cs.Of(channel) // its time zone and trading hours
 	for _, day := range history.Days(max(q.From, q.To-longest).Time(), q.To.Time()) {
 		q.Borders = append(q.Borders, moldcast.StampOf(day.Begin))
 		if open, closing, trades := history.On(day.Date).Period(day.Date); trades {

@@ -26,8 +26,7 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 				return nil, ctx.Err()
 			}
 			switch copied, err := j.restoreSnapshot(a, src, info.Seq); {
-			case errors.As(err, new(*snapshot.DamageError)), errors.Is(err, snapshot.ErrExists),
-				errors.Is(err, snapshot.ErrNone), errors.Is(err, snapshot.ErrSeq):
+			case concernsOneSnapshot(err):
 				j.Log.Warn("a snapshot was not copied", "source", src.Name(), "seq", info.Seq, "err", err)
 			case err != nil:
 				return nil, err
@@ -37,6 +36,13 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 		}
 	}
 	return restored, nil
+}
+
+// concernsOneSnapshot reports whether the repair can continue after err. The snapshot is then damaged or missing in the source,
+// differs from the one that we have, or has a sequence number that does not fit our recording.
+func concernsOneSnapshot(err error) bool {
+	return errors.As(err, new(*snapshot.DamageError)) || errors.Is(err, snapshot.ErrNone) ||
+		errors.Is(err, snapshot.ErrExists) || errors.Is(err, snapshot.ErrSeq)
 }
 
 // restoreSnapshot copies the snapshot at seq. If seq lies beyond the end of the session, snapshot.Open returns an earlier one.

@@ -11,7 +11,8 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-const edgeMessages = 4096 // the usual result of source.Edge
+// edgeMessages is how many stored messages are compared on each side of a hole, at most, unless the source has a quota.
+const edgeMessages = 4096
 
 // errOtherTake is wrapped by each error that shows a source to have other messages.
 var errOtherTake = errors.New("another take")
@@ -29,8 +30,8 @@ func (e *ConflictError) Error() string {
 func (e *ConflictError) Unwrap() error { return errOtherTake }
 
 // A source supplies messages of a session to a filler. It is another archive (archive.go), a request server or a recovery
-// stream (server.go), or a venue's own server (venue.go). It may hold another take than ours, with the same numbers but other
-// messages, so the filler compares it before it stores anything.
+// stream (server.go), or a venue's own server (venue.go). If the sender has restarted, the source may hold another take than
+// ours, with the same numbers but other messages. So the filler, which repairs one recording, compares before it stores.
 //
 // Lists of ranges are sorted and disjoint.
 type source interface {
@@ -51,7 +52,8 @@ type source interface {
 	// Coverage lists what the source may hold.
 	Coverage() []moldcast.Range
 
-	// Describe says where the source ends, or returns nil if it cannot. Only a source with a list sets the field Take.
+	// Describe says where the source ends, or returns nil if it cannot. Only an archive or a peer that lists its
+	// recordings sets the field Take.
 	Describe(context.Context) *listing.Recording
 
 	Close()
@@ -59,8 +61,11 @@ type source interface {
 
 // A query says what to fetch.
 type query struct {
-	want   []moldcast.Range
-	stored moldcast.Range // Requests include the neighbours that lie within these bounds.
+	want []moldcast.Range
+
+	// stored spans our stored messages. A request also asks for the neighbours of a wanted range that lie within it, so that the
+	// answer can be compared.
+	stored moldcast.Range
 
 	// isForBoundaries says that a message counts as received only if its answer also has the one before it. Only such an
 	// answer shows that no restart lies between the two.
@@ -80,7 +85,8 @@ type collector struct {
 	answer  answer
 }
 
-// add copies p. shown is what Source.Accept has returned for it.
+// add appends a copy of p to the current answer. It begins a new answer after a gap, where the source's doubts (Declared)
+// change, or when the answer is too large. shown is the range that p shows to be of one take.
 func (c *collector) add(p moldcast.Piece, shown continuity.Shown) error {
 	const pieceBytes = 64 // the memory of a piece without its messages
 	a := &c.answer

@@ -15,12 +15,13 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A redundant recording mixes two takes or repeats one, so a repair replaces it with one recording for each take. Those are
-// filled from another site, which decides which message belongs to which take. A plain copy would lose what only we have:
+// Each restart of the sender begins a new take, which should have exactly one recording. A redundant recording mixes two takes
+// or repeats one, so a repair replaces it with one recording for each take. Those are filled from another site ("theirs"),
+// which decides which message belongs to which take. A plain copy would lose what only we have:
 //
 //   - The times and lines of our own packets. So where we have received the same message, our packet is stored instead of
 //     theirs.
-//   - Our unsequenced packets, which no source sends. They are copied into the take of their time.
+//   - Our unsequenced packets, which have no number and so cannot be requested. They are copied into the take of their time.
 //
 // This file keeps both.
 
@@ -29,7 +30,7 @@ type original struct {
 	recording *listing.Recording
 	received  moldcast.Set       // the messages that our own lines have delivered to it
 	take      *listing.Recording // theirs, which is being copied
-	rivals    []pair             // compare the recording with their other takes
+	rivals    []pair             // the comparisons of the recording with the other takes of that site
 
 	cursor *store.Cursor
 	unread moldcast.Piece // the rest of the piece that the cursor has returned last
@@ -57,7 +58,7 @@ func (o *original) read(r moldcast.Range) moldcast.Piece {
 		o.unread = moldcast.Piece{}
 	}
 	if o.unread.Msgs.Len() == 0 {
-		o.unread, _ = o.cursor.Next() // A recording with damage is not retired.
+		o.unread, _ = o.cursor.Next() // An error loses nothing, because a damaged recording is never retired.
 	}
 	return o.unread.Cut(min(o.unread.Msgs.Len(), int(r.Len())))
 }
@@ -70,9 +71,10 @@ func (o *original) find(theirs moldcast.Piece) (_ moldcast.Piece, isOurs bool) {
 		return theirs.Cut(int(r.Len())), false
 	}
 	ours := o.read(r)
-	theirs = theirs.Cut(max(ours.Msgs.Len(), 1))
+	theirs = theirs.Cut(max(ours.Msgs.Len(), 1)) // At least one message, so that the caller advances if ours is unreadable.
 	isEqual := bytes.Equal(ours.Msgs.Framed(), theirs.Msgs.Framed())
-	if !isEqual || ours.Flags&moldcast.Repaired != 0 || o.isOfRival(ours) {
+	wasRequested := ours.Flags&moldcast.Repaired != 0 // Then it has no time of our lines to keep.
+	if !isEqual || wasRequested || o.isOfRival(ours) {
 		return theirs, false
 	}
 	return ours, true
@@ -82,6 +84,7 @@ func (o *original) find(theirs moldcast.Piece) (_ moldcast.Piece, isOurs bool) {
 // decides.
 func (o *original) isOfRival(ours moldcast.Piece) bool {
 	return slices.ContainsFunc(o.rivals, func(rival pair) bool {
+		// Equal and Unequal only span the compared messages, so this is not certain.
 		mayBeEqual := rival.Equal.Contains(ours.First) && !rival.Unequal.Contains(ours.First)
 		return mayBeEqual && distance(rival.theirs, ours.Time) < distance(o.take, ours.Time)
 	})
@@ -104,9 +107,9 @@ func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole)
 			return err
 		}
 		if isOurs {
-			f.ownTimes.Add(p.Range())
+			f.ownPackets.Add(p.Range())
 		}
-		theirs.Cut(p.Msgs.Len())
+		theirs.Cut(p.Msgs.Len()) // drops the stored messages
 	}
 	return nil
 }
@@ -118,8 +121,9 @@ func (s *pairing) hidesOurTimes(ctx context.Context, r *listing.Recording) bool 
 	if isFilledByRepair := sourceOf(r.View, setOf(r.Held).Bounds().First) != ""; isFilledByRepair {
 		return false
 	}
+	// One sample decides: the last message that the original has received on a line.
 	return slices.ContainsFunc(s.originalsOf(s.takeOf(r)), func(o *original) bool {
-		last, _ := listing.LastReceived(ctx, o.recording.View, math.MaxUint64) // A recording with damage is not retired.
+		last, _ := listing.LastReceived(ctx, o.recording.View, math.MaxUint64) // as in read, an error loses nothing
 		stored := pieceAt(r.View, last.First)
 		if stored.Msgs.Len() == 0 || stored.Time == last.Time {
 			return false
@@ -160,11 +164,11 @@ func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Re
 				if nearest(m.Stamp) != take {
 					return nil
 				}
-				if stored[key] > 0 {
+				if stored[key] > 0 { // Equal packets may repeat, so each stored one accounts for only one.
 					stored[key]--
 					return nil
 				}
-				m.Next = min(m.Next, highest)
+				m.Next = min(m.Next, highest) // Its position must lie within this take.
 				return addUnsequenced(ctx, w, c.Archive, m)
 			})
 		})

@@ -26,9 +26,10 @@ const decisionTime = 5 * time.Second
 // ErrLeftOut is wrapped by each error that keeps a Sync from creating recordings. Our archive then does not show what it lacks.
 var ErrLeftOut = errors.New("missed sessions are left out")
 
-// A Sync fetches the difference between a Site (another archive or node) and our archive. It serves `repair DATE`, the healer
-// of a running node, and imports. Unlike a Job, it also creates the recordings that we lack, and it neither verifies nor
-// seals.
+// A Sync fetches the difference between a Site (another archive or node) and our archive. It serves `repair DATE`, imports, and
+// a running node that copies from its peers. Unlike a Job, it also creates the recordings that we lack, and it neither verifies
+// nor seals. Each recording should hold one take: the messages between two restarts of the sender. "Theirs" are the recordings
+// of the site.
 //
 // It works in rounds. Each compares both sites anew (pairing.go), because what one round has stored may let the next one
 // compare more. An ordinary day needs only the first step:
@@ -36,7 +37,7 @@ var ErrLeftOut = errors.New("missed sessions are left out")
 //  1. Fill our recordings from those that hold the same take.
 //  2. Create and fill a recording for each take that we lack.
 //  3. Make a running capture continue the right take.
-//  4. Retire our recordings that mix or repeat takes (retire.go).
+//  4. Retire our redundant recordings, which mix or repeat takes, so that no verdict counts them (retire.go).
 //
 // It may be interrupted at any point. A new recording begins as a hole, and an old one is retired only when others hold all
 // its messages. One goroutine owns a Sync.
@@ -85,8 +86,10 @@ func (s *Sync) Days(ctx context.Context, site Site, selected span.Selection) err
 	return err
 }
 
+// day calls Channel for each channel that the site has around one date. ours has the names of the channels that we know.
 func (s *Sync) day(ctx context.Context, site Site, day span.Day, cs store.Calendars, ours []string) error {
-	all := cs.Of("").Day(day.Date) // Other zones are within a day of it.
+	// The channels are not known yet, and each may have its own time zone. So the date in the default zone gets a wide margin.
+	all := cs.Of("").Day(day.Date)
 	around := store.Times{From: moldcast.StampOf(all.Begin) - 2*newDay, To: moldcast.StampOf(all.End) + 2*newDay}
 	theirs, err := site.List(ctx, listing.Query{Channel: day.Channel, Times: around, IsBrief: true})
 	s.HasReached = s.HasReached || err == nil
@@ -103,7 +106,8 @@ func (s *Sync) day(ctx context.Context, site Site, day span.Day, cs store.Calend
 	return err
 }
 
-// Channel fetches what a site holds of the recordings that reach into some time. The channel has no unit.
+// Channel fetches what a site holds of the recordings that reach into some time. The name of the channel has no suffix
+// for a unit, so it means all its units.
 // The error wraps an *OtherFeedError if Feed has refused a recording.
 func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, channel string, within store.Times) error {
 	if err := s.checkUndamaged(channel, within); err != nil {
@@ -128,18 +132,24 @@ type channelSync struct {
 	failure error                // of single recordings, which the next round may not have
 }
 
+// These are the values of the argument mayCreate of round.
+const (
+	fillOnly      = false
+	createAndFill = true
+)
+
 // run runs the steps that Sync describes.
 func (c *channelSync) run(ctx context.Context) error {
-	if err := c.round(ctx, false); err != nil || c.isSettled() {
+	if err := c.round(ctx, fillOnly); err != nil || c.isSettled() {
 		return err
 	}
-	c.reload(ctx, filter(c.missing, c.pairing.isLatest)) // The capture may begin a missing take itself.
+	c.reload(ctx, filter(c.missing, c.pairing.isLatest)) // After a reload, the capture may begin a missing take itself.
 	err := c.createAll(ctx)
 	c.reload(ctx, c.latest)
 	if err != nil || c.isSettled() {
 		return err
 	}
-	if err := c.round(ctx, false); err != nil { // The redundant recordings have grown until the reload.
+	if err := c.round(ctx, fillOnly); err != nil { // The redundant recordings have grown until the reload.
 		return err
 	}
 	for _, redundant := range c.pairing.redundant {
@@ -152,7 +162,7 @@ func (c *channelSync) run(ctx context.Context) error {
 func (c *channelSync) createAll(ctx context.Context) error {
 	for {
 		before := len(c.created)
-		if err := c.round(ctx, true); err != nil || len(c.created) == before {
+		if err := c.round(ctx, createAndFill); err != nil || len(c.created) == before {
 			return err
 		}
 	}
@@ -186,7 +196,10 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	for _, ours := range c.pairing.ours {
 		c.failure = errors.Join(c.failure, c.fill(ctx, ours.View, c.pairing.sourcesOf(ours.Ref())))
 	}
-	if mayCreate { // Readers get these packets in the order of storing, so they precede those that a capture adds after the reload.
+
+	// Readers get packets without a sequence number in the order of storing. So the old ones are copied now, before the reload
+	// lets a capture add new ones.
+	if mayCreate {
 		for _, redundant := range c.pairing.redundant {
 			c.failure = errors.Join(c.failure, c.copyUnsequenced(ctx, redundant))
 		}
@@ -202,13 +215,14 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.pairing.lacks(theirs)
 }
 
-// createMissing begins with their takes. In a later round, each part of a redundant recording that fits no take gets its own, so
-// that the redundant one can be retired. Their recordings without messages come last, because each may be the tail of another one.
+// createMissing creates one of three kinds of recordings in each round. Their takes come first. Next, each part of a redundant
+// recording that fits no take gets its own, so that the redundant one can be retired. Their recordings without messages come
+// last, because each may be a tail: only the heartbeats after the last message of another one.
 func (c *channelSync) createMissing() {
 	before := len(c.created)
 	takes := filter(c.missing, func(r *listing.Recording) bool { return !mayBeTail(r) })
 	c.createEach(c.site, takes)
-	if len(takes) == 0 && !slices.ContainsFunc(c.pairing.redundant, c.awaitsPeer) {
+	if len(takes) == 0 && !slices.ContainsFunc(c.pairing.redundant, c.awaitsPeer) { // A lagging peer may yet show their take.
 		c.createEach(c.self(), c.pairing.unmatchedParts())
 	}
 	if len(c.created) == before {
@@ -248,7 +262,8 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 	for _, v := range near.Views {
 		info := v.Info()
 		isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
-		isNear := info.Earliest == nil || info.Overlaps((within.From-newDay).Time(), within.To.Time())
+		hasNoTimes := info.Earliest == nil
+		isNear := hasNoTimes || info.Overlaps((within.From-newDay).Time(), within.To.Time())
 		if isNear && slices.ContainsFunc(v.Holes(), isDamaged) {
 			return fmt.Errorf("%w: %v is damaged, and must be repaired first", ErrLeftOut, info.Ref())
 		}
@@ -264,7 +279,9 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 	}
 	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.pairing.isLatest(r) }
 	for _, r := range slices.Concat(latest, filter(c.pairing.redundant, needsReload)) {
-		_ = mcast.Sleep(ctx, decisionTime-max(c.Archive.Now().Sub(r.From.Time()), 0)) // The next step notices an interruption.
+		// If r has only just begun, the capture first gets the time to begin that take itself.
+		age := max(c.Archive.Now().Sub(r.From.Time()), 0)
+		_ = mcast.Sleep(ctx, decisionTime-age) // The next step notices an interruption.
 		remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
 	}
 }
@@ -292,12 +309,13 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	if isLatest {
 		c.latest = append(c.latest, theirs)
 	}
-	w.SetCurrent(isLatest)
+	w.SetCurrent(isLatest) // The current take is the one that a capture continues and a server answers from.
 	w.Start(theirs.Extent.First)
 	w.Expect(theirs.Extent.Next)
+	// The packets that other sites have seen give the hole its times.
 	for _, seen := range withoutUptimes(theirs.Witnesses()) {
 		seen.Source = site.Name
-		seen.Timed = nil // Another source may supply the messages.
+		seen.Timed = nil // It says whose clock has timed the stored messages, but another source may supply those.
 		if !seen.IsEmpty() {
 			w.AddWitness(seen)
 		}
@@ -305,6 +323,8 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
+
+	// The new recording joins the pairing, so that this round fills it. It has no message to compare yet.
 	ours := listing.Describe(w.View())
 	ours.Times = theirs.Times
 	p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
@@ -323,7 +343,7 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	if v.Info().IsPruned() { // What was pruned comes back only on request.
 		sources = filter(sources, func(src source) bool {
 			p, _ := src.(pair)
-			return p.continuesPruned
+			return p.continuesPruned // Only the messages after the pruned ones are fetched.
 		})
 	}
 	if len(sources) == 0 {

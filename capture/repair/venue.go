@@ -13,23 +13,25 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// venueEdge is the result of Edge. Both edges and a short hole then fit the smallest request of any venue.
-const venueEdge = 32 // Both edges and a short hole fit the smallest request of any venue.
+// venueEdge is how many stored messages on each side of a hole are fetched again, to check that the server has the same ones.
+// Both sides and a short hole fit the smallest request of any venue.
+const venueEdge = 32
 
-// A venue is a source that speaks a venue's own recovery protocol, such as that of Cboe or CME. Each request costs some of a
+// A venue is a source of repairs that speaks a venue's own recovery protocol, such as that of Cboe or CME. Each request costs some of a
 // daily quota. So unlike a server, it gets no request that only checks whether it is running, and only few messages are
 // compared.
 type venue struct {
 	config  receiver.Config
 	client  receiver.VenueSource // keeps the connection and the groups between two fetches
-	request fill.Request
+	request fill.Request         // has the fields that all requests share
 	timeout time.Duration
 	first   moldcast.Seq // the lowest stored message of the recording
 
 	wasRequested, hasAnswered bool
 }
 
-// sample is a stored packet as a fill.Sampler.
+// A sample is the lowest stored packet of the recording, or the error of reading it. It implements fill.Sampler, because some
+// venues want fields of a packet in each request.
 type sample struct {
 	piece moldcast.Piece
 	err   error
@@ -43,13 +45,14 @@ func (j *Job) AddVenue(from receiver.Config, timeout time.Duration) error {
 	server := from.Venues[0]
 	cfg := receiver.Config{Venues: []receiver.Venue{server}, OwnAnswers: true, Host: from.Host, Log: j.Log}
 	cfg.EnsureDefaults()
-	held, err := server.Open(cfg.Log, false)
+	const wantsAnswersToOthers = false
+	client, err := server.Open(cfg.Log, wantsAnswersToOthers)
 	if err != nil {
 		return err
 	}
-	lowest, err := j.ours.Cursor(1).NextHeld()
+	lowest, err := j.ours.Cursor(1).NextHeld() // The sample keeps the error, because not every protocol needs the packet.
 	request := fill.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
-	j.sources = append(j.sources, &venue{config: cfg, client: held, request: request, timeout: timeout, first: lowest.First})
+	j.sources = append(j.sources, &venue{config: cfg, client: client, request: request, timeout: timeout, first: lowest.First})
 	return nil
 }
 
@@ -58,8 +61,10 @@ func (*venue) Edge() uint64   { return venueEdge }
 
 func (v *venue) Close() { v.client.Close() }
 
+// Coverage is everything, because the server does not say what it holds.
 func (*venue) Coverage() []moldcast.Range { return []moldcast.Range{{First: 1, Next: math.MaxUint64}} }
 
+// Describe returns nil, because the server does not say where the session ends.
 func (*venue) Describe(context.Context) *listing.Recording { return nil }
 
 // Reach sends nothing. The first Fetch fails if the server is down.
@@ -68,16 +73,17 @@ func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil
 // Fetch gives each wanted range its tries. It fails if the server has never answered,
 // refuses the login, or has no quota left.
 func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), timeout: v.timeout, source: new(continuity.Source)}
+	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), timeout: v.timeout, grouper: new(continuity.Source)}
 	f.deliver = func(a answer) error {
 		v.hasAnswered = true
 		return fn(a)
 	}
 	v.wasRequested = true
 	cfg := v.config
-	// Without OldestFirst, the messages before a late join are requested as optional ones, which may use only half of the
-	// quota.
-	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first
+	// Holes may use the whole quota, which OldestFirst allows. The messages before a late join are optional, and may use only
+	// half of it.
+	isBeforeLateJoin := f.wanted.Bounds().Next <= v.first
+	cfg.Arbiter.Gap.OldestFirst = !isBeforeLateJoin
 	var status receiver.VenueStatus
 	err := f.run(ctx, cfg, q.want, func(sources *receiver.Sources) error {
 		status = sources.Venues()[0]
@@ -98,5 +104,5 @@ func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error
 	case !v.hasAnswered:
 		return fmt.Errorf("the server %s %w; it lacks the session, or its answers do not arrive", status.Addr, errSilent)
 	}
-	return nil
+	return nil // The server works, and lacks the rest.
 }

@@ -24,18 +24,18 @@ type writer interface {
 	View() *store.View
 	Compare(moldcast.Piece) (compare.Comparison, error)
 	Append(moldcast.Piece) (stored int, err error)
-	MayExtend() bool // The repair may raise the head, because no line delivers the take now.
-	Start(first moldcast.Seq)
-	Expect(next moldcast.Seq)
+	MayExtend() bool          // No capture receives this recording now, so the repair may add messages after its last one.
+	Start(first moldcast.Seq) // Missing messages from first on are holes.
+	Expect(next moldcast.Seq) // Missing messages below next are holes.
 	AddControl(moldcast.ControlPacket)
 	AddLostUnsequenced(packets uint64)
-	Withdraw()
+	Withdraw() // cancels the End of Session
 	AddDoubt(moldcast.Doubt)
 	EndDoubt(moldcast.Doubt)
 	SettleDoubt(moldcast.Doubt)
 	AddFill(store.Fill)
 	AddWitness(store.Witness)
-	JoinAt(first moldcast.Seq)
+	JoinAt(first moldcast.Seq) // The messages below first precede a late join, and are no hole.
 	Close() error
 }
 
@@ -45,6 +45,7 @@ type localWriter struct {
 	ctx context.Context
 }
 
+// Append waits while a capture may need the write buffer, because a repair can wait and a feed cannot.
 func (l localWriter) Append(p moldcast.Piece) (int, error) {
 	if err := l.View().Archive().AwaitRoom(l.ctx); err != nil {
 		return 0, err
@@ -54,11 +55,15 @@ func (l localWriter) Append(p moldcast.Piece) (int, error) {
 
 func (localWriter) MayExtend() bool { return true }
 
+// mayReadDisk lets compare.Messages wait for messages that are not in memory.
+const mayReadDisk = true
+
 func (l localWriter) Compare(p moldcast.Piece) (compare.Comparison, error) {
-	return compare.Messages(l.View(), p.First, p.Msgs, true)
+	return compare.Messages(l.View(), p.First, p.Msgs, mayReadDisk)
 }
 
-// checkRoom fails unless so many more bytes leave a capture more than its reserve. The error wraps store.ErrDiskFull.
+// checkRoom fails if so many more bytes would use the disk space that is reserved for a capture. The error wraps
+// store.ErrDiskFull.
 func checkRoom(a *store.Archive, bytes int) error {
 	if err := a.CheckRoom(); err != nil {
 		return err
@@ -73,6 +78,7 @@ func checkRoom(a *store.Archive, bytes int) error {
 func withWriter(ctx context.Context, dial remote.Dialer, v *store.View, use func(context.Context, writer) error) error {
 	const pause = 200 * time.Millisecond
 	for {
+		// ErrNotOpen means that the recording has changed hands: a capture has taken it from us, or has closed it.
 		attempt, cancel := context.WithCancelCause(ctx)
 		w, err := openWriter(attempt, dial, v, func() { cancel(remote.ErrNotOpen) })
 		if err == nil {
@@ -106,7 +112,8 @@ func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted
 		return nil, err
 	}
 	w.GiveWay(onWanted)
-	// A deleted recording has been created anew, so it has yet to learn of its holes.
+
+	// If the files of the recording were deleted, Record has created it anew. Only the audit log then shows what it lacks.
 	if _, err := a.LoadOne(ref, store.WholeLog); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
