@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// InFlight is the number of open requests in Requester.FromMemory.
+// InFlight is the number of unanswered requests at a time in Requester.FromMemory.
 const InFlight = 64
 
 // answer is the part "answer" of the benchmark. It starts a request server without rate limits, and measures how fast it
@@ -25,7 +25,7 @@ func (r *run) answer(ctx context.Context) (err error) {
 		return err
 	}
 	defer a.Close()
-	keys := config.Requests{RatePerClient: new(0.0)}
+	keys := config.Requests{RatePerClient: new(0.0)} // 0 means no limit.
 	server, err := node.ListenRequests(keys, a, r.Log)
 	if err != nil {
 		return err
@@ -34,8 +34,9 @@ func (r *run) answer(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(stop(), err) }()
 
 	// The first requests are more than a block apart, so each one finds the cache empty.
-	client := Requester{server.Addr(), messages}
-	cold, err := client.oneByOne(ctx, 1+int(1.25*store.DefaultBlockSize/r.Feed.bytesPerMessage()))
+	client := Requester{Server: server.Addr(), Messages: messages}
+	moreThanABlock := 1 + int(1.25*store.DefaultBlockSize/r.Feed.bytesPerMessage())
+	cold, err := client.oneByOne(ctx, moreThanABlock)
 	if err != nil {
 		return err
 	}
@@ -57,14 +58,17 @@ type AnswerRates struct{ Requests, Messages float64 }
 
 // FromMemory fills the server's cache. Then it requests full packets at random places, for d.
 func (c Requester) FromMemory(ctx context.Context, d time.Duration) (AnswerRates, error) {
-	if _, err := c.oneByOne(ctx, max(1, c.Messages/500)); err != nil {
+	const warmUpRequests = 500 // They are spread evenly, and each loads a whole block.
+	if _, err := c.oneByOne(ctx, max(1, c.Messages/warmUpRequests)); err != nil {
 		return AnswerRates{}, err
 	}
 	places, end := rand.New(rand.NewPCG(1, 2)).Perm(c.Messages), time.Now().Add(d)
 	return c.exchange(ctx, InFlight, func(i int) (moldcast.Request, bool) {
-		// The count changes with each pass, because the server ignores a quickly repeated request.
+		// 100 messages are more than a usual packet holds. The count changes with each pass over the places, because
+		// the server ignores a quickly repeated request.
 		first, count := 1+places[i%len(places)], 100+i/len(places)%1000
-		return moldcast.Request{Session: Session, First: moldcast.Seq(first), Count: uint16(count)}, i < InFlight || time.Now().Before(end)
+		more := i < InFlight || time.Now().Before(end) // Even the shortest measurement fills the window once.
+		return moldcast.Request{Session: Session, First: moldcast.Seq(first), Count: uint16(count)}, more
 	})
 }
 
@@ -96,7 +100,7 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 	var sent, answered, messages int
 	start := time.Now()
 	for more := true; ; watchdog.Reset(time.Minute) {
-		// Requests go out in batches. Otherwise the client's system calls would be the limit.
+		// Requests go out in batches, once a quarter of the window is free. Otherwise the client's system calls would be the limit.
 		n := 0
 		for free := window - (sent - answered); more && n < free && free >= window/4; {
 			var request moldcast.Request
@@ -107,7 +111,7 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 			}
 		}
 		sent += n
-		if answered >= sent {
+		if answered >= sent { // next has no more, and all are answered.
 			break
 		}
 		_, err = conn.WriteBatch(out[:n])

@@ -21,7 +21,7 @@ import (
 type Options struct {
 	Feed *Feed         // not empty
 	Dir  string        // an empty directory; the caller removes it
-	Only []string      // the parts to measure; empty means all
+	Only []string      // the names of the parts to measure, such as "seal"; empty means all
 	Time time.Duration // of one measurement, roughly
 	Rate float64       // packets per second of the paced replay
 	Log  *slog.Logger
@@ -36,7 +36,8 @@ type run struct {
 
 // Run measures the parts one after another.
 func Run(ctx context.Context, o Options) (Report, error) {
-	node.RaiseProcs(4) // Both ends of a socket wait in system calls.
+	// This process is both sender and receiver. Both wait in system calls, where their threads hold a processor for a while.
+	node.RaiseProcs(4)
 	r := &run{Options: o, report: newReport(o)}
 	for _, part := range []struct {
 		name    string
@@ -59,6 +60,7 @@ func Run(ctx context.Context, o Options) (Report, error) {
 
 func (r *run) archiveDir() string { return filepath.Join(r.Dir, "archive") }
 
+// add reports one figure of the current part.
 func (r *run) add(what string, value float64, unit string) {
 	r.report.Results = append(r.report.Results, Result{r.part, what, value, unit})
 }

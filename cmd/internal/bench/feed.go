@@ -20,11 +20,11 @@ import (
 // Session is the name under which every feed is stored and sent.
 var Session, _ = moldcast.ParseSession("BENCH")
 
-// FullPackets makes Generate fill every packet.
+// FullPackets is more messages than a packet can hold. As perPacket, it makes Generate fill every packet.
 const FullPackets = 1000
 
 const (
-	packetRoom = 1500 - 28 - moldcast.HeaderSize // for messages, in an IP packet of 1500 bytes
+	packetRoom = 1500 - 28 - moldcast.HeaderSize // for messages, in 1500 bytes with 28 for the headers of IP and UDP
 	packetGap  = 10_000                          // ns between packets that have no time of their own
 )
 
@@ -61,13 +61,13 @@ func (f *Feed) Packet(i int) moldcast.Piece {
 
 // Generate returns n ITCH messages. A packet has perPacket of them on average, or as many as fit.
 func Generate(n int, perPacket float64) *Feed {
-	const midnight = moldcast.Stamp(1_473_724_800_000_000_000)
+	const midnight = moldcast.Stamp(1_473_724_800_000_000_000) // 2016-09-13 in UTC; a fixed date makes runs repeatable
 	f := &Feed{Name: "generated"}
 	generator, random := itchgen.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
 	var framed []byte
 	for m, ok := generator.Next(); ok; {
 		count := 0
-		want := int(perPacket + random.Float64())
+		want := int(perPacket + random.Float64()) // rounded at random, so that the mean is perPacket
 		sent := midnight
 		for framed = framed[:0]; ok && count < want && len(framed)+moldcast.LengthSize+len(m) <= packetRoom; count++ {
 			framed = moldcast.AppendMessage(framed, m)
@@ -75,7 +75,8 @@ func Generate(n int, perPacket float64) *Feed {
 			sent = midnight + moldcast.Stamp(timeOfDay)
 			m, ok = generator.Next()
 		}
-		delay := moldcast.Stamp(40_000 + len(framed)*8%3_001) // as in a network
+		// As in a network, a packet arrives 40 to 43 µs after its last message was sent.
+		delay := moldcast.Stamp(40_000 + len(framed)*8%3_001)
 		f.add(framed, count, sent+delay)
 	}
 	return f
@@ -95,7 +96,7 @@ func ReadRecording(v *store.View, limit int) (*Feed, error) {
 }
 
 // ReadFile returns the messages in about the first limit bytes of a file. The
-// names *.itch and *.bin mean a BinaryFILE, which gives one message per packet.
+// names *.itch and *.bin mean Nasdaq's BinaryFILE, which gives one message per packet.
 // Any other file is a capture file, and gives its busiest stream. A nil framing is detected.
 func ReadFile(path string, framing feed.Framing, limit int) (*Feed, error) {
 	file, err := os.Open(path)
@@ -121,6 +122,8 @@ func (f *Feed) readMessages(file io.Reader, limit int) error {
 	return nil
 }
 
+// readCapture reads a capture file twice. The first pass, the survey, finds its streams (flows) and their feeds. The second
+// takes the messages of the busiest one.
 func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) error {
 	survey := capfile.NewSurvey(capfile.SurveyOptions{Feed: framing})
 	if err := eachDatagram(file, limit, survey.Add); err != nil {
@@ -137,12 +140,12 @@ func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) 
 		if flow, _ := survey.Judge(d); flow != busiest {
 			return
 		}
-		parts := capfile.Split(busiest.Feed, d.Payload, &p)
-		if parts == nil {
-			parts = [][]byte{d.Payload}
+		packets := capfile.Split(busiest.Feed, d.Payload, &p)
+		if packets == nil { // The datagram is a single packet.
+			packets = [][]byte{d.Payload}
 		}
-		for _, part := range parts {
-			if busiest.Feed.Parse(part, &p) == nil && p.Kind == moldcast.Data {
+		for _, packet := range packets {
+			if busiest.Feed.Parse(packet, &p) == nil && p.Kind == moldcast.Data {
 				f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
 			}
 		}

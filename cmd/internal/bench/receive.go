@@ -26,12 +26,18 @@ type method struct {
 	tap     bool
 }
 
+var methods = []method{
+	{name: "udp", backend: mcast.UDPBackend},
+	{name: "ring", backend: mcast.RingBackend},
+	{name: "tap", backend: mcast.RingBackend, tap: true},
+}
+
 // receive measures both receive methods and a tap, with small and with full datagrams.
 func (r *run) receive(ctx context.Context) error {
-	for _, m := range []method{{"udp", mcast.UDPBackend, false}, {"ring", mcast.RingBackend, false}, {"tap", mcast.RingBackend, true}} {
+	for _, m := range methods {
 		for _, size := range []int{200, 1400} {
 			err := r.receiveWith(ctx, m, size)
-			if errors.Is(err, mcast.ErrNoRing) {
+			if errors.Is(err, mcast.ErrNoRing) { // No packet ring can be opened here.
 				r.report.Skipped = append(r.report.Skipped, Skipped{r.part, m.name, err.Error()})
 				break
 			}
@@ -43,6 +49,7 @@ func (r *run) receive(ctx context.Context) error {
 	return nil
 }
 
+// receiveWith sends bursts for Options.Time, but at least one, and reports the median cost of a datagram of size bytes.
 func (r *run) receiveWith(ctx context.Context, m method, size int) error {
 	// A tap cannot choose a free port. This socket reserves one, and receives no multicast.
 	reserved, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
@@ -94,7 +101,8 @@ func receiveBurst(in *mcast.Inbox, out *mcast.Conn, batch [][]byte) (float64, er
 	if err != nil {
 		return 0, fmt.Errorf("cannot send on %s: %w", loopback, err)
 	}
-	// After the first datagram, a short silence means that the rest is lost.
+	// The loop ends when all have arrived, or when a wait yields nothing. The first wait is long. After the first datagram, a
+	// short silence means that the rest is lost.
 	received, silence := 0, 10*time.Second
 	for before := -1; before < received && received < batches*len(batch); silence = 50 * time.Millisecond {
 		before = received

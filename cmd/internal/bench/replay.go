@@ -35,7 +35,8 @@ func (r *run) replay(ctx context.Context) error {
 	}
 	defer out.Close()
 
-	// play replays as many packets as packetRate sends in Options.Time.
+	// play replays as many packets as packetRate sends in Options.Time, but at least two. If the recording has fewer messages
+	// than that, it is repeated.
 	play := func(pacing pace.Config, packetRate float64) (replay.Report, error) {
 		messages := int((2 + packetRate*r.Time.Seconds()) * r.Feed.messagesPerPacket())
 		within := moldcast.Range{First: 1, Next: moldcast.Seq(1 + min(messages, stored))}
@@ -48,7 +49,8 @@ func (r *run) replay(ctx context.Context) error {
 		}
 		return player.Run(ctx)
 	}
-	paced, err := play(pace.Config{Rate: r.Rate * r.Feed.messagesPerPacket()}, r.Rate)
+	messageRate := r.Rate * r.Feed.messagesPerPacket()
+	paced, err := play(pace.Config{Rate: messageRate}, r.Rate)
 	if err != nil {
 		return err
 	}
@@ -56,7 +58,8 @@ func (r *run) replay(ctx context.Context) error {
 	r.add(lateness+", p50", paced.PacingError.P50*1e6, "µs")
 	r.add(lateness+", p99", paced.PacingError.P99*1e6, "µs")
 	r.add(lateness+", drift", paced.Drift*1e6, "µs")
-	fastest, err := play(pace.Config{Max: true}, 400_000) // a usual top speed
+	const usualTopSpeed = 400_000 // packets per second; it decides only how many are sent
+	fastest, err := play(pace.Config{Max: true}, usualTopSpeed)
 	r.add("top speed", fastest.PacketRate, "packets/s")
 	return err
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-// Report has the figures of a run and the facts that they depend on.
+// Report is the output of "moldtape bench": the figures, and the facts about the machine and the feed that they depend on.
 type Report struct {
 	Cores   int     `json:"cores"`
 	Load    float64 `json:"load"` // the load average of the minute before the run
 	Kernel  string  `json:"kernel"`
 	RmemMax int     `json:"rmem_max"` // net.core.rmem_max in bytes; 0 if a namespace hides it
-	Dir     string  `json:"dir"`
+	Dir     string  `json:"dir"`      // whose disk was measured
 
 	Feed              string  `json:"feed"`
 	Messages          int     `json:"messages"`
 	BytesPerMessage   float64 `json:"bytes_per_message"` // with the length field
 	MessagesPerPacket float64 `json:"messages_per_packet"`
 
-	Time    float64   `json:"time_seconds"`
+	Time    float64   `json:"time_seconds"` // of one measurement
 	Results []Result  `json:"results"`
 	Skipped []Skipped `json:"skipped"`
 }

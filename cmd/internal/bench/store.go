@@ -30,7 +30,7 @@ func (f *Feed) Store(ctx context.Context, dir string, o store.Options, n int) (s
 	if err := os.RemoveAll(dir); err != nil {
 		return s, err
 	}
-	o.Batch = true
+	o.Batch = true // Append waits for the disk, instead of refusing messages when its buffer is full.
 	a, err := store.OpenWriter(dir, o)
 	if err != nil {
 		return s, err
@@ -79,6 +79,8 @@ func (f *Feed) syncDelays(ctx context.Context, a *store.Archive, rate float64, d
 		return nil, err
 	}
 	defer closeInto(&err, w)
+
+	// A sample is done when all packets that were appended until its time are durable.
 	type sample struct {
 		packet   int // the first one that was not appended yet
 		appended time.Time
@@ -88,10 +90,11 @@ func (f *Feed) syncDelays(ctx context.Context, a *store.Archive, rate float64, d
 	next := 0
 	for ; len(delays) == 0 || len(pending) > 0 || time.Since(start) < d; time.Sleep(time.Millisecond) {
 		now, first := time.Now(), next
-		_, durable, _ := w.Watermarks()
+		_, durable, _ := w.Watermarks() // All messages below durable are synced.
 		for ; len(pending) > 0 && f.Packet(pending[0].packet).First <= durable; pending = pending[1:] {
 			delays = append(delays, now.Sub(pending[0].appended))
 		}
+		// The packets that are due by now are appended. After d, none is, and the loop only waits for the pending samples.
 		for due := 1 + rate*min(now.Sub(start), d).Seconds(); float64(f.Packet(next).First) <= due; next++ {
 			if _, err := w.Append(f.Packet(next)); err != nil {
 				return nil, err
@@ -112,7 +115,8 @@ func (f *Feed) syncDelays(ctx context.Context, a *store.Archive, rate float64, d
 
 // storeMany stores an amount that grows with Options.Time, but is too small to start a seal in the background.
 func (r *run) storeMany(ctx context.Context) (Stored, error) {
-	bytes := min(200e6*r.Time.Seconds(), store.DefaultSegmentSize/4)
+	const usualBytesPerSecond = 200e6
+	bytes := min(usualBytesPerSecond*r.Time.Seconds(), store.DefaultSegmentSize/4)
 	return r.Feed.Store(ctx, r.archiveDir(), store.Options{}, 1+int(bytes/r.Feed.bytesPerMessage()))
 }
 

@@ -22,7 +22,8 @@ import (
 // that the user's names mean, run a job on each, and seal and upload what was written. The archive may be a directory or a
 // bucket.
 
-// storeOptions adds the log, the hours, the cache, the protection of objects and the name of this host to local.
+// storeOptions completes the options of a local archive with the settings that all commands share: the log, the trading hours,
+// and those for a bucket.
 func (e *env) storeOptions(local store.Options) bucket.Options {
 	return e.storeOptionsOf(e.cfg, local)
 }
@@ -41,7 +42,7 @@ func (e *env) withArchive(use func(*store.Archive) error) error { return e.withN
 func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{MinFree: e.cfg.StoreOptions().MinFree})
 	o.Interrupt = e.interrupt
-	o.ChecksLogs = e.checksLogs
+	o.ChecksLogs = e.checksLogs // A command that checks the audit logs must read them past the cache.
 	o.Names = names
 	return o
 }
@@ -78,11 +79,12 @@ func (e *env) warnFault(info store.Info) {
 	}
 }
 
-// warnPartial warns if a span may get more messages than a command reads.
+// warnPartial warns if a span, which is the selected part of a recording, may get more messages than a command reads.
 func (e *env) warnPartial(s span.Span) {
 	info := s.View.Info()
 	e.warnFault(info)
-	if info.State == store.Live && info.Messages > 0 && s.Whole.Next >= info.HeadSeq {
+	reachesNewest := s.Whole.Next >= info.HeadSeq // Whole is the selected day, or else the whole recording.
+	if info.State == store.Live && info.Messages > 0 && reachesNewest {
 		e.remarkf("moldtape: %v is still being recorded; its newest message is %d", info.Ref(), info.HeadSeq-1)
 	}
 }
@@ -125,7 +127,8 @@ func (e *env) findRecordings(a *store.Archive, q span.Request) (span.Selection, 
 	return selection, nil
 }
 
-// loadRecordings is findRecordings for a command that reads. Only the audit log shows that the last segments were deleted.
+// loadRecordings is findRecordings for a command that reads. It also checks each recording against its lines in the audit log,
+// because only those show that its last segments were deleted.
 func (e *env) loadRecordings(a *store.Archive, names []string) (span.Selection, error) {
 	return e.findRecordings(a, span.Request{Names: names, Check: store.OwnLines})
 }
@@ -143,7 +146,8 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 	if len(refs) == 1 {
 		return do(refs[0])
 	}
-	defer e.collectResults(true)()
+	const isList = true
+	defer e.collectResults(isList)()
 	var failed []string
 	for _, ref := range refs {
 		before := len(e.results)
@@ -159,7 +163,7 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 		}
 		e.notef("moldtape: %v: %s", ref, strings.TrimPrefix(err.Error(), ref.String()+": "))
 		failed = append(failed, ref.String())
-		if len(e.results) == before {
+		if hasNoResult := len(e.results) == before; hasNoResult {
 			e.results = append(e.results, failedResult{Session: ref.String(), Error: err.Error()})
 		}
 	}
@@ -170,10 +174,11 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 }
 
 // noteSelected says which recordings a name such as "latest" has selected, because they may be weeks older than the user
-// thinks.
+// thinks. It also names each argument that was read as a time, although a session has that name too.
 func (e *env) noteSelected(names []string, selection span.Selection) {
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
-	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
+	isRelative := func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" } // after any CHANNEL/
+	if !slices.ContainsFunc(names, isRelative) {
 		return
 	}
 	for _, day := range selection.Days {
@@ -194,7 +199,7 @@ func (e *env) noteAbsence(absent span.Absence) {
 	printEach(e.stderr, "note: %v ends with a hole that may reach into "+absent.Date+"; verify it by its name", absent.Losses)
 }
 
-// seal turns the journals of a into segments.
+// seal turns the journals of a, to which new messages were appended, into compressed and immutable segments.
 func (e *env) seal(ctx context.Context, a *store.Archive) error {
 	update, end := e.progress("seal")
 	defer end()

@@ -14,7 +14,7 @@ import (
 // The commands book, show and export all build order books from a recording. This file has what they share: the progress
 // bar, the notes on what makes a book inexact, and the advice after a wrong time or symbol.
 
-// withBooks opens the books of a recording, and shows a progress bar while use runs.
+// withBooks opens the books of a recording, and shows a progress bar with the title bar while use runs.
 func (e *env) withBooks(v *store.View, bar string, use func(*books.Recording) error) error {
 	rec, err := e.cfg.Opener.Open(v)
 	if err != nil {
@@ -33,10 +33,10 @@ func (e *env) noteBooks(rec *books.Recording) {
 	if rec.IgnoredHalt {
 		e.remarkf("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", rec.Ref())
 	}
-	if rec.AssumedDepth > 0 {
+	if rec.AssumedDepth > 0 { // A CME book had no definition, so its number of levels was guessed.
 		e.remarkf("%v: "+books.DepthNote, rec.Ref(), rec.AssumedDepth)
 	}
-	if rec.NotStored != nil {
+	if rec.NotStored != nil { // A checkpoint saves the books at one time, so that a later run can begin there.
 		e.remarkf("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", rec.Ref(), rec.NotStored)
 	}
 }
@@ -53,6 +53,7 @@ func (e *env) noteUntimed(v *store.View, clock books.Clock) {
 func suggestTimes(zone term.Zone, err error, rec *books.Recording) error {
 	first, last := rec.Span()
 	err = fmt.Errorf("%w; the messages are from %s to %s (%v)", err, zone.Exact(new(first.Time())), zone.Exact(new(last.Time())), zone)
+	// A user often types the venue's time of day, so the advice names New York.
 	if venue := fields.NewYork().String(); zone.String() != venue {
 		return fmt.Errorf("%w; for the venue's time of day, add --tz %s", err, venue)
 	}

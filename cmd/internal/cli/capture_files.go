@@ -12,7 +12,8 @@ import (
 // Besides import, most reading commands accept capture files in place of recordings. This file has what they share to read
 // such files: the feed that --feed names, the channel names from the configuration, and the report of faults.
 
-// framingOfFiles returns the framing that --feed names. Without a name it returns nil, which detects the feed.
+// framingOfFiles returns the framing (the layout of a feed's packets) that --feed names.
+// Without a name it returns nil, and the reader of the file then detects the feed.
 func framingOfFiles(cfg *config.Config, name string) (feed.Framing, error) {
 	if name == "" {
 		return nil, nil
@@ -24,7 +25,8 @@ func framingOfFiles(cfg *config.Config, name string) (feed.Framing, error) {
 	return framing, nil
 }
 
-// namedChannels returns the channel of each line in the configuration, and the lines of each channel.
+// namedChannels tells an import which channels the configuration lists. It returns the channel of each line, which is a
+// multicast group and port, and the lines of each channel by its name.
 func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel, map[string][]string) {
 	named, lines := map[netip.AddrPort]importer.NamedChannel{}, map[string][]string{}
 	for _, c := range cfg.Listed {
@@ -37,7 +39,8 @@ func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel
 	return named, lines
 }
 
-// noteFaults prints the faults of capture files. It bypasses the log, which would collapse them into a count.
+// noteFaults prints what was wrong in some capture files. The report lists only the first faults, and counts all. They go
+// straight to stderr, because the log would collapse similar lines into a count.
 func (e *env) noteFaults(r *importer.Report) {
 	printEach(e.stderr, "moldtape: %v", r.FaultList)
 	if more := r.Faults - int64(len(r.FaultList)); more > 0 {

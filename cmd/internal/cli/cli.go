@@ -50,7 +50,7 @@ type exitError struct {
 func (e *exitError) Error() string { return fmt.Sprint(cmp.Or[any](e.err, e.code)) }
 func (e *exitError) Unwrap() error { return e.err }
 
-// These set an exit code, and print nothing.
+// These set an exit code, and print nothing. A command returns errReported if its output already shows the fault.
 var (
 	errReported    = &exitError{code: exitFault}
 	errInterrupted = &exitError{code: exitInterrupted}
@@ -80,7 +80,7 @@ type env struct {
 
 	// interrupt is done after a signal, and hurry when the process must exit within a second; see watchSignals.
 	interrupt, hurry context.Context
-	// mayBlock is set if the command can hang in a pipe, and is safe to abandon.
+	// mayBlock is set if the command can hang in a pipe. After SIGTERM, the process may then exit without waiting for it.
 	mayBlock atomic.Bool
 	// hangups is nil unless SIGHUP reloads the configuration.
 	hangups chan os.Signal
@@ -92,7 +92,7 @@ type env struct {
 	configFile string
 	overrides  []config.Override
 	fileFlags  fileFlags
-	afterDash  []string // the COMMAND of a usage line
+	afterDash  []string // the arguments after "--", which name another program to run
 
 	// setUp sets these before a command runs.
 	cfg      *config.Config
@@ -106,8 +106,8 @@ type env struct {
 
 	separator string // precedes the next paragraph of printParagraph
 
-	remarks       map[string]int // how often remarkf was called with each format
-	hiddenRemarks int
+	remarks       map[string]int // how often remarkf, which prints a repeated note only a few times, has had each format
+	hiddenRemarks int            // the notes that remarkf has not printed
 
 	files readFiles // the capture files that the command reads in place of an archive
 }
@@ -138,6 +138,7 @@ func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Wri
 	exit := exitOf(ctx, err)
 	text := ""
 	if exit.err != nil {
+		// The error is printed as one line, without passwords or control characters.
 		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(err.Error()), "\n", " ")) + "\n"
 	}
 	limit := stderrWait
@@ -183,6 +184,8 @@ func (e *env) load(command string) (*config.Config, error) {
 	return cfg, nil
 }
 
+// use makes cfg the configuration of the command. The first call starts the log, and a later one only changes its format and
+// level.
 func (e *env) use(cfg *config.Config) {
 	e.cfg = cfg
 	var level slog.Level

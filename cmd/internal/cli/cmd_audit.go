@@ -25,7 +25,7 @@ An entry "unchecked" marks where a capture could not rule out a restart of the s
 		groups:  []string{"Flags: all"},
 		flags:   &f,
 		run: func(context.Context, []string) error {
-			e.checksLogs = true
+			e.checksLogs = true // A bucket must read its logs past the cache, which would hide their damage.
 			return e.withArchive(func(a *store.Archive) error { return runAudit(e, a, f.All) })
 		},
 	}
@@ -36,7 +36,7 @@ type auditResult struct {
 	Entries []store.AuditEntry `json:"entries"`
 	Lines   int                `json:"lines"` // with those that are not listed
 	OK      bool               `json:"ok"`
-	Breaks  []store.Break      `json:"breaks"`
+	Breaks  []store.Break      `json:"breaks"` // the places where the hash chain is broken
 }
 
 func runAudit(e *env, a *store.Archive, all bool) error {
@@ -44,7 +44,7 @@ func runAudit(e *env, a *store.Archive, all bool) error {
 	if err != nil {
 		return err
 	}
-	result := auditResult{log.Entries, log.Lines, len(log.Breaks) == 0, log.Breaks}
+	result := auditResult{Entries: log.Entries, Lines: log.Lines, OK: len(log.Breaks) == 0, Breaks: log.Breaks}
 	_ = e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }) // Main reports a failed write.
 	if result.OK {
 		return nil
@@ -58,9 +58,11 @@ func printAudit(e *env, w io.Writer, r auditResult) {
 		t := term.NewTable(w, e.zone.Title("TIME"), "EVENT", "RECORDING", "FILE", "MESSAGES", "BY", "REASON")
 		for _, x := range r.Entries {
 			messages := ""
-			if x.FirstSeq != 0 {
+			if x.FirstSeq != 0 { // Sequences begin at 1, so 0 means that the entry concerns no messages.
 				messages = fmt.Sprintf("%d..%d", x.FirstSeq, x.LastSeq)
 			}
+
+			// An entry names one recording, or a list of them, or the channel and the first date of a new calendar.
 			var names []string
 			for _, r := range x.Recordings {
 				names = append(names, r.Session)

@@ -30,6 +30,7 @@ The command restore rebuilds a lost archive from the copy.`,
 }
 
 func runBackup(ctx context.Context, e *env, a *store.Archive, dir string) error {
+	// A running capture first turns its journal into segments. Those never change, so a later backup need not copy them again.
 	if err := remote.Seal(ctx, a); err != nil {
 		e.log.Warn("a capture has not sealed its journal, so the copy gets that journal", "err", err)
 	}
@@ -52,7 +53,7 @@ func printBackup(w io.Writer, dir string, r backup.Report) {
 	if r.New {
 		term.Fprintf(w, "This is a new copy. If you expected an earlier one there, check that its disk is mounted.\n")
 	}
-	if r.InBucket > 0 {
+	if r.InBucket > 0 { // These segments are only in the bucket of the archive, and were not copied.
 		term.Fprintf(w, "The copy relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
 	}
 }

@@ -45,7 +45,7 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 		err = errors.New("it has no messages")
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", args[0], err)
+		return fmt.Errorf("%s: %w", args[0], err) // Without an argument, the messages are generated, which cannot fail.
 	}
 	dir, remove, err := scratch.Dir(c.Dir)
 	if err != nil {
@@ -61,9 +61,10 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 
 // benchFeed loads the messages that the argument names. A file takes precedence over a recording.
 func benchFeed(e *env, framing feed.Framing, args []string) (messages *bench.Feed, err error) {
-	const limit = 8 << 20
+	const limit = 8 << 20 // bytes
 	if len(args) == 0 {
-		return bench.Generate(250_000, 4), nil
+		const generated, perPacket = 250_000, 4 // messages
+		return bench.Generate(generated, perPacket), nil
 	}
 	if info, err := os.Stat(args[0]); err == nil && !info.IsDir() {
 		return bench.ReadFile(args[0], framing, limit)

@@ -20,7 +20,7 @@ import (
 
 // bookCommand shows order books at one moment. Package books builds them; a books.Look is the book of one symbol at one
 // time. The command chooses the recordings that answer, because a date may have many channels, and several takes of each if
-// the sender has restarted.
+// the sender has restarted. Each take is a recording of its own, and a span is the selected part of one recording.
 type bookCommand struct {
 	*env
 	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol or CME security id. Default: the best prices of all symbols."`
@@ -60,13 +60,17 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 		if isAnswered[key] {
 			return nil
 		}
-		found, err := c.readBooks(ctx, s, len(spans) == 1)
-		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOutOfRange(err) // The earlier book is void then.
+		suggests := len(spans) == 1 // Among several spans, most lack the symbol, and that is no mistake.
+		found, err := c.readBooks(ctx, s, suggests)
+
+		// If the time lies within a later take, the sender has restarted before it. The books of the earlier takes are void then,
+		// so they must not answer even if this take lacks the symbol.
+		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOutOfRange(err)
 		isAnswered[key] = err == nil || followsReset
 		looks = append(found, looks...)
 		return err
 	})
-	isOfSeveral := len(isAnswered) > 1
+	isOfSeveral := len(isAnswered) > 1 // channels or days
 	switch {
 	case err != nil:
 		return err
@@ -84,7 +88,8 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 // readBooks returns the book of the symbol, or of all symbols. With suggests, the error about an unknown symbol lists
 // similar ones, which costs a second reading.
 func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
-	s.Seqs.First = s.Extent.First // The doubts of earlier days concern the book too.
+	// A book is built from the start of the recording, so the check must also warn of possible restarts on earlier days.
+	s.Seqs.First = s.Extent.First
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}
@@ -104,7 +109,8 @@ func (c *bookCommand) readBooks(ctx context.Context, s span.Span, suggests bool)
 			looks[0], err = rec.At(ctx, symbol, at, c.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{FromTime: c.At}.clockHint(s.View, byChoice[clock]))
+			otherClockHint := RangeFlags{FromTime: c.At}.clockHint(s.View, byChoice[clock])
+			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), otherClockHint)
 		} else if errors.Is(err, books.ErrNoSymbol) && suggests {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
 		}
@@ -123,15 +129,18 @@ func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Re
 		return rec.EndOf(s), nil
 	}
 	v := s.View
-	at := max(1, moldcast.StampOf(s.Instant(c.At, rec.FrameOf(s))))
+	at := max(1, moldcast.StampOf(s.Instant(c.At, rec.FrameOf(s)))) // 0 would mean the end.
 	if rec.Clock == books.Venue {
 		return at, nil
 	}
+
+	// A message may have arrived late or out of order, so that the books by arrival time lack it. The rest only warns of that.
 	seqs, err := rec.SeqsAt(ctx, at)
 	if err != nil {
 		return 0, err
 	}
-	rec.NoteLate(at, seqs[0], c.notef)
+	firstUnapplied := seqs[0]
+	rec.NoteLate(at, firstUnapplied, c.notef)
 	held := v.Extent()
 	due, err := span.SeqAt(v, held.First, at+1)
 	if err != nil {
@@ -197,6 +206,8 @@ func printOverview(w io.Writer, clock books.Clock, looks []books.Look, namesReco
 	}
 	term.Fprintf(w, "%s by %s; those with the most levels come first\n", term.Count(len(looks), "symbol"), clock.Phrase())
 	printList(w, strings.Join(titles, "\t"), looks, func(t term.Table, l books.Look) {
-		t.Row(slices.Concat([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0), []any{l.Recording})[:len(titles)]...)
+		const bestLevel = 0
+		cells := slices.Concat([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, bestLevel), []any{l.Recording})
+		t.Row(cells[:len(titles)]...) // The recording is cut off unless it has a title.
 	})
 }

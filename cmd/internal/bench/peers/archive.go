@@ -33,7 +33,8 @@ func export() time.Duration {
 	return run(moldtape(archiveDir, "export", "BENCH", "-o", pcapFile, "--group", group.String()))
 }
 
-// size measures goal 3. The size of an archive includes all its files.
+// size measures goal 3, the size of an archive with all its files. It uses a generated feed, and real ones if the variable
+// MOLDTAPE_CORPUS names a directory of them. The limit of a row bounds our figure divided by that of the other tool.
 func (s *benchmark) size() {
 	feed := bench.Generate(s.scaled(200_000), medium.messages)
 	writeArchive(feed, feed.Messages)
@@ -86,19 +87,20 @@ func diskBytes(path string) (total float64) {
 	return total
 }
 
-// files measures goal 7. The time of an import includes its seal.
+// files measures goal 7, the speed of export and import, for each number of messages per packet. The time of an import
+// includes its seal, which compresses the messages.
 func (s *benchmark) files() {
 	for _, p := range s.packings {
 		writeArchive(s.generate(p), s.scaled(2_000_000))
-		m := s.medians(func() []float64 {
+		speeds := s.medians(func() []float64 {
 			defer os.RemoveAll("imported")
 			exportCPU := export()
 			importCPU := run(moldtape("imported", "import", pcapFile))
 			megabytes := diskBytes(pcapFile) / 1e6
 			return []float64{megabytes / exportCPU.Seconds(), megabytes / importCPU.Seconds()}
-		})
+		})[0] // of the only measurement
 		for i, command := range []string{"export", "import"} {
-			s.add(row{figure: fmt.Sprintf("`%s` of a pcap, MB/s per core (%s)", command, p.name), own: m[0][i], goal: 7, limit: 150})
+			s.add(row{figure: fmt.Sprintf("`%s` of a pcap, MB/s per core (%s)", command, p.name), own: speeds[i], goal: 7, limit: 150})
 		}
 	}
 }

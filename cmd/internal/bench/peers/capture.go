@@ -13,14 +13,15 @@ import (
 // This file compares a capture with dumpcap and tcpdump: the highest packet rate that each records without loss, and its
 // CPU time per packet. A step is one run of one recorder at one rate. The numbered goals are listed in main.go.
 
-// neverFull is a segment size that no step reaches.
+// neverFull is a segment size that no step reaches, so that moldtape does not seal (compress) while it receives.
 const neverFull = "3GiB"
 
-// capture measures goals 1 and 2, and the second half of goal 4.
+// capture measures the loss-free rate (goal 1), the CPU time (goal 2), and the loss during a seal (goal 4). It does so for
+// each packing, which is a number of messages per packet.
 func (s *benchmark) capture() {
 	for _, p := range s.packings {
 		tx := newSender(s.generate(p))
-		easy := load{s.compareRates(p, tx) / 2, s.length} // All recorders sustain it.
+		easy := load{rate: s.compareRates(p, tx) / 2, length: s.length} // All recorders sustain it.
 		s.compareCPU(p, tx, easy)
 		sealing := s.record(moldtapeRecorder("4MiB"), tx, easy) // It seals during the step.
 		figure := fmt.Sprintf("packets lost while sealing, at %s packets/s (%s)", bench.Number(sealing.rate), p.name)
@@ -32,11 +33,12 @@ func (s *benchmark) capture() {
 // A rateSearch finds the highest packet rate that a recorder sustains, by bisection. Its first step sends as fast as
 // possible, which gives the upper bound.
 type rateSearch struct {
-	low, high     float64 // high is infinite before the first step
+	low, high     float64 // the highest sustained rate, and the upper bound, which is infinite before the first step
 	senderLimited bool    // The recorder sustained the top speed of the sender.
 }
 
-// next returns the rate to try. The first one is infinite.
+// next returns the rate to try. The first one is infinite. While low is still far below high, an eighth of high
+// stands in for it.
 func (r *rateSearch) next() float64 { return (max(r.low, r.high/8) + r.high) / 2 }
 
 // update takes the outcome of trying next: the rate that was sent, and whether it was sustained.
@@ -45,8 +47,8 @@ func (r *rateSearch) update(sent float64, sustained bool) {
 	switch {
 	case !sustained:
 		r.high = sent
-	case math.IsInf(tried, 1):
-		*r = rateSearch{sent, sent, true}
+	case math.IsInf(tried, 1): // The first step was sustained, so the search is over.
+		*r = rateSearch{low: sent, high: sent, senderLimited: true}
 	case sent < 0.98*tried: // The sender fell behind, so higher rates cannot be shown.
 		r.low, r.high = max(r.low, sent), tried
 	default:
@@ -105,13 +107,20 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 		}
 	}
 	own := moldtapeRecorder(neverFull)
-	m := s.medians(measurement(own, false), measurement(dumpcap(), false), measurement(tcpdump(bufferMiB), false), measurement(own, true), measurement(dumpcap(), true))
-	limit := 1.0
+	const plain, compressed = false, true
+	m := s.medians(
+		measurement(own, plain), measurement(dumpcap(), plain), measurement(tcpdump(bufferMiB), plain),
+		measurement(own, compressed), measurement(dumpcap(), compressed))
+	ownCPU := m[0][0]
+	dumpcapCPU := m[1][0]
+	tcpdumpCPU := m[2][0]
+	ownCompressedCPU, dumpcapCompressedCPU := m[3][0], m[4][0]
+	limit := 1.0 // of our CPU time divided by that of dumpcap
 	if p == full {
 		limit = 4
 	}
 	figure := fmt.Sprintf("CPU time of a capture per packet, without sealing (%s)", p.name)
-	s.add(row{figure: figure, unit: " µs", own: m[0][0], tool: "`dumpcap`", other: m[1][0], lowerIsBetter: true, goal: 2, limit: limit})
-	s.add(row{figure: figure, unit: " µs", own: m[0][0], tool: "`tcpdump`", other: m[2][0], lowerIsBetter: true})
-	s.add(row{figure: "the same with sealing", unit: " µs", own: m[3][0], tool: "`dumpcap` and `zstd -3`", other: m[4][0], lowerIsBetter: true})
+	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`dumpcap`", other: dumpcapCPU, lowerIsBetter: true, goal: 2, limit: limit})
+	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`tcpdump`", other: tcpdumpCPU, lowerIsBetter: true})
+	s.add(row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, tool: "`dumpcap` and `zstd -3`", other: dumpcapCompressedCPU, lowerIsBetter: true})
 }

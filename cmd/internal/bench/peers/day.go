@@ -13,11 +13,14 @@ import (
 // This file times the commands that process a whole trading day of generated ITCH. The yardstick is zstd on the same file,
 // so that the goals in main.go hold on slow and on fast machines.
 
+// These are the paths of the generated day, and of the archive into which it is imported.
 const dayFile, dayArchive = "01052026.itch", "day"
 
+// dayCheckpoints matches the saved order books, with which a later run would be faster than the first one.
 const dayCheckpoints = dayArchive + "/recordings/*/*/*.books"
 
-// A dayJob is a command with its goal, as a multiple of the time of zstd.
+// A dayJob is a command of moldtape. figure is its title in the table, and limit the longest time that meets the goal, as a
+// multiple of the time of zstd.
 type dayJob struct {
 	figure, command string
 	limit           float64
@@ -48,12 +51,13 @@ func (s *benchmark) day() {
 	}
 }
 
-// timeDayJob runs a job and its peer in turns. Before each run it removes the files that match a pattern.
-func (s *benchmark) timeDayJob(job dayJob, peer []string, leftovers string) {
-	var ofPeer, onOne, onTwo []float64
+// timeDayJob runs zstd, the job on one core, and the job on two cores, in turns. Before each run of the job, it removes the
+// files that match the pattern leftovers.
+func (s *benchmark) timeDayJob(job dayJob, zstd []string, leftovers string) {
+	var ofZstd, onOne, onTwo []float64
 	argv := moldtape(dayArchive, strings.Fields(job.command)...)
 	for range s.runs {
-		ofPeer = append(ofPeer, wallTime(bothCores, peer))
+		ofZstd = append(ofZstd, wallTime(bothCores, zstd))
 		removeAll(leftovers)
 		onOne = append(onOne, wallTime(toolCore, argv))
 		removeAll(leftovers)
@@ -61,7 +65,7 @@ func (s *benchmark) timeDayJob(job dayJob, peer []string, leftovers string) {
 	}
 	s.add(row{
 		figure: "a trading day: " + job.figure, unit: " s", own: slices.Min(onTwo),
-		tool: "`zstd " + peer[1] + "`", other: slices.Min(ofPeer), lowerIsBetter: true, goal: 9, limit: job.limit,
+		tool: "`zstd " + zstd[1] + "`", other: slices.Min(ofZstd), lowerIsBetter: true, goal: 9, limit: job.limit,
 	})
 	s.add(row{figure: "its gain from one core to two", own: slices.Min(onOne) / slices.Min(onTwo), goal: 9, limit: 1.7})
 }

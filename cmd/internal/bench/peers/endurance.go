@@ -18,8 +18,9 @@ import (
 // This file has the long captures of a plant, which is a site with hundreds of channels. They show what short runs cannot:
 // whether memory grows, whether sealing keeps up, and whether all channels end complete after packet loss and a kill -9.
 
-// A captureMonitor follows the memory and the journals of a long capture from outside. A journal is finished when a later
-// one exists, and sealed when its file is removed. So the time between the two is the time of sealing.
+// A captureMonitor follows the memory and the journals of a long capture from outside. A capture appends to a journal,
+// and later seals it, which compresses it into segments. A journal is finished when a later one exists, and sealed when its
+// file is removed. So the time between the two is the time of sealing.
 type captureMonitor struct {
 	memory []float64 // MB in each second
 
@@ -27,7 +28,7 @@ type captureMonitor struct {
 	sealed      []string                 // the journals that were removed
 	sealedUntil time.Duration            // when the last of them was finished
 	lastRemoval time.Duration
-	sealing     time.Duration // of those journals
+	sealing     time.Duration // the total time of sealing them
 }
 
 func newCaptureMonitor() *captureMonitor {
@@ -56,7 +57,7 @@ func (w *captureMonitor) seeJournals(now time.Duration, paths []string) {
 		delete(w.finished, path)
 		w.sealed = append(w.sealed, filepath.Base(path))
 		w.sealedUntil = max(w.sealedUntil, finished)
-		w.sealing += now - max(finished, w.lastRemoval)
+		w.sealing += now - max(finished, w.lastRemoval) // The wait for the previous journal does not count.
 		w.lastRemoval = now
 	}
 }
@@ -67,9 +68,9 @@ func (w *captureMonitor) report(t *table, length, cpu time.Duration) {
 		return row{figure: fmt.Sprintf("%d channels for %v: %s", plantChannels, length, name), unit: unit, own: value, lowerIsBetter: true}
 	}
 	t.add(figure("CPU time with sealing", " cores", cpu.Seconds()/length.Seconds()))
-	t.add(figure("most memory without the ring", " MB", slices.Max(w.memory)).withPlantGoal(400, true))
+	t.add(figure("most memory without the ring", " MB", slices.Max(w.memory)).withPlantGoal(400))
 	var peaks []float64
-	period := max(1, min(60, len(w.memory)/8))
+	period := max(1, min(60, len(w.memory)/8)) // seconds; at most a minute, and short enough for eight periods
 	for values := range slices.Chunk(w.memory, period) {
 		peaks = append(peaks, slices.Max(values))
 	}
@@ -116,9 +117,11 @@ func (s *benchmark) endurance() {
 	p.await(moldtapeReady)
 
 	w := newCaptureMonitor()
-	var outage time.Duration
+	var outage time.Duration // from the kill until the second capture is ready; 0 before that
 	s.sendPlant(v, load{plantRate, length}, func(elapsed time.Duration) {
-		switch { // No case waits, because the venue must continue.
+		// From half time on, each call takes one step: kill the first capture, start the second, and see whether it is ready.
+		// No case waits, because the venue must continue to send.
+		switch {
 		case elapsed < length/2 || outage > 0:
 			w.sample(p, elapsed)
 		case first.running():
@@ -140,6 +143,7 @@ func (s *benchmark) endurance() {
 		s.add(row{figure: "median time from revealing a gap to its request", unit: " ms", own: bench.Quantile(delays, 0.5)})
 		s.add(row{figure: "the same, p99", unit: " ms", own: bench.Quantile(delays, 0.99)})
 	}
+	// The venue repeats its End of Session, and sends nothing else but answers, until the capture has all messages and exits.
 	for began := time.Now(); p.running() && time.Since(began) < 3*patience; {
 		v.end()
 		v.send(load{0, time.Second}, func(time.Duration) {})
@@ -167,7 +171,7 @@ func (s *benchmark) checkComplete(v *venue) {
 		}
 	}
 	s.add(row{figure: "segments at the end", own: float64(segments)})
-	s.add(row{figure: "channels that are complete with all messages", own: float64(len(v.channels) - len(faults))}.withPlantGoal(plantChannels, true))
+	s.add(row{figure: "channels that are complete with all messages", own: float64(len(v.channels) - len(faults))}.withPlantGoal(plantChannels))
 	check(errors.Join(faults...))
 	start(bothCores, moldtape(plantArchive, "verify")).wait()
 }

@@ -17,16 +17,17 @@ import (
 // This file compares moldtape with NATS JetStream, a general message store: how fast each stores messages, and how fast
 // each answers requests for old ones. The numbered goals are listed in main.go.
 
-// store measures goal 8, and the first half of goal 4. The archive is written by
-// this process, which has one core. JetStream has one core and a client on another.
+// store measures the speed of storing (goal 8), and that of sealing, which compresses what was stored (goal 4). The archive is
+// written by this process, which has one core. JetStream has one core and a client on another.
 func (s *benchmark) store() {
 	// The journal stays below the size at which a seal starts in the background.
 	messages := min(s.scaled(6_000_000), 16_000_000)
 	feed, fullFeed := s.generate(medium), s.generate(full)
-	m := s.medians(func() []float64 {
+	ofMoldtape := func() []float64 {
 		x := writeArchive(feed, messages)
 		return append(storeCost(x.Messages, x.Time, x.CPU), storeCost(x.Messages, x.Time+x.SealTime, x.CPU+x.SealCPU)...)
-	}, func() (figures []float64) {
+	}
+	ofJetStream := func() (figures []float64) {
 		withJetStream(nats.S2Compression, func(j jetStream) {
 			n := s.scaled(100_000)
 			start, startCPU := time.Now(), j.server.cpu()
@@ -34,18 +35,22 @@ func (s *benchmark) store() {
 			figures = storeCost(n, time.Since(start), j.server.cpu()-startCPU)
 		})
 		return figures
-	}, func() []float64 {
+	}
+	ofSealing := func() []float64 {
 		x := writeArchive(fullFeed, messages)
 		return []float64{float64(x.Bytes) / 1e6 / x.SealCPU.Seconds()}
-	})
+	}
+	m := s.medians(ofMoldtape, ofJetStream, ofSealing)
 	const tool = "NATS JetStream"
+	const perSecond, cpu = 0, 1 // the indexes in a result of storeCost
 	stored, sealed := m[0][:2], m[0][2:]
 	other := m[1]
-	s.add(row{figure: "messages stored per second", own: stored[0], tool: tool, other: other[0], goal: 8, limit: 6})
-	s.add(row{figure: "messages stored and sealed per second", own: sealed[0], tool: tool, other: other[0]})
-	s.add(row{figure: "CPU time per stored message", unit: " µs", own: stored[1], tool: tool, other: other[1], lowerIsBetter: true, goal: 8, limit: 0.1})
-	s.add(row{figure: "the same with sealing", unit: " µs", own: sealed[1], tool: tool, other: other[1], lowerIsBetter: true})
-	s.add(row{figure: "sealing, MB/s of messages per core (full packets)", own: m[2][0], goal: 4, limit: 80})
+	sealingSpeed := m[2][0]
+	s.add(row{figure: "messages stored per second", own: stored[perSecond], tool: tool, other: other[perSecond], goal: 8, limit: 6})
+	s.add(row{figure: "messages stored and sealed per second", own: sealed[perSecond], tool: tool, other: other[perSecond]})
+	s.add(row{figure: "CPU time per stored message", unit: " µs", own: stored[cpu], tool: tool, other: other[cpu], lowerIsBetter: true, goal: 8, limit: 0.1})
+	s.add(row{figure: "the same with sealing", unit: " µs", own: sealed[cpu], tool: tool, other: other[cpu], lowerIsBetter: true})
+	s.add(row{figure: "sealing, MB/s of messages per core (full packets)", own: sealingSpeed, goal: 4, limit: 80})
 }
 
 // storeCost returns messages per second, and µs of CPU time per message.
@@ -53,7 +58,8 @@ func storeCost(messages int, elapsed, cpu time.Duration) []float64 {
 	return []float64{float64(messages) / elapsed.Seconds(), cpu.Seconds() * 1e6 / float64(messages)}
 }
 
-// answer measures goal 5. Both servers hold the same messages, and have the same
+// answer measures how many requests are answered per second (goal 5).
+// Both servers hold the same messages, and have the same
 // number of requests in flight. Moldtape answers with a full packet, JetStream with one message.
 func (s *benchmark) answer() {
 	feed := bench.Generate(min(200_000, s.scaled(200_000)), medium.messages)

@@ -46,7 +46,7 @@ type effort struct {
 	packings  []packing
 	dayLength int // messages of a trading day
 
-	plantRuns int           // replaces runs in the part plant, whose runs are long
+	plantRuns int           // replaces runs in the part "plant", which has many channels and long runs
 	longRun   time.Duration // of the capture that shows memory and sealing; 0 leaves it out
 }
 
@@ -61,9 +61,12 @@ var (
 	medium = packing{"4 messages per packet", 4}
 	full   = packing{"full packets", bench.FullPackets}
 
-	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}, 20_000_000, 3, 8 * time.Minute}
-	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}, 20_000_000, 1, 0}
-	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}, 200_000, 1, 0}
+	fullEffort = effort{
+		runs: 5, length: 3 * time.Second, precision: 0.03, packings: []packing{small, medium, full},
+		dayLength: 20_000_000, plantRuns: 3, longRun: 8 * time.Minute,
+	}
+	quickEffort = effort{runs: 3, length: time.Second, precision: 0.15, packings: []packing{small, full}, dayLength: 20_000_000, plantRuns: 1}
+	briefEffort = effort{runs: 1, length: 100 * time.Millisecond, precision: 0.5, packings: []packing{small, full}, dayLength: 200_000, plantRuns: 1}
 )
 
 // A benchmark is one run of this program. Each of its parts is a method that adds rows to the table.
@@ -87,6 +90,7 @@ func main() {
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
+	// These parts run by default, in this order. Endurance and service need --only.
 	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "books", "snapshot", "plant"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,

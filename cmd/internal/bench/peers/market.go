@@ -12,8 +12,8 @@ import (
 
 const (
 	symbols    = 8900
-	fleeting   = 20_000 // orders near the best prices
-	maxResting = 5_000_000
+	fleeting   = 20_000    // the number of short-lived orders near the best prices
+	maxResting = 5_000_000 // the most long-lived orders deep in the books
 )
 
 // A market writes an ITCH 5.0 day that is shaped like Nasdaq's. Its symbols have very unequal
@@ -22,11 +22,17 @@ const (
 type market struct {
 	*rand.Rand
 	out             *bufio.Writer
-	message, framed []byte
-	now, step       int // ns
-	written         int
-	ref, match      int
+	message, framed []byte // the message that is being built, without and with its length
+	now, step       int    // the time of day, and the mean time between two messages, in ns
+	written         int    // messages
+	ref, match      int    // the last order reference, and the last match number
 }
+
+// These are the values of the argument isDeep.
+const (
+	deepInBook = true
+	nearBest   = false
+)
 
 type order struct {
 	ref, symbol, price, size int
@@ -38,25 +44,25 @@ func writeDay(path string, n int) {
 	f := must(os.Create(path))
 	defer f.Close()
 	m := market{Rand: rand.New(rand.NewPCG(1, 2)), out: bufio.NewWriter(f), now: int(4 * time.Hour), step: 1 + int(11*time.Hour)/n}
-	m.events("O")
+	m.events("O") // start of messages
 	for s := 1; s <= symbols; s++ {
-		m.begin('R', s).name(s).text("QN").number(100, 4).text("NCZ PNN1N").number(0, 4).text("N").end()
-		m.begin('H', s).name(s).text("T     ").end()
+		m.begin('R', s).name(s).text("QN").number(100, 4).text("NCZ PNN1N").number(0, 4).text("N").end() // Stock Directory
+		m.begin('H', s).name(s).text("T     ").end()                                                     // Stock Trading Action: trading
 	}
-	m.events("SQ")
-	deep := m.addMany(min(n/10, maxResting), true)
-	near := m.addMany(fleeting, false)
+	m.events("SQ") // start of system hours, and of market hours
+	deep := m.addMany(min(n/10, maxResting), deepInBook)
+	near := m.addMany(fleeting, nearBest)
 	for m.written < n {
 		switch {
 		case m.IntN(10) == 0:
-			m.change(&deep[m.IntN(len(deep))], true)
-		case m.IntN(2) == 0:
-			m.change(&near[m.IntN(fleeting/100)], false)
+			m.change(&deep[m.IntN(len(deep))], deepInBook)
+		case m.IntN(2) == 0: // A hundredth of the short-lived orders gets half of their changes.
+			m.change(&near[m.IntN(fleeting/100)], nearBest)
 		default:
-			m.change(&near[m.IntN(fleeting)], false)
+			m.change(&near[m.IntN(fleeting)], nearBest)
 		}
 	}
-	m.events("MEC")
+	m.events("MEC") // end of market hours, of system hours, and of messages
 	check(m.out.Flush())
 }
 
@@ -74,7 +80,7 @@ func (m *market) addMany(n int, isDeep bool) (orders []order) {
 }
 
 func (m *market) add(isDeep bool) order {
-	rank := math.Pow(m.Float64(), 3.5)
+	rank := math.Pow(m.Float64(), 3.5) // between 0 and 1, and mostly small, so that the first symbols are the busiest
 	if isDeep {
 		rank = m.Float64() * m.Float64()
 	}
@@ -96,10 +102,10 @@ func (m *market) place(o *order, isDeep bool) {
 	if o.side == "B" {
 		cents = -cents
 	}
-	middle := 500 + o.symbol*7919%20_000
+	middle := 500 + o.symbol*7919%20_000 // in cents; a prime scatters the symbols between $5 and $205
 	m.ref += 1 + m.IntN(4)
 	o.ref = m.ref
-	o.price = 100 * (middle + cents)
+	o.price = 100 * (middle + cents) // ITCH has four decimals.
 }
 
 // change replaces, reduces, executes or deletes an order. A new one follows an order that has ended.
@@ -122,7 +128,8 @@ func (m *market) change(o *order, isDeep bool) {
 	}
 }
 
-// begin starts a message with its header. Seven of eight messages come in bursts.
+// begin starts a message with its header: type, stock locate, tracking number and time. The calls that are chained to it
+// append the fields in the order of the specification, and end writes the message. Seven of eight messages come in bursts.
 func (m *market) begin(kind byte, symbol int) *market {
 	longest := int(20 * time.Microsecond)
 	if m.IntN(8) == 0 {
@@ -133,6 +140,7 @@ func (m *market) begin(kind byte, symbol int) *market {
 	return m.number(symbol, 2).number(0, 2).number(m.now, 6)
 }
 
+// number appends a big-endian integer of size bytes.
 func (m *market) number(value, size int) *market {
 	for shift := 8 * (size - 1); shift >= 0; shift -= 8 {
 		m.message = append(m.message, byte(value>>shift))
@@ -145,6 +153,7 @@ func (m *market) text(s string) *market {
 	return m
 }
 
+// name appends the name of a symbol: three letters, padded to eight bytes.
 func (m *market) name(symbol int) *market {
 	return m.number('A'+symbol%26, 1).number('A'+symbol/26%26, 1).number('A'+symbol/26/26, 1).text("     ")
 }

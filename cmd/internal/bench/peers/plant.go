@@ -26,8 +26,9 @@ const (
 	nodeFile      = "step/node.yaml"
 	plantArchive  = "step/archive"
 
-	serviceRingMiB = 256
-	largestRingMiB = 1024
+	// These are sizes of the ring, the buffer in the kernel from which a recorder reads its packets.
+	serviceRingMiB = 256  // for the measurements at a steady rate
+	largestRingMiB = 1024 // holds the backlog of drain
 )
 
 // A plantFigure is a row that is measured for each number of channels.
@@ -69,13 +70,14 @@ func (s *benchmark) plant() {
 	for i, f := range plantFigures {
 		for size, channels := range sizes {
 			r := row{figure: term.Count(channels, "channel") + ": " + f.figure, unit: f.unit, own: own[size][i], lowerIsBetter: !f.higherIsBetter}
-			if i < len(ofTcpdump) {
-				s.add(r.beside("`tcpdump`", ofTcpdump[i]).withPlantGoal(f.toTcpdump, channels == 1 && f.toTcpdump > 0))
+			hasTcpdump := i < len(ofTcpdump)
+			if hasTcpdump {
+				s.add(r.beside("`tcpdump`", ofTcpdump[i]).withPlantGoalIf(channels == 1 && f.toTcpdump > 0, f.toTcpdump))
 			}
 			if channels > 1 && !f.isLoss {
-				s.add(r.beside("1 channel", own[0][i]).withPlantGoal(f.toOne, channels == plantChannels && f.toOne > 0))
-			} else if i >= len(ofTcpdump) {
-				s.add(r.withPlantGoal(0, f.isLoss))
+				s.add(r.beside("1 channel", own[0][i]).withPlantGoalIf(channels == plantChannels && f.toOne > 0, f.toOne))
+			} else if !hasTcpdump { // There is nothing to compare it with, so it gets a row of its own.
+				s.add(r.withPlantGoalIf(f.isLoss, 0))
 			}
 		}
 	}
@@ -84,21 +86,29 @@ func (s *benchmark) plant() {
 	}
 }
 
+// beside compares a row with the figure of another tool.
 func (r row) beside(tool string, other float64) row {
 	r.tool = tool
 	r.other = other
 	return r
 }
 
-func (r row) withPlantGoal(limit float64, applies bool) row {
+// withPlantGoal makes a row count towards goal 11, with a limit.
+func (r row) withPlantGoal(limit float64) row {
+	r.goal = 11
+	r.limit = limit
+	return r
+}
+
+func (r row) withPlantGoalIf(applies bool, limit float64) row {
 	if applies {
-		r.goal = 11
-		r.limit = limit
+		return r.withPlantGoal(limit)
 	}
 	return r
 }
 
-// newStep empties the directory of the recorders, and returns a venue that has sent nothing.
+// newStep prepares one run of a recorder. It empties the directory "step", to which the recorder writes, and returns a
+// simulated exchange that has sent nothing.
 func newStep(tx *sender, channels int) *venue {
 	removeAll("step")
 	check(os.Mkdir("step", 0o700))
@@ -123,6 +133,7 @@ func (s *benchmark) measureTcpdump(tx *sender) []float64 {
 	return append(record(tcpdump(serviceRingMiB), steady), record(tcpdump(largestRingMiB), s.drain)...)
 }
 
+// measurePlant returns the values of plantFigures for moldtape with so many channels.
 func (s *benchmark) measurePlant(tx *sender, channels int) []float64 {
 	steady := func(rate float64, flags ...string) float64 {
 		v := newStep(tx, channels)
@@ -136,7 +147,7 @@ func (s *benchmark) measurePlant(tx *sender, channels int) []float64 {
 	idle := steady(400, ring(serviceRingMiB)...)
 	sockets := steady(plantRate/2, "--set=rx=udp")
 	perPacket := 1e6 * steady(plantRate, ring(serviceRingMiB)...) / plantRate
-	replayed := replayPlant()
+	replayed := replayPlant() // It replays what the previous step has recorded.
 
 	v := newStep(tx, channels)
 	p := startCapture(v, ring(largestRingMiB)...)
@@ -172,7 +183,7 @@ func writeNodeFile(v *venue, others string) {
 	check(os.WriteFile(nodeFile, text, 0o600))
 }
 
-// stopCapture returns the percentage of the venue's messages that the archive lacks.
+// stopCapture stops a capture, and returns the percentage of the venue's messages that the archive lacks.
 func stopCapture(v *venue, p *process) float64 {
 	p.waitUntilIdle()
 	p.stop(syscall.SIGTERM)
@@ -214,7 +225,7 @@ func (s *benchmark) cores(v *venue, p *process, rate float64) float64 {
 	var warmCPU time.Duration
 	var warmPackets int
 	s.sendPlant(v, load{rate, 7 * s.length}, func(elapsed time.Duration) {
-		if elapsed < 3*s.length {
+		if isWarmUp := elapsed < 3*s.length; isWarmUp {
 			warmCPU = p.cpu()
 			warmPackets = v.packets
 		}
@@ -225,16 +236,18 @@ func (s *benchmark) cores(v *venue, p *process, rate float64) float64 {
 // drain pauses a recorder while its ring fills, so that the sender does not limit it. It returns
 // the packets per second and the CPU time per packet in µs, until the recorder writes no more.
 func (s *benchmark) drain(v *venue, p *process) []float64 {
-	const backlog, quiet, leastBytes = 4_000_000, 2 * time.Second, 1e6
-	const idleRate = 2e6 // An idle capture writes fewer bytes per second than this.
+	const backlog = 4_000_000     // packets
+	const quiet = 2 * time.Second // The recorder is done if it has not been busy for so long.
+	const leastBytes = 1e6        // It is busy if it writes so much more than an idle one.
+	const idleRate = 2e6          // An idle capture writes fewer bytes per second than this.
 	p.waitUntilIdle()
 	check(p.cmd.Process.Signal(syscall.SIGSTOP))
 	v.burst(min(backlog, s.scaled(backlog)))
 	before := p.cpu()
-	written := p.counter("io", "wchar")
+	written := p.counter("io", "wchar") // bytes
 	began := time.Now()
 	check(p.cmd.Process.Signal(syscall.SIGCONT))
-	var busy, used time.Duration
+	var busy, used time.Duration // the time and the CPU time until it was last seen busy
 	for (busy == 0 || time.Since(began) < busy+quiet) && time.Since(began) < patience {
 		time.Sleep(10 * time.Millisecond)
 		idleBytes := idleRate * (time.Since(began) - busy).Seconds()

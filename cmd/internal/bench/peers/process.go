@@ -23,8 +23,8 @@ const patience = 2 * time.Minute
 
 // These are lists of cores for taskset.
 const (
-	toolCore  = "0"
-	ownCore   = "1"
+	toolCore  = "0" // for the tool that is measured
+	ownCore   = "1" // for this program
 	bothCores = "0,1"
 )
 
@@ -98,7 +98,7 @@ func (p *process) find(pattern string) []string {
 // count returns the number that the group of pattern matches in the output. An empty pattern gives 0.
 func (p *process) count(pattern string) int { return int(p.number(pattern)) }
 
-// number is count for a fraction.
+// number is like count, but keeps the fraction.
 func (p *process) number(pattern string) float64 {
 	if pattern == "" {
 		return 0
@@ -110,7 +110,8 @@ func (p *process) number(pattern string) float64 {
 	return must(strconv.ParseFloat(match[1], 64))
 }
 
-// fail kills the process and ends the part. The error has the command line and the output.
+// fail kills the process, and ends the current part of the benchmark: check panics, so fail does not return.
+// The error has the command line and the output.
 func (p *process) fail(err error) {
 	p.kill()
 	check(fmt.Errorf("%v: %w\n%s", p.cmd, err, must(os.ReadFile(p.output))))
@@ -166,8 +167,9 @@ func (p *process) counter(file, name string) float64 {
 // megabytes returns the memory of the process without its files and rings.
 func (p *process) megabytes() float64 { return p.counter("status", "RssAnon") * 1024 / 1e6 }
 
-// waitUntilIdle returns how long the process continued to use a fifth of its
-// core, up to about two seconds. The window also lets a partly filled block of a ring time out.
+// waitUntilIdle waits until the process uses less than a fifth of a core during one window, but at most two seconds. It
+// returns how long the process was still busy. The window is also long enough for the kernel to hand over a partly filled
+// block of a packet ring.
 func (p *process) waitUntilIdle() time.Duration {
 	const window, longest = 300 * time.Millisecond, 2 * time.Second
 	start := time.Now()

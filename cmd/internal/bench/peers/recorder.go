@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// bufferMiB is the size of every recorder's ring in the kernel.
+// bufferMiB is the size of every recorder's packet buffer (ring) in the kernel.
 const bufferMiB = 32
 
 // A recorder is a tool that writes the packets of the group to disk: moldtape, dumpcap or tcpdump. It is described by its
@@ -20,11 +20,13 @@ type recorder struct {
 	argv  []string
 	joins bool // It joins the group itself.
 
-	// These are patterns in its output. All but the first match a number. The last two may be empty.
-	ready, received, droppedPackets, droppedMessages string
+	// These are regular expressions for its output.
+	ready                           string // appears when it has begun to record
+	received                        string // its group matches the number of packets
+	droppedPackets, droppedMessages string // their groups match what it has received but dropped; each may be empty
 
-	// With seal, a step ends with compressed files. The tool is stopped by SIGINT
-	// instead of SIGTERM, and then compress runs unless it is nil.
+	// With seal, the measurement includes compression. The tool is then stopped by SIGINT instead of SIGTERM, which makes
+	// moldtape seal (compress) its journal. For another tool, the command compress runs afterwards.
 	seal     bool
 	compress []string
 }
@@ -49,7 +51,8 @@ func dumpcap() recorder {
 	}
 }
 
-// tcpdump does not read its last block after a signal. Therefore all packets that the kernel kept for it count.
+// tcpdump does not read the last block of its ring after a signal. So that this is no loss, all packets that the kernel has
+// kept for it count as received.
 func tcpdump(ringMiB int) recorder {
 	return recorder{
 		name: "`tcpdump`",
@@ -73,7 +76,7 @@ type step struct {
 func (s *benchmark) record(r recorder, tx *sender, l load) step {
 	check(os.Mkdir("step", 0o700))
 	defer os.RemoveAll("step")
-	if !r.joins {
+	if !r.joins { // The kernel must do the same work for each tool.
 		defer joinSilently().Close()
 	}
 	p := serve(r.argv, r.ready)
@@ -87,7 +90,9 @@ func (s *benchmark) record(r recorder, tx *sender, l load) step {
 	receiveCPU, sealCPU := finish(r, p)
 	result.cpu = 1e6 * ((receiveCPU-warmCPU).Seconds()/float64(packets-warmPackets) + sealCPU.Seconds()/float64(packets))
 	packetsPerMessage := float64(len(tx.feed.Pieces)) / float64(tx.feed.Messages)
-	result.lost = packets - p.count(r.received) + p.count(r.droppedPackets) + int(math.Ceil(float64(p.count(r.droppedMessages))*packetsPerMessage))
+	notReceived := packets - p.count(r.received)
+	dropped := p.count(r.droppedPackets) + int(math.Ceil(float64(p.count(r.droppedMessages))*packetsPerMessage))
+	result.lost = notReceived + dropped
 	if s.verbose {
 		log.Printf("%s at %.0f packets/s: %d lost, backlog %v, %.2f µs", r.name, result.rate, result.lost, result.backlog, result.cpu)
 	}

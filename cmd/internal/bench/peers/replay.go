@@ -28,10 +28,13 @@ func (s *benchmark) replay() {
 		func() []float64 {
 			return observe([]string{"tcpreplay", "-q", "-K", "-i", sendInterface, pcapFile}, feed)
 		})
-	figure := fmt.Sprintf("median lateness of packets in a replay of %g s", (4 * s.length).Seconds())
-	s.add(row{figure: figure, unit: " ms", own: m[0][0], tool: tool, other: m[1][0], lowerIsBetter: true, goal: 6, limit: 0.001})
-	s.add(row{figure: "the same, p99", unit: " ms", own: m[0][1], tool: tool, other: m[1][1], lowerIsBetter: true, goal: 6, limit: 0.02})
-	s.add(row{figure: "drift of that replay", unit: " %", own: m[0][2], lowerIsBetter: true, goal: 6, limit: 0.05})
+	const median, p99, drift = 0, 1, 2 // the indexes in a result of lateness
+	ours, theirs := m[0], m[1]
+	duration := 4 * s.length // 40,000 packets for each second of s.length, at 10,000 per second
+	figure := fmt.Sprintf("median lateness of packets in a replay of %g s", duration.Seconds())
+	s.add(row{figure: figure, unit: " ms", own: ours[median], tool: tool, other: theirs[median], lowerIsBetter: true, goal: 6, limit: 0.001})
+	s.add(row{figure: "the same, p99", unit: " ms", own: ours[p99], tool: tool, other: theirs[p99], lowerIsBetter: true, goal: 6, limit: 0.02})
+	s.add(row{figure: "drift of that replay", unit: " %", own: ours[drift], lowerIsBetter: true, goal: 6, limit: 0.05})
 
 	n := len(prepareReplay(s.scaled(300_000)).Pieces)
 	m = s.medians(
@@ -45,7 +48,7 @@ func (s *benchmark) replay() {
 // prepareReplay writes an archive and a pcap of n packets at 10,000 packets per second.
 // A tenth of the packets comes in bursts, 5 µs apart. The other gaps are exponential.
 func prepareReplay(n int) *bench.Feed {
-	const meanGap, burstGap, burstLength = 100_000, 5_000, 20
+	const meanGap, burstGap, burstLength = 100_000, 5_000, 20 // ns, ns, packets
 	feed := bench.Generate(n*int(medium.messages), medium.messages)
 	random := rand.New(rand.NewPCG(1, 2))
 	at := feed.Pieces[0].Time
@@ -57,6 +60,8 @@ func prepareReplay(n int) *bench.Feed {
 			burst--
 			continue
 		}
+		// Nine tenths of the packets take nearly all the time, so their gaps are longer than the mean. One burst follows for
+		// every nine bursts' worth of them.
 		at += moldcast.Stamp(random.ExpFloat64() * meanGap / 0.9)
 		if random.IntN(9*burstLength) == 0 {
 			burst = burstLength
@@ -70,7 +75,7 @@ func prepareReplay(n int) *bench.Feed {
 // observe runs a replay of feed while tcpdump records when its packets arrive. It returns the figures of lateness.
 func observe(argv []string, feed *bench.Feed) []float64 {
 	const file = "observed.pcap"
-	withMessages := groupFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // no heartbeat, no End of Session
+	withMessages := groupFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // the message count: no heartbeat, no End of Session
 	observer := serve([]string{"tcpdump", "-i", receiveInterface, "-n", "-p", "--time-stamp-precision=nano", "-s", "512", "-B", "65536",
 		"-Z", "root", "-c", strconv.Itoa(len(feed.Pieces)), "-w", file, withMessages}, "listening on")
 	defer observer.kill()
@@ -88,7 +93,7 @@ func lateness(scheduled, observed []moldcast.Piece) []float64 {
 		check(fmt.Errorf("%d of %d packets arrived", len(observed), n))
 	}
 	var deviations []float64
-	tenth, gained := n/10, 0.0
+	tenth, gained := n/10, 0.0 // gained is the mean lateness of the last tenth minus that of the first.
 	for i := range n {
 		late := float64((observed[i].Time - observed[0].Time) - (scheduled[i].Time - scheduled[0].Time))
 		deviations = append(deviations, math.Abs(late)/1e6)

@@ -25,7 +25,7 @@ type requestServer struct {
 	delays   []float64 // ms from revealing a gap until the kernel received its first request
 
 	buffer  [answerSize]byte
-	control [64]byte
+	control [64]byte // receives the time at which the kernel got a request
 }
 
 func newRequestServer(channels []*channel) *requestServer {
@@ -40,7 +40,7 @@ func newRequestServer(channels []*channel) *requestServer {
 	return s
 }
 
-// answerSome answers so few of the waiting requests that the feed stays on time.
+// answerSome answers at most eight of the waiting requests, so that the feed stays on time.
 func (s *requestServer) answerSome() {
 	for range 8 {
 		n, _, _, client, err := unix.Recvmsg(s.fd, s.buffer[:], s.control[:], unix.MSG_DONTWAIT)
@@ -49,12 +49,14 @@ func (s *requestServer) answerSome() {
 		}
 		check(err)
 		s.requests++
+		// The only control message is that of SO_TIMESTAMPNS, and its Timespec follows the header.
 		received := time.Unix((*unix.Timespec)(unsafe.Pointer(&s.control[unix.CmsgLen(0)])).Unix())
 		request := must(moldcast.ParseRequest(s.buffer[:n]))
 		c := s.channels[request.Session]
 		if c == nil || request.First >= c.next {
-			continue
+			continue // The channel is unknown, or has not sent that message yet.
 		}
+		// A gap is revealed when the first packet after a loss is sent. Only its first request is timed.
 		c.gaps = slices.DeleteFunc(c.gaps, func(g gap) bool {
 			isRequested := request.Range().Contains(g.first)
 			if isRequested {
@@ -67,11 +69,12 @@ func (s *requestServer) answerSome() {
 }
 
 // answer overwrites a buffer with a packet of the requested messages, as far as they were sent and fit.
+// The channel has sent the packets of its feed below c.position, but has left out the first c.skipped messages.
 func (c *channel) answer(buffer []byte, r moldcast.Request) []byte {
-	first := r.First + c.skipped
+	first := r.First + c.skipped // in the numbers of the feed
 	buffer = moldcast.AppendHeader(buffer[:0], c.session, r.First, 0)
 	count := 0
-	begin := sort.Search(c.position, func(i int) bool { return c.feed.Packet(i+1).First > first })
+	begin := sort.Search(c.position, func(i int) bool { return c.feed.Packet(i+1).First > first }) // the packet that has first
 	for i := begin; i < c.position; i++ {
 		p := c.feed.Packet(i)
 		_, wanted := p.Msgs.Split(int(max(first, p.First) - p.First))
@@ -82,6 +85,6 @@ func (c *channel) answer(buffer []byte, r moldcast.Request) []byte {
 			break
 		}
 	}
-	moldcast.AppendHeader(buffer[:0], c.session, r.First, uint16(count))
+	moldcast.AppendHeader(buffer[:0], c.session, r.First, uint16(count)) // overwrites the header, now that the count is known
 	return buffer
 }

@@ -21,7 +21,7 @@ var (
 )
 
 const (
-	batchSize = 32
+	batchSize = 32 // frames in one call of sendmmsg
 
 	// These are the offsets of the headers in a frame.
 	ipOffset   = 14
@@ -62,7 +62,9 @@ func newSender(feed *bench.Feed) *sender {
 // so that no receiver computes what a network card would check.
 func initHeaders(frame []byte) {
 	from := senderAddr.As4()
+	// Ethernet: the prefix of a multicast address, a made-up source, and the type IPv4.
 	copy(frame, []byte{1, 0, 0x5e, 0, 0, 0, 2, 0, 0, 0, 0, 2, 8, 0})
+	// IPv4: a header of 20 bytes, Don't Fragment, a TTL of 1, UDP, and then the source address.
 	copy(frame[ipOffset:], []byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, 1, unix.IPPROTO_UDP})
 	copy(frame[ipOffset+12:], from[:])
 	binary.BigEndian.PutUint16(frame[udpOffset:], group.Port())
@@ -71,10 +73,12 @@ func initHeaders(frame []byte) {
 
 // completeHeaders writes the group, the IP checksum and the lengths for a frame of size bytes.
 func completeHeaders(frame []byte, to [4]byte, size int) {
-	copy(frame[3:], []byte{to[1] & 0x7f, to[2], to[3]})
+	copy(frame[3:], []byte{to[1] & 0x7f, to[2], to[3]}) // The Ethernet address ends with the low 23 bits of the group.
 	copy(frame[ipOffset+16:], to[:])
 	ip := frame[ipOffset:udpOffset]
 	binary.BigEndian.PutUint16(ip[2:], uint16(size-ipOffset))
+
+	// The checksum of RFC 1071 is the complement of the sum of all words, with the carries added back in.
 	binary.BigEndian.PutUint16(ip[10:], 0)
 	sum := uint32(0)
 	for i := 0; i < len(ip); i += 2 {
@@ -121,6 +125,7 @@ func (s *sender) flush() {
 		case 0:
 			done += int(n)
 		case unix.EINTR, unix.ENOBUFS, unix.EAGAIN:
+			// The call was interrupted or the link is busy, so the loop tries again.
 		default:
 			check(os.NewSyscallError("sendmmsg", errno))
 		}
@@ -128,13 +133,13 @@ func (s *sender) flush() {
 	s.queued = 0
 }
 
-// A load describes what the sender sends.
+// A load says how fast and for how long the sender sends.
 type load struct {
 	rate   float64 // packets per second; it may be infinite
 	length time.Duration
 }
 
-// send sends the feed from its start. After a third of the time, it calls warm
+// send sends the feed from its start. After a third of the time, when the recorder has warmed up, it calls warm once
 // with the number of packets so far. It returns the number of all packets.
 func (s *sender) send(l load, warm func(packets int)) (packets int) {
 	runtime.GC() // A collection must not start while packets are due.
@@ -156,7 +161,7 @@ func (s *sender) send(l load, warm func(packets int)) (packets int) {
 // kernel does the same work for a tool that only taps the interface as for moldtape.
 func joinSilently() *net.UDPConn {
 	conn := must(net.ListenMulticastUDP("udp4", must(net.InterfaceByName(receiveInterface)), net.UDPAddrFromAddrPort(group)))
-	discard := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	discard := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}} // the filter "return 0"
 	check(must(conn.SyscallConn()).Control(func(fd uintptr) {
 		check(unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &discard))
 	}))

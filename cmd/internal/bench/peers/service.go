@@ -24,13 +24,15 @@ func (s *benchmark) service() {
 	defer removeAll("step", dayFile+"*")
 	writeDay(dayFile, s.dayLength)
 	run(moldtape(plantArchive, strings.Fields(dayImport.command+" --set books=true")...))
+
+	// The imported day is in the channel "default". The node serves its snapshots, and receives nothing on its line.
 	others := fmt.Sprintf("  - {name: default, lines: [127.0.0.1:0], snapshot_listen: [%q]}\n", snapshotAddr)
 	writeNodeFile(v, others)
 	p := startNode("--set=serve=true")
 	defer p.kill()
 	p.await(moldtapeReady)
 
-	var snapshots, pauses []float64
+	var snapshots, pauses []float64 // the seconds that each snapshot and each reload has taken
 	var orders float64
 	done := make(chan struct{})
 	go func() {
@@ -38,8 +40,10 @@ func (s *benchmark) service() {
 		for i := range reloads {
 			time.Sleep(cmp.Or(s.duration, time.Minute) / reloads)
 			snapshot := takeSnapshot()
-			snapshots = append(snapshots, snapshot[1])
-			orders = snapshot[2]
+			snapshots = append(snapshots, snapshot[untilLast])
+			orders = snapshot[orderCount]
+
+			// The reload adds a channel, and is over when the output names that channel.
 			writeNodeFile(v, others+fmt.Sprintf("  - {name: added%d, lines: [239.9.0.%[1]d:1], interface: %s}\n", i, receiveInterface))
 			began := time.Now()
 			check(p.cmd.Process.Signal(syscall.SIGHUP))
@@ -48,6 +52,7 @@ func (s *benchmark) service() {
 		}
 	}()
 	began := time.Now()
+	// The simulated venue sends until the reloads are done, and then once more, so that traffic also follows the last one.
 	for isDone := false; !isDone; {
 		select {
 		case <-done:

@@ -20,7 +20,16 @@ const (
 	snapshotRate = 50_000 // messages per second of the replay
 )
 
-// snapshot measures goal 10, late in a trading day. The first replay only stores the checkpoints.
+// These are the indexes in a result of takeSnapshot.
+const (
+	untilFirst = iota // seconds until the first message
+	untilLast         // seconds until the last message
+	orderCount
+	snapshotFigures // the length of the result
+)
+
+// snapshot measures goal 10, late in a trading day. The first replay is not measured. It stores checkpoints of the order books,
+// so that a snapshot need not apply the day from its start.
 func (s *benchmark) snapshot() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile, dayArchive)
@@ -45,13 +54,17 @@ func (s *benchmark) snapshot() {
 		return takeSnapshot()
 	}
 	got := s.medians(alone, beside, cold)
-	s.notef("A snapshot has %.0f orders.", got[1][2])
-	s.add(row{figure: "GLIMPSE during a replay: first message", unit: " s", own: got[1][0], lowerIsBetter: true, goal: 10, limit: 2})
-	s.add(row{figure: "last message", unit: " s", own: got[1][1]})
+	lateAlone := got[0]
+	duringReplay := got[1]
+	afterStart := got[2]
+	lateBeside := duringReplay[snapshotFigures:]
+	s.notef("A snapshot has %.0f orders.", duringReplay[orderCount])
+	s.add(row{figure: "GLIMPSE during a replay: first message", unit: " s", own: duringReplay[untilFirst], lowerIsBetter: true, goal: 10, limit: 2})
+	s.add(row{figure: "last message", unit: " s", own: duringReplay[untilLast]})
 	for i, name := range []string{"median", "p99"} {
-		s.add(row{figure: name + " lateness of that replay", unit: " ms", own: 1e3 * got[1][3+i], tool: "without a snapshot", other: 1e3 * got[0][i], lowerIsBetter: true})
+		s.add(row{figure: name + " lateness of that replay", unit: " ms", own: 1e3 * lateBeside[i], tool: "without a snapshot", other: 1e3 * lateAlone[i], lowerIsBetter: true})
 	}
-	s.add(row{figure: "GLIMPSE just after the start of `retransmit`: first message", unit: " s", own: got[2][0], lowerIsBetter: true, goal: 10, limit: 2})
+	s.add(row{figure: "GLIMPSE just after the start of `retransmit`: first message", unit: " s", own: afterStart[untilFirst], lowerIsBetter: true, goal: 10, limit: 2})
 }
 
 func startServer(argv []string) *process {
@@ -79,6 +92,7 @@ func takeSnapshot() []float64 {
 	conn := must(net.Dial("tcp", snapshotAddr))
 	defer conn.Close()
 	check(conn.SetDeadline(began.Add(patience)))
+	// A Login Request of SoupBinTCP has the length 47, the type L, a blank user, password and session, and the sequence 1.
 	must(fmt.Fprintf(conn, "\x00\x2fL%26s%20d", "", 1))
 	in := bufio.NewReaderSize(conn, 1<<16)
 	buffer := make([]byte, 1<<16)
@@ -87,16 +101,16 @@ func takeSnapshot() []float64 {
 		must(io.ReadFull(in, buffer[:2]))
 		frame := buffer[:binary.BigEndian.Uint16(buffer)]
 		must(io.ReadFull(in, frame))
-		if frame[0] != 'S' {
+		if frame[0] != 'S' { // Only Sequenced Data has a message.
 			continue
 		}
 		if first == 0 {
 			first = time.Since(began)
 		}
 		switch frame[1] {
-		case 'A', 'F':
+		case 'A', 'F': // Add Order
 			orders++
-		case 'G':
+		case 'G': // End of Snapshot
 			return []float64{first.Seconds(), time.Since(began).Seconds(), orders}
 		}
 	}

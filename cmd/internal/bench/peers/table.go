@@ -13,10 +13,10 @@ import (
 
 // A row compares one figure of moldtape with that of a known tool.
 type row struct {
-	figure, unit  string
-	own           float64
-	tool          string // empty if no tool is compared
-	other         float64
+	figure, unit  string  // the title of the row, and the suffix of its values
+	own           float64 // the value of moldtape
+	tool          string  // empty if no tool is compared
+	other         float64 // the value of the tool
 	lowerIsBetter bool
 
 	goal  int     // its number; 0 if the row only informs
@@ -42,10 +42,10 @@ func (r row) String() string {
 		return fmt.Sprintf("| %s | %s | – | – |", r.figure, own)
 	}
 	ratio, verdict := bench.Number(r.own/r.other), "worse"
-	if r.own < r.other/20 {
+	if r.own < r.other/20 { // A small ratio is easier to read as a fraction.
 		ratio = "1/" + bench.Number(r.other/r.own)
 	}
-	if ratio == "1" {
+	if ratio == "1" { // after rounding
 		verdict = "equal"
 	} else if r.lowerIsBetter == (r.own < r.other) {
 		verdict = "better"

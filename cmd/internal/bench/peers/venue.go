@@ -22,10 +22,10 @@ type venue struct {
 	tx       *sender
 	random   *rand.Rand
 	channels []*channel
-	packets  int
-	messages int
+	packets  int // so far, on both lines, with the lost ones
+	messages int // so far, each counted once
 
-	loss   float64        // the share of each line's packets; half of them are lost on both lines
+	loss   float64        // the share of each line's packets that is lost; half of those are lost on the other line too
 	server *requestServer // may be nil
 }
 
@@ -38,12 +38,13 @@ type channel struct {
 	feed     *bench.Feed
 	skipped  moldcast.Seq // messages of the feed before the channel's first one
 	position int          // of the next packet in the feed
-	next     moldcast.Seq
+	next     moldcast.Seq // the number of the channel's next message
 
 	lostFrom moldcast.Seq // begins a gap that no packet has revealed yet, or is 0
 	gaps     []gap        // revealed, and not requested yet
 }
 
+// A gap is a loss on both lines. A receiver can notice it only when the next packet of the channel reveals it.
 type gap struct {
 	first    moldcast.Seq
 	revealed time.Time
@@ -71,7 +72,8 @@ func (c *channel) nextPacket() packet {
 	return p
 }
 
-// queueNext queues a packet of a random channel on both lines. The first packets begin all channels.
+// queueNext queues a packet of a random channel on both lines. At the start, it goes through the channels in order, so
+// that each has begun.
 func (v *venue) queueNext() {
 	i := v.packets / 2
 	if i >= len(v.channels) {
@@ -83,16 +85,17 @@ func (v *venue) queueNext() {
 	v.messages += int(p.count)
 	lines := c.lines[:]
 	switch chance := v.random.Float64(); {
-	case chance < 0.5*v.loss:
+	case chance < 0.5*v.loss: // lost on both lines
 		c.lostFrom = moldcast.MinNonZero(c.lostFrom, p.first)
 		return
-	case chance < v.loss:
+	case chance < v.loss: // lost on the second line
 		lines = lines[:1]
-	case chance < 1.5*v.loss:
+	case chance < 1.5*v.loss: // lost on the first line
 		lines = lines[1:]
 	}
 	if c.lostFrom != 0 {
-		v.tx.flush() // Other packets must not delay this one.
+		// This packet reveals a gap, and the time until its request is measured. So it is sent alone and at once.
+		v.tx.flush()
 		defer v.tx.flush()
 		c.gaps = append(c.gaps, gap{c.lostFrom, time.Now()})
 		c.lostFrom = 0
@@ -123,11 +126,12 @@ func (v *venue) send(l load, tick func(elapsed time.Duration)) float64 {
 			nextTick = elapsed + 100*time.Millisecond
 		}
 		due := before + int(l.rate*elapsed.Seconds()) - v.packets
-		v.burst(min(due, 4*batchSize))
+		const longestBurst = 4 * batchSize // Requests are answered between two bursts.
+		v.burst(min(due, longestBurst))
 		if v.server != nil {
 			v.server.answerSome()
 		}
-		if due < 4*batchSize {
+		if due < longestBurst {
 			// The capture may need this core. time.Sleep would take a millisecond.
 			_ = unix.Nanosleep(&unix.Timespec{Nsec: 50_000}, nil) // A signal only shortens it.
 		}
@@ -137,9 +141,10 @@ func (v *venue) send(l load, tick func(elapsed time.Duration)) float64 {
 
 // end sends an End of Session on every line.
 func (v *venue) end() {
+	const endOfSession = math.MaxUint16 // in place of the number of messages
 	for _, c := range v.channels {
 		for _, line := range c.lines {
-			v.tx.queue(line, packet{session: c.session, first: c.next, count: math.MaxUint16})
+			v.tx.queue(line, packet{session: c.session, first: c.next, count: endOfSession})
 		}
 	}
 	v.tx.flush()
