@@ -30,9 +30,9 @@ type Gate struct {
 	waits bool // Admit waits for room instead of returning ErrBusy
 	clock func() time.Time
 
-	waiting atomic.Int64 // bytes that are appended and not written
-	refusal background.LastFailure
-	failed  chan struct{}
+	waiting atomic.Int64           // bytes that are appended and not written
+	refusal background.LastFailure // the error of Refuse or Fail; nil while packets are accepted
+	failed  chan struct{}          // closed by Fail
 
 	mu       sync.Mutex
 	room     sync.Cond // waiting has fallen, or refusal has changed
@@ -68,6 +68,7 @@ func (g *Gate) Admit() error {
 	return nil
 }
 
+// mustWait reports whether the buffer is full. A refusal ends the wait, so that Admit can return it.
 func (g *Gate) mustWait() bool { return g.waiting.Load() >= g.limit.Load() && g.refusal.Load() == nil }
 
 // Add counts bytes that were appended, and returns how many wait now.

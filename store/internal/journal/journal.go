@@ -45,7 +45,7 @@ type Journal struct {
 type Header struct {
 	Slot              // the newest intact one
 	IntactSlots int   // 0 to 2
-	Growing     bool  // another process holds the lock of the journal
+	Growing     bool  // another process holds the lock of the journal, so it may still append
 	Err         error // why the slots cannot be read
 }
 
@@ -85,23 +85,24 @@ func (j *Journal) ReadHeader() (newErr error) {
 func (j *Journal) readHeader(f vfs.File) error {
 	h := &j.header
 	h.Growing = !j.claimed.Load() && j.dir.Claimed(j.Name())
-	for range 3 { // A slot that is being written looks damaged.
+	const attempts = 3 // A slot that is being written looks damaged, so it is read again.
+	for range attempts {
 		s, intact, err := readSlots(f, h.serial)
 		if err != nil {
 			return err
 		}
 		h.IntactSlots = intact
-		if s.serial > h.serial {
+		if s.serial > h.serial { // The writer raises the serial with each slot.
 			h.Slot = s
 		}
 		if intact == 2 {
 			break
 		}
 	}
-	if h.serial == 0 {
+	if h.serial == 0 { // Serials begin at 1, so no slot was ever intact.
 		return errNoSlot
 	}
-	if j.Magic == 0 {
+	if j.Magic == 0 { // Open could not know the magic number with which each record of this file begins.
 		j.Magic = h.Magic
 	}
 	return nil
@@ -113,7 +114,7 @@ func (j *Journal) Claim() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	err := j.Use(func(vfs.File) error { return j.takeLock() })
-	if err == record.ErrStale || j.dir.Missing(j.Name()) {
+	if wasClosed := err == record.ErrStale; wasClosed || j.dir.Missing(j.Name()) {
 		err = disk.ErrLocked
 	}
 	j.claimed.Store(err == nil)
@@ -146,7 +147,8 @@ func (j *Journal) Remove(ctx context.Context, why disk.Reason, gently bool, remo
 			defer f.Close()
 		}
 	}
-	if err := j.dir.Drop(j.Name(), "", why); err != nil {
+	const noReplacement = ""
+	if err := j.dir.Drop(j.Name(), noReplacement, why); err != nil {
 		return err
 	}
 	removed()

@@ -45,9 +45,9 @@ type Scanner struct {
 	Damage []record.Span
 
 	journal      *Journal
-	scanned      int64 // offset after the last record or damage
-	sectors      disk.SectorReader
-	maybeUnknown map[uint16][]record.Span // by run, the records that EachUnknown must examine
+	scanned      int64                    // offset after the last record or damage
+	sectors      disk.SectorReader        // reads zeros in place of unreadable sectors, and counts them
+	maybeUnknown map[uint16][]record.Span // by run, the records that a later version may have written; see EachUnknown
 }
 
 // NewScanner begins at the first record.
@@ -64,8 +64,8 @@ func (s *Scanner) CheckSectors() error {
 	return nil
 }
 
-// Scan calls visit for each new intact record of a run that h lists. The body of the
-// record is valid only during the call. An error of visit ends the scan.
+// Scan calls visit for each new intact record of a run that h lists. A run is the part of the journal that belongs to one
+// recording. The body of the record is valid only during the call. An error of visit ends the scan.
 func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) error {
 	size, err := s.fileSize()
 	if err != nil {
@@ -74,13 +74,14 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 	var visitErr error
 	err = record.Scan(&s.sectors, s.journal.Magic, record.Span{At: s.scanned, End: size}, func(at int64, r record.Record) bool {
 		hasRun := int(r.Run) < len(h.Runs)
-		followsUnfinished := at > max(s.scanned, h.Length)
-		if h.Growing && at >= h.Length && (followsUnfinished || !hasRun) {
-			return false // The writer is ahead of h. Continue here with its next header.
+		followsUnfinished := at > max(s.scanned, h.Length) // Invalid bytes above the synced length precede the record.
+		isBeingWritten := h.Growing && at >= h.Length      // The writer is still running, and has not synced the record.
+		if isBeingWritten && (followsUnfinished || !hasRun) {
+			return false // The writer is ahead of h. The next Scan continues here, with a newer header.
 		}
 		if followsUnfinished && s.hasUnwritten(max(s.scanned, h.Length), at) {
 			// A power failure has lost a part of this write. No sync has covered the records after it, and the lost part may
-			// have held a doubt about them, so they are ignored.
+			// have held a note that casts doubt on them, so they are ignored.
 			return false
 		}
 		if hasRun {
@@ -136,7 +137,7 @@ func (s *Scanner) markDamagedUpTo(end int64) {
 // difference is what damage has destroyed.
 type Count struct {
 	Messages    uint64
-	Unsequenced uint64 // packets that are stored, or recorded as refused
+	Unsequenced uint64 // data packets without sequence numbers that are stored, or recorded as refused
 }
 
 // Add counts one record.

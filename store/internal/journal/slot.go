@@ -18,11 +18,11 @@ var be = binary.BigEndian
 const (
 	SlotSize    = 128 << 10 // The unused part is never written.
 	FirstRecord = 2 * SlotSize
-	slotHeader  = 28
-	slotRunSize = 86  // without the channel name, its length and the unsequenced packets
+	slotHeader  = 28  // checksum (4), size (4), magic (4), serial (8) and length (8)
+	slotRunSize = 86  // an entry of a run, without the channel name, its length and the count of unsequenced packets
 	MaxRuns     = 824 // this many fit into a slot with the longest channel names
 
-	hasUnsequenced = 1 << 7 // set in the length of the channel name
+	hasUnsequenced = 1 << 7 // set in the length of the channel name if a count of unsequenced packets follows
 )
 
 // A Slot is the header of a journal. It says what the last finished sync has covered, and lists the runs: the parts of the
@@ -44,14 +44,17 @@ type SlotRun struct {
 	Stored   moldcast.Range // bounds of the synced messages of the run
 	Messages uint64         // how many they are
 
-	Unsequenced uint64 // packets of the run that are synced, or recorded as refused
+	Unsequenced uint64 // data packets without sequence numbers that are synced, or recorded as refused
 
-	// These describe the whole recording. They have the meanings of ledger.Ledger, where Durable is FirstUnsettled.
-	Origin, Durable, AnnouncedNext, End moldcast.Seq
-	Doubts                              uint64 // counts those that are not proved
+	// These describe the whole recording, and not only this run.
+	Origin        moldcast.Seq // its first sequence, or 0
+	Durable       moldcast.Seq // the first message that is neither on disk nor recorded as lost
+	AnnouncedNext moldcast.Seq // one past the highest announced message
+	End           moldcast.Seq // one past the last message according to the End of Session, or 0
+	Doubts        uint64       // counts its possible restarts and losses of unknown size, without those that are proved harmless
 
-	// Refused is 0 unless the disk is full. It is then one past the highest message that
-	// the recording knows, and the entry also counts what no record holds.
+	// Refused is 0 unless the disk is full. It is then one past the highest message that the recording knows, and the entry
+	// also counts what could not be written as a record.
 	Refused moldcast.Seq
 }
 
@@ -73,9 +76,10 @@ func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
 	// An End of Session hides what is missing after it, so its withdrawal must not get lost.
 	if endWasWithdrawn := r.End < l.End; endWasWithdrawn {
 		l.End = r.End
-		l.Revision++ // Otherwise an earlier copy would bring the end back.
+		l.Revision++ // Otherwise a merge with an earlier copy of the facts would bring the end back.
 	}
-	// The record of a doubt is lost. Its place is unknown, so the whole recording is in doubt.
+	// If the entry counts more doubts than the ledger has, the record of one is lost. Its place is unknown, so the whole
+	// recording is in doubt.
 	if r.Doubts > l.Doubts.Unproved() {
 		all := moldcast.Range{First: r.Origin, Next: max(l.HighWaterMark(), r.Stored.Next, r.Origin+1)}
 		l.Doubts = l.Doubts.With(moldcast.Doubt{Reason: moldcast.Several, Range: all})
@@ -148,7 +152,7 @@ func decodeSlot(b []byte, known uint64) (s Slot, ok bool) {
 // serial is above known. A read error counts only if no slot is intact.
 func readSlots(f io.ReaderAt, known uint64) (newest Slot, intact int, failure error) {
 	for _, at := range []int64{0, SlotSize} {
-		b := make([]byte, slotHeader)
+		b := make([]byte, slotHeader) // The header has the size of the whole slot at offset 4.
 		_, err := f.ReadAt(b, at)
 		if err == nil {
 			b = make([]byte, min(be.Uint32(b[4:]), SlotSize))

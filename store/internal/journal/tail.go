@@ -29,23 +29,25 @@ var sparePages sync.Pool
 
 // NewTail returns a tail that accepts packets.
 func NewTail() Tail {
-	ring := moldcast.NewRing(0)
-	ring.Pin(ring.Position(), 0, &sparePages)
+	const limit = 0 // The ring keeps only pinned pages until Release sets its size.
+	ring := moldcast.NewRing(limit)
+	ring.Pin(ring.Position(), limit, &sparePages)
 	return Tail{ring: ring}
 }
 
 // Add copies a packet and returns the bytes that it adds to the journal.
 func (t *Tail) Add(p *moldcast.Piece) (size int64) {
-	page, offset := t.ring.Store(p)
+	page, offset := t.ring.Store(p)            // The page ends with the encoded packet, which begins at offset.
 	if offset == 0 || t.open.Next != p.First { // A record has consecutive messages within one page.
 		t.closeRecord()
 		size = record.HeaderSize
 	}
 	t.open.Kind = record.KindPackets
-	t.open.Body = page[offset-len(t.open.Body):]
+	t.open.Body = page[offset-len(t.open.Body):] // The body grows in place, to the end of the packet.
 	t.open.Raw += uint32(len(p.Msgs.Framed()))
 	t.open.Include(ledger.TimedRangeOf(p))
-	if !p.IsExact && p.Flags&moldcast.Repaired == 0 {
+	isRepaired := p.Flags&moldcast.Repaired != 0
+	if !p.IsExact && !isRepaired { // Neither a network card nor a switch has stamped this captured packet.
 		t.open.Inexact++
 	}
 	return size + int64(len(page)-offset)

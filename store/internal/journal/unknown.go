@@ -7,8 +7,8 @@ import (
 )
 
 // This file keeps a seal from destroying what a later version of moldtape has written. After a downgrade, a journal may have a
-// new kind of record, or notes with a new JSON member. The seal rewrites what it understands and then deletes the journal, so
-// it must copy such records into the segment unchanged.
+// new kind of record, or notes with a new JSON member. The seal rewrites what it understands as a segment and then deletes
+// the journal, so it must copy such records into the segment unchanged.
 
 // noteMaybeUnknown remembers where a record lies that may have an addition of a later version.
 func (s *Scanner) noteMaybeUnknown(at int64, r record.Record) {

@@ -23,14 +23,14 @@ const tempName = disk.JournalDir + "/next" + disk.TempSuffix
 type Writer struct {
 	Journal *Journal
 
-	// Slot is what WriteSlot writes next. The caller keeps its Runs up to date.
+	// Slot is what WriteSlot writes next. The caller keeps its Runs, the entries of the recordings, up to date.
 	Slot Slot
 
 	file         vfs.File
 	size         int64
 	slotAt       int64  // offset of the slot that may be overwritten
 	slotData     []byte // memory for encoding
-	slotUnsynced bool
+	slotUnsynced bool   // the last Sync has raised the length, so the slot that says so needs another Sync
 }
 
 // Create begins a journal under a temporary name, so that no reader finds it without valid slots. Until Publish, the caller
@@ -86,7 +86,7 @@ func (w *Writer) initialize() error {
 	if err := w.Journal.takeLock(); err != nil {
 		return fmt.Errorf("create %s: %w", w.Journal.Name(), err)
 	}
-	for range 2 {
+	for range 2 { // Each Sync turns to the other slot.
 		if err := w.WriteSlot(); err != nil {
 			return err
 		}
@@ -127,7 +127,7 @@ func (w *Writer) Sync() error {
 	}
 	w.slotUnsynced = w.Unsynced()
 	w.Slot.Length = w.size
-	w.slotAt = SlotSize - w.slotAt
+	w.slotAt = SlotSize - w.slotAt // The slots lie at 0 and at SlotSize. The one just synced must now stay untouched.
 	return nil
 }
 
@@ -137,5 +137,5 @@ func (w *Writer) Unsynced() bool { return w.size > w.Slot.Length }
 // SlotUnsynced reports whether the newest slot describes more than the synced one.
 func (w *Writer) SlotUnsynced() bool { return w.slotUnsynced }
 
-// Finish ends the writing. The Journal stays open, and counts as claimed.
+// Finish ends the writing. The Journal stays open and keeps its lock, so this process may seal it.
 func (w *Writer) Finish() { w.Journal.claimed.Store(true) }

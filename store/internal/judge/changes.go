@@ -10,10 +10,12 @@ import "slices"
 //
 // The heartbeat confirms that 99 was the last message. If message 1 follows promptly, while a capture is receiving, then
 // nothing was lost at the change.
+//
+// Time is proved if no message can have been sent in it unnoticed. A day holds the takes of one date and its proved time.
 
 // addChanges finds each pair of takes between which no message can lie, and adds the time between them to the proved time. It
-// reads the times from timed, which is d itself or the result of withOnlyClock. It tries all pairs, because a wrong clock may
-// have put the takes into a wrong order.
+// reads the times from timed, which is d itself, or the same takes with the packets of only one clock. It tries all pairs,
+// because a wrong clock may have put the takes into a wrong order.
 func (d *day) addChanges(timed *day) {
 	for i, old := range timed.takes {
 		for j, next := range timed.takes {
@@ -21,7 +23,9 @@ func (d *day) addChanges(timed *day) {
 			if !isConfirmed || i == j {
 				continue
 			}
-			if wasReceiving := d.IsImported || !d.receiving.Lacks(change) || !timed.receiving.Lacks(change); wasReceiving {
+			// Unless the takes are from files, a capture must have been receiving throughout, by the times of either day.
+			wasReceiving := d.IsImported || !d.receiving.Lacks(change) || !timed.receiving.Lacks(change)
+			if wasReceiving {
 				d.proved.Add(change)
 				d.takes[i].successors = append(d.takes[i].successors, d.takes[j])
 			}
@@ -32,14 +36,16 @@ func (d *day) addChanges(timed *day) {
 // changeBetween reports whether a heartbeat or an end has confirmed the last
 // number of the old take, and a line has delivered message 1 of the next one right after that.
 func changeBetween(old, next *take) (change Times, isConfirmed bool) {
-	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
-	change = Times{From: min(max(next.began, old.confirmed.From), old.confirmed.To), To: next.began}
-	limit := min(old.silence(), LongestPause)
-	if old.HasEnded { // Only a whole take could be missing.
+	// The old sender may repeat its confirmation for hours (old.confirmed). The moment nearest to message 1 (next.began) counts.
+	confirmedAt := min(max(next.began, old.confirmed.From), old.confirmed.To)
+	change = Times{From: confirmedAt, To: next.began}
+	limit := min(old.silence(), LongestPause) // The silence is three heartbeat intervals.
+	if old.HasEnded {                         // No message follows an End of Session, so only a whole take could be missing.
 		limit = LongestPause
 	}
 	isPrompt := max(change.To-change.From, change.From-change.To) <= limit
-	return change, next.lowest == 1 && isPrompt
+	lineDeliveredFirst := next.lowest == 1
+	return change, lineDeliveredFirst && isPrompt
 }
 
 // linkTakes lets each confirmed change prove the end of the old take and the beginning of the next one.
@@ -53,17 +59,21 @@ func (d *day) linkTakes() {
 	}
 	for _, old := range d.ordered {
 		for _, next := range old.successors {
-			if slices.ContainsFunc(concurrent[next], old.precedes) || slices.ContainsFunc(concurrent[old], next.follows) {
+			isAmbiguous := slices.ContainsFunc(concurrent[next], old.precedes) || slices.ContainsFunc(concurrent[old], next.follows)
+			if isAmbiguous {
 				continue
 			}
 			old.hasNext = true
 			next.hasPrevious = true
+			// If one take lies within the trading hours and no packet of its own bounds it on this side, its proof rests on
+			// the other take. That take then counts for the verdict too.
 			old.closesASide = old.closesASide || next.isPresent() && !next.hours.hasStart
 			next.closesASide = next.closesASide || old.isPresent() && !old.hours.hasEnd
 		}
 	}
 }
 
+// precedes reports whether a confirmed change leads from t to next.
 func (t *take) precedes(next *take) bool { return slices.Contains(t.successors, next) }
 func (t *take) follows(old *take) bool   { return old.precedes(t) }
 
@@ -87,9 +97,10 @@ func (t *take) leadsTo(other *take) bool {
 	return slices.Contains(reached, other)
 }
 
-// isUnconfirmed reports whether another take follows t within the hours, and nothing shows that t was over by then.
+// isUnconfirmed reports whether another take follows t within the trading hours, and neither a confirmed change nor a packet
+// after the close shows that t was over by then.
 func (d *day) isUnconfirmed(t *take) bool {
-	next := slices.Index(d.ordered, t) + 1
+	next := slices.Index(d.ordered, t) + 1 // It is 0 for a take without packets, which d.ordered does not list.
 	isFollowed := 0 < next && next < len(d.ordered) && d.ordered[next].hours.hasPacket
 	return isFollowed && !t.hasNext && !t.hours.hasEnd
 }

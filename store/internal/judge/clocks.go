@@ -16,11 +16,15 @@ import (
 // really sent before a close at 16:00, and does not prove the last seconds. So the date is judged with the times as they are
 // given, and again after all of them are converted to our clock. The worst result counts.
 //
-// In a bucket, each node has its own clock, and each of these serves as ours in turn. So does the clock of each source that
-// has measured the offset of another one, because a copy must not get a better verdict than its source.
+// In a bucket, each node has its own clock, and each of these serves as ours in turn. So does the clock of each source (a site
+// from which a repair has copied) that has measured an offset, because a copy must not get a better verdict than its source.
+//
+// A Clock's Owner is Us for a named node or site, Peer for a site that has not named itself, and Venue for the time within a
+// fetched message.
 
 // byAllClocks returns the worst result, because nothing shows which of two clocks is right.
 func byAllClocks(f Facts) Result {
+	// The outages that a stepped clock hides are found once, from the given times, and count in each conversion.
 	f.hidden = prove(f).hiddenOutages()
 	given := byGivenTimes(f)
 	result := given
@@ -36,7 +40,7 @@ func byAllClocks(f Facts) Result {
 			result.Unproved[i].Cause = ClockOffset
 		}
 	}
-	// A clock without a measured offset cannot be converted. Report it if the verdict depends on it.
+	// A clock without a measured offset cannot be converted. Report it as trusted if the verdict is worse without it.
 	uncompared := f.uncomparedClocks()
 	if len(uncompared) > 0 && byGivenTimes(f.without(uncompared...)).Verdict.IsWorseThan(result.Verdict) {
 		result.Trusted = uncompared
@@ -79,6 +83,7 @@ func (f Facts) conversions() (all []conversion) {
 // measurements, choose picks one. A time without a site name may come from any of these clocks, so choose picks among all.
 func (f Facts) conversionTo(node string, choose func([]time.Duration) time.Duration) conversion {
 	c := f.measuredFrom(node, choose)
+	// Only the clocks of other sites are converted, not that of the node itself or of the venue.
 	maps.DeleteFunc(c, func(clock Clock, _ time.Duration) bool { return clock == Clock{Node: node} || clock.Owner == Venue })
 	others := slices.Collect(maps.Values(c))
 	for _, clock := range f.clocks() {
@@ -86,11 +91,13 @@ func (f Facts) conversionTo(node string, choose func([]time.Duration) time.Durat
 			c[clock] = choose(others)
 		}
 	}
-	maps.DeleteFunc(c, func(_ Clock, ahead time.Duration) bool { return ahead.Abs() <= moldcast.ClockSkew })
+	isInsignificant := func(_ Clock, ahead time.Duration) bool { return ahead.Abs() <= moldcast.ClockSkew }
+	maps.DeleteFunc(c, isInsignificant)
 	return c
 }
 
-// measuredFrom chooses one offset for each clock that a node has measured. It then adds the clocks that those sites have measured, and so on.
+// measuredFrom chooses one offset for each clock that a node has measured. It then adds the clocks that those sites have
+// measured, and so on: if B is 3 s ahead of the node and C is 2 s ahead of B, then C gets 5 s.
 func (f Facts) measuredFrom(node string, choose func([]time.Duration) time.Duration) conversion {
 	c := conversion{Clock{Node: node}: 0}
 	for {
@@ -146,21 +153,25 @@ func (c conversion) convert(t Times, clock Clock) Times {
 // comparison, unless several nodes have recorded.
 func (f Facts) uncomparedClocks() []Clock {
 	ours := f.clocksOf(Packet.isOurs)
+	isSingleNode := len(ours) == 1
 	isCompared := map[Clock]bool{}
 	for _, own := range ours {
 		for clock := range f.measuredFrom(own.Node, slices.Min) {
-			isCompared[clock] = isCompared[clock] || clock != own || len(ours) == 1
-			if isSource := clock != own && clock.Owner != Venue; isSource { // A recovery stream supplies its times without a name.
+			isCompared[clock] = isCompared[clock] || clock != own || isSingleNode
+			// A recovery stream supplies its times without a site name. They count as compared once any source is.
+			if isSource := clock != own && clock.Owner != Venue; isSource {
 				isCompared[Clock{Node: own.Node, Owner: Peer}] = true
 			}
 		}
 	}
+	// HasUncomparedPeer says that an unnamed site has supplied times, and that none of the offsets is its own.
 	return only(f.clocks(), func(c Clock) bool { return !isCompared[c] || c.Owner == Peer && f.HasUncomparedPeer })
 }
 
 // clocks returns each clock that has timed a packet.
 func (f Facts) clocks() []Clock { return f.clocksOf(func(Packet) bool { return true }) }
 
+// clocksOf returns the clocks of the packets that counts accepts.
 func (f Facts) clocksOf(counts func(Packet) bool) (clocks []Clock) {
 	for _, t := range f.Takes {
 		for _, p := range t.Packets {

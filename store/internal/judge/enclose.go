@@ -20,12 +20,12 @@ import (
 type enclosure struct {
 	seqs moldcast.Range // the messages that may have been sent within the period
 
-	hasStart, hasEnd bool // a packet beyond that side, or the bound of the session, limits seqs there
-	isOutside        bool // the unbounded side of the period lies beyond all packets
+	hasStart, hasEnd bool // a packet before or after the period, or message 1 or an End of Session, limits seqs on that side
+	isOutside        bool // the period lacks a beginning or an end, and has no packet
 
 	hasPacket  bool // a packet lies within the period
-	isActive   bool // such a packet is no End of Session
-	hasMessage bool // such a packet has messages
+	isActive   bool // a packet within the period is no End of Session
+	hasMessage bool // a packet within the period has messages
 }
 
 // enclose places the packets of t around a period. It returns the zero value for the zero period.
@@ -47,10 +47,10 @@ func (t *take) enclose(period Times) (e enclosure) {
 	e.seqs = ledger.Onward(1)
 	for _, p := range t.Packets {
 		switch {
-		case p.Time <= period.From && p.First <= inside.First:
+		case p.Time <= period.From && p.First <= inside.First: // Both its time and its numbers lie before the period.
 			e.hasStart = true
 			e.seqs.First = max(e.seqs.First, min(p.Next, inside.First))
-		case p.Time >= period.To && p.First >= inside.Next:
+		case p.Time >= period.To && p.First >= inside.Next: // Both lie after the period.
 			e.hasEnd = true
 			e.seqs.Next = min(e.seqs.Next, p.First)
 		case period.From < p.Time && p.Time < period.To:
@@ -72,18 +72,20 @@ func (t *take) checkSides(e *enclosure, period Times) {
 	}
 	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
 
-	// A single packet far from all others closes no side, because its time may be wrong. Converted times have passed this
-	// check before their conversion. They would fail it now, because Take.Packets is a sample that is dense only at the given
-	// borders.
+	// A single packet far from all others closes no side, because its time may be wrong. Times that were converted to another
+	// site's clock have passed this check before. They would fail it now, because t.Packets is a sample that is dense only at
+	// the unconverted borders of the period.
 	last := len(times) - 1
 	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= LongestPause)
 	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= LongestPause)
-	e.hasStart = e.hasStart && (isFirstSure || t.isConverted || t.Seqs.First == 1)
-	e.hasEnd = e.hasEnd && (isLastSure || t.isConverted || t.HasEnded && e.seqs.Next == t.Seqs.Next)
+	beginsSession := t.Seqs.First == 1
+	reachesEndOfSession := t.HasEnded && e.seqs.Next == t.Seqs.Next
+	e.hasStart = e.hasStart && (isFirstSure || t.isConverted || beginsSession)
+	e.hasEnd = e.hasEnd && (isLastSure || t.isConverted || reachesEndOfSession)
 
-	if period.From == 0 {
+	if period.From == 0 { // The period has no beginning.
 		e.isOutside = !e.hasPacket
-		e.hasStart = t.Seqs.First == 1 && e.hasPacket
+		e.hasStart = beginsSession && e.hasPacket
 	}
 	if period.To == Forever {
 		e.isOutside = !e.hasPacket

@@ -11,6 +11,9 @@ import (
 
 // This file has the input and the output of Day. Package verify collects the Facts from an archive, and the tests read them
 // from the timelines in testdata. Each time names the Clock that has measured it, because the clocks of two sites may differ.
+//
+// A unit is a part of a feed with its own sequence numbers. A source is another site, from which a repair has copied packets
+// and their times. The verdicts are, from the best to the worst: complete, intact, unverified and incomplete.
 
 // Times is a period. It includes From, and excludes To.
 type Times = ledger.Times
@@ -34,8 +37,8 @@ type Facts struct {
 	Now  moldcast.Stamp
 
 	Date  Times // all of the date, also before the open and after the close
-	Hours Times // zero on a day without trading; a PeriodAlone may begin at 0, or end at Forever
-	Usual Times // the hours that the date would have without its holiday, joined with Hours
+	Hours Times // the trading hours; zero on a day without trading; a PeriodAlone may begin at 0, or end at Forever
+	Usual Times // the hours that the date would have if it were no holiday, widened to include Hours
 
 	// OtherHours must be proved too, unless they are zero. Version 1.1 has not stored which hours an imported date had.
 	OtherHours Times
@@ -61,8 +64,8 @@ type Facts struct {
 	Offsets           []Offset // all that were measured
 	HasUncomparedPeer bool     // a source without a site name has supplied times, and none of the offsets is its own
 
-	// hidden is the result of day.hiddenOutages. It is found once, from the given times, and stays the same in each
-	// conversion.
+	// hidden has the outages that a step of a clock hides. They are found once, from the given times, and stay the same when
+	// the times are converted to another clock.
 	hidden []Unproved
 }
 
@@ -72,7 +75,7 @@ type Period struct {
 	Clock Clock
 }
 
-// A Restart is a ledger.Restart with its clock.
+// A Restart is the change from one capture process of a site to the next, with the clock that has timed it.
 type Restart struct {
 	ledger.Restart
 	Clock Clock
@@ -89,8 +92,8 @@ type Line struct {
 type Take struct {
 	Contents
 
-	// OnDate and InHours say that its messages reach into these periods. Lost and pruned ones count too.
-	// Without hours, the whole date counts as the hours.
+	// OnDate and InHours say that the take's messages reach into the date and into its hours. Lost and pruned messages count
+	// too. Without hours, the whole date counts as the hours.
 	OnDate, InHours bool
 
 	Seqs      moldcast.Range // from its first message to the last known one; First is above 1 after a late join
@@ -109,7 +112,8 @@ type Take struct {
 	// the message at that border. The time of that message may be an estimate, so the border may be wrong.
 	Estimated []moldcast.Range
 
-	// IsStoredTwice says that another take of the date has one of its messages too, and does not only begin alike.
+	// IsStoredTwice says that another take of the date has one of these messages too. Two takes that merely begin with the
+	// same messages do not count.
 	IsStoredTwice bool
 
 	// Refused has messages that arrived while the disk was full.
@@ -120,10 +124,10 @@ type Take struct {
 
 // Contents say what a recording lacks, and what is wrong with it.
 type Contents struct {
-	Holes  []moldcast.Hole
-	Doubts []moldcast.Doubt
-	Faults []verdict.Fault
-	Pruned []moldcast.Range
+	Holes  []moldcast.Hole  // messages that are known to exist, and are missing
+	Doubts []moldcast.Doubt // possible restarts of the sender, and losses of unknown size
+	Faults []verdict.Fault  // damaged, replaced or missing files
+	Pruned []moldcast.Range // messages that retention has deleted
 
 	IsUnreadable bool   // it has a fault that Faults cannot describe
 	LostPackets  uint64 // counts lost packets that have no sequence numbers
@@ -180,7 +184,7 @@ type Result struct {
 	MayBeMisdated bool
 
 	UnusedLines []string      // may carry a missing unit, so the verdict is at best intact
-	ClockAhead  time.Duration // is set if the offset of a clock has made the verdict worse
+	ClockAhead  time.Duration // the offset of a clock, if it has made the verdict worse
 	Trusted     []Clock       // the verdict rests on these clocks, which could not be compared with ours
 }
 

@@ -18,6 +18,9 @@
 //     Times prove nothing about an outage if a clock has stepped. See steps.go.
 //
 // This file has the rules 4 and 5. The folder testdata has examples of each rule.
+//
+// The verdicts are, from the best to the worst: complete, intact (nothing is known to be wrong, but that is no proof),
+// unverified and incomplete.
 package judge
 
 import (
@@ -76,8 +79,8 @@ func byGivenTimes(f Facts) Result {
 
 	r := Result{Hours: f.Hours}
 	switch {
-	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded):
-		r.Unproved = append(d.unprovedHours(), f.hidden...)
+	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded): // A period that a user names is always judged.
+		r.Unproved = append(d.unprovedHours(), f.hidden...) // f.hidden has the outages that a step of a clock hides.
 		r.checkLines(f)
 	case !d.hasHours():
 		r.Absence = Closed
@@ -90,6 +93,8 @@ func byGivenTimes(f Facts) Result {
 		scope := d.scopeOf(t)
 		scope.Limit = d.limitOf(t, r.Unproved)
 		r.MayBeMisdated = r.MayBeMisdated || t.mayBeMisdated()
+		// The take cannot be complete if estimated times may have put messages on another date, or two takes have the
+		// same messages.
 		if t.mayBeMisdated() || t.IsStoredTwice {
 			scope.Limit = verdict.Worst(scope.Limit, verdict.Intact)
 		}
@@ -105,10 +110,10 @@ func byGivenTimes(f Facts) Result {
 // between two sessions may hide a third one.
 func withoutHours(f Facts) (r Result) {
 	d := prove(f)
-	var sessions Times
+	var sessions Times // from the first packet of all takes to the last one that is no End of Session
 	for _, t := range d.takes {
 		all := ledger.Onward(1)
-		whole := Scope{
+		whole := Scope{ // Every message of the take counts, whatever its time is.
 			IsJudged: true, AlwaysCounts: true, HasStart: t.Seqs.First == 1, HasEnd: t.HasEnded,
 			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever}, Overdue: d.overdueOf(t),
 		}
@@ -123,7 +128,7 @@ func withoutHours(f Facts) (r Result) {
 	if isSilent && len(f.Takes) == 0 {
 		r.Absence = Unknown
 	}
-	if r.Verdict != "" {
+	if hasTakes := r.Verdict != ""; hasTakes {
 		r.checkLines(f)
 	}
 	if len(r.Unproved) > 0 || isSilent {
@@ -135,7 +140,9 @@ func withoutHours(f Facts) (r Result) {
 // checkLines is rule 5 for a feed whose units the configuration does not name. A line that has never delivered a packet may
 // carry a unit that is missing altogether.
 func (r *Result) checkLines(f Facts) {
-	areCopies := len(f.Lines) <= 2 && !f.HasVanishedUnit // Two lines are usually A and B, which carry the same units.
+	// Two lines are usually A and B, which carry the same units. A unit that had a recording on an earlier date and has none
+	// now speaks against that.
+	areCopies := len(f.Lines) <= 2 && !f.HasVanishedUnit
 	for _, line := range f.Lines {
 		if !areCopies && !line.IsStandby && !line.HasDelivered {
 			r.UnusedLines = append(r.UnusedLines, line.Name)
@@ -148,6 +155,7 @@ func (f Facts) reachesHours() bool {
 	return slices.ContainsFunc(f.Takes, func(t Take) bool { return t.InHours })
 }
 
+// add appends the result of one take, which may make the verdict of the date worse.
 func (r *Result) add(p Part) {
 	r.Parts = append(r.Parts, p)
 	if p.Counts {

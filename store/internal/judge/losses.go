@@ -22,6 +22,9 @@ import (
 //	DateSeqs     [======================================================]   up to the first packet of a later date
 //	HoursSeqs                [===============]
 //	Skipped                                            [================]
+//
+// A hole is a range of missing messages. A doubt is a possible restart of the sender, or a loss of unknown size. The verdicts
+// are, from the best to the worst: complete, intact, unverified and incomplete.
 
 // A Scope says which numbers of a take concern a verdict, and what the packets prove about them.
 type Scope struct {
@@ -32,15 +35,15 @@ type Scope struct {
 	DateSeqs  moldcast.Range   // may have been sent on the date
 	HoursSeqs moldcast.Range   // may have been sent within the hours; DateSeqs if the date has none
 	Skipped   []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
-	Overdue   moldcast.Range   // a hole among them counts as lost even while it is still requested
+	Overdue   moldcast.Range   // a hole among them counts as lost even while the capture still requests it
 
 	HasStart, HasEnd bool // a packet or a confirmed change of take closes that side of the hours
-	IsOutside        bool // the unbounded side of a period lies beyond all packets
+	IsOutside        bool // a user has named a period without a beginning or an end, and it has no packet
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
 	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
 	MissesBeginning  bool // the take began above message 1, although a capture was already running
 
-	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
+	Limit verdict.Verdict // the best verdict that the unproved time allows (rule 3), or "" for any
 }
 
 // A Part is the result for one take. Its Contents have only what counts against the verdict.
@@ -60,12 +63,12 @@ func (s Scope) Judge(c Contents) Part {
 	p.Faults = only(c.Faults, s.isTouchedBy)
 	e := verdict.Evidence{
 		HasStart: s.HasStart && !s.MissesBeginning, HasEnd: s.HasEnd, Pending: c.IsUnsynced,
-		Numbered: !c.IsRaw || !s.AlwaysCounts,
-		Pruned:   !s.NeedsNoProof && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
+		Numbered: !c.IsRaw || !s.AlwaysCounts,                                           // Outside the hours, a feed without numbers does not lower the verdict.
+		Pruned:   !s.NeedsNoProof && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Pruning forgets holes too.
 		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
 	}
 	for i, h := range p.Holes {
-		if h.Awaited && !h.Range.Overlaps(s.Overdue) {
+		if mayStillArrive := h.Awaited && !h.Range.Overlaps(s.Overdue); mayStillArrive {
 			e.Pending = true
 		} else {
 			p.Holes[i].Awaited = false
@@ -95,8 +98,8 @@ func (s Scope) divideHoles(holes []moldcast.Hole) (lost, excused []moldcast.Hole
 	return lost, excused
 }
 
-// isTouchedBy reports whether a fault concerns the date. That includes the two messages that enclose the date, because the
-// verdict rests on them.
+// isTouchedBy reports whether a fault (a damaged, replaced or missing file) concerns the date, by its numbers and by its
+// times. The two messages that enclose the date count too, because the verdict rests on them.
 func (s Scope) isTouchedBy(f verdict.Fault) bool {
 	return f.Touches(s.DateSeqs.Widen()) && f.Since <= s.Date.To && s.Date.From < cmp.Or(f.Until, Forever)
 }
@@ -106,25 +109,29 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 	isAcross := func(skipped moldcast.Range) bool { return skipped.Widen().Includes(d.Range) }
 	switch {
 	case d.Reason == moldcast.Unexplained:
-		return true
+		return true // Files differ from the audit log, which may concern any message.
 	case d.MayBeConflict():
 		return true // The wrong sender may also have supplied messages that the other one lost.
 	case d.Reason == moldcast.Skipped && slices.ContainsFunc(s.Skipped, isAcross):
 		return false // A restart of the sender during a chosen stop changes nothing of what was recorded.
 	case d.Reason == moldcast.Undecided && d.Time > s.Date.To:
-		return false // The first packets of a morning wait beside yesterday's take, but their loss is not of yesterday.
+		return false // A kill has lost packets of a later date, while they waited to be assigned to this take or a new one.
 	case d.Reason == moldcast.Replaced && d.Range.First == s.DateSeqs.Next:
-		return true // The message that closes the date may be of another take.
+		return true // A repair has supplied the message that closes the date unchecked, so it may be of another take.
 	case d.IsDiscontinuity():
+		// The restart may lie within the date, or between the date and a message that encloses it.
 		return d.Range.Intersect(s.DateSeqs.Widen()).Len() > 1 || d.Range.Overlaps(s.DateSeqs)
 	}
-	// A loss of unknown size lies after the last packet that had arrived by then.
+	// A loss of unknown size lies after the last packet that had arrived by then. It concerns the date if no later packet
+	// closes the date, or if it begins within the numbers of the date.
 	return s.DateSeqs.Next == ledger.MaxSeq || s.DateSeqs.Contains(d.Range.First)
 }
 
 // scopeOf places the numbers of a take by the times of its packets.
 func (d *day) scopeOf(t *take) Scope {
 	usual := t.enclose(d.Usual)
+	// A take always counts if it has a part in the hours (isPresent), or if a confirmed change from or to it proves the
+	// beginning or the end of a take that has (closesASide).
 	s := Scope{
 		AlwaysCounts: t.isPresent() || t.closesASide, NeedsNoProof: !d.hasHours(),
 		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.skippedByChoice(t, usual), HasStart: true, HasEnd: true,
@@ -164,11 +171,12 @@ func (d *day) overdueOf(t *take) moldcast.Range {
 // chosen such a late join, so the date is at best intact. It is no worse than that, because some venues reset to a number
 // above 1.
 func (d *day) missesBeginning(t *take) bool {
-	joined := t.received.From
+	joined := t.received.From // the time of its first packet
 	isLateJoin := t.Seqs.First > 1 && t.messages != Times{} && len(t.Pruned) == 0
 	if !isLateJoin || d.IsImported || d.Kind == PeriodAlone || joined < d.Date.From {
 		return false
 	}
+	// A capture must have been running for long enough to receive a heartbeat, or since the last message of an earlier take.
 	since := joined - max(longestIdle, t.silence())
 	for _, old := range d.ordered {
 		if old.messages.To < joined {
@@ -186,10 +194,10 @@ func (d *day) skippedByChoice(t *take, usual enclosure) (all []moldcast.Range) {
 		skipped, between, isChosen := t.skippedBy(stop)
 		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From
 		switch {
-		case !isChosen:
+		case !isChosen: // The numbers stay a loss.
 		case !reachesHours, isOutside && !skipped.Overlaps(usual.seqs):
 			all = append(all, skipped)
-		default: // Another site may have covered the part within the hours.
+		default: // The stop reaches into the hours, which another site may have covered. Only the numbers outside them are chosen.
 			inHours := moldcast.SetOf([]moldcast.Range{usual.seqs})
 			all = append(all, inHours.Missing(skipped)...)
 		}
@@ -214,7 +222,7 @@ func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Ti
 	skipped = ledger.Onward(1)
 	for _, p := range t.Packets {
 		switch {
-		case !p.isOurs():
+		case !p.isOurs(): // A fetched or copied packet says nothing about our lines.
 		case p.Time <= stop.From:
 			before = p
 			skipped.First = max(skipped.First, p.Next)
@@ -223,17 +231,19 @@ func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Ti
 			skipped.Next = min(skipped.Next, p.First)
 		}
 	}
+	// The silence is three heartbeat intervals. Outside the hours, heartbeats may be as far as longestIdle apart.
 	isNear := func(p Packet, apart moldcast.Stamp) bool {
 		return apart <= t.silence() || !p.hasMessages() && apart <= longestIdle
 	}
 	if isLateJoin := before.Time == 0; isLateJoin {
-		skipped.Next = t.lowest
+		skipped.Next = t.lowest // the lowest number that a line has delivered, at any site
 		isChosen = after.Time-stop.To <= t.silence()
 	} else {
 		isChosen = stop.IsOrderly && isNear(before, stop.From-before.Time) && isNear(after, after.Time-stop.To)
 	}
 	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Observation) bool { return skipped.Overlaps(r.Seqs()) })
-	return skipped, Times{From: before.Time, To: after.Time}, isChosen && after.Time != 0 && !hadFullDisk
+	hasResumed := after.Time != 0
+	return skipped, Times{From: before.Time, To: after.Time}, isChosen && hasResumed && !hadFullDisk
 }
 
 // only returns a new list with the elements that keep accepts. It is never nil.

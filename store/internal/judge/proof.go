@@ -25,7 +25,7 @@ type day struct {
 	takes     []*take        // in the order of Facts.Takes
 	ordered   []*take        // the takes with packets, by the time of their first packet
 	proved    ledger.TimeSet // no message can have been sent unnoticed
-	watched   ledger.TimeSet // a capture was running, here or at a source
+	watched   ledger.TimeSet // a capture was running, here or at a site from which a repair has copied
 	receiving ledger.TimeSet // watched, without the times in which the lines are known to be cut
 }
 
@@ -34,7 +34,7 @@ func (d *day) hasHours() bool { return d.Hours != Times{} }
 // A take is a Take with a summary of its packets.
 type take struct {
 	Take
-	hours enclosure // how its packets lie around the trading hours
+	hours enclosure // how its packets lie around the trading hours, and which numbers may have been sent within them
 
 	// Each of these has the earliest and the latest time of some of its packets.
 	received  Times // all packets
@@ -45,14 +45,15 @@ type take struct {
 	lowest moldcast.Seq   // the lowest number that a line has delivered or announced, at any site
 	began  moldcast.Stamp // the time of message 1, or 0; after a clock was set back, later packets have lower times
 
-	successors []*take // a confirmed change leads to each of them
+	successors []*take // a confirmed change (last heartbeat, then promptly message 1) leads to each of them
 
 	hasPrevious, hasNext bool // a confirmed change links it to another take
-	closesASide          bool // that link proves the beginning or the end of a take within the hours
+	closesASide          bool // that link is the only proof that the other take begins or ends there, within the hours
 	isReplaced           bool // its heartbeats have continued beside a later take
 }
 
-// isPresent reports whether the take has a part in the hours. The packets on both sides may show that, although no time lies within them.
+// isPresent reports whether the take has a part in the trading hours. A packet before the open and one after the close may
+// show that, although no packet lies within the hours.
 func (t *take) isPresent() bool {
 	isEnclosed := t.hours.hasStart && t.hours.hasEnd && t.hours.seqs.Overlaps(t.Seqs)
 	return t.InHours || t.hours.hasPacket || isEnclosed
@@ -64,6 +65,7 @@ func (t *take) isRecorded() bool {
 	return t.hours.isActive || t.isPresent() && !t.hours.seqs.Intersect(t.Seqs).Empty()
 }
 
+// silence returns three heartbeat intervals. After so long without a packet, the lines may be cut.
 func (t *take) silence() moldcast.Stamp { return Silence(t.Heartbeat) }
 
 // prove finds the proved time.
@@ -106,7 +108,9 @@ func (f Facts) watchedTimes() []Times {
 	running := uptime.Running(f.Processes)
 	times := running.Within(Times{To: Forever})
 	outages := uptime.Outages(f.Processes)
-	if last := outages[len(outages)-1]; f.IsRunning && last.From > 0 { // A capture stores a sign of life only once a minute.
+	// The last outage lasts from the latest sign of life for ever. It is none if the capture is still running, because a
+	// capture stores a sign of life only once a minute. Without any process, it begins at 0.
+	if last := outages[len(outages)-1]; f.IsRunning && last.From > 0 {
 		times = append(times, last.Times)
 	}
 	for _, w := range f.Watched {
@@ -122,13 +126,15 @@ func summarize(facts Take, hours Times) *take {
 	// Only packets within the numbers of the take prove anything. Another site may have seen earlier ones, and have pruned
 	// the messages between. A bucket may have received the evidence of another site before the messages.
 	t.Packets = only(t.Packets, func(p Packet) bool { return t.Seqs.First <= p.Next && p.Next <= t.Seqs.Next })
-	reached := map[bool]moldcast.Seq{} // by Packet.isOurs, because the lines of another site may lag
+	// Drop each heartbeat that announces less than was received before it. Our own packets (true) and all others (false) are
+	// followed apart, because the lines of another site may lag.
+	reached := map[bool]moldcast.Seq{}
 	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
 		if p.hasMessages() {
 			reached[p.isOurs()] = max(reached[p.isOurs()], p.Next)
 			return false
 		}
-		return p.Next < reached[p.isOurs()] // This is the heartbeat of an old site, or of a slow line.
+		return p.Next < reached[p.isOurs()] // It comes from a sender that the feed has left, or from a slow line.
 	})
 	for _, p := range t.Packets {
 		t.received.Add(p.Time)
@@ -144,7 +150,7 @@ func summarize(facts Take, hours Times) *take {
 		if p.First == 1 {
 			t.began = cmp.Or(t.began, p.Time)
 		}
-		if !p.IsFetched {
+		if !p.IsFetched { // The answer to a request has not come from a line.
 			t.lowest = min(t.lowest, p.First)
 		}
 	}
@@ -155,7 +161,7 @@ func summarize(facts Take, hours Times) *take {
 // addProvedTime adds the time that one take proves: all of it while the take was active, and after that only the time in which
 // a capture was receiving.
 func (d *day) addProvedTime(t *take) {
-	active, until := t.active, t.received.To+1
+	active, until := t.active, t.received.To+1 // A period excludes its end, so +1 includes the last packet.
 	for _, next := range d.ordered {
 		// If the heartbeats of t go on beside the next take, they did not show that no other take was running.
 		isReplaced := next.succeeds(t) && t.outlasts(next)
@@ -173,7 +179,7 @@ func (d *day) addProvedTime(t *take) {
 		d.proved.Add(over)
 		return
 	}
-	var repeated ledger.TimeSet
+	var repeated ledger.TimeSet // when the lines kept delivering the last heartbeat or the end
 	for _, r := range t.Repeated {
 		repeated.Add(r.Times)
 	}
@@ -188,7 +194,8 @@ func (d *day) addProvedTime(t *take) {
 	d.proved.Add(outages.Missing(over)...)
 }
 
-// succeeds reports whether t comes after the old take: it has later messages, or has announced message 1 after the old one's.
+// succeeds reports whether t comes after the old take: it has announced message 1 after the old take's messages, or it has
+// later messages and the old take has not followed it.
 func (t *take) succeeds(old *take) bool {
 	return t.beginsAfter(old) || t.messages.To > old.messages.To && !t.givesWayTo(old)
 }
@@ -210,7 +217,8 @@ func (t *take) beginsAfter(old *take) bool {
 func (t *take) outlasts(next *take) bool {
 	return slices.ContainsFunc(t.Packets, func(p Packet) bool {
 		first := slices.IndexFunc(next.Packets, func(o Packet) bool { return o.Clock == p.Clock })
-		return next.Packets[max(first, 0)].Time+t.silence() < p.Time
+		nextBegan := next.Packets[max(first, 0)].Time // If the clock of p has timed none, the first packet of all counts.
+		return nextBegan+t.silence() < p.Time
 	})
 }
 
@@ -218,7 +226,8 @@ func (t *take) outlasts(next *take) bool {
 // The hours were proved by then, and a session of the evening does not take that back.
 func (d *day) wasAloneAfterClose(t, next *take) bool {
 	isBetween := func(p Packet) bool { return d.Hours.To <= p.Time && p.Time+t.silence() < next.received.From }
-	return d.hasHours() && next.lowest == 1 && slices.ContainsFunc(t.Packets, isBetween)
+	beginsSession := next.lowest == 1
+	return d.hasHours() && beginsSession && slices.ContainsFunc(t.Packets, isBetween)
 }
 
 // outagesIn returns the parts of a period in which nobody was receiving. It leaves out brief outages.

@@ -18,6 +18,8 @@ import (
 //
 // The numbers of the files do not depend on a clock. They still show which packets came before a restart of the capture, and
 // which after it.
+//
+// A take is one run of a sender's numbers. A source is another site, from which a repair has copied packets with their times.
 
 // hiddenOutages returns the outages that may hide a session of the date, although the times do not show them. A restart is
 // harmless if one take has run on both sides of it, if it lies outside the hours, or if another site has covered it.
@@ -28,9 +30,10 @@ func (d *day) hiddenOutages() (all []Unproved) {
 		highest := max(r.stopped, stored.Started)
 		var outage Unproved
 		switch {
-		case highest > r.started+uptime.Brief:
+		case highest > r.started+uptime.Brief: // The clock of this capture has gone back.
 			outage = Unproved{Times{From: r.started, To: highest}, ClockSetBack}
 		case r.started >= r.stopped+uptime.Brief && d.hasOtherClockStepped(r.clock.Node):
+			// The outage is visible, but the times of the site that seems to cover it cannot be trusted.
 			outage = Unproved{Times{From: r.stopped, To: r.started}, ClockOffset}
 		default:
 			continue
@@ -62,26 +65,30 @@ type restart struct {
 	stopped moldcast.Stamp // the highest time before the restart
 	started moldcast.Stamp // the lowest time after it
 
-	wasSynchronized     bool // so the clock can have been wrong only after the restart
+	wasSynchronized     bool // a time daemon kept the clock right before the restart, so only later times can be wrong
 	hasBefore, hasAfter bool // the date has a session on that side
 	isBridged           bool // one take has run on both sides, so its numbers show all that was sent
 }
 
 // restartOf sorts the packets of the restarted capture into those before and after the restart, by the numbers of their files.
+// FirstFile is the first file of the new process.
 func (d *day) restartOf(stored Restart) restart {
 	r := restart{clock: stored.Clock, stopped: stored.Stopped, started: stored.Started, wasSynchronized: stored.WasSynchronized}
 	for _, t := range d.ordered {
 		var ranBefore, runsAfter bool
 		for _, p := range t.Packets {
 			switch {
-			case p.Clock != r.clock, p.File == 0:
-			case p.File < stored.FirstFile && p.IsCopied: // Its File may be too low, so its time may lie after the restart.
+			case p.Clock != r.clock, p.File == 0: // Another capture has received the packet, or its file is unknown.
+			case p.File < stored.FirstFile && p.IsCopied:
+				// The file number of a copied packet may be too low. Its time may lie after the restart, so r.stopped ignores it.
 				ranBefore = true
 			case p.File < stored.FirstFile:
 				r.stopped = max(r.stopped, p.Time)
 				ranBefore = true
 			default:
 				r.started = min(r.started, p.Time)
+				// A repeated end does not show that the take still runs. Nor does a heartbeat that goes on beside a later
+				// take.
 				runsAfter = runsAfter || p.hasMessages() || !p.IsEnd && !t.isReplaced
 			}
 		}
@@ -123,6 +130,7 @@ func (d *day) isConcernedBy(r restart) bool {
 // isCoveredElsewhere reports whether another capture was receiving during the whole outage, or
 // other clocks show one take on both sides. The ends of the outage get the offsets that make it longest.
 func (d *day) isCoveredElsewhere(r restart) bool {
+	// Collect how far any other clock may be ahead of the restarted one, whichever of the two has measured that.
 	offsets := slices.Collect(maps.Values(d.measuredFrom(r.clock.Node, slices.Min)))
 	offsets = slices.AppendSeq(offsets, maps.Values(d.measuredFrom(r.clock.Node, slices.Max)))
 	for _, o := range d.Offsets {
@@ -132,15 +140,18 @@ func (d *day) isCoveredElsewhere(r restart) bool {
 	}
 	var outage Times
 	outage.Add(r.stopped+moldcast.Stamp(slices.Min(offsets)), r.started+moldcast.Stamp(slices.Max(offsets)))
-	outage.To++
+	outage.To++ // A period excludes its end.
+	// Only the part within the hours needs to be covered.
 	if judged := d.judgedHours(); d.Kind != DateWithoutHours && outage.From < judged.To && judged.From < outage.To {
 		outage = Times{From: max(outage.From, judged.From), To: min(outage.To, judged.To)}
 	}
+	// Prove the date again without the restarted clock. Times without a site name (Peer) may be those of the restarted source.
 	others := prove(d.timedBy(func(c Clock) bool {
 		mayBeThatSource := c.Owner == Peer && !d.isOurCapture(r.clock)
 		return c != r.clock && !mayBeThatSource
 	}))
-	for _, t := range others.withOnlyClock(Clock{}).ordered { // The restart of a source does not spoil what we have proved ourselves.
+	var ourClock Clock // The restart of a source does not spoil what we have proved ourselves.
+	for _, t := range others.withOnlyClock(ourClock).ordered {
 		others.receiving.Add(t.messages)
 	}
 	spans := func(t *take) bool { return t.active.From <= outage.From && outage.To <= t.active.To && !t.isReplaced }

@@ -12,16 +12,19 @@ import (
 // This file has rule 3: what follows if some time within the trading hours is not proved, because no packets account for it
 // (proof.go). Usually the date is then unverified, and the report names the time and its cause, such as a capture that was
 // down. The date stays intact if the venue had a reason to be silent, such as before message 1 or after an End of Session.
+//
+// The verdicts are, from the best to the worst: complete, intact, unverified and incomplete. The silence of a take is three
+// heartbeat intervals, after which its next packet is overdue.
 
 // limitOf returns the best verdict that a take (one run of the sender's numbers) can have, given the unproved time.
 func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
 	switch {
-	case !t.isPresent():
+	case !t.isPresent(): // The take has no part in the hours.
 		return verdict.Complete
 	case len(unproved) > 0:
 		return verdict.Unverified
 	case d.proved.Lacks(d.judgedHours()), d.Kind == DateWithHours && d.Now < d.Hours.To:
-		return verdict.Intact
+		return verdict.Intact // Some time is excused but not proved, or the hours are not over yet.
 	}
 	return verdict.Complete
 }
@@ -39,7 +42,7 @@ func (d *day) judgedHours() Times {
 		received.Include(t.received)
 	}
 	judged := Times{From: cmp.Or(d.Hours.From, received.From, Forever), To: min(d.Hours.To, d.Now)}
-	if d.Hours.To == Forever {
+	if d.Hours.To == Forever { // A user has named a period without an end.
 		judged.To = received.To
 	}
 	return judged
@@ -54,7 +57,9 @@ func (d *day) unprovedHours() (all []Unproved) {
 			all = append(all, d.withCauses(d.unexcusedParts(gap, part))...)
 		}
 	}
-	if d.IsImported { // A file may begin and end anywhere, and its units a little apart from each other.
+	// An imported file may begin and end anywhere, and its units a little apart from each other. So only a long silence within
+	// a file counts.
+	if d.IsImported {
 		return only(all, func(u Unproved) bool { return u.Cause == Silent && u.To-u.From > LongestPause })
 	}
 	return all
@@ -64,22 +69,25 @@ func (d *day) unprovedHours() (all []Unproved) {
 // that make the date unverified, and leaves out those that keep it intact.
 func (d *day) unexcusedParts(gap, part Times) []Times {
 	before, after := d.takesAround(gap)
+	// The next take begins with message 1, and not much later than the hours end.
 	beginsSession := after.Seqs.First == 1 && after.received.From <= d.judgedHours().To+after.silence()
 	isPruned := slices.ContainsFunc(d.Takes, func(t Take) bool { return t.InHours && len(t.Pruned) > 0 })
 
-	// The last packets before a stop may not be stored. So an earlier take may have reached the hours, unless it was overdue at the open.
+	// That session is the first of the day if the proved time ends well before the open. If it ends just before, an earlier
+	// take may have reached the hours, because the last packets before a stop may not be stored.
 	beginsDay := beginsSession && gap.From <= max(d.Hours.From-before.silence(), 0)
 
-	// After a long silence, a fetched message 1 shows that the lines were cut. They may have missed more.
-	isRestart := beginsSession && (after.lowest == 1 || gap.To-gap.From <= after.silence())
-	followsEnd := before.HasEnded && after.Seqs.First <= 1
+	// If message 1 had to be requested after a long silence, the lines were cut, and they may have missed more.
+	lineDeliveredFirst := after.lowest == 1
+	isRestart := beginsSession && (lineDeliveredFirst || gap.To-gap.From <= after.silence())
+	followsEnd := before.HasEnded && after.Seqs.First <= 1 // The number is 0 if no take follows.
 	switch {
 	case beginsDay, isPruned && gap.From <= d.Hours.From:
 		return nil // The venue may have begun after the open, or retention has deleted the proof.
 	case d.IsRunning && gap.To == Forever && d.Now-gap.From <= before.silence():
 		return nil // The next packet is not overdue yet.
 	case isRestart, followsEnd:
-		return d.outagesIn(part) // The venue had a reason to be silent, if somebody was there to see that.
+		return d.outagesIn(part) // The venue had a reason to be silent, so only the time without a receiving capture remains.
 	}
 	return []Times{part}
 }
@@ -99,7 +107,8 @@ func (d *day) takesAround(gap Times) (before, after *take) {
 	return before, new(take)
 }
 
-// withCauses divides periods by their causes. This changes no verdict of a capture.
+// withCauses divides periods into the parts in which no capture was running (d.watched lacks them), and those in which one was
+// running but stored nothing. The causes serve the report. They affect only the verdict of imported files.
 func (d *day) withCauses(periods []Times) (all []Unproved) {
 	down := Down
 	if d.IsImported {
@@ -124,6 +133,7 @@ func (d *day) withCauses(periods []Times) (all []Unproved) {
 
 // causeOfSilence returns DiskFull if a packet was refused in the unproved time that begins at since, and else Silent.
 func (d *day) causeOfSilence(since moldcast.Stamp) Cause {
+	// No proved time lies between since and the refused packet.
 	isDuring := func(r ledger.Observation) bool {
 		return r.Time >= since && len(d.proved.Within(Times{From: since, To: r.Time})) == 0
 	}

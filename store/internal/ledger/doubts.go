@@ -16,13 +16,13 @@ const maxDoubts = 100
 //     to different runs of numbers, and the doubt has the range 3..7.
 //   - A loss of unknown size follows the last known message, such as when the host has dropped packets.
 //
-// A doubt is open until a source proves it harmless or a person accepts it. A provisional one counts only if its writer stops
+// A doubt is open until a repair proves it harmless or a person accepts it. A provisional one counts only if its writer stops
 // without removing it. A doubt must never get lost, so a list that grows too long is merged into wider doubts.
 //
 // The list is sorted by range. Copies of the Facts share it, so the methods return a new list and never change the old one.
 type Doubts []moldcast.Doubt
 
-// With adds an open or provisional doubt. It returns ds itself if that covers the discontinuity already.
+// With adds an open or provisional doubt. It returns ds itself if ds covers the discontinuity already.
 //
 // Two senders that conflict at two places may also have been mixed in between, where only one of them was received. So all
 // conflicts form one doubt, which spans them. A loss replaces the earlier one with the same reason and state.
@@ -45,7 +45,8 @@ func (ds Doubts) With(d moldcast.Doubt) Doubts {
 	return changed.bounded()
 }
 
-// Without removes the doubts for which ends returns true. It does not allocate if there is none, because Append calls it.
+// Without removes the doubts for which ends returns true. It does not allocate if there is none, because the writer calls
+// it when it appends a packet.
 func (ds Doubts) Without(ends func(moldcast.Doubt) bool) Doubts {
 	if !slices.ContainsFunc(ds, ends) {
 		return ds
@@ -90,14 +91,13 @@ func sidesOf(d moldcast.Doubt) moldcast.Range {
 	switch {
 	case !d.IsDiscontinuity() || d.State == moldcast.Proved:
 		return moldcast.Range{}
-	case d.Reason == moldcast.Skipped:
+	case d.Reason == moldcast.Skipped: // Its range reaches from one trusted message to the other already.
 		return d.Range
 	case d.HasTwoSides(): // Its range begins with the first message that is in doubt.
-		return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: d.Range.Next}
+		return moldcast.Range{First: d.Range.Widen().First, Next: d.Range.Next}
 	}
-	// Its first and its last message may be wrong too, so nothing links them to their neighbours. The calls of max keep the
-	// range above 0, and keep its end from wrapping around.
-	return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: max(d.Range.Next, d.Range.Next+1)}
+	// In the other kinds, the first and the last message may be wrong too, so the trusted ones are their neighbours.
+	return d.Range.Widen()
 }
 
 // SetDoubts replaces the doubts, and reports whether they have changed.
@@ -122,7 +122,7 @@ func (ds Doubts) Abandoned() Doubts {
 // copy of another node, in which the doubt is still open, would open it again.
 func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Merge(Doubts{d}) }
 
-// Merge adds the doubts of another copy. If both have the same doubt, the later of these states counts: provisional, open,
+// Merge adds the doubts of another copy of the recording. If both have the same doubt, the later of these states counts: provisional, open,
 // accepted, proved.
 func (ds Doubts) Merge(others Doubts) Doubts {
 	joined := slices.Clone(ds)
@@ -158,7 +158,7 @@ func (ds Doubts) bounded() Doubts {
 		if removed < 0 {
 			var kept int
 			kept, removed = ds.closestPair()
-			if kept == removed {
+			if kept == removed { // No two doubts can be merged.
 				break
 			}
 			ds[kept] = merge(ds[kept], ds[removed])
@@ -175,7 +175,7 @@ func (ds Doubts) closestPair() (lower, upper int) {
 		isDiscontinuity bool
 		state           moldcast.DoubtState
 	}
-	previous := map[class]int{}
+	previous := map[class]int{} // the index of the latest doubt of each class
 	least := ^uint64(0)
 	for j, d := range ds {
 		c := class{d.IsDiscontinuity(), d.State}
@@ -190,7 +190,8 @@ func (ds Doubts) closestPair() (lower, upper int) {
 	return lower, upper
 }
 
-// merge returns one doubt that covers both.
+// merge returns one doubt that covers both. A merged discontinuity gets the reason Several, unless a has the reason Replaced
+// (a repair has supplied all messages, so nothing could be compared).
 func merge(a, b moldcast.Doubt) moldcast.Doubt {
 	a.Range = a.Range.Span(b.Range)
 	a.Time = max(a.Time, b.Time)
@@ -212,7 +213,9 @@ func (l *Ledger) RemainingDoubts(writing bool) []moldcast.Doubt {
 		if d.IsOpenLoss() {
 			d.Range = l.AtHighWaterMark() // Packets from before the loss may have been stored since.
 		}
-		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The End shows how many were dropped, so they are holes.
+		// An End of Session shows how many messages the host has dropped, so they count as a hole instead.
+		headIsKnown := d.Reason == moldcast.Dropped && l.Ended()
+		// Retention has deleted everything below the Floor, and that includes each stored message of the doubt.
 		isPruned := d.IsDiscontinuity() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
 		counts := d.State != moldcast.Proved && d.State != moldcast.Provisional
 		if counts && !headIsKnown && !isPruned {

@@ -17,7 +17,7 @@ import (
 type Facts struct {
 	Revision uint64 `json:"revision"`
 
-	// These are the bounds of the recording, apart from its stored messages. The comment of Ledger draws them.
+	// These are the bounds of the recording that its stored messages do not show. Each is 0 if it is unknown.
 	WantedFrom    moldcast.Seq `json:"start,omitempty"` // the first wanted message; absent ones from here on are holes
 	AnnouncedNext moldcast.Seq `json:"known,omitempty"` // one past the highest announced, lost or refused message
 	End           moldcast.Seq `json:"end,omitempty"`   // one past the last message, according to the End of Session
@@ -27,9 +27,9 @@ type Facts struct {
 
 	Groups     []string      `json:"groups,omitempty"` // the address and port of each line
 	Feed       moldcast.Feed `json:"feed,omitzero"`
-	NotCurrent bool          `json:"not_current,omitempty"` // requests for the session are answered from another take
+	NotCurrent bool          `json:"not_current,omitempty"` // another recording of the session answers requests
 	Refused    moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
-	Doubts     Doubts        `json:"doubts,omitempty"`
+	Doubts     Doubts        `json:"doubts,omitempty"`      // possible restarts of the sender, and losses of unknown size
 
 	// RefusedTime is the time of the last message that the disk could not take, or of a refused packet that has announced one.
 	// It gives that loss a date even if nothing else was stored.
@@ -38,15 +38,16 @@ type Facts struct {
 	// CopyOf is set if a repair has created the recording. It names the original, also in a copy of a copy.
 	CopyOf string `json:"copy_of,omitempty"`
 
-	// Skew is the time of the highest captured message minus the host's time of its arrival.
+	// Skew is the stored time of the highest captured message minus the host's time of its arrival. The two differ if a
+	// network card or a switch supplies the stored times.
 	Skew moldcast.Stamp `json:"skew_ns,omitempty"`
 
-	// Quiet is the heartbeat interval of a feed that Feed.Spec describes (its key "quiet"). Feed is set only once, but the
-	// interval may change within a take, so it is kept apart.
+	// Quiet is the heartbeat interval of a feed whose format the user has described (the key "quiet" in Feed.Spec). Feed is
+	// set only once, but the interval may change during a recording, so it is kept apart.
 	Quiet time.Duration `json:"quiet_ns,omitempty"`
 
 	Senders        []netip.Addr             `json:"senders,omitempty"`   // the addresses that have sent messages
-	StaleSenders   []moldcast.StaleSender   `json:"old_sites,omitempty"` // the feed has left them, so a later capture ignores them too
+	StaleSenders   []moldcast.StaleSender   `json:"old_sites,omitempty"` // addresses that the feed has left, and that captures ignore
 	SeqRegressions []moldcast.SeqRegression `json:"denials,omitempty"`   // senders that have announced less than was stored
 	Provenance     moldcast.Provenance      `json:"provenance,omitzero"`
 }
@@ -65,8 +66,8 @@ func (f *Facts) AddStaleSender(site moldcast.StaleSender) bool {
 	return addBounded(&f.StaleSenders, site)
 }
 
-// AddSeqRegression adds a sequence regression, and reports whether it is new. It removes those of a lower head,
-// because later messages have settled them.
+// AddSeqRegression adds a sender that has announced less than was stored, and reports whether that is new. It removes the
+// entries that were made at a lower Head (one past the highest stored message), because later messages have settled them.
 func (f *Facts) AddSeqRegression(d moldcast.SeqRegression) bool {
 	if slices.Contains(f.SeqRegressions, d) { // A repeated heartbeat must not allocate.
 		return false
@@ -91,7 +92,7 @@ func addBounded[T comparable](list *[]T, v T) bool {
 	return isNew
 }
 
-// Merge adds what another copy knows about the same take, whatever its revision is. It never narrows the bounds, so it cannot
+// Merge adds what another copy knows about the same recording, whatever its revision is. It never narrows the bounds, so it cannot
 // hide a hole.
 func (f *Facts) Merge(o Facts) {
 	f.WantedFrom = moldcast.MinNonZero(f.WantedFrom, o.WantedFrom)

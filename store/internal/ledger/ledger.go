@@ -63,7 +63,7 @@ func (l *Ledger) AddSynced(r moldcast.Range) {
 	l.Settled.Add(r)
 }
 
-// AddSealed notes that the messages of a segment can be read, and are on disk.
+// AddSealed notes that the messages of a segment (a finished, compressed file) can be read, and are on disk.
 func (l *Ledger) AddSealed(ranges []TimedRange) {
 	var sealed moldcast.Set
 	for _, t := range ranges {
@@ -93,10 +93,10 @@ func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
 	switch {
 	case m.Kind == moldcast.End && m.Next > l.End:
 		l.End = m.Next
-		l.SupersededBy = "" // The sender has ended this session after all.
+		l.SupersededBy = "" // The sender seemed to have moved on without an End of Session, but has sent one after all.
 		return true
 	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.HighWaterMark() && !l.Ended():
-		l.AnnouncedNext = m.Next
+		l.AnnouncedNext = m.Next // The heartbeat shows that messages exist which nothing else has shown.
 		return true
 	}
 	return changed
@@ -174,7 +174,7 @@ func (l *Ledger) FirstUnsettled() moldcast.Seq {
 }
 
 // Covers returns the leading part of r that is entirely stored or entirely not stored. The writer uses it to drop duplicates.
-// Pruned messages count as stored, so that they are not stored again.
+// Pruned messages count as stored, so that they are not stored again. Cut divides a range in the same way by one set.
 func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	part, stored = l.Held.Cut(r)
 	if stored || l.Pruned.Len() == 0 {
@@ -201,7 +201,8 @@ func (l *Ledger) Resume() moldcast.Held {
 	if h.Ended {
 		h.End = l.End
 	}
-	h.Discontinuities = slices.DeleteFunc(l.RemainingDoubts(true), func(d moldcast.Doubt) bool { return !d.IsOpenDiscontinuity() })
+	const hasWriter = true // The caller is about to write.
+	h.Discontinuities = slices.DeleteFunc(l.RemainingDoubts(hasWriter), func(d moldcast.Doubt) bool { return !d.IsOpenDiscontinuity() })
 	return h
 }
 

@@ -11,26 +11,29 @@ import (
 // Notes are all that is stored about a recording besides its packets: why messages are missing, where they came from, and how
 // far their times can be trusted.
 //
-// A writer appends each note to the journal as a small JSON record. The seal merges the notes of a recording into one value,
-// which is stored with the segment. The JSON is frozen; cmd/manual/15-format.md describes it under "Notes".
+// A writer appends each note to the journal as a small JSON record. When the journal is rewritten as segments, the notes of
+// a recording are merged into one value, which is stored with its segment. The JSON is frozen;
+// cmd/manual/15-format.md describes it under "Notes".
 type Notes struct {
 	Facts    *Facts        `json:"facts,omitempty"`
 	Holes    []HoleNote    `json:"holes,omitempty"`
 	Fills    []Fill        `json:"fills,omitempty"`    // what repairs have added
 	Imports  []Fill        `json:"imports,omitempty"`  // what files have added; replaces an entry with the same source and time
-	Captures []CaptureInfo `json:"captures,omitempty"` // replaces an entry with the same Began
+	Captures []CaptureInfo `json:"captures,omitempty"` // the counters of each capture; replaces an entry with the same Began
 
 	ControlImports []ControlImport `json:"control_imports,omitempty"`
-	Witnesses      []Witness       `json:"witnesses,omitempty"`
+	Witnesses      []Witness       `json:"witnesses,omitempty"` // what other sites have observed, as a repair has copied it
 
-	// LostControls counts the unsequenced packets that were refused, or damaged in the journal.
+	// LostControls counts the unsequenced packets (data without sequence numbers) that could not be stored, or were damaged in
+	// the journal. Their loss leaves no hole, so only this count shows it.
 	LostControls uint64 `json:"lost_marks,omitempty"`
 
 	// Clock is the worst state of the host's clock while the messages were captured. It is
 	// zero for those of an import or a repair.
 	Clock Clock `json:"clock,omitzero"`
 
-	// Timestamps is empty if the times are the unchanged ones of the host, or of an imported file.
+	// Timestamps names the devices that have stamped the packets. It is empty if the times are the unchanged ones of the host,
+	// or of an imported file.
 	Timestamps Timings `json:"timestamps,omitempty"`
 
 	// LineSeconds is an encoded traffic.LineSeconds, the quality of the lines in each second. Only the notes of a single
@@ -63,7 +66,8 @@ func (n *Notes) Merge(newer Notes) {
 	}
 }
 
-// addFill joins f with the last fill if it continues it, because a repair notes each batch.
+// addFill appends f, or joins it with the last fill if their ranges adjoin. A repair notes each batch, so the list would
+// otherwise grow long.
 func (n *Notes) addFill(f Fill) {
 	if len(n.Fills) > 0 {
 		last := n.Fills[len(n.Fills)-1]
@@ -95,10 +99,10 @@ type Fill struct {
 	LastSeq  moldcast.Seq `json:"last_seq"`
 	Time     time.Time    `json:"time,omitzero"` // the report of the repair itself has no time, node and user
 	Node     string       `json:"node,omitzero"`
-	By       string       `json:"by,omitempty"`
-	Source   string       `json:"source"` // an address, an archive and a recording, or a file
+	By       string       `json:"by,omitempty"` // the user
+	Source   string       `json:"source"`       // an address, an archive and a recording, or a file
 
-	// Imported counts the messages of the range that a file has added. A repair has added all.
+	// Imported counts the messages of the range that a file has added. It is 0 for a repair, which has added the whole range.
 	Imported uint64 `json:"imported,omitempty"`
 
 	// Untimed says that the file lacks times, so the import has invented some or all.

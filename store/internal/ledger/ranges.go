@@ -40,8 +40,8 @@ func (t TimedRange) Seqs() moldcast.Range { return moldcast.Range{First: t.First
 // Include widens t so that it contains o.
 func (t *TimedRange) Include(o TimedRange) {
 	switch {
-	case o.Next == 0:
-	case t.Next == 0:
+	case o.Next == 0: // o is the zero value, and adds nothing.
+	case t.Next == 0: // t is the zero value, whose zeros must not count as a minimum.
 		*t = o
 	default:
 		t.First, t.Next = min(t.First, o.First), max(t.Next, o.Next)

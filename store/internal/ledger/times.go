@@ -8,6 +8,9 @@ import (
 
 // This file has periods and sets of them, and finds out when a recording has lost messages. A lost message has no time of its
 // own, but its loss must count against the right date.
+//
+// Ledger.Bounds encloses the stored messages of a recording, and Head is one past the highest of them. The Origin and the
+// HighWaterMark enclose the messages that are known to exist, whether stored or not.
 
 // Forever is the end of a period that has none.
 const Forever = moldcast.Stamp(math.MaxInt64)
@@ -87,7 +90,7 @@ type Announcement struct {
 
 // Include adds another announcement.
 func (a *Announcement) Include(o Announcement) {
-	var since Times
+	var since Times // Its From becomes the earlier Since, unless that is 0.
 	since.Add(a.Since, o.Since)
 	isEarlier := o.Next == a.Next && o.Time < a.Time
 	if o.Next > a.Next || isEarlier {
@@ -107,14 +110,17 @@ func (l *Ledger) LossTimes(announced Announcement) (t Times) {
 	if l.LacksBeginning() {
 		t.Add(announced.Since)
 	}
-	if min(announced.Next, l.HighWaterMark()) > l.Head() {
+	if lacksAnnounced := min(announced.Next, l.HighWaterMark()) > l.Head(); lacksAnnounced {
 		t.Add(announced.Time)
 	}
-	if l.Refused > l.Head() || l.Bounds.Next == 0 { // Without a message, a refused heartbeat or end may have shown the loss.
+	lacksRefused := l.Refused > l.Head() // The disk could not take messages beyond the stored ones.
+	hasNoMessage := l.Bounds.Next == 0   // A refused heartbeat or end may then have shown the loss.
+	if lacksRefused || hasNoMessage {
 		t.Add(l.RefusedTime)
 	}
-	for _, d := range l.RemainingDoubts(true) {
-		if d.IsOpenLoss() {
+	const hasWriter = true // So a provisional doubt, which its writer may still withdraw, does not count.
+	for _, d := range l.RemainingDoubts(hasWriter) {
+		if d.IsOpenLoss() { // It is a loss of unknown size after the last known message.
 			t.Add(d.Time)
 		}
 	}

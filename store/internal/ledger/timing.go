@@ -15,7 +15,7 @@ import (
 // This file records which device has stamped the packets of a recording: the host, the network card or a switch. Reports and
 // signed statements show that, so that a reader knows how exact the times are.
 
-// These sources of times usually have no note. They follow from the command that has written a segment.
+// These two sources of times are usually not stored as a Timing. They follow from the command that has written a segment.
 const (
 	FromFile   moldcast.TimeSource = "file"   // the records of an imported file
 	FromRepair moldcast.TimeSource = "repair" // another node, or an interpolation

@@ -27,7 +27,7 @@ type Observation struct {
 // Seqs returns the messages of the packet.
 func (s Observation) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
 
-// A Witness is what another site has observed of a take, besides its messages. All its times come from one clock. The Witness
+// A Witness is what another site has observed of a recording, besides its messages. All its times come from one clock. The Witness
 // keeps the name of that clock (Site) when it is copied again, so each copy of a day is judged from the same facts.
 type Witness struct {
 	Source string `json:"source,omitempty"` // the source of the repair that has copied it
@@ -70,8 +70,8 @@ func (all Ranges) MarshalJSON() ([]byte, error) {
 	return json.Marshal(objects)
 }
 
-// ThisSite is the Witness.Site of our own times. A peer that has copied them returns them if we have lost them, such as by a
-// restore.
+// ThisSite is the Witness.Site of our own times. They can come back to us: a peer has copied them, we lose them (such as by a
+// restore from an older backup), and a repair from that peer returns them.
 const ThisSite = "self"
 
 // Include adds the evidence of another Witness, except its offset.
@@ -83,7 +83,7 @@ func (w *Witness) Include(other Witness) {
 	w.Repeated = append(w.Repeated, other.Repeated...)
 }
 
-// IsEmpty reports whether the Witness has only names.
+// IsEmpty reports whether the Witness has no evidence, but at most the names Source, Site and Base.
 func (w *Witness) IsEmpty() bool {
 	return len(w.Packets)+len(w.Timed)+len(w.Restarts)+len(w.Watched)+len(w.Repeated) == 0 && w.Offset == nil
 }
@@ -119,7 +119,7 @@ func NewNearest(instants ...moldcast.Stamp) *Nearest {
 // Add takes the packets in any order.
 func (n *Nearest) Add(s Observation) {
 	i, _ := slices.BinarySearch(n.instants, s.Time)
-	if moldcast.MinNonZero(n.first[i].Time, s.Time) != n.first[i].Time {
+	if isEarliest := moldcast.MinNonZero(n.first[i].Time, s.Time) != n.first[i].Time; isEarliest {
 		n.first[i] = s
 	}
 	if s.Time >= n.last[i].Time {

@@ -19,17 +19,17 @@ type Answer struct {
 // Add appends what fits of p from Next on, and reports whether the following packet may
 // fit. The first message is added even if it is too large.
 func (a *Answer) Add(p moldcast.Piece) bool {
-	if p.First > a.Next {
+	if followsHole := p.First > a.Next; followsHole {
 		return false
 	}
 	msgs := Clip(p, ledger.Onward(a.Next)).Msgs
 	if msgs.Len() > a.Count || len(msgs.Framed()) > a.Size {
 		n := msgs.Fit(a.Count, a.Size)
-		if a.Next == a.First {
+		if isEmpty := a.Next == a.First; isEmpty {
 			n = max(n, 1)
 		}
 		msgs, _ = msgs.Split(n)
-		a.Count = n // Nothing may follow a packet that was cut.
+		a.Count = n // It falls to 0 below, because nothing may follow a packet that was cut.
 	}
 	a.Framed = append(a.Framed, msgs.Framed()...)
 	a.Next += moldcast.Seq(msgs.Len())

@@ -13,7 +13,7 @@ import (
 // data, and their loss must show. The reader therefore begins with the number that the file should hold, and counts down.
 type ControlReader struct {
 	File        *File    // may be nil if there are no extents
-	Extents     []Extent // the parts of the file that are not read yet
+	Extents     []Extent // the parts of the file that are not read yet; each is read at once
 	Unsequenced uint64   // the unsequenced packets that are expected and not found yet
 
 	// AtEnd receives the number of unsequenced packets that were not found.
@@ -57,8 +57,9 @@ func (r *ControlReader) Each(visit func([]moldcast.ControlPacket) error) error {
 func (r *ControlReader) CountDamaged() (uint64, error) {
 	for {
 		err := r.Each(func([]moldcast.ControlPacket) error { return nil })
-		if !disk.LostForGood(err) { // Otherwise the next call continues after the unreadable extent.
+		if !disk.LostForGood(err) {
 			return r.Unsequenced, err
 		}
+		// The disk has lost an extent. Its packets stay in the count, and Each continues after it.
 	}
 }

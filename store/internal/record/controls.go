@@ -14,11 +14,11 @@ import (
 //	u8 kind and flags | u8 line | u64 next sequence | i64 time | only with hasDatagram: u16 size, the datagram
 
 const (
-	controlHeader = 18
+	controlHeader = 18 // bytes of the fields up to the time
 
 	// These bits are set in the kind of a stored control packet.
 	hasDatagram  = 1 << 7
-	isUnnumbered = 1 << 6
+	isUnnumbered = 1 << 6 // the packet had no number, so the receiver has chosen the next sequence
 
 	// MaxDatagram is the size of the largest datagram in a control packet.
 	MaxDatagram = math.MaxUint16
@@ -59,7 +59,9 @@ func ParseControls(b []byte) iter.Seq2[moldcast.ControlPacket, int] {
 func AppendControlRecords(dst []Record, b []byte) []Record {
 	var start, end int
 	for m, size := range ParseControls(b) {
-		if end == 0 || end+size-start > controlsPerRecord {
+		isFirst := end == 0
+		overflows := end+size-start > controlsPerRecord
+		if isFirst || overflows {
 			dst = append(dst, Record{Kind: KindControls})
 			start = end
 		}

@@ -17,10 +17,10 @@ var ErrStale = errors.New("the file was closed during the read")
 
 // A File is an open journal or segment, from which records are read.
 //
-// One goroutine may close it while others read it, such as when a journal is deleted after its seal. Those readers get
-// ErrStale, and find the messages in the file that has replaced it.
+// One goroutine may close it while others read it, such as when a journal is deleted after it was rewritten as segments.
+// Those readers get ErrStale, and find the messages in the file that has replaced it.
 type File struct {
-	Magic Magic
+	Magic Magic // the random number with which each record of this file begins
 	mu    sync.RWMutex
 	f     vfs.File // nil after close
 }
@@ -61,8 +61,8 @@ func (r *File) Close() {
 	}
 }
 
-// read returns the bytes of an extent, and reuses buf, which may be nil. Bytes beyond the end of the file are 0, so the
-// records that a truncation has cut fail their checksum like any other damage.
+// read returns the bytes of an extent, which is a few records that are read at once. It reuses buf, which may be nil. Bytes
+// beyond the end of the file are 0, so the records that a truncation has cut fail their checksum like any other damage.
 func (r *File) read(e Extent, buf []byte) ([]byte, error) {
 	buf = slices.Grow(buf[:0], int(e.Size))[:e.Size]
 	rest := buf
@@ -78,8 +78,7 @@ func (r *File) read(e Extent, buf []byte) ([]byte, error) {
 	return buf, nil
 }
 
-// Pieces returns the intact messages of an extent in sequence order. If s is not
-// nil, they are valid only until its next use.
+// Pieces returns the intact packets of an extent in sequence order. If s is not nil, they are valid only until its next use.
 func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
 	if s == nil {
 		s = new(Scratch)
@@ -88,9 +87,9 @@ func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
 	s.pieces = s.pieces[:0]
 	for _, rec := range All(s.bytes, r.Magic) {
 		switch {
-		case rec.Kind == KindBlock && rec.Seqs() == e.Seqs():
+		case rec.Kind == KindBlock && rec.Seqs() == e.Seqs(): // In a segment, an extent is one compressed block.
 			return rec.decodeBlock(&s.block), nil
-		case rec.Kind == KindPackets:
+		case rec.Kind == KindPackets: // In a journal, it is several plain records.
 			s.pieces = rec.appendPieces(s.pieces, e.Seqs())
 		}
 	}

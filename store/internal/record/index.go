@@ -46,7 +46,7 @@ func (e *Extent) Clone() Extent { return Extent{e.TimedRange, slices.Clone(e.spa
 type Index struct {
 	extents        *btree.BTreeG[indexEntry] // they do not overlap
 	newest         *Extent                   // the one that may still grow, or nil
-	ControlExtents []Extent                  // in order of arrival
+	ControlExtents []Extent                  // the packets without sequence numbers, such as heartbeats, in order of arrival
 }
 
 type indexEntry struct {
@@ -69,13 +69,15 @@ func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }
 	switch kind {
 	case KindControls, KindPackedControls:
-		// An extent has at most one packed record, which bounds the memory of a read.
+		// An extent has at most one packed (compressed) record, which bounds the memory of a read.
 		if n := len(x.ControlExtents); n == 0 || kind == KindPackedControls || !fits(&x.ControlExtents[n-1]) {
 			x.ControlExtents = append(x.ControlExtents, Extent{})
 		}
 		x.ControlExtents[len(x.ControlExtents)-1].add(t, s)
 	case KindPackets, KindBlock:
-		if kind == KindBlock || x.newest == nil || x.newest.Next != t.First || !fits(x.newest) {
+		// A compressed block is always an extent of its own.
+		extendsNewest := kind == KindPackets && x.newest != nil && x.newest.Next == t.First && fits(x.newest)
+		if !extendsNewest {
 			x.newest = &Extent{}
 			x.extents.ReplaceOrInsert(indexEntry{t.First, x.newest})
 		}
@@ -85,14 +87,14 @@ func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 
 // Seek returns the extent that contains q, or else the next one, or else nil.
 func (x *Index) Seek(q moldcast.Seq) (found *Extent) {
-	take := func(e indexEntry) bool {
+	stopAtFirst := func(e indexEntry) bool {
 		found = e.Extent
 		return false
 	}
-	x.extents.DescendLessOrEqual(indexEntry{first: q}, take)
+	x.extents.DescendLessOrEqual(indexEntry{first: q}, stopAtFirst)
 	if found == nil || found.Next <= q {
 		found = nil
-		x.extents.AscendGreaterOrEqual(indexEntry{first: q}, take)
+		x.extents.AscendGreaterOrEqual(indexEntry{first: q}, stopAtFirst)
 	}
 	return found
 }

@@ -20,8 +20,11 @@ func (r Record) Packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		p := moldcast.Piece{First: r.First}
 		for b := r.Body; ; {
-			size := moldcast.ParsePiece(&p, b, p.Range().Next)
-			if size == 0 || p.Range().Next > from && !yield(p) {
+			size := moldcast.ParsePiece(&p, b, p.Range().Next) // A packet begins where the previous one has ended.
+			if size == 0 {                                     // The body ends here, or the rest is malformed.
+				return
+			}
+			if p.Range().Next > from && !yield(p) {
 				return
 			}
 			b = b[size:]

@@ -126,6 +126,7 @@ func All(b []byte, m Magic) iter.Seq2[int64, Record] {
 				at += r.Size()
 				continue
 			}
+			// Search for the first byte of the magic, where the next record may begin.
 			skip := bytes.IndexByte(b[at+1:], byte(m>>24))
 			if skip < 0 {
 				return
@@ -161,8 +162,8 @@ func Scan(f io.ReaderAt, m Magic, part Span, visit func(at int64, r Record) bool
 	return nil
 }
 
-// OfNotes encodes notes with at most one hole, which becomes the range of
-// the record.
+// OfNotes encodes notes as a record. They may name at most one hole (a range of missing messages), which becomes the range in
+// the header of the record.
 func OfNotes(n ledger.Notes) Record {
 	r := Record{Kind: KindNotes}
 	r.Body, _ = json.Marshal(n) // The writer accepts only values that can be encoded.

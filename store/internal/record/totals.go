@@ -6,7 +6,8 @@ import (
 )
 
 // Totals count the messages and control packets that one journal or segment has of a recording. A segment's totals are stored
-// in its seal and in the manifest, so that a recording can be described without reading its packets.
+// in its trailer (the seal) and in the manifest of its recording, so that the recording can be described without reading its
+// packets.
 type Totals struct {
 	Bounds   ledger.TimedRange `json:"bounds"`
 	Messages uint64            `json:"messages"`
@@ -25,7 +26,7 @@ func (t *Totals) Count(r ledger.TimedRange, raw uint64) {
 type ControlTotals struct {
 	Unsequenced uint64 `json:"unsequenced,omitempty"`
 
-	ledger.Times // of the control packets with a datagram
+	ledger.Times // the earliest and the latest time of the control packets whose datagram is stored
 
 	// These say to which days a recording belongs although it has no message on them.
 	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
@@ -40,10 +41,10 @@ func (t *ControlTotals) Count(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.Unsequenced {
 		t.Unsequenced++
 		t.UnsequencedTimes.Add(m.Stamp)
-	} else if !m.Unnumbered {
+	} else if !m.Unnumbered { // This heartbeat or End of Session announces the next sequence.
 		t.Announced.Include(ledger.Announcement{Since: m.Stamp, Next: m.Next, Time: m.Stamp})
 	}
-	if m.Line != moldcast.AnswerLine {
+	if m.Line != moldcast.AnswerLine { // The answer to a request has not come from a line.
 		t.Last = max(t.Last, m.Stamp)
 	}
 	if len(m.Datagram) > 0 {
