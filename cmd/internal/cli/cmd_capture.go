@@ -42,13 +42,16 @@ moldtape capture --config node.yaml`,
 	}
 }
 
-// runCapture runs a node until a signal or the end of its sessions. Package node assembles it, and package capture records.
+// runCapture runs a node, which is one recording process with its servers, until a signal or the end of its sessions. Package
+// node assembles it, and package capture records.
 func runCapture(ctx context.Context, e *env) error {
 	var archive atomic.Pointer[store.Archive]
 	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func(c *config.Config) bucket.Options {
 		o := c.StoreOptions()
-		o.Sync -= c.Delay() // The key sync counts from the arrival, and a packet may wait this long to be processed.
+		// The key sync counts from the arrival of a packet. A packet may wait for Delay before it reaches the store, so the
+		// store gets only the rest of that time.
+		o.Sync -= c.Delay()
 		o.HostClock = c.Host.ClockState(e.log)
 		return e.storeOptionsOf(c, o)
 	})
@@ -73,15 +76,16 @@ func finishCapture(e *env, n *node.Capture) error {
 	// The summary follows Close, because only then is it known which messages are on the disk.
 	stopped := n.Stopped()
 	_ = e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) }) // Main reports a failed write.
-	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
-	if isLacking && !e.forPeople(e.stdout) {
+	joinedLate := stopped.NeverRecorded > 0
+	isLacking := !stopped.Verdict.Sound() || joinedLate
+	if isLacking && !e.forPeople(e.stdout) { // A script gets only JSON, so the log must warn.
 		e.log.Warn("the recordings are not known to be complete", "summary", outcomeOf(stopped))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr); err != nil {
 		return err
 	}
 	switch {
-	case !e.cfg.Strict:
+	case !e.cfg.Strict: // Without --strict, missing messages do not fail the command.
 	case stopped.MessagesLost > 0 || stopped.Holes > 0:
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
 	case !stopped.Verdict.Sound() || len(stopped.Recordings) == 0:
@@ -101,9 +105,11 @@ func outcomeOf(s node.Stopped) string {
 	return "nothing was recorded; check --line, --interface, --feed and --session"
 }
 
-// sealUnlessHurried seals the journal and uploads the segments, unless a signal demands a fast exit.
+// sealUnlessHurried seals the journal, which compresses it into segments, and uploads those. It skips or abandons both once
+// e.hurry is done, which means that a signal demands a fast exit. After SIGTERM that is no error, because the next start does
+// the work. After a second signal, the error is errInterrupted.
 func sealUnlessHurried(e *env, a *store.Archive) (sealed bool, err error) {
-	if e.hurry.Err() == nil && a.Err() == nil {
+	if e.hurry.Err() == nil && a.Err() == nil { // An archive that has failed is not sealed.
 		if err = e.seal(e.hurry, a); err == nil {
 			sealed = true
 			err = e.upload(e.hurry, a)
@@ -118,7 +124,7 @@ func sealUnlessHurried(e *env, a *store.Archive) (sealed bool, err error) {
 	return sealed, nil
 }
 
-// printStopped writes a few lines. The last one says what is missing.
+// printStopped writes the summary of a capture. Its last line has the verdict, and says what is missing.
 func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	var names []string
 	var bytes uint64
@@ -147,7 +153,8 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 }
 
 // exitIfStalled ends the process if the disk hangs during a stop, which shows as no write for blockedLimit after SIGTERM. A
-// disk that is only slow gets all the time that it needs. The archive is nil until it is open.
+// disk that is only slow gets all the time that it needs. The watch begins before the archive is open, so the pointer is nil at
+// first. The caller calls stop when the command returns.
 func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func()) {
 	returned := make(chan struct{})
 	name := e.cfg.ArchiveName()

@@ -22,6 +22,8 @@ const followGrace = 5 * time.Second
 // catCommand prints messages as text or JSON. inspect.Cat decodes them, and merges the recordings by time. With --follow,
 // the command also looks for recordings that begin while it runs, such as a new take after a restart of the sender, and
 // adds them to the output.
+//
+// A span is the selected part of one recording. A take is one recording of a session whose name the sender has used again.
 type catCommand struct {
 	*env
 	RangeFlags
@@ -30,10 +32,10 @@ type catCommand struct {
 	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
 
 	output        *inspect.Cat
-	namesChannels bool // each line begins with its channel
-	firstChannel  string
-	waitsUntil    time.Time // for a capture that restarts
-	seen          map[store.Ref]bool
+	namesChannels bool               // each line begins with its channel
+	firstChannel  string             // the channel of the first span; lines of any other channel always name theirs
+	waitsUntil    time.Time          // --follow continues at least until then; see followGrace
+	seen          map[store.Ref]bool // the recordings that addNew must not add
 }
 
 func newCatCommand(e *env) command {
@@ -75,7 +77,7 @@ func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) 
 	c.seen = map[store.Ref]bool{}
 	c.Follow = c.Follow && c.beginFollowing(a, names)
 	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
-	isEarly := c.Follow && errors.Is(err, store.ErrNotFound)
+	isEarly := c.Follow && errors.Is(err, store.ErrNotFound) // The recording may still begin.
 	if err != nil && !isEarly {
 		return err
 	}
@@ -124,18 +126,19 @@ func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 	return c.output.Add(ctx, s.View, cfg)
 }
 
-// openEnds adapts a range for --follow. A time that the recording has not reached cannot be turned into a sequence number
-// yet, so it is passed on as a time.
+// openEnds adapts a range for --follow. The span was cut from the messages that are stored now, which end at s.Head. A time
+// that the recording has not reached cannot be turned into a sequence number yet, so it is passed on as a time.
 func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
-	if c.ToTime.IsLength && c.FromSeq >= s.Whole.Next {
+	awaitsFirstMessage := c.FromSeq >= s.Whole.Next
+	if c.ToTime.IsLength && awaitsFirstMessage { // A length such as +5s counts from the time of that message.
 		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, span.TimeForms)
 	}
 	c.warnPartial(s)
 	since, until := s.Bounds()
-	if s.Seqs.First >= s.Head {
+	if s.Seqs.First >= s.Head { // The range begins in the future.
 		cfg.Since = since
 	}
-	if s.Seqs.Next >= s.Head {
+	if s.Seqs.Next >= s.Head { // The range may end in the future.
 		cfg.Range.Next = c.numbers().Next
 		cfg.Until = until
 	}
@@ -149,9 +152,12 @@ func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
 		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
 		return false
 	}
-	c.namesChannels = len(selection.Days) > 0      // A date may gain channels later.
-	for _, v := range selection.Considered.Views { // When the capture ends, "latest" may mean an old recording.
-		c.seen[v.Ref()] = !c.namesChannels && !v.Activity().Writing
+	followsDate := len(selection.Days) > 0
+	c.namesChannels = followsDate // A date may gain channels later.
+	// When the capture ends, "latest" may come to mean an old recording. Marking the finished ones as seen keeps addNew from
+	// printing it.
+	for _, v := range selection.Considered.Views {
+		c.seen[v.Ref()] = !followsDate && !v.Activity().Writing
 	}
 	return true
 }
@@ -163,7 +169,8 @@ func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []strin
 		return false, err
 	}
 	mayGrow := selection.MayGrow(a)
-	if mayGrow && len(selection.Days) > 0 {
+	followsDate := len(selection.Days) > 0
+	if mayGrow && followsDate {
 		c.waitsUntil = time.Now().Add(followGrace)
 	}
 	mayGrow = mayGrow || time.Now().Before(c.waitsUntil)
@@ -173,7 +180,7 @@ func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []strin
 		return false, err
 	}
 	_, err = c.eachSpan(spans, func(s span.Span) error { return c.add(ctx, s) })
-	if isReasonToOmit(err) {
+	if isReasonToOmit(err) { // The new recordings lack the selected time, symbol or type.
 		c.remarkf("moldtape: left out a new recording: %v", err)
 		return mayGrow, nil
 	}

@@ -24,13 +24,14 @@ type checkResult struct {
 }
 
 // configCheck is "moldtape config check". A fault in the file gives exit code 2. What this host lacks is only a warning,
-// because the file may be meant for another one, or the interface may appear later.
+// because the file may be meant for another host, or the interface may appear later.
 func configCheck(ctx context.Context, e *env, file string) error {
 	cfg, err := config.Check(file, e.overrides)
 	var faults config.Faults
 	if errors.As(err, &faults) {
 		printEach(e.stderr, "%v", faults)
-		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
+		printErr := e.printResult(checkResult{Faults: faults}, func(io.Writer) {}) // Only --json adds to the lines above.
+		return cmp.Or[error](printErr, &exitError{code: exitUsage})
 	}
 	warnings := slices.Concat(cfg.Warnings, node.CheckHost(ctx, cfg))
 	result := "no fault"
@@ -50,7 +51,7 @@ func printChannels(w io.Writer, cfg *config.Config) {
 	for i, s := range cfg.ChannelServices() {
 		c := cfg.Channels[i]
 		lines := firstOf(c.Lines, firstOf(c.To, "none"))
-		if len(c.Lines) == 0 {
+		if len(c.Lines) == 0 { // The channel of a replay has destinations (To) in place of lines to receive.
 			c.Feed = "as recorded"
 		}
 		t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))

@@ -15,7 +15,7 @@ func configFeeds(e *env) error {
 	var feeds []feed.Properties
 	for _, f := range slices.Concat(feed.All, e.cfg.Feeds) {
 		p := f.Properties()
-		if spec, isSpec := f.(*feed.FramingSpec); isSpec {
+		if spec, isSpec := f.(*feed.FramingSpec); isSpec { // This framing is described by keys, and not by code.
 			p.Spec = spec.Keys()
 		}
 		feeds = append(feeds, p)

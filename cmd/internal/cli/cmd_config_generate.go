@@ -10,6 +10,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
+// generateCommand prints a configuration for the feeds in capture files. importer.Discover finds the "plant", which is all
+// channels with their lines and senders, and Config.Generate writes the YAML.
 type generateCommand struct {
 	*env
 	Filter []netip.AddrPort `name:"filter" help:"Use only this destination."`

@@ -19,6 +19,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// conformanceCommand tests a user's feed handler. Package conformance starts the handler once for each scenario, sends it
+// messages with one kind of fault, such as a gap, and judges its output. This file checks the flags, selects the messages, and
+// prints the results. A span is the selected part of one recording.
 type conformanceCommand struct {
 	*env
 	RangeFlags
@@ -60,12 +63,12 @@ moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin 
 }
 
 func (c *conformanceCommand) run(ctx context.Context, names []string) error {
-	c.fileFlags.Feed = c.Feed
+	c.fileFlags.Feed = c.Feed // This command has its own --feed, which also applies to capture files.
 	_, err := framingOfFiles(c.cfg, c.Feed)
 	switch {
 	case c.List:
 		return c.printResult(conformance.Scenarios(), printScenarios)
-	case len(c.afterDash) == 0:
+	case len(c.afterDash) == 0: // afterDash is the COMMAND that follows "--".
 		return usagef("the handler is missing; want `moldtape conformance [RECORDING] -- COMMAND...`")
 	case err != nil:
 		return err
@@ -74,7 +77,7 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0 && c.RangeFlags != RangeFlags{}:
 		return usagef("--from-seq, --to-seq, --from-time and --to-time: want a recording or a capture file")
 	case len(names) == 0:
-		return c.testHandler(ctx, span.Span{})
+		return c.testHandler(ctx, span.Span{}) // The messages are generated.
 	}
 	err = c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
@@ -95,7 +98,8 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	return err
 }
 
-// findSpan returns the only span that has selected messages. So a time chooses among the takes of a day.
+// findSpan returns the only span that has selected messages, and fails if there are several. If a date has several recordings,
+// such as after a restart of the sender, --from-time and --to-time can thus choose one.
 func (c *conformanceCommand) findSpan(a *store.Archive, name string) (found span.Span, _ error) {
 	spans, err := c.findSpans(a, []string{name}, c.RangeFlags, span.Apart)
 	if err != nil {
@@ -130,7 +134,8 @@ func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err 
 			return usagef("--junit: %v", err)
 		}
 	}
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // A closed stdout must not leave temporary files.
+	// SIGPIPE is caught and dropped. Otherwise a closed stdout would kill the process before it removes its temporary files.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	report, err := conformance.Run(ctx, cfg)
 	if junit != nil {
 		err = errors.Join(err, report.WriteJUnit(junit, err), junit.Close())
@@ -175,7 +180,7 @@ func printScenario(w io.Writer, r *conformance.Result) {
 // printConformance writes the totals.
 func printConformance(w io.Writer, r *conformance.Report) {
 	good := fmt.Sprint(r.Passed, " passed")
-	if r.RequestsOK > 0 {
+	if r.RequestsOK > 0 { // In these scenarios, only the requests of the handler could be judged.
 		term.Fprintln(w, "The handler wrote no {output}, so its messages were not judged.")
 		good = strings.TrimPrefix(fmt.Sprint(good, ", ", r.RequestsOK, " requests ok"), "0 passed, ")
 	}

@@ -12,11 +12,13 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// ConsoleFlags are those of console and demo. They ignore the key http, because a node may be using that port.
+// ConsoleFlags are the flags that console and demo share. Their --http does not default to the configuration key http, because
+// a running node may be using that port.
 type ConsoleFlags struct {
 	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"The loopback address of the console."`
 }
 
+// consoleCommand serves the web console for an archive, or for capture files, without recording anything.
 type consoleCommand struct {
 	*env
 	ConsoleFlags
@@ -40,7 +42,9 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
 	}
 	return c.withSource(ctx, sourceNames{names: files}, func(a *store.Archive, _ []string) error {
-		if len(files) > 0 { // Of many recordings, the server would judge only the recent ones.
+		// If there are many recordings, the server loads and judges only the recent ones. The user wants to see all recordings
+		// of the files, so they are loaded here.
+		if len(files) > 0 {
 			if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
 				return err
 			}
@@ -57,7 +61,8 @@ func (f ConsoleFlags) check() error {
 	return nil
 }
 
-// serveConsole runs the server of retransmit with only its HTTP port, until ctx is done.
+// serveConsole runs the server of "moldtape retransmit" with only its HTTP port, until ctx is done. The console also shows the
+// faults of the capture files, and the possible feeds in them that were not imported (unread).
 func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive) error {
 	e.cfg.HTTP = f.HTTP
 	n, err := node.OpenServer(e.nodeOptions(), a, node.Selection{})
@@ -72,7 +77,7 @@ func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive
 	}
 	ready := n.Ready()
 	ready.Event = "ready"
-	if err := e.printEvent(ready, func(io.Writer) {}); err != nil {
+	if err := e.printEvent(ready, func(io.Writer) {}); err != nil { // Only scripts get the event. People get the note below.
 		return err
 	}
 	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(ready))

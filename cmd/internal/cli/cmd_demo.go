@@ -34,6 +34,9 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
+// "moldtape demo" shows that the whole program works, in one process and without any setup. The type demo below has the
+// steps. With --console, the command instead shows a generated site in the browser; see cmd_demo_plant.go.
+
 func newDemoCommand(e *env) command {
 	var o demoOptions
 	return command{
@@ -90,9 +93,10 @@ func printDemo(w io.Writer, r demoReport) {
 }
 
 const (
-	demoRate        = 100_000 // messages per second
-	demoRingSeconds = 2       // A busy machine has this long to request a message from the ring.
-	demoPatience    = time.Minute
+	demoRate = 100_000 // messages per second
+	// The publisher keeps each message in its ring at least this long, so that a busy machine can still request it.
+	demoRingSeconds = 2
+	demoPatience    = time.Minute            // for all timeouts, so that a busy machine loses nothing
 	demoHeartbeat   = 100 * time.Millisecond // A listener waits about this long after End of Session.
 	loopback        = "lo"
 )
@@ -140,11 +144,11 @@ type demoReport struct {
 type demo struct {
 	demoOptions
 	report demoReport
-	keys   *config.Config
+	keys   *config.Config // the default configuration
 	ref    store.Ref
-	ring   int            // messages that the publisher keeps
+	ring   int            // how many of its newest messages the publisher keeps in memory, to answer requests
 	view   *store.View    // of the recording
-	server netip.AddrPort // answers from the archive
+	server netip.AddrPort // the request server that answers from the archive
 }
 
 // runDemo publishes over a lossy link, records, answers requests from the archive, and replays
@@ -170,7 +174,8 @@ func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
 	return d.report, err
 }
 
-// demoLine is a multicast group on a free port. A smaller buffer needs no warning, because the demo repairs every loss.
+// demoLine is a multicast group on a free port. Its log is discarded: if the system grants a smaller receive buffer, that needs
+// no warning, because the demo repairs every loss.
 var demoLine = mcast.ListenConfig{
 	Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: slog.New(slog.DiscardHandler),
 }
@@ -266,7 +271,8 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 		return err
 	}
 	d.server = server.Addr()
-	defer server.Start()()
+	stopServer := server.Start()
+	defer stopServer()
 	if err := d.request(ctx); err != nil {
 		return fmt.Errorf("requests: %w", err)
 	}
@@ -282,14 +288,14 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	return nil
 }
 
-// An original compares messages with the published ones, in rising order.
+// An original generates the published messages again, and compares the received ones with them, in rising order.
 type original struct {
 	generator  *itchgen.Generator
 	next, last moldcast.Seq
 }
 
 func (d *demo) original() *original {
-	return &original{itchgen.NewGenerator(d.Messages, d.Seed), 1, moldcast.Seq(d.Messages)}
+	return &original{generator: itchgen.NewGenerator(d.Messages, d.Seed), next: 1, last: moldcast.Seq(d.Messages)}
 }
 
 func (o *original) compare(p moldcast.Piece) error {
@@ -326,7 +332,8 @@ func (d *demo) request(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), true)
+		const mayReadDisk = true
+		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), mayReadDisk)
 		fitsRequest := p.Session == r.Session && n > 0 // awaitAnswer has checked the count.
 		if err != nil || !fitsRequest || !bytes.Equal(p.Msgs.Framed(), want) {
 			return errors.Join(fmt.Errorf("the answer to %v is wrong", r.Range()), err)
@@ -337,7 +344,8 @@ func (d *demo) request(ctx context.Context) error {
 
 // awaitAnswer repeats a request until it is answered. It skips late answers to earlier requests.
 func awaitAnswer(conn *net.UDPConn, r moldcast.Request, buf []byte) (moldcast.Packet, error) {
-	for range 50 {
+	const attempts = 50
+	for range attempts {
 		if _, err := conn.Write(moldcast.AppendRequest(nil, r)); err != nil {
 			return moldcast.Packet{}, err
 		}

@@ -28,9 +28,9 @@ import (
 const (
 	plantChannels = 6
 	plantMessages = 20_000 // of each channel
-	plantSlowdown = 70     // The generator is that much faster than the plant.
+	plantSlowdown = 70     // The generator's times are stretched by this factor, so that the messages fill half a minute.
 	plantOpen     = 9*time.Hour + 30*time.Minute
-	plantLatency  = 40 * time.Microsecond
+	plantLatency  = 40 * time.Microsecond // of line A; line B has twice as much
 	faultyChannel = 4
 )
 
@@ -61,7 +61,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 	defer remove()
 	open := fields.ITCHMidnight(e.zone.Now().AddDate(0, 0, -1)).Add(plantOpen)
 	var datagrams []plantDatagram
-	e.cfg.Listed = nil
+	e.cfg.Listed = nil // The import names the channels after these entries.
 	for i := range byte(plantChannels) {
 		channel, sent := plantChannel(i+1, open, o.Seed)
 		e.cfg.Listed = append(e.cfg.Listed, channel)
@@ -85,7 +85,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 	return o.serveConsole(ctx, e, a)
 }
 
-// plantChannel returns the channel with a number, and what arrives on its two lines.
+// plantChannel returns the configuration of channel n, counted from 1, and the datagrams that arrive on its two lines.
 func plantChannel(n byte, open time.Time, seed uint64) (c config.Channel, datagrams []plantDatagram) {
 	lineA := netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 255, 1, n}), 26400)
 	lineB := netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 255, 2, n}), 26400)
@@ -108,6 +108,7 @@ func plantChannel(n byte, open time.Time, seed uint64) (c config.Channel, datagr
 		fields.PutITCHTime(message, plantOpen+at)
 		send(moldcast.AppendMessage(moldcast.AppendHeader(nil, session, i+1, 1), message))
 	}
+	// The last packet is End of Session.
 	send(moldcast.AppendHeader(nil, session, plantMessages+1, moldcast.EndCount))
 	c.Name = config.ChannelName(fmt.Sprint("itch", n))
 	c.Framing = feed.MoldUDP64{}

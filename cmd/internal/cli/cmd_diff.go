@@ -23,7 +23,7 @@ import (
 
 // Two sites that record the same feed should hold the same messages. "moldtape diff" checks that. This file resolves the
 // names in both archives ("here" and "there") and prints the report; package compare pairs the recordings and compares
-// them.
+// them. If the other site has another name for the recording, the user gives that as the argument OTHER.
 
 func newDiffCommand(e *env) command {
 	var f struct {
@@ -39,7 +39,8 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 		groups:  []string{"Flags: with", fileGroup},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
-			// The partner of a recording may be of another channel.
+			// A bucket lists only the needed names. The other site may store the same session in another channel, so path.Base
+			// removes the CHANNEL/ from each name.
 			ours := sourceNames{names: args[:1], needed: []string{path.Base(args[0])}}
 			return e.withSource(ctx, ours, func(here *store.Archive, names []string) error {
 				var theirs []string
@@ -47,7 +48,7 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 					theirs = append(theirs, path.Base(name))
 				}
 				there, err := bucket.Open(f.With, e.readOptions(theirs))
-				if errors.Is(err, store.ErrNotArchive) { // Its advice names --archive.
+				if errors.Is(err, store.ErrNotArchive) { // The text of err would blame --archive, so it is replaced.
 					return fmt.Errorf("--with %s: %w; want the directory of an archive, or s3://BUCKET/PREFIX", f.With, store.ErrNotArchive)
 				} else if err != nil {
 					return fmt.Errorf("--with: %w", err)
@@ -91,7 +92,7 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 	if err != nil {
 		return err
 	}
-	nameThere := slices.Concat(there.names, here.names)[:1]
+	nameThere := slices.Concat(there.names, here.names)[:1] // OTHER if it is given, and else the first name of this site.
 	report.DaysThere, err = verify.Days(ctx, there.Archive, e.zone.Now(), nameThere)
 	if err != nil {
 		return err
@@ -105,24 +106,25 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
-func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error) {
-	for _, s := range []*site{&a, &b} {
+func selectPairs(ctx context.Context, e *env, ours, theirs site) ([]compare.Pair, error) {
+	for _, s := range []*site{&ours, &theirs} {
 		all, err := s.Load(store.Query{})
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Dir(), err)
 		}
 		s.all = all.Views
 	}
-	hasOther := len(b.names) > 0
+	hasOther := len(theirs.names) > 0
 	if !hasOther {
-		b.names = a.names
+		theirs.names = ours.names
 	}
-	here, errHere := selectSite(e, a, hasOther)
-	if errHere == nil && !hasOther && !store.MeansTime(a.names[0]) {
-		// The other site may use this name for another take.
-		return compare.Pairs(ctx, here, compare.Site{Archive: b.Archive, All: b.all})
+	here, errHere := selectSite(e, ours, hasOther)
+	if errHere == nil && !hasOther && !store.MeansTime(ours.names[0]) { // The name is neither a date nor "latest".
+		// Each site numbers the takes (the recordings of one session name) by itself, so SESSION@2 may mean other messages
+		// there. Nothing is selected there, and Pairs searches all its recordings for the partner.
+		return compare.Pairs(ctx, here, compare.Site{Archive: theirs.Archive, All: theirs.all})
 	}
-	there, errThere := selectSite(e, b, hasOther)
+	there, errThere := selectSite(e, theirs, hasOther)
 	err := errors.Join(errHere, errThere)
 	isAtOneSite := errors.Is(err, store.ErrNotFound) && (errHere == nil || errThere == nil)
 	if err != nil && (hasOther || !isAtOneSite) {
@@ -131,7 +133,8 @@ func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error)
 	return compare.Pairs(ctx, here, there)
 }
 
-// selectSite selects the recordings that a verdict on the name would cover.
+// selectSite selects the recordings that a verdict on the name would cover. isNamed says that the user has chosen the partners
+// with OTHER, so that only selected recordings are paired. After an error, the Site is still usable, and selects nothing.
 func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
 	selection, err := e.findRecordings(a.Archive, span.Request{Names: a.names})
 	if err != nil {
@@ -148,7 +151,7 @@ func (report diffReport) print(w io.Writer, zone term.Zone, here, there string) 
 	outcomes := map[compare.Outcome]int{}
 	verdicts := slices.Concat(printDayLines(w, zone, "here: ", report.DaysHere), printDayLines(w, zone, "there: ", report.DaysThere))
 	for _, r := range report.Recordings {
-		if len(verdicts) > 0 {
+		if len(verdicts) > 0 { // Something was printed before.
 			term.Fprintln(w)
 		}
 		sides := slices.Concat(printSide(w, "here", here, r.Here, report.DaysHere), printSide(w, "there", there, r.There, report.DaysThere))
@@ -188,7 +191,7 @@ func printFindings(w io.Writer, r compare.Result) {
 		term.Fprintf(w, "  here:  %s (the message has %s)\n", cmp.Or(d.Here.Hex, "nothing"), term.Count(d.Here.Length, "byte"))
 		term.Fprintf(w, "  there: %s (the message has %s)\n", cmp.Or(d.There.Hex, "nothing"), term.Count(d.There.Length, "byte"))
 	}
-	if r.Lead != nil {
+	if r.Lead != nil { // Some equal messages have a measured arrival time at both sites.
 		printLead(w, *r.Lead, r.Equal)
 	} else if r.Equal > 0 {
 		term.Fprintln(w, "time: no equal message has a time that each side has measured itself")
@@ -222,16 +225,17 @@ func printLead(w io.Writer, l compare.Lead, equal uint64) {
 	leads := []float64{l.Median, l.P99, l.P1}
 	if l.Median < 0 {
 		side = "there"
-		leads = []float64{-l.Median, -l.P1, -l.P99}
+		leads = []float64{-l.Median, -l.P1, -l.P99} // Negating the values swaps the percentiles.
 	}
 	exact := func(seconds float64) time.Duration { return time.Duration(math.Round(seconds * 1e9)) }
-	share := func(n uint64) float64 { return math.Floor(1000*float64(n)/float64(l.Messages)) / 10 }
+	share := func(n uint64) float64 { return math.Floor(1000*float64(n)/float64(l.Messages)) / 10 } // percent, rounded down to a tenth
 	term.Fprintf(w, "time: earlier %s by %v (median), %v (p99), %v (p1)\n", side, exact(leads[0]), exact(leads[1]), exact(leads[2]))
 	term.Fprintf(w, "time: %.1f %% arrived earlier here and %.1f %% there; %s of %s have measured times\n",
 		share(l.EarlierHere), share(l.EarlierThere), term.Comma(l.Messages), term.Count(equal, "equal message"))
 }
 
 // describeResult also names what both sides lack, so that "same" does not read as "complete".
+// verdicts has that of this site, and then that of the other.
 func describeResult(r compare.Result, verdicts []store.Verdict) string {
 	const advice = "; if it has another name at the other site, add that as OTHER"
 	if r.There == nil {
@@ -244,7 +248,7 @@ func describeResult(r compare.Result, verdicts []store.Verdict) string {
 	counts += explain.Counted(r.OnlyHere.Messages, "message", " only here")
 	counts += explain.Counted(r.OnlyThere.Messages, "message", " only there")
 	counts += explain.Counted(r.Neither.Messages, "message", " that both lack")
-	parts := strings.Split(counts, "; ")[1:]
+	parts := strings.Split(counts, "; ")[1:] // Counted begins each count with "; ", and omits a count of 0.
 	parts = append(parts, r.Doubts...)
 	if r.Here.Unsequenced+r.There.Unsequenced > 0 {
 		parts = append(parts, "unsequenced packets are not compared")

@@ -7,6 +7,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// newEvidenceCommand declares "moldtape evidence". Its subcommand sign adds a statement, which is a signed list of the hashes
+// of recorded messages, and export hands statements and messages to an auditor. This file has what both share.
 func newEvidenceCommand(e *env) command {
 	return command{
 		use:   "evidence",
@@ -17,7 +19,8 @@ func newEvidenceCommand(e *env) command {
 	}
 }
 
-// openExisting is openBatch for a command that must not create an archive.
+// openExisting opens the local archive for writing, but fails if there is none. openBatch alone would create it, so the
+// directory is first opened for reading.
 func (e *env) openExisting() (*store.Archive, error) {
 	dir, err := e.cfg.LocalDir()
 	if err != nil {

@@ -37,9 +37,9 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 	}
 }
 
-// exportEvidence writes the auditor's folder. It verifies the recordings first, and compares that verdict with the signed
-// statements, so that the user learns before the auditor does if the check would fail. The folder also gets every recording
-// that the check of a whole day needs.
+// exportEvidence writes the auditor's folder. It has the statements, which are signed lists of the hashes of messages, the
+// messages themselves, and the script check.sh. The recordings are verified first, and that verdict is compared with the
+// statements, so that the user learns before the auditor does if the check would fail.
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
 	update, end := e.progress("verify")
 	judged, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, OnlyHours: true, Progress: update})
@@ -47,23 +47,25 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
+	// The auditor also gets the raw copies of single lines (WithCopies), and the recordings that count for no verdict, such as
+	// those with only heartbeats (WithVoid).
 	selection, err := e.findRecordings(a, span.Request{Names: names, WithCopies: true, WithVoid: true})
 	if err != nil {
 		return err
 	}
-	var wholeDays []time.Time
+	var wholeDays []time.Time // the beginnings of the dates that were named without a channel
 	for _, day := range selection.Days {
 		e.noteAbsence(day.Absence())
 		if start, err := time.ParseInLocation(time.DateOnly, day.Date, e.zone.Location); err == nil && day.Channel == "" {
 			wholeDays = append(wholeDays, start)
 		}
 	}
-	required, err := evidence.Required(ctx, a, wholeDays) // The auditor's check of a day needs these too.
+	required, err := evidence.Required(ctx, a, wholeDays) // For such a date, check.sh demands these recordings too.
 	if err != nil {
 		return err
 	}
 	refs := slices.Concat(selection.Refs(), required)
-	for _, r := range judged.Recordings { // A period may reach beyond its date.
+	for _, r := range judged.Recordings { // Trading hours may reach beyond their date, and into further recordings.
 		refs = append(refs, r.Ref())
 	}
 	slices.SortFunc(refs, store.Ref.Compare)
@@ -81,7 +83,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDay bool) {
 	printStated(w, x.Recordings, "message")
 	printDays(w, zone, x.Report)
-	root := "none"
+	root := "none" // the root certificate of the timestamp authority, as an argument of check.sh
 	if x.IsStamped {
 		root = "TSA-ROOT.pem"
 	}

@@ -40,19 +40,21 @@ The statement then stays, and the next run stamps and uploads it.`,
 }
 
 // runSign adds a statement: a signed list of the hashes of the messages since the previous one. A statement lists only
-// sealed messages, so the journals are sealed first. A failed seal or upload does not prevent the statement, and is
-// reported as a problem.
+// sealed messages, which are those that were compressed from a journal into segments, so the journals are sealed first.
+// A failed seal or upload does not prevent the statement, and is reported as a problem.
 func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 	a, err := e.openExisting()
 	if err != nil {
 		return err
 	}
 	defer a.Close()
-	if err := remote.Seal(ctx, a); err != nil {
+	if err := remote.Seal(ctx, a); err != nil { // This asks a running capture to seal.
 		e.log.Warn("a capture has not sealed its journal, so the next statement lists those messages", "err", err)
 	}
-	sealErr := e.seal(ctx, a)     // A capture that was stopped leaves its journal.
-	_ = bucket.ShowPrunes(ctx, a) // If the bucket is unreachable, the upload below reports it.
+	sealErr := e.seal(ctx, a) // This seals what a stopped capture has left.
+	// The statement must know which segments were pruned in the bucket. If the bucket is unreachable, the upload below reports
+	// it.
+	_ = bucket.ShowPrunes(ctx, a)
 	var end func()
 	o.Progress, end = e.messageProgress("sign")
 	signed, err := evidence.Sign(ctx, a, o)

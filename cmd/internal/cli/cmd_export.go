@@ -43,12 +43,12 @@ type exportCommand struct {
 	Partition bool `name:"partition" help:"Write DIR/date=…/channel=…/, which DuckDB and Spark read as one table."`
 
 	format            capfile.Format
-	hasOneRecording   bool // An empty table then needs an explanation.
-	hasManyRecordings bool // One summary then replaces their lines.
-	omissions         omissions
-	degraded          degradation
+	hasOneRecording   bool        // If there is only one, an empty table gets a note that says why.
+	hasManyRecordings bool        // If there are many, one summary replaces the line for each.
+	omissions         omissions   // the spans that are skipped, because they lack the selected time or symbol
+	degraded          degradation // the rows that come from books that may be wrong
 	written           []store.Ref
-	unknown           []string // the symbols that no table so far has had
+	unknown           []string // the names of --symbol that no table so far has had
 	total             uint64   // messages or rows
 }
 
@@ -109,10 +109,11 @@ func (c *exportCommand) isFolder(ifUnclear bool) bool {
 
 // outputFormat returns the format that the flags name or imply, or "".
 func (c *exportCommand) outputFormat() capfile.Format {
+	const folderIfUnclear = true // A name without an extension implies no format of a file.
 	switch {
 	case c.Format != "":
 		return capfile.Format(c.Format)
-	case c.Output != "-" && !c.isFolder(true):
+	case c.Output != "-" && !c.isFolder(folderIfUnclear):
 		ofMessages, ofTable := capfile.FormatOf(c.Output), export.TableFormatOf(c.Output)
 		return cmp.Or(ofMessages, ofTable)
 	case c.What != "":
@@ -129,12 +130,15 @@ type output struct {
 
 func (o *output) String() string { return o.spans[0].String() }
 
+// export divides the spans among the output files, writes each file, and then prints the notes that concern all of them.
 func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err error) {
 	outputs := []*output{{c.Output, spans}}
-	switch isSeveral := len(spans) > 1; {
+	isSeveral := len(spans) > 1
+	folderIfUnclear := isSeveral || c.Format == "" || c.Partition
+	switch {
 	case c.Partition && slices.ContainsFunc(spans, func(s span.Span) bool { return !s.HasDay() }):
 		return usagef("--partition replaces the files of a date, which has all takes; want dates, such as itch/2026-12-23")
-	case c.isFolder(isSeveral || c.Format == "" || c.Partition):
+	case c.isFolder(folderIfUnclear):
 		outputs, err = c.inFolder(spans)
 		if err != nil {
 			return err
@@ -166,7 +170,7 @@ func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err erro
 
 // inFolder gives each recording a file, or each date and channel with --partition.
 func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error) {
-	names, byName := store.FileNames{}, map[string]*output{}
+	names, byName := store.FileNames{}, map[string]*output{} // FileNames keeps the names legal and distinct on Windows too.
 	add := func(name string, s span.Span) {
 		if byName[name] == nil {
 			byName[name] = &output{file: filepath.Join(c.Output, name+"."+string(c.format))}
@@ -175,11 +179,11 @@ func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error)
 		byName[name].spans = append(byName[name].spans, s)
 	}
 	for _, s := range spans {
-		// No channel has a plus sign, so no two recordings get the same name.
+		// CHANNEL/SESSION becomes CHANNEL+SESSION. No channel has a plus sign, so no two recordings get the same name.
 		switch name := strings.Replace(s.String(), "/", "+", 1); {
 		case c.Partition:
 			add(filepath.Join("date="+s.Day.Date, "channel="+names.Of(s.Channel()), c.What), s)
-		case s.IsCut(): // The next day of a week must not replace this one.
+		case s.IsCut(): // The recording has other dates too, whose export must not replace this file.
 			add(names.Of(name+"+"+s.Day.Date), s)
 		default:
 			add(names.Of(name), s)
@@ -188,6 +192,7 @@ func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error)
 	return outputs, os.MkdirAll(c.Output, 0o755)
 }
 
+// writePackets writes one file of packets or messages. It leaves out the spans that have nothing to write.
 func (c *exportCommand) writePackets(ctx context.Context, o *output) (err error) {
 	cfg := export.Config{File: o.file, Stdout: c.stdout, Format: c.format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
 	spans, err := c.omissions.keep(o.spans, func(s span.Span) error { return c.checkPackets(s, cfg.Native(s.View.Feed())) })
@@ -206,7 +211,8 @@ func (c *exportCommand) writePackets(ctx context.Context, o *output) (err error)
 	if err != nil {
 		return err
 	}
-	defer c.collectResults(len(o.spans) > 1)()
+	endList := c.collectResults(len(o.spans) > 1) // With --json, several reports form one list.
+	defer endList()
 	for i, r := range reports {
 		_ = c.printResult(r, func(io.Writer) { c.noteExported(spans[i].View.Ref(), r) }) // Main reports a failed write.
 	}

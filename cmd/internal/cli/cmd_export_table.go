@@ -27,14 +27,15 @@ import (
 
 // This file is the part of "moldtape export" that writes tables, as CSV or Parquet. A table has either the fields of one
 // type of message, or trades, quotes and the like from the order books. Each span, the selected part of one recording,
-// becomes one part of the table. Spans that lack the symbol or the time are left out.
+// becomes one part of the table. Spans that lack the symbol or the time are left out, and c.omissions keeps track
+// of them. A table selects by one of two clocks: the arrival of a packet, or the venue's time in its messages.
 
 func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 	cfg := export.TableConfig{
 		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
 		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.remarkf,
 	}
-	cfg.ReservesChannel = cfg.HasChannel || c.Partition
+	cfg.ReservesChannel = cfg.HasChannel || c.Partition // No field may then have a column named channel.
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth
 	}
@@ -42,7 +43,7 @@ func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 	if cfg.What == export.Messages {
 		open = c.openMessages
 	}
-	used := c.omissions.used
+	usedBefore := c.omissions.used
 	var parts []*export.TablePart
 	spans, err := c.omissions.keep(o.spans, func(s span.Span) error {
 		part, err := open(ctx, s, cfg)
@@ -55,10 +56,13 @@ func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 		return err
 	}
 	if err := c.writeParts(ctx, o.file, parts); err != nil {
-		c.omissions.used = used // The spans were counted as used, but only the writing shows if they have the symbols.
+		// keep has counted the spans as used, but only the writing shows whether they have the symbols. So the count is
+		// undone, and filter decides whether err is a failure or only a reason to leave them out.
+		c.omissions.used = usedBefore
 		return c.omissions.filter(spans[0], err)
 	}
-	defer c.collectResults(len(o.spans) > 1)()
+	endList := c.collectResults(len(o.spans) > 1) // With --json, several reports form one list.
+	defer endList()
 	for i, p := range parts {
 		c.printTable(p, spans[i].View)
 	}
@@ -97,7 +101,7 @@ func (c *exportCommand) openMessages(_ context.Context, s span.Span, cfg export.
 // in the venue's clock. So the limits of time are removed from the span, and applied again by the chosen clock. The date is
 // cut by arrival in any case.
 func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.TableConfig) (*export.TablePart, error) {
-	s.Seqs = s.Numbers
+	s.Seqs = s.Numbers // Numbers is the range before the limits of time were applied.
 	s.From, s.To = 0, 0
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
@@ -110,17 +114,18 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 	}
 	rec.Clock = cmp.Or(books.Clock(c.Clock), books.Venue)
 	c.noteUntimed(s.View, rec.Clock)
-	f := rec.FrameOf(s)
+	frame := rec.FrameOf(s) // the times of the first and the last message, by the chosen clock
 	cfg.Range, cfg.History = s.Seqs, s.History
-	cfg.From, cfg.To, _ = s.Times(f) // Reversed times were already refused when the span was cut.
+	cfg.From, cfg.To, _ = s.Times(frame) // Reversed times were already refused when the span was cut.
 	before := cmp.Or(cfg.To, math.MaxInt64)
-	if cfg.From > moldcast.StampOf(f.Last) || before <= moldcast.StampOf(f.First) {
-		// Times that go back may lie beyond those of the first and the last message.
+	seemsOutside := cfg.From > moldcast.StampOf(frame.Last) || before <= moldcast.StampOf(frame.First)
+	if seemsOutside {
+		// If the times are out of order, a message in the middle may still lie in the range, so it is searched for.
 		found, err := rec.FirstWithin(ctx, cfg.Range, cfg.From, before)
 		if err != nil {
 			return nil, err
 		}
-		if found == 0 {
+		if found == 0 { // No message has the sequence number 0.
 			return nil, fmt.Errorf("%w%s", suggestTimes(c.zone, errNothingSelected, rec), c.clockHint(s.View, byChoice[rec.Clock]))
 		}
 	}
@@ -144,6 +149,7 @@ func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 	if isEmpty {
 		c.noteEmpty(c.RangeFlags, v, clock)
 	}
+	// A symbol stays unknown only if this part lacks it too.
 	c.unknown = slices.DeleteFunc(c.unknown, func(symbol string) bool { return !slices.Contains(r.Unknown, symbol) })
 	_ = c.printResult(r, func(io.Writer) { // Main reports a failed write.
 		c.noteWritten(v.Ref(), r.Rows, fmt.Sprintf("%s  %s, %s, by %s", r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase()))
@@ -185,11 +191,12 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 	return nil
 }
 
-// degradation sums up the degraded books of all recordings. After a late join, each channel has them.
+// degradation sums up the rows from degraded books, which may differ from the venue's because messages are missing. After a
+// late join, every channel has such rows, so one note covers all recordings.
 type degradation struct {
 	recordings []string
-	rows, all  uint64
-	fault      string // the first one
+	rows, all  uint64 // the degraded rows, and all rows
+	fault      string // why the first book is degraded
 }
 
 func (d *degradation) add(r export.TableReport) {
@@ -220,7 +227,7 @@ func warnTable(e *env, r export.TableReport) {
 	if r.Late > 0 {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
-	if r.Misplaced != 0 {
+	if r.Misplaced != 0 { // It is the sequence number of a message, and no count.
 		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, inspect.LeftOut, inspect.SelectBySeq)
 	}
 	if r.WrongTimes > 0 {

@@ -40,12 +40,15 @@ func (c *hoursCommand) run(ctx context.Context, names []string) error {
 	var corrections []calendar.Correction
 	for _, name := range names {
 		channel, date := store.SplitName(name)
-		if store.DateIn(name) == "" || c.End && channel == "" {
+		isDate := store.DateIn(name) != ""
+		endsAllChannels := c.End && channel == ""
+		if !isDate || endsAllChannels {
 			return usagef("%s: want CHANNEL/DATE, such as itch/2026-12-23; without --end, DATE means all channels", name)
 		}
 		corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: string(c.Reason), By: who()})
 	}
 	return c.withArchive(func(a *store.Archive) error {
+		// The new hours are those of the flags or of --config, with which the archive was opened.
 		changed, err := calendar.Correct(a, corrections)
 		if err != nil {
 			return err

@@ -23,6 +23,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
+// importCommand stores the messages of files in the archive. Package importer reads the files, and calls back twice: Open when
+// it has found something to import, and Seal when all messages are stored. The command provides these steps, prints the report,
+// and sets the exit code.
 type importCommand struct {
 	*env
 	Format   string             `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson" help:"pcap, pcapng, binaryfile or ndjson. Default: by the content or the name."`
@@ -69,7 +72,7 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	named, lines := namedChannels(c.cfg)
+	named, lines := namedChannels(c.cfg) // The configuration may give the groups in the files their channel names.
 	schemas, ownSchemas, err := c.readSchemas()
 	if err != nil {
 		return err
@@ -100,12 +103,13 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		},
 	}, names)
 	endBar()
-	if errors.Is(err, importer.ErrTakenOver) && r.CanRepeat { // A capture has started meanwhile. A second run adds the rest.
+	// A capture that has started meanwhile may take a recording over. A second run adds the rest, unless a file is a pipe.
+	if errors.Is(err, importer.ErrTakenOver) && r.CanRepeat {
 		return c.run(ctx, names)
 	}
 	if errors.As(err, new(importer.UsageError)) {
 		return usagef("%w", err)
-	} else if r == nil {
+	} else if r == nil { // With a report, the error is returned after it is printed.
 		return err
 	}
 	c.noteFaults(r)
@@ -115,7 +119,8 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	return c.report(r, err)
 }
 
-// storeBooks stores the checkpoints of the imported recordings, if the key books is set.
+// storeBooks stores checkpoints of the order books of the imported recordings, so that they open at once later. It does so only
+// if the configuration key books is set.
 func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, imported []store.Ref) {
 	if !c.cfg.KeepsBooks() {
 		return
@@ -139,10 +144,10 @@ func (c *importCommand) report(r *importer.Report, err error) error {
 		return err
 	case r.Faults > 0:
 		return errReported
-	case !c.cfg.Strict:
+	case !c.cfg.Strict: // The remaining cases fail only with --strict.
 	case r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
-	case len(r.Unread) > 0:
+	case len(r.Unread) > 0: // The files have groups that may be a feed, and were not imported.
 		return fmt.Errorf("--strict: %w", errUnread(r.Unread))
 	case !r.Verdict.Sound() && !c.DryRun:
 		return fmt.Errorf("--strict: %s", explain.VerdictLine(r.Recordings))
@@ -171,7 +176,7 @@ func printContents(w io.Writer, zone term.Zone, contents []*importer.Content) {
 	t := term.NewTable(w, "SESSION", "FEED", zone.Title("FROM"), "TO", "PACKETS", "NUMBERS", "MISSING", "GROUPS")
 	for _, c := range contents {
 		numbers, missing := "-", "-"
-		if c.FirstSeq != 0 {
+		if c.FirstSeq != 0 { // The packets have sequence numbers.
 			numbers, missing = fmt.Sprintf("%d..%d", c.FirstSeq, c.LastSeq), term.Comma(c.Missing)
 		}
 		t.Row(c.Channel+"/"+c.Session, c.Feed, zone.Time(&c.FirstTime), zone.Time(&c.LastTime), term.Comma(c.Packets), numbers, missing, strings.Join(c.Groups, " "))
@@ -247,7 +252,8 @@ func (c *importCommand) printOutcome(w io.Writer, r *importer.Report) {
 	slices.Sort(feeds)
 	term.Fprintln(w, "feed:", strings.Join(slices.Compact(feeds), ", "))
 	term.Fprintln(w, "next: moldtape console --archive", term.ShellWord(c.cfg.ArchiveName()))
-	_, summary, _ := strings.Cut(explain.VerdictLine(r.Recordings), ": ") // The files may have a lower verdict than their recordings.
+	// The line is "VERDICT: summary". Its verdict is replaced, because the files may have a worse one than their recordings.
+	_, summary, _ := strings.Cut(explain.VerdictLine(r.Recordings), ": ")
 	if r.Verdict == store.Intact && r.Faults == 0 {
 		summary = explain.IntactFiles(recordings)
 	}

@@ -17,6 +17,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
+// listenCommand is a client of one MoldUDP64 session, and uses no archive. Package listener receives the messages and repairs
+// gaps, from a request server or from a recovery stream (--recovery), which resends long ranges over TCP. The command converts
+// the flags, and writes the messages to a file or to stdout.
 type listenCommand struct {
 	*env
 	Group    netip.AddrPort    `name:"group" help:"The multicast group, or a unicast address of this host."`
@@ -68,6 +71,7 @@ func (c *listenCommand) listener() (cfg listener.Config, _ error) {
 	}
 	gaps := &sources.Arbiter.Gap
 	if recovers {
+		// Patience is what an unreachable recovery stream may add to the timeout. Together they make the key recovery_budget.
 		gaps.Patience = max(0, c.cfg.RecoveryBudget-gaps.Timeout)
 	}
 	cfg = listener.Config{
@@ -75,12 +79,13 @@ func (c *listenCommand) listener() (cfg listener.Config, _ error) {
 		Unordered: !c.Ordered, BufferBytes: int(c.cfg.BufferBytes), Count: c.Count, Timeout: c.cfg.EndTimeout, Log: c.log,
 		OnLoss: func(listener.Loss) error { return nil }, // The log and the summary name it.
 		Advanced: listener.Advanced{
+			// Only --strict waits at the end until possible restarts of the sender are ruled out.
 			Receiver: sources, RX: c.cfg.RX, Line: mcast.ListenConfig{RingSize: int(c.cfg.RXRing)}, SkipsProofs: !c.cfg.Strict,
 		},
 	}
 	beginsByDefault := recovers && c.Start == "" && c.FromSeq == 0
 	if snapshot || c.Start == "beginning" || beginsByDefault {
-		cfg.From = 1
+		cfg.From = 1 // the first message of the session; 0 would join live
 	}
 	if c.Session != nil {
 		cfg.Session = c.Session.String()
@@ -112,8 +117,10 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	}
 	node.RaiseProcs(2) // The line and the answers each have a reader.
 	runErr := l.Run(ctx)
+	// A signal is an ordinary stop. ErrUnverified means a doubt: the sender may have restarted unnoticed. Only --strict fails
+	// for that, below.
 	if runErr == ctx.Err() || runErr == listener.ErrUnverified {
-		runErr = nil // A signal is an ordinary stop, and only --strict fails after a doubt.
+		runErr = nil
 	}
 	closeErr := out.close()
 	s := l.Summary()
@@ -138,7 +145,8 @@ type listenOutput struct {
 	snapshot capfile.SnapshotFile
 }
 
-// connectOutput makes cfg write to an output. That is opened later, so that a wrong group overwrites no file.
+// connectOutput makes cfg write to an output that is not open yet. openOutput runs only after the listener has opened, so that
+// a wrong group overwrites no file.
 func (c *listenCommand) connectOutput(cfg *listener.Config) (*listenOutput, error) {
 	o := &listenOutput{events: c.stdout}
 	cfg.Advanced.OnPiece = func(p moldcast.Piece) error { return o.messages.Write(p) }
@@ -161,7 +169,7 @@ func (c *listenCommand) openOutput(o *listenOutput) (err error) {
 	data := io.Discard
 	switch c.Output {
 	case "":
-		c.Format = string(capfile.Raw) // It accepts empty messages.
+		c.Format = string(capfile.Raw) // The messages are discarded, and this format cannot fail on an empty one.
 	case "-":
 		data = c.stdout
 		o.events = c.stderr
@@ -178,7 +186,7 @@ func (c *listenCommand) openOutput(o *listenOutput) (err error) {
 }
 
 func (o *listenOutput) close() error {
-	o.snapshot.Discard()
+	o.snapshot.Discard() // This removes a snapshot that is incomplete.
 	if o.file == nil {
 		return o.messages.Flush()
 	}

@@ -14,6 +14,9 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// pruneCommand deletes data in one of two ways. With a limit of age, size or date, prune removes the oldest segments, which are
+// the compressed files of the recordings. With a name and a reason, delete removes one whole recording. Package retention does
+// the work, and keeps what is on legal hold.
 type pruneCommand struct {
 	*env
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
@@ -44,7 +47,7 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 	hasLimit := c.Keep != nil || c.MaxBytes != nil || c.Before.IsSet()
 	isByLimit := len(args) == 0 && c.Reason == ""
 	switch {
-	case hasLimit != isByLimit:
+	case hasLimit != isByLimit: // Both ways are given, or neither.
 		return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d; or else RECORDING --reason TEXT")
 	case isByLimit:
 		return c.withArchive(func(a *store.Archive) error { return c.prune(ctx, a) })
@@ -58,11 +61,12 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 // trading hours and the zone of --tz must put all of it on that date.
 func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
 	s, err := span.Select(v.Archive(), span.Request{Names: []string{name}, Now: c.zone.Now(), Check: store.FilesOnly})
-	if err != nil || len(s.Days) == 0 {
+	if err != nil || len(s.Days) == 0 { // Without Days, the name is no date.
 		return err
 	}
-	inZone := store.Calendars{Now: c.zone.Now()}
-	if date := s.Days[0].Date; s.Calendars.OnlyDateOf(v.Info()) != date || inZone.OnlyDateOf(v.Info()) != date {
+	byHours := s.Calendars
+	inZone := store.Calendars{Now: c.zone.Now()} // Without hours, a date runs from midnight to midnight.
+	if date := s.Days[0].Date; byHours.OnlyDateOf(v.Info()) != date || inZone.OnlyDateOf(v.Info()) != date {
 		return fmt.Errorf("%v may have a part of another day than %s; to delete all of it, give its name", v.Ref(), date)
 	}
 	return nil
@@ -102,7 +106,7 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 // mark records in the archive that a recording is deleted. It also seals the journals that a killed process has left,
 // because only segments can be deleted.
 func (c *pruneCommand) mark(ctx context.Context, d retention.Deletion, v *store.View) error {
-	a, remove, err := c.openRepair(v)
+	a, remove, err := c.openRepair(v) // For a bucket, this is a temporary archive that is uploaded below.
 	if err != nil {
 		return err
 	}
@@ -118,7 +122,8 @@ func (c *pruneCommand) mark(ctx context.Context, d retention.Deletion, v *store.
 }
 
 func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
-	rules := retention.Rules{Keep: -1, MaxBytes: -1}
+	const noLimit = -1 // 0 would delete everything.
+	rules := retention.Rules{Keep: noLimit, MaxBytes: noLimit}
 	if c.Keep != nil {
 		rules.Keep = *c.Keep
 	}

@@ -19,6 +19,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
+// publishCommand is a MoldUDP64 sender, and uses no archive of its own. Package publisher sends the packets and answers
+// requests. Captures can acknowledge the messages that they have stored, and the quorum is the number of their archives that
+// must hold a message. The command converts the flags, opens the input, and prints the summary.
 type publishCommand struct {
 	*env
 	Input          string           `name:"input" arg:"FILE" help:"Publish this BinaryFILE, also .gz or .zst; - is stdin."`
@@ -59,12 +62,13 @@ func (c *publishCommand) check() error {
 	switch {
 	case c.Group.Port() == 0:
 		return usagef("--group %v: want a port other than 0", c.Group)
-	case (c.Generate == nil) == (c.Input == ""):
+	case (c.Generate == nil) == (c.Input == ""): // Both are given, or neither.
 		return usagef("want one of --input FILE and --generate N")
 	case c.Rate > 0 && c.Rate < publisher.MinRate:
 		return usagef("--rate %v: want at least %v, or 0 for no limit", c.Rate, publisher.MinRate)
 	case c.Impair.Jitter != 0:
 		return usagef("--impair: publish cannot delay packets; use `moldtape replay` for jitter")
+	// A file that lists channels belongs to another node, whose servers may use its key allow.
 	case len(c.cfg.Allow) > 0 && c.cfg.RetransmitListen == "" && len(c.cfg.Listed) == 0:
 		return usagef("--allow has no effect without --retransmit-listen; set both or neither")
 	}
@@ -73,6 +77,7 @@ func (c *publishCommand) check() error {
 
 // publisher converts the flags and the keys.
 func (c *publishCommand) publisher() (_ publisher.Config, err error) {
+	const noLinger = -1 // The publisher would read 0 as its default.
 	keys := c.cfg
 	acks := quorum.Config{K: keys.Quorum, Allow: keys.AckAllow}
 	if acks.Allow == nil {
@@ -85,7 +90,7 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 		Group: c.Group.String(), Interface: keys.Defaults.Interface, TTL: keys.TTL, Session: c.Session.String(),
 		RequestListen: string(keys.RetransmitListen.Address()), Allow: keys.Allow, Ring: c.Ring,
 		Rate: c.Rate, MTU: keys.MTU, PacketMessages: c.PacketMessages, FullPackets: true, AlwaysEnd: true,
-		Heartbeat: keys.Defaults.HeartbeatInterval, Linger: cmp.Or(c.Linger, -1), Log: c.log,
+		Heartbeat: keys.Defaults.HeartbeatInterval, Linger: cmp.Or(c.Linger, noLinger), Log: c.log,
 		Advanced: publisher.Advanced{
 			Rates: keys.Admission(), Impair: c.Impair,
 			Quorum: acks, AckListen: string(keys.AckListen), Gate: keys.Gate, GateTimeout: keys.GateTimeout,
@@ -108,7 +113,7 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 		}
 		defer file.Close()
 		input = file
-		cfg.FullPackets = !file.Live
+		cfg.FullPackets = !file.Live // A pipe may block, so its messages must not wait for a full packet.
 	}
 	p, err := publisher.Open(cfg)
 	if err != nil {
@@ -128,7 +133,7 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 	}
 	endProgress()
 	s := p.Summary()
-	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 {
+	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 { // Lag counts the messages that the quorum lacks.
 		c.log.Warn("the quorum was not reached; --gate waits for it", "quorum", s.Quorum.K, "archives_complete", s.Quorum.Complete)
 	}
 	_ = c.printEvent(s, func(w io.Writer) { printPublished(w, s) }) // Main reports a failed write.

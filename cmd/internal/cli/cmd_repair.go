@@ -30,18 +30,21 @@ import (
 //     missed.
 //   - A repair.Job then repairs each recording, and tries the sources in the order of --from.
 //   - For a date, checkDates finally judges the trading hours, which decides the exit code.
+//
+// A hole is a range of missing messages. A doubt is a place where the sender may have restarted unnoticed, and a fault is
+// damage in the archive. A source that has the same messages there proves them harmless.
 type repairCommand struct {
 	*env
 	From   []string   `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool       `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason reasonText `name:"reason" arg:"TEXT" help:"Why they are accepted, for the audit log."`
 
-	isOneOfMany bool                        // A source then need not suit each recording.
-	silent      []string                    // the servers that did not answer for the previous recording
+	isOneOfMany bool                        // Several recordings are repaired, so a source need not suit each.
+	silent      []string                    // the servers that did not answer for the previous recording; they get a shorter timeout
 	synced      map[store.Ref]repair.Result // what syncDays has fetched
 	hasReached  bool                        // Some source has answered, for some recording.
 	leftOut     error                       // why the last syncDays could not create the missed sessions, or nil
-	day         *dayArchives                // nil unless a date of a directory is repaired
+	day         *dayArchives                // keeps the archives open while a date is repaired; nil for other names, and for a bucket
 }
 
 func newRepairCommand(e *env) command {
@@ -86,7 +89,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	}
 	var refs []store.Ref
 	err := c.withNamed(names, func(a *store.Archive) error {
-		selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true})
+		selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true}) // with the raw copies of single lines
 		refs = selection.Refs()
 		return err
 	})
@@ -94,7 +97,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.isOneOfMany = len(refs) > 1
-	hasWorked := true
+	hasWorked := true // Neither the archive nor a source has failed, although holes may remain.
 	failure := forEach(ctx, c.env, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref)
 		hasWorked = hasWorked && (err == nil || report != nil && report.HasWorked())
@@ -112,13 +115,17 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	leftOutErr := c.fetchLeftOut(ctx, names)
 	err = c.withNamed(names, func(a *store.Archive) error { return c.checkDates(ctx, a, dates) })
 	err = cmp.Or(err, leftOutErr)
-	if err == nil && hasWorked && len(dates) == len(names) {
-		return nil // What remains lies on other dates, or in a stop outside the hours.
+	namesOnlyDates := len(dates) == len(names)
+	if err == nil && hasWorked && namesOnlyDates {
+		// The dates are sound, so failure is dropped. The holes that it names lie on other dates, or outside the trading
+		// hours while the capture was stopped.
+		return nil
 	}
 	return cmp.Or(failure, err)
 }
 
-// fetchLeftOut tries the missed sessions again, because the damage that has kept them out may now be repaired.
+// fetchLeftOut repeats syncDays if it could not create the missed sessions the first time. A damaged recording prevents that,
+// and the repairs in between may have mended it.
 func (c *repairCommand) fetchLeftOut(ctx context.Context, names []string) error {
 	if c.leftOut == nil {
 		return nil
@@ -135,7 +142,7 @@ func (c *repairCommand) fetchLeftOut(ctx context.Context, names []string) error 
 		if report == nil {
 			return err
 		}
-		c.print(c.stderr, report) // The list of results is closed. The verdict of the date shows what remains.
+		c.print(c.stderr, report) // The JSON list on stdout has ended already. checkDates reports what remains.
 	}
 	return c.leftOut
 }
@@ -215,7 +222,8 @@ func isArchive(from string) bool {
 	return err == nil && info.IsDir() || bucket.IsURL(from)
 }
 
-// peerOf returns the recovery stream that a source may name.
+// peerOf returns the settings of a source of the form tcp://HOST:PORT, which is the recovery stream of another node. For any
+// other source, isStream is false.
 func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, err error) {
 	addr, hasPrefix := strings.CutPrefix(from, "tcp://")
 	peer, isValid := config.ParsePeer(addr)
@@ -226,7 +234,7 @@ func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, e
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.
 func (c *repairCommand) repair(ctx context.Context, ref store.Ref) (*repair.Report, error) {
 	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload, Silent: c.silent}
-	job.Accept = strings.TrimSpace(string(c.Reason)) // Only --accept has one.
+	job.Accept = strings.TrimSpace(string(c.Reason)) // There is a reason only with --accept, and "" accepts nothing.
 	defer job.Close()
 	run := c.repairAlone
 	if c.day != nil {
@@ -237,7 +245,8 @@ func (c *repairCommand) repair(ctx context.Context, ref store.Ref) (*repair.Repo
 	return report, err
 }
 
-// repairInDay shares the open archives with the next recording, unless a file has failed or was replaced.
+// repairInDay repairs one recording of a date, and leaves the archives open for the next one. It closes them if the repair has
+// failed or has replaced a file, because an open archive would keep its old state.
 func (c *repairCommand) repairInDay(ctx context.Context, job *repair.Job, ref store.Ref) (*repair.Report, error) {
 	job.KeepsOpen = true
 	job.Open = c.day.read
@@ -253,7 +262,8 @@ func (c *repairCommand) repairInDay(ctx context.Context, job *repair.Job, ref st
 		return nil, err
 	}
 	report, err := job.Run(ctx, writer)
-	if report == nil || writer.Err() != nil || len(report.AuditLog)+len(report.Segments) > 0 {
+	hasReplacedFiles := report != nil && len(report.AuditLog)+len(report.Segments) > 0
+	if report == nil || writer.Err() != nil || hasReplacedFiles {
 		c.day.close()
 	}
 	return report, err
@@ -268,8 +278,9 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 	var ours *store.View
 	err := c.withRecording(ref.Exact(), func(v *store.View) error {
 		ours = v
-		// A bucket may list only this session, with two exceptions. A feed that is named by dates may have another name
-		// at the source. And --accept must see all damage of the logs, which a bucket shows only in a full listing.
+		// A source that is a bucket need only list this session, with two exceptions. If the feed has no session names (it is
+		// "dated"), each site names its recordings after a date, so the source may have another name. And --accept must see all
+		// damage of the audit logs, which a bucket shows only in a full listing.
 		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
 		}
@@ -283,7 +294,8 @@ func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref st
 		return nil, err
 	}
 	defer remove()
-	if c.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
+	if c.cfg.InBucket() {
+		// The error of c.upload says that the messages are kept for a later upload. In a temporary archive, they are not.
 		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
 	return job.Run(ctx, a)
@@ -326,20 +338,20 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 		return err
 	}
 	server, err := config.ParseServer(from)
-	if err == config.ErrNoServer || server.IsAtSender() {
+	if err == config.ErrNoServer || server.IsAtSender() { // The host "source" means the live sender, which only a capture knows.
 		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, an existing directory of an archive, or s3://BUCKET/PREFIX", config.ShownAddress(from))
 	}
 	var cfg receiver.Config
 	if err == nil {
 		err = c.cfg.AddServer(&cfg, feedName, server)
-		if err != nil && c.isOneOfMany { // Its options may suit another feed.
+		if err != nil && c.isOneOfMany { // The server's options may suit another feed, so this is no wrong usage.
 			return fmt.Errorf("--from %s: %v", config.ShownAddress(from), err)
 		}
 	}
 	if err != nil {
 		return usagef("--from %s: %v", config.ShownAddress(from), err)
 	}
-	if len(cfg.Venues) > 0 {
+	if len(cfg.Venues) > 0 { // The server speaks a venue's own protocol, and not MoldUDP64.
 		return job.AddVenue(cfg, c.cfg.Defaults.GapTimeout)
 	}
 	job.AddServer(ctx, cfg, c.cfg.Defaults.GapTimeout)
@@ -369,7 +381,7 @@ func (c *repairCommand) print(w io.Writer, r *repair.Report) {
 	for _, h := range r.Remaining {
 		term.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
 	}
-	if min(r.Messages, r.Compared) > 0 && !c.isOneOfMany {
+	if r.Messages > 0 && r.Compared > 0 && !c.isOneOfMany {
 		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
 	}
 	if r.Verdict == store.Intact && !c.isOneOfMany {
@@ -385,7 +397,8 @@ func (c *repairCommand) print(w io.Writer, r *repair.Report) {
 	term.Fprintf(w, "%s: %s; it is %s\n", r.Session, totals, r.Verdict)
 }
 
-// openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
+// openRepair opens the archive that receives a repair of v. A bucket cannot be changed in place, so it gets a temporary
+// archive, whose new segments are uploaded beside those of v. remove deletes that archive.
 func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err error) {
 	if !e.cfg.InBucket() {
 		a, err = e.openBatch()

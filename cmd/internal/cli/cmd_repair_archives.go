@@ -5,14 +5,15 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-// dayArchives keeps the archives open during the repair of a date. That may have hundreds of
-// recordings, and each newly opened archive reads its audit log again.
+// dayArchives keeps the archives open while "moldtape repair" works through a date. A date may have hundreds of recordings, and
+// opening the archives for each would read their audit logs again each time.
 type dayArchives struct {
 	env     *env
-	readers map[string]*store.Archive // ours, and the sources
-	writer  *store.Archive
+	readers map[string]*store.Archive // by directory or URL: our own archive, and those of --from
+	writer  *store.Archive            // our own archive
 }
 
+// read returns the named archive, which it opens for reading at the first call.
 func (d *dayArchives) read(name string) (*store.Archive, error) {
 	if a := d.readers[name]; a != nil {
 		return a, nil
@@ -26,6 +27,7 @@ func (d *dayArchives) read(name string) (*store.Archive, error) {
 	return a, nil
 }
 
+// write returns our own archive, which it opens for writing at the first call.
 func (d *dayArchives) write() (*store.Archive, error) {
 	if d.writer != nil {
 		return d.writer, nil
@@ -39,7 +41,7 @@ func (d *dayArchives) write() (*store.Archive, error) {
 	return a, nil
 }
 
-// close lets the next calls open the archives again.
+// close closes all archives. A later read or write opens them again.
 func (d *dayArchives) close() {
 	for _, a := range d.readers {
 		a.Close() // It was only read.

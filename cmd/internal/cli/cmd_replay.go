@@ -30,6 +30,9 @@ import (
 // replayCommand sends recordings to the network again. Package replay paces and sends the packets. The command checks the
 // flags, turns each selected span of a recording into a stream with its destinations, and runs the player together with its
 // request servers, its HTTP port and the keys of the terminal.
+//
+// A span is the selected part of one recording. A stream is "native" if it is sent in the packets of a venue that does not
+// use MoldUDP64. Unsequenced packets have no sequence numbers, so only a native stream can carry them.
 type replayCommand struct {
 	*env
 	RangeFlags
@@ -78,9 +81,10 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
+	// A bucket lists only the needed recordings, or all for nil.
 	needed := names
 	if c.AsReceived {
-		needed = nil // The copies of the lines have other names.
+		needed = nil // The raw copies of the lines are recorded under other names.
 	}
 	return c.withSource(ctx, sourceNames{names: names, needed: needed}, func(a *store.Archive, names []string) error {
 		cfg.Streams, err = c.selectStreams(a, names)
@@ -142,19 +146,20 @@ func (c *replayCommand) config() (replay.Config, error) {
 	if c.cfg.StartAt.IsSet() {
 		cfg.StartAt = moldcast.StampOf(c.cfg.StartAt.At(c.zone.Now()))
 	}
-	needs := c.needsMoldUDP64()
-	if cfg.Answers {
-		needs = "--retransmit-listen, and no other server"
+	// --as-received allows neither an option that rewrites packets, nor a server. conflict names one for the error.
+	conflict := c.needsMoldUDP64()
+	if hasServer := cfg.Answers; hasServer {
+		conflict = "--retransmit-listen, and no other server"
 	}
-	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
-	destinations := len(c.Group) + len(c.cfg.Targets())
+	changesLines := conflict != "" || c.As != "" || len(c.Impair) > 0
+	destinations := len(c.Group) + len(c.cfg.Targets()) // Targets are those of the configuration file.
 	switch {
 	case destinations == 0 && !c.ToRecorded:
 		return cfg, usagef("--group is required; want --group G:P, --to-recorded-groups, or channels with the key to in the file of --config")
 	case c.ToRecorded && !c.namesInterface():
 		return cfg, usagef("--to-recorded-groups: these may be production's groups; want --interface NAME on the command line")
 	case c.AsReceived && changesLines:
-		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
+		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(conflict, "--as and no --impair"))
 	case c.Rate != nil && c.Speed != 0:
 		return cfg, usagef("--rate and --speed: want only one of them")
 	case cfg.Pace.Rate > 0 && cfg.Pace.Rate < pace.MinRate:
@@ -197,23 +202,24 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		}
 	}
 	for i, name := range c.AsSession {
-		if _, err := replay.LoopSession(name, 1, c.Loop); err != nil {
+		if _, err := replay.LoopSession(name, 1, c.Loop); err != nil { // The name must leave room for the number of the loop.
 			return nil, usagef("--as-session and --loop: %v", err)
 		}
 		streams[i].Session = name
 	}
 	routes := replay.Routes{Group: c.Group, Recorded: c.ToRecorded, Channels: c.cfg.Targets()}
-	given, err := routes.Apply(streams)
+	byGroupFlag, err := routes.Apply(streams)
 	if err != nil {
 		return nil, usagef("--group: %v", err)
 	}
-	if err := replay.AddLine(given, c.LineB); err != nil {
+	if err := replay.AddLine(byGroupFlag, c.LineB); err != nil {
 		return nil, usagef("--line-b: %v", err)
 	}
 	streams, err = c.dropEmpty(spans, streams)
 	if err != nil {
 		return nil, err
 	}
+	// Numbers is the range before the limits of time, and Seqs the range after them.
 	skipsMessages := func(s span.Span) bool { return s.Seqs.First != s.Numbers.First }
 	if c.FromTime.IsSet() && !slices.ContainsFunc(spans, skipsMessages) {
 		c.notef("moldtape: --from-time %v skips no message; the time zone is %v, and --tz changes it", c.FromTime, c.zone)
@@ -250,7 +256,7 @@ func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (k
 		if err == nil {
 			kept = append(kept, stream)
 		}
-		if s.Seqs.First < s.Whole.First {
+		if s.Seqs.First < s.Whole.First { // --from-seq lies before the first recorded message.
 			c.remarkf("moldtape: %v begins at %d, so the replay begins there", s, s.Whole.First)
 		}
 		return err
@@ -292,6 +298,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		}
 	}
 	var tasks errgroup.Group
+	// The servers and the terminal run until the player has returned, even after a signal.
 	beside, stop := context.WithCancel(context.Background())
 	defer stop()
 	if err := c.announce(services, player, ready); err != nil {
@@ -309,7 +316,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	if report.Unconverted > 0 {
 		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
-	if report.NeverResent > report.NeverRequested {
+	if report.NeverResent > report.NeverRequested { // NeverResent includes NeverRequested.
 		c.notef("moldtape: no answer has carried %s, although requested", term.Count(report.NeverResent-report.NeverRequested, "dropped message"))
 	}
 	_ = c.printEvent(report, func(w io.Writer) { printReplayed(w, &report) }) // Main reports a failed write.
@@ -322,10 +329,10 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
 	case c.cfg.MaxLateness > 0 && report.PacingError.Max > c.cfg.MaxLateness.Seconds():
 		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), c.cfg.MaxLateness)
-	case !c.cfg.Strict:
+	case !c.cfg.Strict: // The remaining cases fail only with --strict.
 	case report.Holes > 0:
 		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
-	case report.NeverRequested > 0:
+	case report.NeverRequested > 0: // --impair has dropped these, and no receiver has requested them.
 		return fmt.Errorf("--strict: %s never requested at --retransmit-listen", term.Count(report.NeverRequested, "dropped message"))
 	}
 	return nil
@@ -340,7 +347,8 @@ func (c *replayCommand) announce(services *node.Services, player *replay.Player,
 		}
 		services.Tasks = append(services.Tasks, func(ctx context.Context) error { return port.Serve(ctx, c.handler(ctx, player)) })
 	}
-	if !player.Config().Answers && ready.HTTP == "" {
+	hasServer := player.Config().Answers || ready.HTTP != ""
+	if !hasServer {
 		return nil
 	}
 	return c.printReady(ready)
@@ -379,7 +387,8 @@ func (c *replayCommand) runTerminal(ctx context.Context, p *replay.Player) {
 	if term.InForeground(c.stderr) && c.readsKeys() {
 		c.notef("Keys: " + replayKeys)
 	}
-	defer term.StatusLine(c.stderr, func() string { return p.Status().Line(last.In(c.zone.Location)) })()
+	endStatus := term.StatusLine(c.stderr, func() string { return p.Status().Line(last.In(c.zone.Location)) })
+	defer endStatus()
 	term.ReadKeys(ctx, c.stdin, func(key rune) {
 		switch key {
 		case ' ':

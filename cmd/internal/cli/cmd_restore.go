@@ -13,6 +13,9 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
+// restoreCommand builds a new archive directory from what is left of a lost one. Package backup merges the sources. The command
+// opens them, prints what was restored, and fails if anything is still missing. "Pruned" segments are those that were deleted
+// on purpose, by prune or by the retention of a capture.
 type restoreCommand struct {
 	*env
 	From   []string `name:"from" arg:"SOURCE" help:"A backup, a bucket, or what is left of the archive."`
@@ -49,14 +52,15 @@ func (c *restoreCommand) run(ctx context.Context, dir string) error {
 		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SOURCE` with another node or a request server",
 			dir, term.Count(len(r.Faults), "fault"))
 	}
-	if c.Pruned && r.Unpruned == 0 && r.StillPruned > 0 {
+	foundNoPrunedFile := r.Unpruned == 0 && r.StillPruned > 0 // Unpruned counts the pruned segments that are restored.
+	if c.Pruned && foundNoPrunedFile {
 		return fmt.Errorf("%s is restored, but no source has the pruned files; restore into another folder, with a backup from before the prune as a further --from", dir)
 	}
 	return nil
 }
 
 func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restored, error) {
-	o := c.readOptions(nil)
+	o := c.readOptions(nil) // nil lists all recordings.
 	o.KeepLocal = c.cfg.KeepLocal
 	var sources []*store.Archive
 	for _, name := range c.From {
@@ -71,6 +75,7 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	defer end()
 	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{
 		Options: o, Pruned: c.Pruned, By: who(), Progress: update,
+		// A capture may be using the configured archive, on the same disk. The restore leaves it the free space that it needs.
 		Beside: c.cfg.ArchiveName(), Repairer: repair.ForRestore{By: who(), Log: c.log},
 	})
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// retransmitCommand serves an archive without recording: it answers requests for lost messages, and serves recovery streams,
+// snapshots and order books. Package node runs the servers. They come either from the flags, or from the channels of a
+// configuration file. With --relay, it only passes on the order books of another node.
 type retransmitCommand struct {
 	*env
 	Channels []config.ChannelName `name:"channel" help:"Serve only this channel."`
@@ -43,22 +46,23 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 		channels = append(channels, string(name))
 	}
 	selection := node.Selection{Channels: channels, Feed: c.Feed, Session: c.Session}
-	selects := len(channels) > 0 || c.Feed != "" || c.Session != ""
-	hasChannels := slices.ContainsFunc(c.cfg.ChannelServices(), config.Services.HasAny)
-	switch listens := c.cfg.Shared().HasAny() || hasChannels; {
+	hasSelection := len(channels) > 0 || c.Feed != "" || c.Session != ""
+	hasChannelServers := slices.ContainsFunc(c.cfg.ChannelServices(), config.Services.HasAny)
+	listens := c.cfg.Shared().HasAny() || hasChannelServers // The shared servers are those for all channels.
+	switch {
 	case !listens && c.cfg.HTTP == "":
 		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477, or a --config file with servers")
-	case hasChannels && selects:
+	case hasChannelServers && hasSelection:
 		return usagef("the configuration file already says what is served: want no --channel, --feed or --session, or add --listen")
-	case c.cfg.Relay != "" && (listens || selects):
-		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
+	case c.cfg.Relay != "" && (listens || hasSelection):
+		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL hasSelection a channel")
 	case c.cfg.Relay != "":
 		return runServer(ctx, c.env, nil, selection)
 	}
 	return c.withArchive(func(a *store.Archive) error { return runServer(ctx, c.env, a, selection) })
 }
 
-// runServer runs a node, and prints its totals at the end.
+// runServer runs the servers until ctx is done, and prints their totals at the end. The archive is nil for a relay.
 func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Selection) error {
 	n, err := node.OpenServer(e.nodeOptions(), a, selection)
 	if err != nil {
@@ -70,8 +74,8 @@ func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Sel
 	n.Start(ctx)
 	e.reloadUntilEnd("retransmit", n)
 	totals := n.Counters()
-	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
-	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
+	object, _ := json.Marshal(totals)                                      // A map of numbers cannot fail.
+	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:])) // This inserts the key event after the opening brace.
 	return e.printEvent(stopped, func(w io.Writer) {
 		if len(e.cfg.Services()) > 0 {
 			term.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))

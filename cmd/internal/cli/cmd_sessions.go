@@ -15,6 +15,8 @@ import (
 	"github.com/moldtape/moldtape/store/cache"
 )
 
+// sessionsCommand lists the recordings of an archive, one on each line. It reads no messages, and in a large archive it takes
+// most lines from cached descriptions, so it stays fast.
 type sessionsCommand struct {
 	*env
 	Since   config.Since       `name:"since" arg:"TIME|DUR" help:"List only recordings with messages since then: yesterday, 2026-12-23, 7d."`
@@ -47,22 +49,24 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 	}
 	all := found.Infos()
 	infos := make([]store.Info, 0, len(all))
-	warned := map[string]bool{}
+	warned := map[string]bool{} // by the text of a fault
 	summaries := make([]store.Summary, 0, len(all))
 	pruned := 0
 	for _, info := range all {
 		switch {
-		case !c.matches(info, since):
+		case !c.matches(info, since): // candidates may return more than was requested.
 		case info.IsPruned() && !c.All:
 			pruned++
 		default:
-			if !warned[info.Fault] { // A fault of the audit log concerns all recordings.
+			// A fault without a session is in a shared file, such as the audit log. Every recording has it, so it is
+			// printed only once.
+			if !warned[info.Fault] {
 				c.warnFault(info)
 			}
 			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
 			summary := store.Summary{Info: info}
-			if v := found.View(info.Ref()); v != nil { // A recording with checkpoints or holes is loaded.
-				summary.BytesDisk += cache.Size(v, cache.All)
+			if v := found.View(info.Ref()); v != nil { // Without a View, the cached description has all that is needed.
+				summary.BytesDisk += cache.Size(v, cache.All) // the checkpoints of order books
 				summary.HoleList = v.Summary().HoleList
 			}
 			infos = append(infos, summary.Info)
@@ -83,7 +87,8 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 	})
 }
 
-// noteHeldDates lists the holds that may have no recording to show them. A filtered list does not read the whole audit log.
+// noteHeldDates lists the dates that are on legal hold. Such a date may have no recording yet, so the table cannot show it.
+// Finding them needs the whole audit log, so a filtered list omits them.
 func (c *sessionsCommand) noteHeldDates(a *store.Archive) {
 	if !c.listsAll() {
 		return
@@ -104,10 +109,11 @@ func (c *sessionsCommand) listsAll() bool {
 	return c.Since.At(c.zone.Now()).IsZero() && c.Channel == ""
 }
 
-// candidates describes at least the recordings that match.
+// candidates loads the recordings that match the flags, and possibly others.
 func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) (store.Recordings, error) {
 	if c.listsAll() {
-		return a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return x.Holes > 0 }}) // The last line describes the holes.
+		// The verdict below the table describes the holes, which needs a full View. For other recordings, the cache is enough.
+		return a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return x.Holes > 0 }})
 	}
 	return a.Load(store.Query{Channel: string(c.Channel), From: moldcast.Stamp(since.Sub(time.Unix(0, 0))), To: store.Forever, Check: store.OwnLines})
 }
@@ -124,12 +130,13 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 		if r.Hold != nil {
 			state += ",hold"
 		}
-		if r.Redundant {
+		if r.Redundant { // Other recordings hold all its messages, so it counts for no verdict.
 			state += ",redundant"
 		}
 		if r.UnknownSender {
 			state += ",stranger"
 		}
+		// The awaited messages do not count as missing, because a capture still requests them.
 		t.Row(r.Ref(), state, r.Verdict, zone.Time(r.FirstTime), zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))
 	}
 	t.Flush()

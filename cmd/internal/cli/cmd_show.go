@@ -28,6 +28,9 @@ import (
 // showCommand has three outputs. By default it describes a recording: its times, holes, segments and lines. With --at it
 // shows one moment (cmd_show_moment.go), and with --bursts the busiest periods. Other packages collect the facts, and these
 // files print them.
+//
+// A span is the selected part of one recording. Lines are the redundant copies A and B of a feed. A hole is a range of missing
+// messages, and a doubt is a place where the sender may have restarted unnoticed.
 type showCommand struct {
 	*env
 	At     moment.Position `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123, or at this sequence number."`
@@ -37,7 +40,7 @@ type showCommand struct {
 	RangeFlags
 
 	hasSeveralChannels bool
-	days               []*verify.Day // of the names that mean a date
+	days               []*verify.Day // the verdict of each channel, for the names that mean a date
 }
 
 // showReport is "show --json".
@@ -89,10 +92,10 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		c.hasSeveralChannels = span.HasSeveralChannels(spans)
-		var o omissions
+		var o omissions // It skips the spans that lack the selected time or symbol.
 		failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
 		for _, d := range c.days {
-			if d.Absence == verify.NotRecorded { // It may have no paragraph.
+			if d.Absence == verify.NotRecorded { // Without a recording, the loop above has printed nothing for this channel.
 				c.notef("note: %s", explain.DayLine(d, c.zone.Location))
 			}
 		}
@@ -121,7 +124,7 @@ func (c *showCommand) showRecording(s span.Span) (err error) {
 			r.Day.judged, r.Day.Verdict = d, d.Verdict
 		}
 	}
-	r.Offset, err = inspect.OffsetOf(v) // It comes first, so that the report has any damage that it finds.
+	r.Offset, err = inspect.OffsetOf(v) // This reads messages, so it comes first: the report then has any damage that it finds.
 	if err != nil {
 		c.notef("moldtape: the offset to the venue's clock is unknown: %v", err)
 	}
@@ -154,14 +157,14 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	var answers, all uint64
 	for _, line := range d.Lines {
 		all += line.Messages
-		if line.Line == "answer" {
+		if line.Line == "answer" { // Retransmitted messages are counted as a line of this name.
 			answers += line.Messages
 		}
 	}
 	if d.Unsequenced+d.UnsequencedLost > 0 {
 		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
 	}
-	if d.IsRaw() {
+	if d.IsRaw() { // A raw recording has no sequence numbers of the venue, so nothing can be retransmitted.
 		t.Row("note", explain.RawCaveat)
 	} else {
 		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
@@ -263,7 +266,7 @@ var (
 func printFeed(t term.Table, f report.FeedInfo) {
 	switch {
 	case f.LineCopy:
-		t.Rowf("feed", "%s, a copy of line %s as it was received", f.Name, moldcast.LineName(int(f.Unit)-1))
+		t.Rowf("feed", "%s, a copy of line %s as it was received", f.Name, moldcast.LineName(int(f.Unit)-1)) // Unit 1 is line A.
 	case f.Covers == feed.CoversUnit:
 		t.Rowf("feed", "%s, unit %d", f.Name, f.Unit)
 	default:
@@ -274,11 +277,11 @@ func printFeed(t term.Table, f report.FeedInfo) {
 	}
 	t.Rowf("  the numbers count", "%s, in each %s", f.Counts, f.Covers)
 	if f.Counts == feed.CountsArrivals {
-		return // Nothing else is known.
+		return // The feed is raw, so the other properties are unknown.
 	}
 	t.Row("  a restart shows as", restartTexts[f.Restart])
 	t.Row("  a heartbeat has", heartbeatTexts[f.Heartbeats])
-	if _, isSpoken := recovery.Published(f.Name); f.Requests || isSpoken {
+	if _, hasVenueProtocol := recovery.Published(f.Name); f.Requests || hasVenueProtocol {
 		t.Row("  the venue repairs by", f.Retransmission)
 	} else {
 		t.Row("  the venue repairs by", f.Retransmission+" (moldtape does not use this)")
@@ -286,7 +289,7 @@ func printFeed(t term.Table, f report.FeedInfo) {
 	t.Row("  the venue's snapshots", f.Snapshot)
 }
 
-// printOrigins lists what is in doubt, and the messages that no capture has received.
+// printOrigins lists the doubts and faults, and the ranges that came from an import or a repair instead of a live capture.
 func printOrigins(w io.Writer, zone term.Zone, d report.Detail) {
 	printList(w, "doubts\nDOUBT\tSTATE\tRECORDED", d.Doubts, func(t term.Table, doubt moldcast.Doubt) {
 		t.Row(doubt.Describe(), cmp.Or(doubt.State, "open"), zone.Time(doubt.Time.TimeOrNil()))
@@ -294,7 +297,7 @@ func printOrigins(w io.Writer, zone term.Zone, d report.Detail) {
 	printList(w, "faults", d.Faults, func(t term.Table, f store.Fault) { t.Row(f) })
 	fillRow := func(t term.Table, f store.Fill) {
 		messages := f.Imported
-		if messages == 0 {
+		if messages == 0 { // It is a repair, which has added its whole range.
 			messages = f.Seqs().Len()
 		}
 		var last, count any = f.LastSeq, term.Comma(messages)
@@ -308,7 +311,8 @@ func printOrigins(w io.Writer, zone term.Zone, d report.Detail) {
 	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSOURCE", d.FillList, fillRow)
 }
 
-// printSenders lists the addresses of a capture, and what version 1.0 has noted about them.
+// printSenders lists the addresses that have sent the packets. Recordings of version 1.0 may also note that the sender was
+// unknown, or a substitute for the usual one.
 func printSenders(t term.Table, d report.Detail) {
 	if len(d.Senders) > 0 {
 		t.Row("senders", strings.Trim(fmt.Sprint(d.Senders), "[]"))
@@ -353,7 +357,8 @@ func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
 	})
 }
 
-// commander writes command lines that find the same archive, or the same capture files.
+// commander returns a function that builds the command lines which show suggests, such as one that replays a burst. They have
+// the flags that find the same archive again. For capture files, they name the recording as FILE/RECORDING.
 func (e *env) commander() moment.Commander {
 	var common []string
 	if e.configFile != "" {

@@ -17,11 +17,11 @@ import (
 
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
-	const mostSpans = 5
+	const mostLatePeriods = 5
 	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tMISSED MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP\tSTATE", lines.Lines, func(t term.Table, l report.LineSeries) {
 		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group, l.State})...)
 	})
-	lines.KeepLongest(mostSpans)
+	lines.KeepLongest(mostLatePeriods)
 	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {
 		from, to := s.From.In(zone.Location).Format(time.TimeOnly), s.To.In(zone.Location).Format(time.TimeOnly)
 		t.Row(fmt.Sprintf("line %s is late from %s to %s: median %v, at most %v", s.Line, from, to, term.Seconds(s.Lag.Median), term.Seconds(s.Lag.Max)))
@@ -34,7 +34,7 @@ func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	}
 }
 
-// printLineSteps has a row for each step, with the lines side by side.
+// printLineSteps prints a row for each step, which is a period of lines.StepSeconds, with the lines side by side.
 func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	if len(lines.Lines) == 0 {
 		term.Fprintf(w, "\nThe lines have no measurements for this period. A running capture stores them up to 11 s later.\n")
@@ -56,6 +56,7 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	}
 }
 
+// lineCells returns the columns PACKETS, FASTEST, MISSED and LAG.
 func lineCells(s report.LineStep) []any {
 	first := "-" // No other line was measured.
 	if s.Lag != nil {
@@ -71,7 +72,8 @@ func spreadText(s *report.Spread) string {
 	return fmt.Sprintf("%v, %v", delayOf(s.Median), delayOf(s.Max))
 }
 
-// delayOf keeps the microseconds of a long delay, because a clock that counts TAI adds 37 s to each latency.
+// delayOf rounds a delay for a table. A long one keeps its microseconds: a clock that counts TAI adds 37 s to each latency, and
+// rounding that to a few digits would hide the latency itself.
 func delayOf(seconds float64) time.Duration {
 	d := time.Duration(seconds * float64(time.Second))
 	if d.Abs() >= time.Second {

@@ -19,12 +19,12 @@ import (
 // This file is "moldtape show --at". It answers what happened at one moment, on one screen: holes and repairs, the state of
 // the lines, the book before and after, and the last messages. Package moment collects these facts.
 
-// A moment must fit on one screen.
+// These limits let a moment fit on one screen.
 const (
-	momentMessages = 6
-	momentLevels   = 3
-	momentSteps    = 12
-	momentEvents   = 4
+	momentMessages = 6  // the last messages up to the moment
+	momentLevels   = 3  // price levels of each book
+	momentSteps    = 12 // rows in the table of the lines
+	momentEvents   = 4  // holes, repairs and restarts
 )
 
 func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
@@ -45,7 +45,8 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	if err != nil {
 		return err
 	}
-	hasSymbol := m.Books != nil || len(m.Messages) > 0 || m.Later
+	hasSymbol := m.Books != nil || len(m.Messages) > 0 || m.Later // Later means that it has messages after the listed ones.
+	// Of several channels, usually only one has the symbol. This error makes the caller skip the others.
 	if c.hasSeveralChannels && c.Symbol != "" && !hasSymbol {
 		return fmt.Errorf("%v: %w %q in that period", s, books.ErrNoSymbol, m.Symbol)
 	}
@@ -101,11 +102,12 @@ func printEvents(t term.Table, zone term.Zone, m moment.Moment) {
 	}
 }
 
-// printBooks prints the three books side by side.
+// printBooks prints the book of the symbol three times side by side: before the moment, at it, and after it. Each row ends with
+// an empty cell, because tabwriter aligns only the cells that a tab follows.
 func printBooks(w io.Writer, zone term.Zone, b *moment.Books) {
 	term.Fprintf(w, "\nbook of %s\n", b.At.Symbol)
 	t := term.Table{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)}
-	t.Row("", "before:", b.Before.Status, "", "|", "", "moment:", b.At.Status, "", "|", "", "after:", b.After.Status, "", "") // Only a cell before a tab is aligned.
+	t.Row("", "before:", b.Before.Status, "", "|", "", "moment:", b.At.Status, "", "|", "", "after:", b.After.Status, "", "")
 	t.Row("SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "")
 	bar := []any{"|"}
 	for i := range momentLevels {

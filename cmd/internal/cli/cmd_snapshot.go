@@ -12,11 +12,14 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+// snapshotCommand implements the four subcommands of "moldtape snapshot". A snapshot here is an opaque file of the user's
+// application, stored beside a recording under a sequence number. Package snapshot stores it.
 type snapshotCommand struct {
 	*env
 	Seq    moldcast.Seq `name:"seq" help:"The first message that the snapshot does not include."`
 	Output string       `name:"output" default:"-" arg:"FILE" help:"Write to this file; - is stdout."`
 
+	// onRecording sets these before a subcommand runs.
 	view *store.View
 	args []string
 }
@@ -134,6 +137,7 @@ func (c *snapshotCommand) get(ctx context.Context) error {
 	})
 }
 
+// copyOut writes the snapshot to --output. A file appears only if it is complete.
 func (c *snapshotCommand) copyOut(ctx context.Context) (info snapshot.Info, err error) {
 	stored, err := snapshot.Open(c.view, c.Seq)
 	if err != nil {
@@ -144,8 +148,9 @@ func (c *snapshotCommand) copyOut(ctx context.Context) (info snapshot.Info, err 
 	if err != nil {
 		return info, err
 	}
-	defer out.Discard()
-	defer context.AfterFunc(ctx, out.Discard)()
+	defer out.Discard()                                // It does nothing after Commit.
+	stopDiscard := context.AfterFunc(ctx, out.Discard) // A signal discards the output at once, even while the copy runs.
+	defer stopDiscard()
 	_, err = io.Copy(out, stored)
 	if ctx.Err() != nil {
 		return info, ctx.Err()

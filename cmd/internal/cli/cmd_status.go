@@ -24,7 +24,7 @@ type statusCommand struct {
 	Readers bool `name:"readers" help:"Also list the readers of recovery streams."`
 	All     bool `name:"all" help:"Show the tables of all channels, also with the pruned and the older recordings."`
 
-	channel string
+	channel string // the argument CHANNEL, or "" for all
 }
 
 func newStatusCommand(e *env) command {
@@ -46,6 +46,7 @@ it delivered first, and LAG the delay of the others. REORDER DEPTH is how many m
 }
 
 func (c *statusCommand) run(ctx context.Context, args []string) error {
+	// Both arguments are optional. An address has a colon, and the name of a channel has none.
 	if last := len(args) - 1; last >= 0 && !strings.Contains(args[last], ":") {
 		c.channel, args = args[last], args[:last]
 	}
@@ -77,14 +78,15 @@ func (c *statusCommand) fetch(ctx context.Context, client *statusClient) (httpd.
 		var line strings.Builder
 		err := writeJSON(&line, json.RawMessage(answer))
 		return d, line.String(), err
-	case d.Role != httpd.RoleCapture && d.Role != httpd.RoleRetransmit:
+	case d.Role != httpd.RoleCapture && d.Role != httpd.RoleRetransmit: // The node is a replay, whose status has another form.
 		text, err := formatReplay(answer, c.zone)
 		return d, text, err
 	}
 	return d, statusTables{Zone: c.zone, Clients: c.Clients, Readers: c.Readers, Named: c.channel != "", All: c.All}.format(d), nil
 }
 
-// watch continues after errors, so that it shows a node through a restart.
+// watch prints the status every second, until a signal or until stdout fails. It continues after an error of the node, so that
+// it shows the node through a restart.
 func (c *statusCommand) watch(ctx context.Context, client *statusClient) error {
 	for c.stdout.failure() == nil {
 		_, text, err := c.fetch(ctx, client)
@@ -105,7 +107,7 @@ func (c *statusCommand) watch(ctx context.Context, client *statusClient) error {
 		default:
 			io.WriteString(c.stdout, heading+text+"\n")
 		}
-		_ = mcast.Sleep(ctx, time.Second) // The loop checks ctx.
+		_ = mcast.Sleep(ctx, time.Second) // After a signal, the next round ends the loop.
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 )
 
-const maxDocument = 64 << 20 // bytes
+const maxDocument = 64 << 20 // the most bytes that are read of an answer
 
 // A statusClient fetches /status from one node for "moldtape status". It may send a password, so it uses no proxy and
 // follows no redirect. Its errors say what to check, because a user often runs it when something is wrong.
@@ -56,7 +56,7 @@ func nodeURL(cfg *config.Config, addr string) (*url.URL, error) {
 	switch {
 	case addr == "":
 		return nil, errors.New("the address is missing; want HOST:PORT, such as 127.0.0.1:8080, or a --config file with the key http")
-	case strings.Contains(addr, "://"):
+	case strings.Contains(addr, "://"): // It has a scheme already.
 	case cfg.HTTPCA != "" || httpd.DemandsTLS(cfg.HTTPConfig):
 		addr = "https://" + addr
 	default:
@@ -85,7 +85,8 @@ func nodeURL(cfg *config.Config, addr string) (*url.URL, error) {
 // addr returns the HOST:PORT of the node.
 func (c *statusClient) addr() string { return c.url.Host }
 
-// fetch returns the status and its JSON text. Of a replay, only the text is complete.
+// fetch returns the status, and its JSON text. The status of a replay has fields that Document lacks, so the caller must decode
+// those from the text.
 func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte, err error) {
 	addr := c.addr()
 	request := &http.Request{Method: http.MethodGet, URL: c.url, Header: c.header}
@@ -115,7 +116,8 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 	return d, text, err
 }
 
-// judgeOlderNode judges a node of version 1.1, which only sends its reasons.
+// judgeOlderNode sets d.Health for a node of version 1.1. Such a node sends no judgement of its health, but only a list of
+// reasons for each channel. These become problems, and are judged here.
 func judgeOlderNode(d *httpd.Document) {
 	for i := range d.Captured {
 		c := &d.Captured[i]

@@ -21,6 +21,9 @@ import (
 
 // This file formats the status of a node for "moldtape status". Problems come first, grouped by their cause. A node may
 // have hundreds of channels, so the tables of recordings and lines appear only for a few channels, or on request.
+//
+// A gap is a range of missing messages that is still being requested. The field Holes of a recording counts these open gaps
+// together with the ranges that are lost, and the column HOLES shows only the lost ones.
 
 const maxDetailed = 3 // channels whose tables are shown by default
 
@@ -32,17 +35,17 @@ type statusTables struct {
 	All     bool // also the closed recordings of a capture
 	Named   bool // the status is that of one channel
 
-	tiles map[string]health.Tile
+	tiles map[string]health.Tile // by channel: its state in one word, and its number of lost messages
 }
 
 // format returns the tables. They contain no control characters except line ends.
 func (o statusTables) format(d httpd.Document) string {
 	w := new(strings.Builder)
 	o.tiles = map[string]health.Tile{}
-	words := map[string]int{}
+	channelsByState := map[string]int{}
 	for _, tile := range d.Health.Channels {
 		o.tiles[tile.Channel] = tile
-		words[tile.Word]++
+		channelsByState[tile.Word]++
 	}
 	o.printProblems(w, d.Health.Problems)
 	if d.Upload != nil {
@@ -51,10 +54,10 @@ func (o statusTables) format(d httpd.Document) string {
 	switch {
 	case o.Clients:
 		printClients(w, d.Requests, d.Time)
-	case d.Relay != "":
+	case d.Relay != "": // The node only passes on the order books of another node, and has no channels.
 		term.Fprintf(w, "relay of %s\n", d.Relay)
 	case len(o.tiles) > maxDetailed && !o.All && !o.Named:
-		term.Fprintf(w, "%s: %s\n", term.Count(len(o.tiles), "channel"), countsText(words))
+		term.Fprintf(w, "%s: %s\n", term.Count(len(o.tiles), "channel"), countsText(channelsByState))
 		term.Fprintf(w, "The node has run for %v. Add the name of a channel, or --all, for the tables.\n", d.Time.Sub(d.Started).Round(time.Second))
 	case d.Role == httpd.RoleRetransmit:
 		o.printServed(w, d)
@@ -72,7 +75,7 @@ func (o statusTables) format(d httpd.Document) string {
 	if r := d.Streams; r != nil && r.Readers > 0 {
 		term.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
 	}
-	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
+	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") { // the clients of the live order books
 		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Clients, "book client"),
 			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
 		if l.LastRestart != "" {
@@ -102,7 +105,8 @@ func formatReplay(text []byte, zone term.Zone) (string, error) {
 	return w.String(), nil
 }
 
-// printSessions lists the current recordings of each channel and the flawed ones, or else its last one.
+// printSessions lists the recordings of each channel that are still open, or that may lack messages. If a channel has no such
+// recording, it lists the last one.
 func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tSEQUENCES\tGAPS\tHOLES\tLOST\tSYNC DELAY\tMSGS/S\tVERDICT")
 	defer t.Flush()
@@ -111,7 +115,8 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 		rate := term.Comma(int64(c.Rate.Messages + 0.5))
 		lost := term.Comma(o.tiles[c.Channel].Lost)
 		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool {
-			return s.Timing == nil && s.Verdict.Sound() && !o.All
+			isClosed := s.Timing == nil // Only an open recording has a Timing.
+			return isClosed && s.Verdict.Sound() && !o.All
 		})
 		if len(c.Sessions) == 0 {
 			t.Row(name, state, "-", "-", "-", "-", lost, "-", rate, "-")
@@ -132,11 +137,11 @@ func printLineStates(w io.Writer, channels []capture.Status) {
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {
-			skew := [3]any{"-", "-", "-"}
+			lag := [3]any{"-", "-", "-"}
 			if l.Skew.Count > 0 {
-				skew = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
+				lag = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
 			}
-			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), lossText(l), firstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
+			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), lossText(l), firstText(l), lag[0], lag[1], lag[2], l.Disorder.Max, sendersOf(c, l.Line))
 		}
 	}
 }
@@ -152,7 +157,8 @@ func sendersOf(c capture.Status, line string) string {
 	return cmp.Or(term.Some(list), "-")
 }
 
-// printProblems needs a few lines for each cause, however many channels it has.
+// printProblems prints a few lines for each cause, however many channels it affects. Without --all, the first case stands for
+// the others.
 func (o statusTables) printProblems(w io.Writer, groups []health.Group) {
 	for _, g := range groups {
 		heading := strings.ToUpper(string(g.Severity)) + ": " + g.Headline
@@ -174,6 +180,7 @@ func (o statusTables) printProblems(w io.Writer, groups []health.Group) {
 	}
 }
 
+// printGaps lists the first open gaps of a channel, and the ranges that it is fetching from other nodes.
 func printGaps(w io.Writer, c capture.Status) {
 	if c.Open != nil {
 		term.Fprintf(w, "\n%s: %s, beginning with\n", c.Channel, term.Count(c.Open.Gaps, "open gap"))
@@ -186,6 +193,7 @@ func printGaps(w io.Writer, c capture.Status) {
 	}
 }
 
+// printServed lists the recordings that "moldtape retransmit" serves, and the totals of its requests.
 func (o statusTables) printServed(w io.Writer, d httpd.Document) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tRECORDING STATE\tSEQUENCES\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
@@ -263,7 +271,7 @@ func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {
 	defer t.Flush()
 	for _, x := range r.List {
 		state := string(x.State)
-		if x.Place > 0 {
+		if x.Place > 0 { // The reader waits for the disk, at this place in the queue.
 			state += fmt.Sprintf(" (%d)", x.Place)
 		}
 		t.Row(x.Addr, cmp.Or(x.User, "-"), x.Session, state, x.Next, x.Lag, term.Bytes(uint64(max(x.Queued, 0))), now.Sub(x.Since).Round(time.Second))
@@ -283,7 +291,7 @@ func countsText[K ~string, N int | uint64](counts map[K]N) string {
 	return cmp.Or(strings.Join(parts, ", "), "-")
 }
 
-// takeName returns SESSION or SESSION@TAKE.
+// takeName returns SESSION or SESSION@TAKE. If the sender uses a session name again, the take numbers its recordings.
 func takeName(session string, take int) string {
 	if take > 1 {
 		return fmt.Sprintf("%s@%d", session, take)

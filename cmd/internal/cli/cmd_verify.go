@@ -24,6 +24,9 @@ import (
 
 // verifyCommand prints the verdict of recordings or dates. Package verify reads every message and judges. The command turns
 // the flags into its request, adds hashes and the problems of lines, and sets the exit code.
+//
+// A hole is a range of missing messages, and a doubt is a place where the sender may have restarted unnoticed. A verdict is
+// "sound" if it is complete or intact. A span is the selected part of one recording.
 type verifyCommand struct {
 	*env
 	FromTime span.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
@@ -56,10 +59,10 @@ With the key hours, packets must cover them.`,
 type verifyReport struct {
 	verify.Report
 	Hashes []verifyHash   `json:"hashes,omitempty"`
-	Lines  []health.Group `json:"line_problems,omitempty"` // do not change the verdict
+	Lines  []health.Group `json:"line_problems,omitempty"` // dead or lossy lines; they do not change the verdict
 	Unread []string       `json:"unread,omitempty"`        // what may be a feed in the capture files, and was not read
 
-	isOfArchive bool // A capture file cannot be repaired.
+	isOfArchive bool // false for capture files, which get no advice to repair them
 }
 
 type verifyHash struct {
@@ -90,7 +93,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		}
 		request.Period = c.periodOf
 	}
-	c.checksLogs = true
+	c.checksLogs = true // A bucket must read its audit logs anew, because its cache would hide their damage.
 	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		request.Names = names
 		for _, f := range c.files.faults {
@@ -116,7 +119,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(judged.Days), isOfArchive: len(c.files.names) == 0}
 	r.Unread = c.files.unread
 	if len(r.Unread) > 0 {
-		r.MarkPartial()
+		r.MarkPartial() // A feed in the files may be unchecked, so the verdict is at best intact.
 	}
 	for _, absent := range r.Absences {
 		c.noteAbsence(absent)
@@ -139,10 +142,12 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		}
 	}
 	_ = c.printResult(r, func(w io.Writer) { r.print(w, c.zone, c.ranges().hasTimes()) }) // Main reports a failed write.
+	// IsClosed means that no channel has traded on that day.
+	failsStrict := c.Strict && !r.Complete && !r.IsClosed
 	switch {
 	case c.hasSeqs() && len(r.Hashes) == 0:
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", c.ranges().numbers())
-	case !r.Verdict.Sound(), c.Strict && !r.Complete && !r.IsClosed:
+	case !r.Verdict.Sound(), failsStrict:
 		return errReported
 	}
 	return nil
@@ -154,7 +159,9 @@ func (c *verifyCommand) spansToHash(selection span.Selection, judged verify.Repo
 	named := selection.Refs()
 	selection.Views = nil
 	for _, recording := range judged.Recordings {
-		if named == nil || slices.Contains(named, recording.Ref()) { // One of another day may help to enclose the period.
+		// The verdict may also have used a recording of another day, to show that nothing is missing at the border of the
+		// period. Export would not select that one.
+		if named == nil || slices.Contains(named, recording.Ref()) {
 			selection.Views = append(selection.Views, recording.View())
 		}
 	}
@@ -186,12 +193,14 @@ func (r *verifyReport) addHashes(ctx context.Context, e *env, spans []span.Span,
 	return nil
 }
 
+// periodOf returns the period that --from-time and --to-time mean for one recording. It gives a time such as 09:30 its date.
 func (c *verifyCommand) periodOf(v *store.View, day hours.Day) (p verify.Period, err error) {
 	p.From, p.To, err = span.Limits(c.ranges()).Period(v, day, c.zone.Now())
 	return p, err
 }
 
 // print writes the table of the days, the findings, the hashes, and the verdict as the last line.
+// hasTypedPeriod says that the user has given --from-time or --to-time.
 func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	several := len(r.Recordings) > 1
 	printDays(w, zone, r.Days)
@@ -204,7 +213,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	}
 	summary := summarize(r.Recordings)
 	period := ""
-	isInTable := len(r.Days) > 0 && !hasTypedPeriod
+	isInTable := len(r.Days) > 0 && !hasTypedPeriod // The table of the days then has the periods and the verdicts.
 	for i, v := range r.Recordings {
 		if isInTable {
 			printLosses(w, zone, v)
@@ -215,10 +224,10 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 			term.Fprintln(w, "period:", period)
 		}
 		printLosses(w, zone, v)
-		for _, o := range v.Blind {
+		for _, o := range v.Blind { // the parts of the period that no packets cover
 			term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", v.Ref(), o.Describe(zone.Location))
 		}
-		if details := detail(r.Recordings[i : i+1]); details != summary {
+		if details := detail(r.Recordings[i : i+1]); details != summary { // The last line has the summary, so an equal text is omitted.
 			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
 	}

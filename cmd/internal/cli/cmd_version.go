@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-// release is the only source of the version. .ci/release reads this line.
+// release is the only place that has the version number. The script .ci/release reads this line.
 const release = "1.2.0"
 
 // versionResult is "version --json".

@@ -31,8 +31,8 @@ type command struct {
 	groups []string
 	flags  any
 
-	// realTime is set if the command receives, answers or sends. It then drops
-	// log lines when stderr is full. Other commands wait, such as for a pager.
+	// realTime is set if the command receives, answers or sends packets, and so must never wait for stderr. It drops log lines
+	// when stderr is full. Other commands wait, such as for a pager.
 	realTime bool
 
 	// reloads is set if SIGHUP applies the file of --config again.
@@ -41,7 +41,7 @@ type command struct {
 	// writes is set if the command changes the archive.
 	writes bool
 
-	// loadsItself is set if the command calls config.Load, and needs no log.
+	// loadsItself is set if the command loads the configuration itself or needs none. It then gets no configuration and no log.
 	loadsItself bool
 
 	run func(ctx context.Context, args []string) error
@@ -52,6 +52,7 @@ type command struct {
 // such as RangeFlags.
 type checkedFlags interface{ check() error }
 
+// groupsAnnotation is the key under which a cobra.Command carries command.groups to printHelp.
 const groupsAnnotation = "groups"
 
 func buildCommand(e *env, spec command) *cobra.Command {
@@ -61,7 +62,7 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		Annotations: map[string]string{groupsAnnotation: strings.Join(spec.groups, "\n")},
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if spec.run == nil {
+		if spec.run == nil { // The command only groups its subcommands.
 			return c.Help()
 		}
 		if err := prepare(e, c, spec); err != nil {
@@ -80,7 +81,7 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		own = config.Fields(spec.flags)
 		config.SetDefaults(own)
 	}
-	if slices.Contains(spec.groups, fileGroup) {
+	if slices.Contains(spec.groups, fileGroup) { // The command accepts capture files in place of recordings.
 		own = append(own, config.Fields(&e.fileFlags)...)
 	}
 	for _, group := range spec.groups {
@@ -95,7 +96,8 @@ func buildCommand(e *env, spec command) *cobra.Command {
 	return c
 }
 
-// addFlag adds one entry of command.groups.
+// addFlag adds one entry of command.groups: "flag" or "flag=key". If own, which has the fields of command.flags, lacks that
+// name, the flag sets a configuration key.
 func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own []config.Field) {
 	name, key, _ := strings.Cut(entry, "=")
 	field, isOwn := config.Find(own, name)
@@ -107,7 +109,11 @@ func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own [
 		field, _ = config.Find(config.DefaultKeys(), key)
 		value = keyFlag{field, e, name}
 	}
-	flag := flags.VarPF(value, name, map[string]string{"output": "o"}[name], field.Help)
+	shorthand := ""
+	if name == "output" {
+		shorthand = "o"
+	}
+	flag := flags.VarPF(value, name, shorthand, field.Help)
 	if field.IsList() {
 		flag.Usage += " (repeat)"
 	} else {
@@ -116,7 +122,8 @@ func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own [
 	if field.Type() == "bool" {
 		flag.NoOptDefVal = "true"
 	}
-	// Cobra keeps each such function in a global table, and with it the whole env, even after MainOn has returned.
+	// Cobra keeps each completion function in a global table, and with it the whole env. That would leak memory in a process
+	// that runs many commands, so one is registered only when a shell asks for completions.
 	if e.isCompleting {
 		_ = c.RegisterFlagCompletionFunc(name, completeFlag(e, name, field)) // It fails only for an unknown flag.
 	}
@@ -139,7 +146,7 @@ func (f keyFlag) Set(value string) error {
 func prepare(e *env, c *cobra.Command, spec command) error {
 	if !spec.realTime {
 		e.stderr.WaitUntil = c.Context()
-		e.mayBlock.Store(true)
+		e.mayBlock.Store(true) // After SIGTERM, the process may be ended while it hangs in a pipe.
 	}
 	if spec.reloads && e.configFile != "" {
 		e.reloadOnHangup()
@@ -172,6 +179,7 @@ func checkArgs(c *cobra.Command, args []string) error {
 	args, _ = splitAtDash(c, args)
 	least, most := 0, 0
 	words := strings.Fields(strings.TrimSuffix(c.Use, dashUse))[1:]
+	// The words up to the first flag are the arguments.
 	for ; len(words) > 0 && !strings.HasPrefix(words[0], "-"); words = words[1:] {
 		most++
 		if !strings.HasPrefix(words[0], "[") {
@@ -190,6 +198,7 @@ func checkArgs(c *cobra.Command, args []string) error {
 	case len(args) < least:
 		return usagef("an argument is missing; want `%s`", usage)
 	}
+	// The remaining words are the required flags, each with its placeholder, as in "-o FILE".
 	for ; len(words) > 0; words = words[2:] {
 		flag := c.Flags().Lookup(strings.TrimPrefix(words[0], "--"))
 		if flag == nil {
@@ -204,8 +213,8 @@ func checkArgs(c *cobra.Command, args []string) error {
 	return nil
 }
 
-// A singleValue is the value of a flag that cannot be repeated. Set refuses nothing,
-// because shell completion parses each flag twice.
+// A singleValue is the value of a flag that cannot be repeated. Set only records a repetition, and checkRepeats refuses it
+// later. Set cannot do that, because shell completion parses each flag twice.
 type singleValue struct {
 	pflag.Value
 	given []string
@@ -240,6 +249,7 @@ func splitNames(lists []string) (names []string) {
 	return names
 }
 
+// symbolInList matches one name between commas, without the spaces around it.
 var symbolInList = regexp.MustCompile(`[^,\s]+( +[^,\s]+)*`)
 
 // parseSymbols returns the names of --symbol in upper case. A name may contain spaces, as NYSE's BRK A does.

@@ -16,7 +16,8 @@ import (
 )
 
 // This file prints the daily report, for verify, evidence, diff and repair. A verify.Day is the verdict of one channel on
-// one date, judged against its trading hours.
+// one date, judged against its trading hours. Some feeds are divided into units, which have their own sequence numbers. Each
+// unit then has its own Day: its Channel is, for example, "cboe.3", and its Base is "cboe".
 
 // printDays writes a table with one row for each channel, for each date.
 func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
@@ -28,6 +29,7 @@ func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tMISSING\tWHAT HAPPENED")
 		for _, d := range ofDate {
 			happened := explain.WhatHappened(d, zone.Location)
+			// Missing counts the trading hours, and LostOutside the rest of the date.
 			t.Row(d.Channel, periodText(zone, d), cmp.Or(d.Verdict, "-"), term.Comma(d.Messages), term.Comma(d.Missing+d.LostOutside), cmp.Or(happened, "-"))
 		}
 		t.Flush()
@@ -68,21 +70,27 @@ func betweenTimes(from, to time.Time, format func(time.Time) string) string {
 
 // adviseOnDays names the setting or the command that lets a day be complete.
 func adviseOnDays(w io.Writer, days []*verify.Day) {
-	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return len(d.UnusedLines) > 0 }); i >= 0 {
+	// A line that has delivered nothing may belong to a unit that was never seen.
+	hasUnusedLine := func(d *verify.Day) bool { return len(d.UnusedLines) > 0 }
+	if i := slices.IndexFunc(days, hasUnusedLine); i >= 0 {
 		const advice = "next: check the lines %s, and list the expected units with the key units; `moldtape hours %s/%s --units LIST --reason TEXT` does that for this date\n"
 		term.Fprintf(w, advice, strings.Join(days[i].UnusedLines, ", "), days[i].Base, days[i].Date)
 	}
-	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Absence == verify.NotRecorded && d.Channel != d.Base }); i >= 0 {
+	isMissingUnit := func(d *verify.Day) bool { return d.Absence == verify.NotRecorded && d.Channel != d.Base }
+	if i := slices.IndexFunc(days, isMissingUnit); i >= 0 {
 		const advice = "next: repair %s from another node; if the venue has removed that unit, run `moldtape hours %s/%s --units LIST --reason TEXT`\n"
 		term.Fprintf(w, advice, days[i].Channel, days[i].Base, days[i].Date)
 	}
-	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }); i >= 0 {
+	// Without trading hours, it is unknown whether a date without a recording was a holiday.
+	isAbsentWithoutHours := func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }
+	if i := slices.IndexFunc(days, isAbsentWithoutHours); i >= 0 {
 		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT`\n"
 		term.Fprintf(w, advice, days[i].Base, days[i].Date)
 	}
 }
 
-// noteCorrections names the hours that a person has corrected, and the configured ones that do not apply.
+// noteCorrections names the dates whose hours a person has corrected. It also names those for which the archive has stored
+// other hours than the configuration has now, because the stored ones apply.
 func noteCorrections(w io.Writer, days []*verify.Day) {
 	var corrections, ignoring []string
 	for _, d := range days {
@@ -99,7 +107,7 @@ func noteCorrections(w io.Writer, days []*verify.Day) {
 	}
 }
 
-// noteLines writes one note for each line that was dead or lossy, however many channels it has.
+// noteLines writes one note for each problem of the lines, such as a dead or lossy one, however many channels it affects.
 func noteLines(w io.Writer, groups []health.Group) {
 	for _, g := range groups {
 		var cases []string

@@ -28,9 +28,10 @@ func usageLine(c *cobra.Command) string {
 	return c.CommandPath() + strings.TrimPrefix(c.Use, c.Name())
 }
 
-// printHelp writes the help of c. Only that of the root lists the common flags.
+// printHelp writes the help of c. The flags that all commands share are listed only in the help of the root command.
 func printHelp(c *cobra.Command, _ []string) {
 	w := c.OutOrStdout()
+	// "[flags]" goes at the end of the usage line, but before a final " -- COMMAND...".
 	usage := strings.Replace(usageLine(c)+" [flags]", dashUse+" [flags]", " [flags]"+dashUse, 1)
 	fmt.Fprintf(w, "%s\n\nUsage: %s\n", strings.TrimSpace(c.Short+"\n"+c.Long), usage)
 	if c.Example != "" {
@@ -43,6 +44,7 @@ func printHelp(c *cobra.Command, _ []string) {
 		name, help := DescribeFlag(f)
 		t.Row("  "+name, help)
 	}
+	// Each group is a line such as "Title: flag flag=key".
 	for group := range strings.Lines(c.Annotations[groupsAnnotation]) {
 		title, entries, _ := strings.Cut(group, ":")
 		fmt.Fprintf(t, "\n%s:\n", title)
@@ -60,7 +62,8 @@ func printHelp(c *cobra.Command, _ []string) {
 	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, CHANNEL, latest, yesterday or CHANNEL/2026-12-23. See also --version.")
 }
 
-// printCommands lists the commands below c by job. A table would align each job differently.
+// printCommands lists the subcommands of c under the titles of their groups, such as "Record". It pads the names itself,
+// because a table would give each group another width.
 func printCommands(w io.Writer, c *cobra.Command) {
 	if c.HasSubCommands() {
 		fmt.Fprintln(w)
@@ -95,7 +98,7 @@ func DescribeFlag(f *pflag.Flag) (name, help string) {
 func completeArgs(e *env) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		words := strings.Fields(c.Use)
-		word := words[min(1+len(args), len(words)-1)]
+		word := words[min(1+len(args), len(words)-1)] // the placeholder of the next argument, or else the last word
 		switch {
 		case strings.Contains(c.Use, "RECORDING...") || strings.Trim(word, "[]") == "RECORDING" && len(args) == 0:
 			return append(completeRefs(e, store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
@@ -129,6 +132,7 @@ func completeFlag(e *env, name string, field config.Field) cobra.CompletionFunc 
 
 // completeRefs returns a word for each recording. Completion has no place for errors.
 func completeRefs(e *env, word func(store.Ref) string) (words []string) {
+	// The command line is unfinished, and a wrong key would fail setUp. So of the flags that set keys, only --archive is kept.
 	e.overrides = slices.DeleteFunc(e.overrides, func(o config.Override) bool { return o.Key != "archive" })
 	e.overrides = slices.Compact(e.overrides) // Completion parses each flag twice.
 	if e.setUp("completion") != nil {

@@ -29,6 +29,7 @@ type holdCommand struct {
 	isRelease bool
 }
 
+// holdAdvice tells the user how to make a change in the bucket itself.
 const holdAdvice = "repeat the command with the URL of the bucket as --archive"
 
 // complete adds to spec the flag and the call that hold and release share.
@@ -40,7 +41,7 @@ func (c *holdCommand) complete(spec command) command {
 }
 
 func (c *holdCommand) run(ctx context.Context, names []string) error {
-	if slices.ContainsFunc(names, store.MeansTime) {
+	if slices.ContainsFunc(names, store.MeansTime) { // A name is a date or "latest".
 		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, names) })
 	}
 	return c.withNamed(names, func(a *store.Archive) error {
@@ -73,7 +74,8 @@ func (c *holdCommand) changeOne(ctx context.Context, v *store.View) error {
 	if c.isRelease {
 		change = a.Release
 	}
-	// A repeated hold is uploaded too, because the first attempt may have failed at that.
+	// ErrOnHold means that the hold exists already. It is uploaded nevertheless, because the first attempt may have failed at
+	// the upload.
 	changeErr := change(ref, string(c.Reason), who())
 	if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
 		return changeErr
@@ -107,11 +109,15 @@ func describePruned(i store.Info) string {
 // note: for a release when no bucket is configured, and for an archive that no longer uploads.
 func (c *holdCommand) uploadHold(ctx context.Context, v *store.View) error {
 	var err error
-	if v.Protection().Hold != nil || c.cfg.URL != "" {
+	isHeld, hasBucket := v.Protection().Hold != nil, c.cfg.URL != ""
+	if isHeld || hasBucket {
 		err = bucket.UploadHold(ctx, v)
 	}
-	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool { return f.State == store.Uploaded && f.Rank == 0 })
-	if err == nil && c.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {
+	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool {
+		isOfThisDirectory := f.Rank == 0 // If the archive is a bucket, its nodes have the ranks from 1 on.
+		return f.State == store.Uploaded && isOfThisDirectory
+	})
+	if err == nil && !hasBucket && (wasUploaded || v.Archive().Uploads()) {
 		c.notef("moldtape: this command has no --config that names the bucket, so it has not changed the bucket; %s", holdAdvice)
 	}
 	return err
@@ -126,6 +132,8 @@ type holdResult struct {
 
 // changeDay holds or releases each recording of a day. A failure does not stop the others.
 func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []string) error {
+	// A hold covers all that the date has: also the raw copies of single lines (WithCopies), and the recordings that count for
+	// no verdict (WithVoid). The date may have no recording yet (WithEmptyDays).
 	selection, err := c.findRecordings(a, span.Request{Names: names, WithCopies: true, WithVoid: true, WithEmptyDays: true})
 	if err != nil {
 		return err
@@ -134,8 +142,10 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	if err != nil {
 		return err
 	}
+	const isList = true // With --json, even a single result is printed as a list.
+	endList := c.collectResults(isList)
+	defer endList()
 	// The uploads come last, so that a slow bucket delays no hold.
-	defer c.collectResults(true)()
 	emptyErr := c.finishEmptyDays(ctx, a, selection.Days)
 	err = forEach(ctx, c.env, selection.Views, func(v *store.View) error {
 		return c.finishChange(ctx, v, changes[slices.Index(selection.Views, v)])
@@ -162,7 +172,9 @@ func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, day
 	return nil
 }
 
-// changeSelected changes the dates first, because they cover the recordings that a writer adds meanwhile.
+// changeSelected holds or releases the selected dates, and then their recordings. A date has a hold of its own, which covers
+// the recordings that it gains later. That is changed first, because a writer may add one meanwhile. The result has one change
+// for each of s.Views.
 func (c *holdCommand) changeSelected(a *store.Archive, s span.Selection) ([]retention.HoldChange, error) {
 	reason := string(c.Reason)
 	if !c.isRelease {

@@ -12,8 +12,8 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// reasonsToOmit are the errors of a span that simply lacks what a command wants. If no span is left, the first of them that
-// occurred in this order is reported, so the most helpful one comes first.
+// reasonsToOmit are the errors of a span that simply lacks what a command wants. They are ordered by how helpful they are: if
+// all spans were omitted, the command fails with the first of these that has occurred.
 var reasonsToOmit = []error{books.ErrNoSymbol, books.ErrOutside, errNothingSelected, export.ErrNoOrders, inspect.ErrUsage, books.ErrNoBooks}
 
 // omissions lets a command skip the spans that lack what it wants. A span is the selected part of one recording. "book
@@ -22,7 +22,7 @@ var reasonsToOmit = []error{books.ErrNoSymbol, books.ErrOutside, errNothingSelec
 // A command passes the result of each span to filter, and calls report at the end. That fails only if no span was used.
 type omissions struct {
 	omitted []omission
-	loopErr error    // of a snapshot loop, which has no books and gets no note
+	loopErr error    // of a snapshot loop (a channel on which a venue repeats its snapshots), which has no books and gets no note
 	used    int      // the number of spans that were not omitted
 	inRange []string // the channels with a span that has the wanted time
 }
@@ -41,12 +41,14 @@ func isOutOfRange(err error) bool {
 	return errors.Is(err, books.ErrOutside) || errors.Is(err, errNothingSelected)
 }
 
+func isSnapshotLoop(s span.Span) bool { return s.View.Feed().LoopOf != "" }
+
 // filter takes the result of a span. It returns the error unless that is a reason to omit it.
 func (o *omissions) filter(s span.Span, err error) error {
 	if !isOutOfRange(err) {
 		o.inRange = append(o.inRange, s.Channel())
 	}
-	if errors.Is(err, books.ErrNoBooks) && s.View.Feed().LoopOf != "" {
+	if errors.Is(err, books.ErrNoBooks) && isSnapshotLoop(s) {
 		o.loopErr = err
 		return nil
 	}
@@ -72,7 +74,7 @@ func (o *omissions) report(e *env) (err error) {
 			}
 		}
 		switch {
-		case first == nil:
+		case first == nil: // No span was omitted for this reason.
 		case o.used == 0 && err == nil:
 			err = first
 		case reason != books.ErrNoSymbol:
@@ -85,7 +87,7 @@ func (o *omissions) report(e *env) (err error) {
 	return nil
 }
 
-// keep returns the spans for which do succeeds. It stops at an error that is no reason to omit one.
+// keep returns the spans for which do succeeds. It stops at the first error that is not among reasonsToOmit.
 func (o *omissions) keep(spans []span.Span, do func(span.Span) error) (kept []span.Span, _ error) {
 	for _, s := range spans {
 		err := do(s)

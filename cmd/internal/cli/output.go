@@ -53,7 +53,7 @@ func (e *env) printResult(v any, text func(w io.Writer)) error {
 	switch {
 	case !e.json:
 		text(e.stdout)
-	case e.results != nil:
+	case e.results != nil: // collectResults is building a list.
 		e.results = append(e.results, v)
 	default:
 		return e.stdout.keep(writeJSON(e.stdout, v))
@@ -91,11 +91,12 @@ func (e *env) printEvent(v any, text func(w io.Writer)) error {
 
 // printEventOn is printEvent for stdout or stderr. Events go to stderr while stdout carries data.
 func (e *env) printEventOn(w io.Writer, v any, text func(w io.Writer)) error {
-	e.flushLog()
+	e.flushLog() // Earlier log lines must appear before the event.
 	if !e.forPeople(w) {
-		return e.stdout.keep(writeJSON(w, v)) // A write to stderr never fails.
+		// w may be stderr, but a write to that never fails. So an error is always one of stdout.
+		return e.stdout.keep(writeJSON(w, v))
 	}
-	e.stderr.Flush(stderrHurry)
+	e.stderr.Flush(stderrHurry) // stderr is buffered, and may be the same terminal.
 	text(w)
 	return nil
 }
@@ -103,7 +104,7 @@ func (e *env) printEventOn(w io.Writer, v any, text func(w io.Writer)) error {
 // forPeople reports whether events on stdout or stderr are text.
 func (e *env) forPeople(w io.Writer) bool {
 	if w == e.stdout {
-		w = e.stdout.w
+		w = e.stdout.w // Only the file inside the checkedWriter can be a terminal.
 	}
 	return !e.json && term.IsTerminal(w)
 }
@@ -155,11 +156,11 @@ func consoleURL(r node.Ready) string {
 // notef writes a remark for people on stderr.
 func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+"\n", args...) }
 
-// fewRecordings get a line each. More get a summary.
+// fewRecordings is the most recordings that get a line or a remark each. More than that get a summary.
 const fewRecordings = 4
 
-// remarkf is notef for a note that hundreds of channels may have in common. It prints each format only a few times, and
-// counts the rest. A note about a hole or a doubt must never be hidden, so it needs notef.
+// remarkf is notef for a note that hundreds of channels may have in common. It prints each format only a few times, and counts
+// the rest. A note about missing or doubtful messages must never be hidden, so it needs notef.
 func (e *env) remarkf(format string, args ...any) {
 	e.remarks[format]++
 	if e.remarks[format] > fewRecordings {
@@ -204,7 +205,7 @@ func printList[T any](w io.Writer, heading string, list []T, addRows func(term.T
 	}
 }
 
-// printEach writes a line for each item. The format has no text from outside.
+// printEach writes a line for each item. The format must be a constant, and never text from a user or a file.
 func printEach[T any](w io.Writer, format string, items []T) {
 	for _, item := range items {
 		term.Fprintf(w, format+"\n", item)

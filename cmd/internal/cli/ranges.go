@@ -18,6 +18,9 @@ import (
 // The reading commands, such as cat, export and replay, take names of recordings or dates, and flags for a range. Together
 // these select spans: a span is the selected part of one recording. This file finds the spans, and explains to the user why
 // a selection is empty or incomplete.
+//
+// A span narrows its recording in steps: Extent has all its messages, Whole those of the named date, and Seqs those that the
+// flags select too.
 
 // RangeFlags select a part of a recording. The type is exported, so that
 // reflection can set it where it is embedded.
@@ -28,6 +31,7 @@ type RangeFlags struct {
 	ToTime   span.End     `name:"to-time" help:"End before this time, or after a length such as +5s."`
 }
 
+// rangeGroup is the entry of command.groups that lists the RangeFlags in the help.
 const rangeGroup = "Which messages: from-seq to-seq from-time to-time"
 
 // errNothingSelected means that the flags select no stored message.
@@ -64,14 +68,18 @@ func (e *env) withSpans(ctx context.Context, names []string, f RangeFlags, use f
 	})
 }
 
-// findSpans returns at least one span, or an error.
+// findSpans returns at least one span, or an error. sharing says whether a time such as 09:30 means the same instant in all
+// recordings, or is resolved for each by itself.
 func (e *env) findSpans(a *store.Archive, names []string, f RangeFlags, sharing span.Sharing) ([]span.Span, error) {
 	selection, err := e.loadRecordings(a, names)
 	if err != nil {
 		return nil, err
 	}
 	spans, err := span.Of(selection, span.Limits(f), sharing)
-	if i := slices.IndexFunc(spans, func(s span.Span) bool { return s.IsCut() && !s.History.On(s.Day.Date).IsSet() }); i >= 0 {
+	isCutAtMidnight := func(s span.Span) bool {
+		return s.IsCut() && !s.History.On(s.Day.Date).IsSet() // It has other dates too, and no trading hours divide them.
+	}
+	if i := slices.IndexFunc(spans, isCutAtMidnight); i >= 0 {
 		e.notef("%v has other days too. Without the key hours, a date ends at midnight in %v.", spans[i], e.zone)
 	}
 	return spans, err
@@ -85,13 +93,14 @@ func (e *env) checkSpan(s span.Span) error {
 	if err := inspect.NoteMisplaced(s, e.notef); err != nil {
 		return err
 	}
+	// If the selection begins with the oldest message that is left, the date may have begun among the pruned ones.
 	if s.HasDay() && info.PrunedMessages > 0 && s.Seqs.First == s.Extent.First {
 		e.remarkf("%v: the messages before %d are PRUNED, and %s may have had some of them", s, s.Extent.First, s.Day.Date)
 	}
 	switch {
 	case v.Extent().Empty():
 		return fmt.Errorf("%w: %v has no messages", errNothingSelected, s)
-	case s.Held().Empty():
+	case s.Held().Empty(): // The recording has messages, but none of them is selected.
 		return fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s%s", errNothingSelected,
 			s, v.Extent(), e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, e.describeDay(s), RangeFlags(s.Limits).clockHint(v, byArrival))
 	}
@@ -104,15 +113,16 @@ func (e *env) checkSpan(s span.Span) error {
 func (e *env) checkPackets(s span.Span, isNative bool) error {
 	err := e.checkSpan(s)
 	info := s.View.Info()
-	mayHaveControls := info.Messages+info.PrunedMessages == 0 || s.HasDay() && info.Unsequenced > 0
+	// A recording without any message may consist of heartbeats, and a date may have only unsequenced packets.
+	mayHaveUnnumbered := info.Messages+info.PrunedMessages == 0 || s.HasDay() && info.Unsequenced > 0
 	selectsNumbers := s.Limits.FromSeq+s.Limits.ToSeq != 0
-	if errors.Is(err, errNothingSelected) && isNative && s.Whole.Empty() && mayHaveControls && !selectsNumbers {
+	if errors.Is(err, errNothingSelected) && isNative && s.Whole.Empty() && mayHaveUnnumbered && !selectsNumbers {
 		return nil
 	}
 	return err
 }
 
-// describeDay ends a text about a span.
+// describeDay returns a clause that says when the date of a span begins and ends, or "" if no date has selected it.
 func (e *env) describeDay(s span.Span) string {
 	if !s.HasDay() {
 		return ""
@@ -120,7 +130,8 @@ func (e *env) describeDay(s span.Span) string {
 	return fmt.Sprintf("; %s lasts from %s to %s", s.Day.Date, e.zone.Time(&s.Day.Begin), e.zone.Time(&s.Day.End))
 }
 
-// byArrival names the clock of the commands that have no choice.
+// A message has two times: its arrival, and the venue's time inside it. byArrival names the clock of the commands that always
+// select by arrival.
 var byArrival = books.Arrival.Phrase()
 
 // byChoice names the clock of the commands that read books, and offers the other one.

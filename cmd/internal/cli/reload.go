@@ -11,10 +11,10 @@ import (
 // With a configuration file, capture and retransmit read it again at SIGHUP. This file receives the signal and loads the
 // file; package node applies it. A wrong file is reported, and the node continues with the earlier one.
 
-// reloadOnHangup makes SIGHUP reload the configuration instead of stopping the command, also under nohup. Any number of
-// signals during a reload cause one more.
+// reloadOnHangup makes SIGHUP reload the configuration instead of stopping the command, also under nohup. The channel buffers
+// one signal, so any number of them during a reload cause one more reload.
 func (e *env) reloadOnHangup() {
-	e.system.Ignore(syscall.SIGHUP) // This takes it from watchSignals.
+	e.system.Ignore(syscall.SIGHUP) // This ends the earlier Notify of watchSignals, which would stop the command.
 	e.hangups = make(chan os.Signal, 1)
 	e.system.Notify(e.hangups, syscall.SIGHUP)
 }
@@ -24,7 +24,7 @@ type runningNode interface {
 	Ended() <-chan struct{}
 	Ready() node.Ready
 	Reload(*config.Config) error
-	Reject(error)
+	Reject(error) // reports a configuration that was not applied
 }
 
 // reloadUntilEnd reloads a node at each SIGHUP, until it has ended.
@@ -50,7 +50,8 @@ func (e *env) reloadUntilEnd(command string, n runningNode) {
 	}
 }
 
-// printReloaded prints the ready event again. The reader of the first one may have left, which must not end the node.
+// printReloaded prints the ready event again, which lists the addresses of the node. The process that has read the first one
+// may have closed its pipe. That must not end the node, so SIGPIPE and the error of the write are ignored.
 func (e *env) printReloaded(ready node.Ready) {
 	e.log.Info("the configuration is reloaded", "channels", len(e.cfg.Channels))
 	e.system.Ignore(syscall.SIGPIPE)

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 )
 
-// The help lists the commands in the order of jobs.
+// The help lists the commands in the order of the function jobs, and not by name.
 func init() { cobra.EnableCommandSorting = false }
 
 // Commands returns the tree of all commands for the man pages. They cannot be run.
@@ -22,9 +22,10 @@ type job struct {
 	commands []command
 }
 
+// otherJobs is the title of the last group, which also gets cobra's command completion.
 const otherJobs = "Try and set up"
 
-// jobs returns the three main jobs first.
+// jobs returns all commands in their groups. The three main jobs of moldtape come first.
 func jobs(e *env) []job {
 	return []job{
 		{"Record", []command{newCaptureCommand(e), newStatusCommand(e), newImportCommand(e), newRepairCommand(e)}},
@@ -68,7 +69,7 @@ func newRoot(e *env) *cobra.Command {
 	return root
 }
 
-// currentFlag lets the former name of a key work as a flag.
+// currentFlag turns a flag that is named after a renamed configuration key into its present name, so old scripts still work.
 func currentFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	key := config.CurrentName(strings.ReplaceAll(name, "-", "_"))
 	return pflag.NormalizedName(strings.ReplaceAll(key, "_", "-"))
@@ -82,7 +83,8 @@ func addCommonFlags(e *env, root *cobra.Command) {
 	}
 	flags.BoolVar(&e.json, "json", false, "Print the result as JSON.")
 	flags.Func("config", "Read keys from this YAML `FILE`.", func(name string) error {
-		if name == "" { // An unset variable of the shell would drop the passwords of the file.
+		// --config "$UNSET" must fail. Running without the file would silently drop the passwords that it sets.
+		if name == "" {
 			return errors.New("want the name of a file")
 		}
 		e.configFile = name
@@ -100,6 +102,7 @@ func addCommonFlags(e *env, root *cobra.Command) {
 	})
 }
 
+// flagError turns an error of the flag parser into one of usage, with advice. config.Shown hides a value that may be a secret.
 func flagError(c *cobra.Command, err error) error {
 	var invalid *pflag.InvalidValueError
 	var unknown *pflag.NotExistError

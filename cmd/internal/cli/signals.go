@@ -19,12 +19,13 @@ const (
 	// exitLimit is how long a command may run after a second signal.
 	exitLimit = 900 * time.Millisecond
 
-	// blockedLimit is how long a command that may hang in a pipe runs after SIGTERM or SIGHUP.
+	// blockedLimit is how long a command may hang after SIGTERM or SIGHUP, in a pipe or on the disk, before it is ended.
 	blockedLimit = 5 * time.Second
 )
 
-// A System is the operating system as a command sees it. The simulation provides its own, so that it can signal and stop
-// one of many commands in a process. Except for Host, the methods are those of the packages signal and os.
+// A System is the operating system as a command sees it. The simulation tests run many commands in one process, and give each
+// its own System, so that they can signal and stop a single one. Except for Host, the methods are those of the packages signal
+// and os.
 type System interface {
 	Host() config.Host
 	Notify(chan<- os.Signal, ...os.Signal)
@@ -33,6 +34,7 @@ type System interface {
 	Exit(code int)
 }
 
+// linux is the real System.
 type linux struct{}
 
 func (linux) Host() config.Host                               { return config.ThisHost() }
@@ -48,7 +50,7 @@ func (linux) Exit(code int)                                   { os.Exit(code) }
 //	SIGTERM, SIGHUP  cancel ctx and e.hurry; a command that may hang in a pipe is ended after blockedLimit
 //	a second signal  cancels e.hurry with the cause errInterrupted, and ends the process after exitLimit
 //
-// After reloadOnHangup, it gets no SIGHUP.
+// If the command reloads its configuration at SIGHUP, reloadOnHangup takes that signal away from this function.
 func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	running, finish := context.WithCancel(context.Background())
 	hurry, startHurry := context.WithCancelCause(running)
@@ -60,13 +62,14 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 		e.system.Notify(signals, syscall.SIGHUP)
 	}
 	go func() {
-		var first time.Time
-		var exit, blocked <-chan time.Time
+		var first time.Time                // when the first signal arrived
+		var exit, blocked <-chan time.Time // nil until a signal starts these timers
 		for {
 			select {
 			case <-running.Done():
 				return
 			case <-exit:
+				// Writing this may take what is left of one second.
 				e.stderr.Finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
 				e.system.Exit(exitInterrupted)
 			case <-blocked:

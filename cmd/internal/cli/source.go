@@ -23,7 +23,7 @@ var errNoFeed = errors.New("no packets of a known feed")
 // sourceNames are the arguments of a reading command.
 type sourceNames struct {
 	names  []string // recordings, or else FILE and FILE/RECORDING
-	needed []string // the recordings that a bucket must list; nil for all
+	needed []string // the recordings that a bucket must list, which saves listing the rest; nil for all
 }
 
 // fileFlags are those of each command that reads capture files in place of recordings.
@@ -41,7 +41,7 @@ type readFiles struct {
 	unread []string // what may be a feed, but was not imported; nil if the arguments name only single recordings
 }
 
-// unreadClause ends the line with a verdict.
+// unreadClause returns the end of a verdict line that names the possible feeds which were not read, or "" if there is none.
 func unreadClause(unread []string) string {
 	return explain.ShortClause("not read, although it may be a feed", unread)
 }
@@ -67,11 +67,12 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 	if err != nil {
 		return err
 	}
-	var files, parts []string
+	var files []string
+	var recordings []string // for each file, the RECORDING of FILE/RECORDING, or "" for the whole file
 	for _, name := range s.names {
-		if file, part, ok := importer.CutFile(name); ok {
+		if file, recording, ok := importer.CutFile(name); ok {
 			files = append(files, file)
-			parts = append(parts, part)
+			recordings = append(recordings, recording)
 		}
 	}
 	if len(files) == 0 {
@@ -90,15 +91,17 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 		return err
 	}
 	defer a.Close()
-	if slices.Contains(parts, "") {
-		parts = all
-	} else if !slices.ContainsFunc(parts, store.MeansTime) {
+	if namesWholeFile := slices.Contains(recordings, ""); namesWholeFile {
+		recordings = all
+	} else if !slices.ContainsFunc(recordings, store.MeansTime) {
+		// The user has named single recordings, and neither a date nor "latest". Other groups in the files that could
+		// not be imported are then not missing from the result, and need no warning.
 		e.files.unread = nil
 	}
 	if len(e.files.unread) > 0 && e.cfg.Strict {
 		return fmt.Errorf("--strict: %w", errUnread(e.files.unread))
 	}
-	return use(a, parts)
+	return use(a, recordings)
 }
 
 // suggestImport adds advice to the error of a command that got a file in place of a recording.
@@ -110,18 +113,21 @@ func suggestImport(err error, names []string) error {
 	return err
 }
 
+// isFile reports whether an argument names a whole capture file, and not FILE/RECORDING or a recording of the archive.
 func isFile(name string) bool {
-	_, part, ok := importer.CutFile(name)
-	return ok && part == ""
+	_, recording, ok := importer.CutFile(name)
+	return ok && recording == ""
 }
 
-// importInto returns the new archive, and the names of its recordings.
+// importInto imports the files into a new archive in dir. It returns that archive, open for reading, and the names of its
+// recordings. It also sets e.files.
 func (e *env) importInto(ctx context.Context, dir string, files []string, framing feed.Framing) (a *store.Archive, names []string, err error) {
 	update, endBar := term.ByteBar(e.stderr, "read")
 	named, lines := namedChannels(e.cfg)
 	r, err := importer.Import(ctx, importer.Config{
 		Feed: framing, Named: named, Lines: lines, AssumesDate: true, Progress: update, Log: e.log, By: who(),
 		Open: func() (*store.Archive, error) {
+			// A temporary archive reserves no free space. MinFree is 1 byte, because 0 would select the default.
 			return store.OpenWriter(dir, store.Options{Batch: true, MinFree: 1, Log: e.log})
 		},
 		Seal: func(a *store.Archive, _ []store.Ref) error { return a.Seal(ctx, func(store.Progress) {}) },
@@ -132,7 +138,7 @@ func (e *env) importInto(ctx context.Context, dir string, files []string, framin
 	}
 	printEach(e.stderr, "note: %v", r.Notes)
 	e.noteFaults(r)
-	e.files = readFiles{files, r.FaultList, r.Unread}
+	e.files = readFiles{names: files, faults: r.FaultList, unread: r.Unread}
 	for i, s := range r.Sessions {
 		names = append(names, s.Ref.Exact())
 		if len(r.Sessions) <= fewRecordings {

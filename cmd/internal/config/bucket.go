@@ -18,6 +18,8 @@ import (
 // An archive can use an S3 bucket in two ways. With the key bucket, it is a local directory whose sealed segments are also
 // uploaded. With archive: s3://..., the bucket is the archive; a writer then still needs a local directory for its journal,
 // and gets one below the user's state directory. This file checks these keys, and opens the archive accordingly.
+//
+// The field Config.URL is the key bucket, and InBucket means the second way.
 
 // ArchiveName returns the directory or the URL of the archive.
 func (c *Config) ArchiveName() string {
@@ -73,7 +75,7 @@ func (c *Config) WriterOptions(o bucket.Options) bucket.Options {
 	o.KeepLocal = c.KeepLocal
 	if c.InBucket() {
 		o.URL = c.bucketAsArchive()
-		o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
+		o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond) // 0 would keep them for ever.
 	}
 	return o
 }
@@ -90,7 +92,7 @@ func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(dir); err != nil {
+	if _, err := os.Stat(dir); err != nil { // This URL is used for the first time.
 		warnStranded(filepath.Dir(dir), o)
 	}
 	return bucket.OpenWriter(dir, o)
@@ -111,8 +113,8 @@ func (c *Config) LocalDir() (string, error) {
 	return filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8])), nil
 }
 
-// warnStranded names the local directories that still hold messages for another bucket or endpoint. The directory's name
-// depends on the URL, so after a typing error in that is corrected, no process would upload them.
+// warnStranded names the local directories that still hold messages for another bucket or endpoint. The name of such a
+// directory depends on the URL. So once a user has corrected a mistyped URL, no process would upload what was recorded with it.
 func warnStranded(state string, o bucket.Options) {
 	dirs, _ := fs.Glob(os.DirFS(state), "bucket-*") // The patterns are valid.
 	for _, dir := range dirs {
@@ -126,8 +128,8 @@ func warnStranded(state string, o bucket.Options) {
 	}
 }
 
-// ownDir returns the directory that a variable of systemd names. Outside a service, it is
-// moldtape below the directory in a variable of XDG, or below inHome.
+// ownDir returns a directory for moldtape's cache or state. systemd and xdg are names of environment variables. In a service,
+// the first one has the directory. Otherwise it is "moldtape" below the second one, or else below $HOME/inHome.
 func ownDir(systemd, xdg, inHome string) (string, error) {
 	if dirs := filepath.SplitList(os.Getenv(systemd)); len(dirs) > 0 {
 		return dirs[0], nil

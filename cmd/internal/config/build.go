@@ -34,7 +34,7 @@ func (s *Storage) StoreOptions() store.Options {
 		SegmentTime: cmp.Or(s.SegmentTime, never), QueueBytes: int64(s.QueueBytes),
 	}
 	if s.MaxBytes > 0 {
-		// The journal counts against the limit, and must not displace all segments.
+		// The journal grows to SegmentSize, and counts against max_bytes. A quarter of that limit leaves room for segments.
 		o.SegmentSize = min(o.SegmentSize, max(int64(s.MaxBytes)/4, store.MinSegmentSize))
 	}
 	if s.MinFree != nil {
@@ -45,7 +45,8 @@ func (s *Storage) StoreOptions() store.Options {
 
 // Retention returns what a capture deletes, and false if it deletes nothing.
 func (s *Storage) Retention() (retention.Rules, bool) {
-	return retention.Rules{Keep: cmp.Or(s.Keep, -1), MaxBytes: int64(cmp.Or(s.MaxBytes, -1))}, s.Keep > 0 || s.MaxBytes > 0
+	const noLimit = -1
+	return retention.Rules{Keep: cmp.Or(s.Keep, noLimit), MaxBytes: int64(cmp.Or(s.MaxBytes, noLimit))}, s.Keep > 0 || s.MaxBytes > 0
 }
 
 // Admission returns the limits for clients. An explicit rate per client also
@@ -71,8 +72,9 @@ func (c *Config) ReadAckKey() ([]byte, error) {
 	if c.AckKey == "" {
 		return nil, nil
 	}
-	key, err := readFile(c.AckKey, longest+2)
-	if unread, ok := errors.AsType[*fs.PathError](err); ok { // The name may be the key itself.
+	key, err := readFile(c.AckKey, longest+2) // The key may be followed by \r\n.
+	// The user may have given the secret in place of a file's name, so the error must not repeat that name.
+	if unread, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fmt.Errorf("%w; want the name of a file with the key", unread.Err)
 	}
 	key = bytes.TrimSuffix(bytes.TrimSuffix(key, []byte("\n")), []byte("\r"))
@@ -106,23 +108,26 @@ func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 	return c.Defaults.Timestamps()
 }
 
-// Delay returns the value for capture.Config.Delay, which depends on the number of channels and on the key sync.
+// Delay returns how long a received packet may wait before a capture processes it. That depends on the number of channels and
+// on the key sync.
 func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
 
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
-	c.process.renew(c.highestRequestRate())
+	c.process.renew(c.highestRequestRate()) // It prepares what all channels share, such as the total rate of requests.
 	host := &hostFaults{checker: checker{c}}
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {
 			return nil, nil, err
 		}
-		// These use the channel as configured, because a source that is left out must count like one that is down.
+		// The next three settings use the channel as it is configured, and not host.usable(i). A server that is left out must
+		// have the same effect as one that is down.
 		cfg.Receiver.Arbiter.From = channel.firstWanted()
+		// Only other nodes can then supply the beginning of a session. If they have joined late too, it is no hole.
 		cfg.JoinsWithPeers = channel.Start == "" && len(channel.RequestServers) == 0
-		cfg.Settings = c.receivingSettings(&channel)
+		cfg.Settings = c.receivingSettings(&channel) // A reload replaces the channel if this text changes.
 		configs = append(configs, cfg)
 	}
 	return configs, host.found, nil
@@ -151,7 +156,7 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 			return cfg, err
 		}
 	}
-	cfg.Remotes = slices.Clone(cfg.Acks.To)
+	cfg.Remotes = slices.Clone(cfg.Acks.To) // The channel reports those whose host name does not resolve.
 	for _, server := range channel.RequestServers {
 		cfg.Remotes = append(cfg.Remotes, c.remotes[server.Addr])
 	}
@@ -161,7 +166,7 @@ func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err e
 		return cfg, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
 	}
 	cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, c.process.totalRate)
-	cfg.Inputs = inputsOf(&channel, &cfg)
+	cfg.Inputs = inputsOf(&channel, &cfg) // the logins and keys from files, so that a reload notices a change
 	return cfg, nil
 }
 
@@ -191,9 +196,9 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Timeout = gap.Forever
 	}
-	ofAnswers := channel.answerInterface()
+	answerInterface := channel.answerInterface()
 	for _, s := range channel.RequestServers {
-		s.Interface = cmp.Or(s.Interface, ofAnswers)
+		s.Interface = cmp.Or(s.Interface, answerInterface)
 		if err := c.AddServer(&cfg, channel.Framing.Properties().Name, s); err != nil {
 			return cfg, c.Wrong(prefix+"request_server", err)
 		}

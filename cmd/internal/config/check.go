@@ -15,11 +15,13 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-const maxChannels = 512
+const maxChannels = 512 // of one node
 
 // A checker finds the faults that no single value shows: keys that contradict each other, or that do not suit the command
 // or the feed. It runs at the end of Load, and collects all faults, so that a user can fix them in one pass. It uses
 // neither the network nor the archive; host_check.go compares the settings with the host.
+//
+// The text of a fault begins with the name of its key, so each format for faultf begins with ": " or a space.
 type checker struct{ *Config }
 
 func (c checker) check() Faults {
@@ -54,6 +56,7 @@ func changedKeys(keys, defaults []Field) map[string]bool {
 func (c checker) checkNeeds(command string) (faults Faults) {
 	all := c.AllKeys()
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
+		// A borrowed key comes from the file of another node. The key that it needs may have stayed there, which is no fault.
 		for _, f := range slices.DeleteFunc(keys, c.isBorrowed) {
 			for _, name := range strings.Fields(f.tag.Get("needs")) {
 				if needed, _ := Find(all, name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
@@ -70,7 +73,7 @@ func (c checker) checkNeeds(command string) (faults Faults) {
 	for i := range channels {
 		inChannel := changedKeys(channels[i].Keys(), defaults.Defaults.Keys())
 		check(channelPath(i, ""), channels[i].Keys(), inChannel)
-		for name, isSet := range inChannel { // One channel is enough for a key of the node.
+		for name, isSet := range inChannel { // A key of the node may need a key of a channel. One channel with it is enough.
 			inNode[name] = inNode[name] || isSet
 		}
 	}
@@ -135,12 +138,13 @@ func (c checker) warnOfLimits() {
 	}
 }
 
-// warnOfManyRecordings warns if one journal may not hold all recordings. Only the
-// packets show the units of a feed, so it assumes one for each line.
+// warnOfManyRecordings warns if one journal may not hold all recordings. Some feeds are divided into units, which have their
+// own sequence numbers, and each unit is a recording. Only the packets show how many there are, so this assumes one for each
+// line.
 func (c checker) warnOfManyRecordings() {
 	recordings := 0
 	for _, channel := range c.Channels {
-		if channel.Framing.Properties().Covers == feed.CoversChannel {
+		if channel.Framing.Properties().Covers == feed.CoversChannel { // The feed has no units.
 			recordings++
 		} else {
 			recordings += len(channel.Lines)
@@ -159,11 +163,11 @@ func (c checker) warnOfManyRecordings() {
 // checkFeed finds keys that do not suit the feed of a channel.
 func (c checker) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
 	f, name := channel.Framing.Properties(), string(channel.Name)
-	raw := f.Counts == feed.CountsArrivals
+	raw := f.Counts == feed.CountsArrivals // The packets have no sequence numbers, so they are numbered as they arrive.
 	if err := channel.checkServers(f); err != nil {
 		faultf("request_server", ": %v", err)
 	}
-	if len(channel.Sessions) > 0 && f.Dated() {
+	if len(channel.Sessions) > 0 && f.Dated() { // Its recordings are named after dates.
 		faultf("sessions", ": %s has no session names; remove it", f.Name)
 	}
 	if len(channel.Recovery) > 0 && raw {
@@ -173,9 +177,9 @@ func (c checker) checkFeed(channel *Channel, faultf func(key, format string, arg
 		faultf("record_lines", ": a raw feed is always recorded line by line; remove it")
 	}
 	if f.Name == moldcast.DefaultFeed && !channel.RecordLines {
-		return
+		return // MoldUDP64 has no units, so the channel has only its own name.
 	}
-	// The channel's units and lines are recorded as NAME.SUFFIX.
+	// The channel's units and lines are recorded as NAME.SUFFIX. The longest suffix is the highest number of a unit.
 	if !store.ValidChannel(fmt.Sprint(name, ".", uint32(math.MaxUint32))) {
 		faultf("name", ": %s leaves no room for the number of a unit; want at most 53 characters", name)
 	}
@@ -228,7 +232,7 @@ func (c checker) checkListeners() (faults Faults) {
 	servers := c.listeners()
 	for i, l := range slices.Concat(servers, c.unicastLines()) {
 		_, port, _ := splitAddress(string(l.addr))
-		for _, other := range servers[:min(i, len(servers))] {
+		for _, other := range servers[:min(i, len(servers))] { // the earlier servers, or all of them for a line
 			if other.network == l.network && l.addr.Overlaps(other.addr) {
 				faults = append(faults, c.faultf(l.path, ": %s already uses port %d", other.path, port))
 			}

@@ -19,12 +19,15 @@
 //
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
-// line overrides the file, for all channels. From a file with channels, commands
-// other than capture and status take only the Common, Bucket and Evidence keys,
-// the trading hours, and the keys that protect something (guards.go).
-// The exception is the file of a replay. None of its channels
-// has lines, and some have a destination or a server. The command retransmit serves
-// either kind of file, unless its command line names the servers.
+// line overrides the file, for all channels.
+//
+// # Whose file it is
+//
+// A file with channels describes one node. That is a replay if no channel has lines and some have a destination or a server,
+// and else a capture. The command retransmit serves the channels of either kind, unless its command line names the servers.
+//
+// Other commands may be given the file of a capture too, as in "moldtape verify --config node.yaml". Except for status, they
+// take from it only the Common, Bucket and Evidence keys, the trading hours, and the keys that protect something (guards.go).
 package config
 
 import (
@@ -80,7 +83,8 @@ type Config struct {
 	// Hours has the calendars of Defaults and Channels, also for a command that takes no other key of a channel.
 	Hours store.Hours
 
-	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The stored hours name it.
+	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The archive stores it with the trading hours, to
+	// show where they came from.
 	Source string
 
 	// Opener opens books with the keys schema and market_depth.
@@ -92,11 +96,11 @@ type Config struct {
 	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
-	remotes     map[Unicast]mcast.Remote // The channels of a capture share their lookups.
-	command     string
-	fileCommand string           // the command that the channels of the file are for: capture or replay
-	places      map[string]place // where each key was set, by its path, such as channels[2].lines
-	process     processState
+	remotes     map[Unicast]mcast.Remote // the host names of a capture, which its channels look up only once
+	command     string                   // the command that is running, such as "verify"
+	fileCommand string                   // the command that the channels of the file are for: capture or replay
+	places      map[string]place         // where each key was set, by its path, such as channels[2].lines
+	process     processState             // what outlives a reload, such as the total rate of requests
 
 	isFileOfOtherNode bool // The file has channels, but the command does not run them.
 	logins            []fileLogin
@@ -130,7 +134,7 @@ type Bucket struct {
 	CacheSize  Size          `name:"cache_size" default:"1GiB" help:"Cache this much of a bucket on disk. With 0, only memory is used."`
 }
 
-// Evidence are the keys of "evidence sign". A capture only monitors that it runs.
+// Evidence are the keys of "evidence sign". A capture signs nothing, and uses them only to monitor that this command is run.
 type Evidence struct {
 	EvidenceKey string `name:"evidence_key" guards:"client" arg:"FILE" help:"Sign statements with this private Ed25519 key of ssh-keygen."`
 	EvidenceTSA TSAURL `name:"evidence_tsa" arg:"URL" help:"Stamp statements at this timestamp authority (RFC 3161)."`

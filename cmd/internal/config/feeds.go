@@ -15,9 +15,10 @@ import (
 
 // addFeed reads one element of the list feeds, and adds its framing to Config.Feeds.
 func (d *decoder) addFeed(n *yaml.Node, path string) {
-	var name, text string
+	var name string
+	var text string // the other keys, as "KEY=VALUE KEY=VALUE "
 	seen := map[string]bool{}
-	earlier := len(d.faults)
+	faultsBefore := len(d.faults)
 	for pair := range slices.Chunk(d.pairs(n, path), 2) {
 		key, node := pair[0].Value, resolved(pair[1])
 		value := strings.ReplaceAll(node.Value, " ", "")
@@ -32,7 +33,7 @@ func (d *decoder) addFeed(n *yaml.Node, path string) {
 		}
 		seen[key] = true
 	}
-	if len(d.faults) > earlier {
+	if len(d.faults) > faultsBefore { // An incomplete description would only cause further faults.
 		return
 	}
 	spec, err := feed.NewFramingSpec(name, text)

@@ -63,6 +63,7 @@ func fieldsOf(v any, section, commands string) []Field {
 	return fields
 }
 
+// parse reads the tags of the struct and of its embedded structs. parent is the index of this struct in the outermost one.
 func (l layout) parse(parent []int) (fields []Field) {
 	for f := range l.of.Fields() {
 		users := cmp.Or(f.Tag.Get("for"), l.commands)
@@ -136,7 +137,7 @@ func (f Field) shown(text string) string {
 	case Server, Service, SnapshotPort, Address, Peer, Unicast:
 		return ShownAddress(text)
 	}
-	if f.Type() == "FILE" && text != "" { // Only checkSecretFile refuses such a value.
+	if f.Type() == "FILE" && text != "" { // Such a value is refused only if it looks like a password or a key.
 		return "..."
 	}
 	return Shown(text)
@@ -159,7 +160,8 @@ func (f Field) Set(text string) error {
 	}
 	switch f.value.Kind() {
 	case reflect.Slice:
-		// The clipped slice is copied, so a list that channels share stays unchanged.
+		// A channel begins with the lists of the defaults. Slice3 removes the spare capacity, so that Append copies the list,
+		// and never writes into one that other channels share.
 		n := f.value.Len()
 		f.value.Set(reflect.Append(f.value.Slice3(0, n, n), v))
 	case reflect.Pointer:
@@ -171,6 +173,8 @@ func (f Field) Set(text string) error {
 	return nil
 }
 
+// parse converts the text of one value. The table kinds has the parsers of the common types, such as
+// int and time.Duration.
 func (f Field) parse(text string) (reflect.Value, error) {
 	if kind, ok := kinds[f.element()]; ok {
 		v, err := kind.parse(text)
@@ -185,6 +189,7 @@ func (f Field) checkRange(v reflect.Value) error {
 	if !ok {
 		return nil
 	}
+	// The limits are parsed like values, so that 16KiB and 1ms work. The tag is a constant, so its errors are ignored.
 	number := func(v reflect.Value, _ error) float64 { return v.Convert(reflect.TypeFor[float64]()).Float() }
 	x := number(v, nil)
 	switch {

@@ -22,7 +22,7 @@ const maxFileSize = 4 << 20 // bytes
 // reads a password that begins with * as an alias.
 var quotedWord = regexp.MustCompile(` '[^' ]{2,}'`)
 
-// ownKeys differ for each channel, so defaults cannot have them.
+// ownKeys are the keys that differ for each channel, so the section defaults cannot have them.
 var ownKeys = []string{"name", "lines", "to", "retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group"}
 
 // readFile reads at most limit bytes. A longer file is an error.
@@ -46,9 +46,10 @@ type decoder struct {
 	config *loader
 	file   string
 	faults Faults
-	merged map[*yaml.Node][]*yaml.Node // the results of pairs; nil while a mapping is being merged
+	merged map[*yaml.Node][]*yaml.Node // caches the results of pairs; an entry is nil while its mapping is being merged
 }
 
+// readFile applies the configuration file, and returns all its faults.
 func (c *loader) readFile(name string) Faults {
 	data, err := readFile(name, maxFileSize)
 	if err != nil {
@@ -56,6 +57,7 @@ func (c *loader) readFile(name string) Faults {
 	}
 	d := &decoder{config: c, file: name, merged: map[*yaml.Node][]*yaml.Node{}}
 	start := &yaml.Node{Line: 1, Column: 1}
+	// A good file has exactly one document, so the second Decode must return io.EOF.
 	var first, second yaml.Node
 	documents := yaml.NewDecoder(bytes.NewReader(data))
 	if err = documents.Decode(&first); err == nil {
@@ -109,21 +111,22 @@ func (d *decoder) document(root *yaml.Node) {
 	d.faults = append(d.faults, c.findFramings()...)
 }
 
-// mapping sets the keys of n. It returns the nodes of the named sections.
+// mapping sets the keys of n. prefix is the path of n, such as "defaults.", or "" at the top level. sections are further names
+// that n may have. The result has the value of each name, so that the caller can read these sections.
 func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ...string) map[string]*yaml.Node {
 	values := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
 		key, value := pair[0], resolved(pair[1])
-		key.Value = CurrentName(key.Value)
+		key.Value = CurrentName(key.Value) // A key may have the name of an earlier version.
 		holdsAnchors := prefix == "" && strings.HasPrefix(key.Value, "x-")
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
 			d.faultf(key, prefix+Shown(key.Value), "%s is set twice", Shown(key.Value))
 		case known:
 			d.setting(value, prefix+key.Value, f)
-		case retired[key.Value] != "":
+		case retired[key.Value] != "": // An earlier version had this key, so it gets only a warning.
 			d.config.warnRetired(d.place(key, ""), key.Value)
-		case holdsAnchors, slices.Contains(sections, key.Value):
+		case holdsAnchors, slices.Contains(sections, key.Value): // These are allowed, but set nothing here.
 		case prefix == "" && hasAnchor(pair[1]):
 			d.faultf(key, Shown(key.Value), "%s; a key that only holds anchors must begin with x-", d.misplaced(key.Value, prefix))
 		default:
@@ -162,7 +165,7 @@ func (d *decoder) pairs(n *yaml.Node, path string) []*yaml.Node {
 		pairs = d.merge(n, path)
 		d.merged[n] = pairs
 	}
-	if pairs == nil {
+	if pairs == nil { // n is still being merged, so this is a cycle.
 		d.faultf(n, path, "<< merges this mapping into itself; name another anchor")
 	}
 	return pairs
@@ -170,7 +173,7 @@ func (d *decoder) pairs(n *yaml.Node, path string) []*yaml.Node {
 
 // merge follows yaml.org/type/merge.html: the mapping's own keys win, and then those of the earlier source.
 func (d *decoder) merge(n *yaml.Node, path string) []*yaml.Node {
-	pairs := []*yaml.Node{}
+	pairs := []*yaml.Node{} // It is never nil, because that marks a cycle.
 	isSet := map[string]bool{}
 	var sources []*yaml.Node
 	for pair := range slices.Chunk(n.Content, 2) {
@@ -188,7 +191,8 @@ func (d *decoder) merge(n *yaml.Node, path string) []*yaml.Node {
 		isSet[CurrentName(key.Value)] = true
 	}
 	for _, source := range sources {
-		earlier := maps.Clone(isSet) // A key that one source has twice must remain a fault.
+		// With a copy, a key that this source has twice is passed on twice, and mapping reports it.
+		earlier := maps.Clone(isSet)
 		for pair := range slices.Chunk(d.pairs(source, path), 2) {
 			if name := CurrentName(pair[0].Value); !earlier[name] {
 				pairs = append(pairs, pair...)
@@ -233,7 +237,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		f.value.SetZero()
 		items = d.list(n, path)
 	}
-	// YAML reads [HOST:PORT,window=5] as two items, which the user cannot have meant.
+	// YAML reads [HOST:PORT,window=5] as two items, which the user cannot have meant. FlowStyle is a list in brackets.
 	hasOptions := slices.Contains([]string{"request_server", "lines", "snapshot_listen"}, f.Name)
 	if i := slices.IndexFunc(items, isLoneOption); hasOptions && i > 0 && n.Style&yaml.FlowStyle != 0 {
 		d.faultf(items[i], path, `%s: a comma divides this list; put each address with its options in quotes, as in ["HOST:PORT,NAME=VALUE"]`, f.Name)

@@ -39,10 +39,10 @@ func (g Generated) Check() error {
 	return nil
 }
 
-// Generate returns a configuration that captures a plant: all channels that the importer has found in some files. From c it
-// takes only the archive, the interface and the described feeds.
+// Generate returns a configuration that captures a plant, which is all channels that the importer has found in some files. From
+// c it takes only the archive, the interface, and the feeds that its own file describes.
 func (c *Config) Generate(plant *importer.Plant) Generated {
-	d := draft{leftOut: append([]string{}, plant.Unknown...)}
+	d := draft{leftOut: append([]string{}, plant.Unknown...)} // The list is not nil, so that its JSON is [].
 	channels := d.receivable(plant.Channels)
 	d.writeNode(c)
 	for _, channel := range channels {
@@ -64,7 +64,7 @@ func (c *Config) Generate(plant *importer.Plant) Generated {
 // A draft is a file that is being generated.
 type draft struct {
 	text    strings.Builder
-	anchors []string
+	anchors []string // the YAML anchors that are written so far, one for each feed
 	leftOut []string
 }
 
@@ -81,13 +81,13 @@ func (d *draft) receivable(found []importer.FoundChannel) (channels []importer.F
 				d.leftOut = append(d.leftOut, fmt.Sprintf("%v: a capture needs an IPv4 address and a port", line.Addr))
 			}
 		}
-		together := capture.MaxLines
+		linesPerChannel := capture.MaxLines
 		// So many groups are probably not lines of one channel, but different channels whose first messages
 		// of the day are equal. Merging those would lose messages, so each becomes a channel.
-		if len(lines) > together {
-			together = 1
+		if len(lines) > linesPerChannel {
+			linesPerChannel = 1
 		}
-		for part := range slices.Chunk(lines, together) {
+		for part := range slices.Chunk(lines, linesPerChannel) {
 			c.Lines = part
 			channels = append(channels, c)
 		}
@@ -95,7 +95,7 @@ func (d *draft) receivable(found []importer.FoundChannel) (channels []importer.F
 	return channels
 }
 
-// writeNode writes all that precedes the venues.
+// writeNode writes the beginning of the file: the keys of the node, the defaults, and the described feeds.
 func (d *draft) writeNode(c *Config) {
 	d.linef("# Start the node with:  moldtape capture --config node.yaml")
 	d.linef("# The keys in comments are examples of what a capture file cannot show. Fill them in.")
@@ -125,7 +125,8 @@ func (d *draft) writeNode(c *Config) {
 	}
 }
 
-// venueOf returns the feed of a channel. For a snapshot loop, it returns the feed to which the loop belongs.
+// venueOf returns the feed of a channel. A snapshot loop is a group on which a venue repeats its snapshots. For such a channel,
+// it returns the feed to which the loop belongs.
 func venueOf(c importer.FoundChannel) feed.Properties {
 	if loop, isLoop := c.Feed.(feed.Loop); isLoop {
 		return loop.Venue.Properties()
@@ -135,7 +136,8 @@ func venueOf(c importer.FoundChannel) feed.Properties {
 
 func anchorOf(venue feed.Properties) string { return strings.ReplaceAll(venue.Name, ".", "-") }
 
-// writeVenue writes the keys that the channels of a feed share, unless it has done so.
+// writeVenue writes the keys that the channels of a feed share, as a YAML anchor that each of them merges. It does so only once
+// for each feed.
 func (d *draft) writeVenue(venue feed.Properties) {
 	anchor := anchorOf(venue)
 	if slices.Contains(d.anchors, anchor) {
@@ -194,11 +196,13 @@ func (d *draft) writeLine(found importer.FoundLine) {
 // exampleServer returns the form of a channel's request server with what the files show of it, or "" if it can have none.
 func exampleServer(c importer.FoundChannel) string {
 	props := c.Feed.Properties()
-	if _, isVenue := recovery.Published(props.Name); !isVenue && !props.Requests {
+	_, hasVenueProtocol := recovery.Published(props.Name)
+	if !hasVenueProtocol && !props.Requests {
 		return ""
 	}
 	host := "HOST"
 	var options recovery.Options
+	// Answers are the retransmissions in the files. A venue sends them to a group, or else from its server to one client.
 	for _, answers := range c.Answers {
 		if answers.Addr.Addr().IsMulticast() {
 			options.Answers = append(options.Answers, recovery.AnswerGroup{Addr: answers.Addr})
@@ -209,6 +213,7 @@ func exampleServer(c importer.FoundChannel) string {
 	return host + ":PORT" + options.String() + options.Missing(props.Name, recovery.Client)
 }
 
+// shortFeed matches the first word of the name of a feed, such as "cme" in "cme-mdp3", and "mold" in "moldudp64".
 var shortFeed = regexp.MustCompile(`^mold|[a-z0-9]+`)
 
 // shortNames names each channel after its feed and the end of its first group, such as cme-31-11. Only names that
@@ -221,12 +226,13 @@ func shortNames(channels []importer.FoundChannel) (names []string) {
 		}
 	}
 	for _, c := range channels {
+		// Of the names that the fewest channels could have, MinFunc returns the first, which is the shortest.
 		names = append(names, slices.MinFunc(possibleNames(c), func(a, b string) int { return uses[a] - uses[b] }))
 	}
 	return names
 }
 
-// possibleNames returns the shortest name first. The last one is unique.
+// possibleNames returns three names for a channel, with more and more of its address. The last one is unique.
 func possibleNames(c importer.FoundChannel) []string {
 	prefix := fmt.Sprintf("%.10s", shortFeed.FindString(venueOf(c).Name))
 	if c.Feed.Properties().LoopOf != "" {
