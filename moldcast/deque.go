@@ -29,18 +29,19 @@ func (d *deque[T]) reuseFront() {
 
 // replace replaces items()[i:j] with other items. The list may grow by at most one item.
 func (d *deque[T]) replace(i, j int, with ...T) {
-	if i >= d.len()-j {
+	if isNearerToBack := i >= d.len()-j; isNearerToBack {
 		d.reuseFront()
 		d.buf = slices.Replace(d.buf, d.lo+i, d.lo+j, with...)
 		return
 	}
-	by := len(with) - (j - i)
-	if d.lo < by {
-		room := d.len()/2 + 8
+	// The items before i move: into the room at the front if the list grows, and away from it if the list shrinks.
+	growth := len(with) - (j - i)
+	if d.lo < growth {
+		room := d.len()/2 + 8 // It grows with the list, so that this copy is rare.
 		d.buf = slices.Concat(make([]T, room), d.items())
 		d.lo = room
 	}
-	copy(d.buf[d.lo-by:], d.buf[d.lo:d.lo+i])
-	d.lo -= by
+	copy(d.buf[d.lo-growth:], d.buf[d.lo:d.lo+i])
+	d.lo -= growth
 	copy(d.buf[d.lo+i:], with)
 }

@@ -7,8 +7,8 @@ import (
 )
 
 // A Doubt is a reason not to call a recording complete, although no sequence number may be missing. The receiver has seen
-// something that the stored messages do not show, so the archive remembers it until it is proved or accepted. There are
-// two kinds.
+// something that the stored messages do not show, so the archive remembers it until a source of repairs, such as a
+// request server or another node, proves it harmless, or until a person accepts it. There are two kinds.
 //
 // A possible restart, which the code calls a discontinuity, is a place where the sender may have begun its numbers again.
 // The messages on its two sides would then be from different runs of the sender, or takes. Its Range begins with a message
@@ -54,12 +54,12 @@ func (d Doubt) IsDiscontinuity() bool {
 }
 
 // HasTwoSides reports whether d is a discontinuity that a source can rule out by holding its first and its last message.
-// In the other kinds, any message in between may be wrong, so the two ends prove nothing.
+// With the other reasons, any message in between may be wrong, so the two ends prove nothing.
 func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
-// MayBeConflict reports whether two senders may have been mixed. Merged doubts may include a conflict.
+// MayBeConflict reports whether two senders may have been mixed. The doubts that were merged into Several may include a conflict.
 func (d Doubt) MayBeConflict() bool { return d.Reason == Conflict || d.Reason == Several }
 
 // IsOpenDiscontinuity reports whether d is a possible restart that nobody has ruled out or accepted.
@@ -73,10 +73,10 @@ type DoubtState string
 
 // The states of a Doubt.
 const (
-	Open        DoubtState = ""            // It counts against the verdict.
+	Open        DoubtState = ""            // The recording is not called complete.
 	Accepted    DoubtState = "accepted"    // A person has accepted it without a proof.
 	Proved      DoubtState = "proved"      // A source has shown that nothing is wrong.
-	Provisional DoubtState = "provisional" // It counts only if its writer stops without ending it.
+	Provisional DoubtState = "provisional" // It counts only if the capture that has stored it stops without ending it.
 )
 
 // String returns a text such as "20..31 (skipped)" or "after 2000 (dropped)".

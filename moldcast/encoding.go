@@ -2,8 +2,8 @@ package moldcast
 
 import "encoding/binary"
 
-// This file encodes a Piece. A Ring and the journal of an archive use the same form, so the memory of a ring can be
-// written to the journal as it is. All integers are big-endian:
+// This file encodes a Piece, which is consecutive messages of one packet. A Ring and the journal of an archive use the same
+// form, so the memory of a ring can be written to the journal as it is. All integers are big-endian:
 //
 //	u32  size of the framed messages; its two highest bits announce the optional fields
 //	u16  count of messages
@@ -11,10 +11,10 @@ import "encoding/binary"
 //	u8   flags
 //	u64  time
 //	u64  arrival time, if it differs from the time
-//	     Header, if it is not zero
-//	     the framed messages
+//	     Header (fields of the venue's packet header), if it is not zero
+//	     the framed messages, each after its u16 length
 const (
-	pieceHeader = 16
+	pieceHeader = 16 // the fields up to and including the time
 	arrivalSize = 8
 	hasArrival  = 1 << 31 // set in the size if the arrival time differs from the time
 	hasHeader   = 1 << 30 // set in the size if the Header is not zero
@@ -59,7 +59,8 @@ func AppendPiece(dst []byte, p *Piece) []byte {
 }
 
 // ParsePiece sets p to the piece at the beginning of b, and returns its size. It
-// returns 0 if b has no whole piece. It does not check the lengths of the messages.
+// returns 0 if b has no whole piece. It does not check the lengths of the messages. first is the sequence of the first
+// message, which the encoding lacks.
 func ParsePiece(p *Piece, b []byte, first Seq) int {
 	if len(b) < pieceHeader {
 		return 0
@@ -81,7 +82,7 @@ func ParsePiece(p *Piece, b []byte, first Seq) int {
 	p.Line = b[6]
 	p.Flags = PieceFlags(b[7])
 	p.Time = Stamp(be.Uint64(b[8:]))
-	p.Arrival = Stamp(be.Uint64(b[afterTimes-arrivalSize:]))
+	p.Arrival = Stamp(be.Uint64(b[afterTimes-arrivalSize:])) // Without an arrival time, this reads the time again.
 	p.Header = Header{}
 	if size&hasHeader != 0 {
 		p.Header = ParseHeader(b[afterTimes:])

@@ -7,10 +7,11 @@ const DefaultFeed = "moldudp64"
 // because a replay or an export must write the same packets again.
 type Feed struct {
 	Name string `json:"name"`           // of the framing
-	Unit uint32 `json:"unit,omitempty"` // see feed.Packet
-	Spec string `json:"row,omitempty"`  // describes a framing that has no code; see feed.NewFramingSpec
+	Unit uint32 `json:"unit,omitempty"` // which of the feed's sequences it is, such as a Cboe unit
+	Spec string `json:"row,omitempty"`  // the layout of a framing that is not built in; see feed.NewFramingSpec
 
-	// LineCopy marks a raw recording of one line, beside the repaired recording.
+	// LineCopy marks a raw recording of one of the feed's redundant lines, which is kept beside the merged and repaired one.
+	// In a raw recording, each whole datagram is one message.
 	LineCopy bool `json:"line_copy,omitempty"`
 
 	// LoopOf and LoopSpec are the Name and Spec of the venue's feed, if this is a raw recording of one of its loops.
@@ -42,7 +43,8 @@ type Header struct {
 	Flags  uint32 // all other fields; the framing defines the bits
 }
 
-// After returns the header for the rest of a packet, which follows so many framed bytes.
+// After returns the header for the rest of a packet whose first messages are cut off. bytes is their size, including their
+// length fields. A zero header stays zero, because that means "no header".
 func (h Header) After(bytes int) Header {
 	if h != (Header{}) {
 		h.Offset += uint64(bytes)

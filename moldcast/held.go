@@ -10,18 +10,20 @@ type Held struct {
 	// the highest that is known to exist. All three are 0 for a new session.
 	First, Next, HighWaterMark Seq
 
-	Holes           []Hole
+	Holes           []Hole  // the ranges that are missing
 	Discontinuities []Doubt // the possible restarts that are open
 	HeadTime        Stamp   // the time of the highest message; without one, that of the latest packet, or 0
-	Skew            Stamp   // the Piece.Skew of that message, within 10 ms
-	Ended           bool
-	End             Seq // one past the last message, when Ended
-	Floor           Seq // retention has deleted all messages below it; may be 0
+	Skew            Stamp   // that time minus the host's, within 10 ms, if a card or a switch took it
+	Ended           bool    // An End of Session is stored.
+	End             Seq     // one past the last message, when Ended
+	Floor           Seq     // retention has deleted all messages below it; may be 0
 }
 
-// WidenedDiscontinuities returns a wider copy of each possible restart whose first or last message is damaged. The copy
-// reaches to the next stored neighbour. A source that supplies the damaged message itself would otherwise be compared with
-// its own bytes, and prove nothing.
+// WidenedDiscontinuities returns a wider copy of each possible restart whose first or last message is damaged.
+//
+// A source of repairs rules a restart out by sending the same two messages as are stored at its ends. If that source has just
+// replaced the damaged end, it would be compared with its own bytes, and prove nothing. So the copy reaches beyond the hole to
+// the next stored message: with 20..31 in doubt and 18..20 damaged, it is 17..31.
 func (h Held) WidenedDiscontinuities() (widened []Doubt) {
 	var damaged, missing Set
 	for _, hole := range h.Holes {

@@ -22,8 +22,8 @@ type Hole struct {
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
 
-	// Skew is added to Before and After to get stored times. It is 0 except in an arbiter, which works with the
-	// host's times even if a card or a switch takes the stored ones; see Piece.Skew.
+	// Skew is added to Before and After to get stored times. It is 0 except in a receiver's arbiter, which works with
+	// the host's times even if a network card or a switch takes the stored ones; see Piece.Skew.
 	Skew Stamp
 }
 
@@ -54,15 +54,15 @@ const (
 	// LongestLag is the most by which the lines of one site are expected to lag behind those of another.
 	LongestLag = 15 * time.Second
 
-	// timeGrain is how far apart the estimates for the messages of one piece may be.
+	// timeGrain is the longest period whose repaired messages Place gives one common time.
 	timeGrain = time.Millisecond
 )
 
 // Place gives repaired messages their time. It removes the first messages from p, which fills a part of h, and returns
 // them with that time. Call it until p is empty.
 //
-// A replay is paced by these times, so they must lie between those of the neighbours of h. A time from the source is kept
-// if it fits there. Otherwise the messages are spread evenly over the hole.
+// A replay is paced by these times, so they must lie between those of the neighbours of h. p.Time, which the source of the
+// repair has sent, is kept if it fits there within ClockSkew. Otherwise the messages are spread evenly over the hole.
 func (h Hole) Place(p *Piece) Piece {
 	earliest, latest := h.Before, cmp.Or(h.After, p.Arrival)
 	fits := p.Time != 0 && p.Time >= earliest-Stamp(ClockSkew) && p.Time <= latest+Stamp(ClockSkew)
@@ -91,8 +91,8 @@ const (
 	NoRetransmission HoleReason = "no_retransmission" // No server of the venue was configured, and no other node sent them.
 )
 
-// Advice returns the end of a reader's error about a hole, or "". A reader does not store the
-// damage that it finds, so other commands know it only after a verification.
+// Advice returns a text to append to an error about a hole, or "". A reader does not store the damage that it finds, so the
+// repair knows of it only after a verification.
 func (r HoleReason) Advice() string {
 	if r == Damaged {
 		return "; run `moldtape verify`, and then `moldtape repair`"

@@ -19,10 +19,10 @@ type Piece struct {
 	Msgs    Messages // at least one
 	Time    Stamp    // when a replay sends the messages
 	Arrival Stamp    // when they arrived; equal to Time unless they are repaired, or their own time was wrong
-	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
+	Line    uint8    // which of the feed's redundant lines delivered it: 0 is A, 1 is B …; AnswerLine for retransmissions
 	Flags   PieceFlags
-	IsExact bool // Time is that of a card or a switch. An archive only counts this, so a stored piece has false.
-	Header  Header
+	IsExact bool   // A network card or a switch took Time. An archive only counts such pieces, so a stored one has false.
+	Header  Header // fields of the venue's packet header
 
 	// Skew is Time minus the host's time, if a card or a switch takes the times. A stored piece has 0.
 	Skew Stamp
@@ -70,10 +70,10 @@ func Below(pieces []Piece, next Seq) []Piece {
 		return pieces[:whole]
 	}
 	last := pieces[whole]
-	return append(pieces[:whole:whole], last.Cut(int(next-last.First)))
+	return append(pieces[:whole:whole], last.Cut(int(next-last.First))) // The capacity forces a copy.
 }
 
-// ControlPacket is a received packet that uses no sequence numbers.
+// ControlPacket is a received packet that uses up no sequence numbers, such as a heartbeat or an End of Session.
 type ControlPacket struct {
 	Kind  Kind // not Data
 	Stamp Stamp

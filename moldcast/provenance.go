@@ -3,7 +3,7 @@ package moldcast
 import "net/netip"
 
 // Provenance says why a recording may not count as the venue's. It is stored with the recording, and is zero for an
-// ordinary one. Only version 1.0 wrote the three fields about senders; they are still read, because its archives stay
+// ordinary one. Only version 1.0 wrote Sender, Substitute and UnknownSender; they are still read, because its archives stay
 // valid.
 type Provenance struct {
 	// Sender is the address that began the recording, if that was not a known sender of the venue then.
@@ -24,16 +24,17 @@ type Provenance struct {
 	Redundant bool `json:"redundant,omitempty"`
 }
 
-// IsVoid reports whether the recording counts for no day and no verdict. Nothing continues or serves it.
+// IsVoid reports whether the recording is ignored when the completeness of a day is judged. Nothing continues or serves it.
 func (p Provenance) IsVoid() bool { return p.UnknownSender || p.Deleted || p.Redundant }
 
-// A StaleSender is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
+// A StaleSender is an address that no longer sends the feed's messages, as after a failover, but keeps sending a heartbeat or
+// an End of Session.
 type StaleSender struct {
 	Addr netip.Addr `json:"addr"`
 	Next Seq        `json:"next"` // the number of that packet
 }
 
-// A SeqRegression says that an address has sent a heartbeat or an End of Session below the stored messages.
+// A SeqRegression says that an address has sent a heartbeat or an End of Session with a lower number than is stored.
 // That sender may be a standby that lacks them, and uses their numbers again.
 type SeqRegression struct {
 	Addr netip.Addr `json:"addr"`

@@ -12,11 +12,15 @@ import (
 // piece gets a page of its own.
 const ringPage = 16 << 10
 
+// nothingPinned is a page number that no page reaches.
+const nothingPinned = math.MaxUint64
+
 // Ring holds the most recently added messages, and finds them by sequence. A Sender answers requests from it, a receiver
 // compares duplicates with it, and an archive uses it as its write buffer.
 //
-// Repairs arrive out of order, so the place of a message cannot be computed from its number. Pieces are appended to pages
-// in the order of their arrival. Consecutive pieces in one page form a run, and a tree finds the run for a number.
+// Repairs arrive out of order, so the place of a message cannot be computed from its number. Pieces, which are the messages
+// of one packet, are appended to pages in the order of their arrival. Pieces with consecutive numbers in one page form a run,
+// and a tree finds the run for a number.
 // Messages in order only extend the open run, so they do not touch the tree.
 //
 // A Ring grows on demand up to a size, and then reuses its oldest page. It is not safe for concurrent use, not even by
@@ -66,7 +70,7 @@ type ringRun struct {
 // limit excludes the index: 4 bytes per piece, or about 100 if it is out of order.
 func NewRing(bytes int) *Ring {
 	byFirst := func(a, b ringRun) bool { return a.First < b.First }
-	return &Ring{limit: bytes, pinned: math.MaxUint64, closed: btree.NewG(16, byFirst)}
+	return &Ring{limit: bytes, pinned: nothingPinned, closed: btree.NewG(16, byFirst)}
 }
 
 // Add copies a piece into the ring. Pieces may come in any order. If a message
@@ -82,7 +86,7 @@ func (r *Ring) Add(p Piece) {
 // 1 to 65535 messages. Store returns the used part of the newest page, which ends
 // with the encoded piece, and the offset of that piece. See Pin.
 func (r *Ring) Store(p *Piece) (data []byte, offset int) {
-	need := pieceHeader + arrivalSize + EncodedHeaderSize + len(p.Msgs.b)
+	need := pieceHeader + arrivalSize + EncodedHeaderSize + len(p.Msgs.b) // at most; two of the fields are optional
 	if r.newest == nil || len(r.newest.data)+need > ringPage {
 		r.closeRun()
 		r.addPage(max(need, ringPage))
@@ -152,7 +156,7 @@ func (r *Ring) addPage(size int) {
 	var pg *page
 	for r.oldest != nil && r.oldest.number < r.pinned {
 		tooLarge := r.size+size > r.limit
-		reusable := pg == nil && r.oldest.head <= r.floor
+		reusable := pg == nil && r.oldest.head <= r.floor // Nobody needs its messages, and no page was freed yet.
 		if !tooLarge && !reusable {
 			break
 		}
@@ -178,7 +182,7 @@ func (r *Ring) addPage(size int) {
 func (r *Ring) removeOldest() *page {
 	pg := r.oldest
 	for _, first := range pg.firsts {
-		if n := r.seek(first); n.page == pg {
+		if n := r.seek(first); n.page == pg { // A run of a newer page may have replaced this one.
 			r.closed.Delete(n)
 		}
 	}
@@ -218,6 +222,7 @@ func (r *Ring) Find(q Seq) (encoded []byte, first Seq) {
 	if int(n.to) < len(n.page.pieces) {
 		encoded = encoded[:n.page.pieces[n.to].offset]
 	}
+	// q is in the last piece that begins at or below it.
 	start := pieces[sort.Search(len(pieces), func(i int) bool { return Seq(pieces[i].messages) > q-n.base })-1]
 	return encoded[start.offset:], n.base + Seq(start.messages)
 }
@@ -237,11 +242,11 @@ func (r *Ring) From(q Seq) Messages {
 func (r *Ring) Compare(first Seq, msgs Messages) (same, different int) {
 	for next := first + Seq(msgs.n); msgs.n > 0; {
 		held := r.From(next - Seq(msgs.n))
-		if bytes.HasPrefix(held.b, msgs.b) {
+		if bytes.HasPrefix(held.b, msgs.b) { // The usual case needs one comparison: all remaining messages are equal.
 			return same + msgs.n, different
 		}
 		if held.n == 0 {
-			msgs.Next()
+			msgs.Next() // The ring lacks this message, so it is skipped.
 		}
 		for held.n > 0 && msgs.n > 0 {
 			if bytes.Equal(held.Next(), msgs.Next()) {

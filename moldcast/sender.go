@@ -68,12 +68,13 @@ type Sender struct {
 	room int // bytes of a packet after its header
 	ring *Ring
 
-	buffer        []byte   // holds unsent
-	unsent        Messages // from sequence sent on
-	sent, flushed Seq
+	buffer  []byte   // ends with the bytes of unsent
+	unsent  Messages // published, but not yet returned by Next
+	sent    Seq      // the first message of unsent
+	flushed Seq      // Messages below it are sent even if their packet is not full.
 
-	finishing bool
-	deadline  Instant
+	finishing bool    // Finish was called.
+	deadline  Instant // when the next heartbeat or End of Session is due
 	stats     SenderStats
 }
 
@@ -131,7 +132,7 @@ func (s *Sender) Publish(data []byte) error {
 	case s.unsent.n == s.cfg.Ring || len(s.unsent.b) >= s.cfg.RingBytes:
 		return ErrRingFull
 	}
-	if len(s.unsent.b) < len(s.buffer) {
+	if len(s.unsent.b) < len(s.buffer) { // The front of the buffer was sent, so its space is reused.
 		s.buffer = append(s.buffer[:0], s.unsent.b...)
 	}
 	s.buffer = AppendMessage(s.buffer, data)
@@ -157,9 +158,9 @@ func (s *Sender) Next(now Instant, dst []byte) ([]byte, bool) {
 	p := Piece{First: s.sent}
 	p.Msgs, s.unsent = s.unsent.Split(max(1, s.unsent.Fit(s.cfg.PacketMessages, s.room)))
 	s.sent += Seq(p.Msgs.n)
-	s.ring.floor = s.sent - min(s.sent, Seq(s.cfg.Ring))
+	s.ring.floor = s.sent - min(s.sent, Seq(s.cfg.Ring)) // The ring may forget all but the newest cfg.Ring messages.
 	s.ring.Add(p)
-	if !s.finishing {
+	if !s.finishing { // A packet postpones the heartbeat, but not End of Session.
 		s.deadline = now + Instant(s.cfg.Heartbeat)
 	}
 	s.stats.Packets++

@@ -33,14 +33,15 @@ func (s *Set) Add(r Range) {
 		s.count += r.Len()
 		return
 	}
-	if last := &rs[n-1]; last.First <= r.First {
+	if last := &rs[n-1]; last.First <= r.First { // r can only extend the last range.
 		if r.Next > last.Next {
 			s.count += uint64(r.Next - last.Next)
 			last.Next = r.Next
 		}
 		return
 	}
-	i := s.after(r.First - min(r.First, 1)) // the first that overlaps or touches
+	// The ranges rs[i:j] overlap or touch r, and are replaced by their union with it.
+	i := s.after(r.First - min(r.First, 1)) // The min keeps 0 from wrapping around.
 	j := i
 	for ; j < n && rs[j].First <= r.Next; j++ {
 		s.count -= rs[j].Len()
@@ -57,6 +58,7 @@ func (s *Set) Add(r Range) {
 // each range that lies between them.
 func (s *Set) AddAll(o *Set) {
 	bounds := o.Bounds()
+	// Only the ranges i to j of s can overlap or touch o. They are merged with o aside, and then put back.
 	i := s.after(bounds.First - min(bounds.First, 1))
 	j := min(s.after(bounds.Next)+1, s.Len())
 	all := slices.Concat(s.Ranges()[i:j], o.Ranges())
@@ -72,11 +74,11 @@ func (s *Set) AddAll(o *Set) {
 	s.count += merged.count
 }
 
-// AddBounded is Add with bounded memory, for a set that may safely hold more than was added. If s then has more than so
-// many ranges, it merges the two nearest.
-func (s *Set) AddBounded(r Range, ranges int) {
+// AddBounded is Add with bounded memory, for a set that may safely hold more than was added. If s then has more than
+// maxRanges ranges, it merges the two nearest.
+func (s *Set) AddBounded(r Range, maxRanges int) {
 	s.Add(r)
-	if s.Len() > ranges {
+	if s.Len() > maxRanges {
 		s.Add(s.narrowestGap())
 	}
 }
@@ -106,6 +108,7 @@ func (s *Set) Remove(r Range) {
 	if i == j {
 		return
 	}
+	// Of the ranges rs[i:j], which overlap r, only a part below r and a part above it can remain.
 	var keep [2]Range
 	k := 0
 	for _, p := range [2]Range{{rs[i].First, r.First}, {r.Next, rs[j-1].Next}} {
@@ -144,7 +147,7 @@ func (s *Set) Contains(q Seq) bool {
 // Overlaps reports whether s has a sequence of r.
 func (s *Set) Overlaps(r Range) bool {
 	part, held := s.Cut(r)
-	return held || part != r
+	return held || part != r // If a missing part ends before r does, a held one follows.
 }
 
 // Includes reports whether s has all of r. It is false for an empty range.

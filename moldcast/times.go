@@ -10,7 +10,7 @@ type TimeFault uint8
 
 // The faults of a time.
 const (
-	NoFault  TimeFault = iota // A step forwards has none, because it looks like a pause.
+	NoFault  TimeFault = iota // This includes a lasting step forwards, because that looks like a pause.
 	Outlier                   // Only this time is wrong.
 	StepBack                  // The clock was set back, and the series continues from this time.
 )
@@ -38,12 +38,12 @@ func JudgeTime(before, own, after Stamp, tolerance time.Duration) TimeFault {
 // distance does not overflow, even for damaged times.
 func distance(a, b Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) }
 
-// NewDay is the silence after which a session name is assumed to be reused.
+// NewDay is the silence after which packets with the same session name are assumed to belong to another day's session.
 const NewDay = 12 * time.Hour
 
-// LongestAlike is the number of messages that may be equal at the start of two days, such as a Unit Clear and the first
-// Time messages of Cboe. So after a silence of NewDay, only an equal message with a higher number shows that the sender
-// has not restarted.
+// LongestAlike is the number of messages that may be equal at the start of two days, such as Cboe's Unit Clear and its first
+// Time messages. A received message that equals the stored one normally shows that the sender has not restarted. After a
+// silence of NewDay, it does so only if its number is above LongestAlike.
 const LongestAlike Seq = 100
 
 // SameDay reports whether two times are less than NewDay apart.

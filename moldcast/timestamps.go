@@ -33,8 +33,8 @@ type Timestamps struct {
 // IsHost reports whether the host takes the times.
 func (t Timestamps) IsHost() bool { return t.Source == "" || t.Source == FromHost }
 
-// MaxSkew is the largest difference from the host's time at which the time of a card or a
-// switch orders a recording. A time beyond it is stored only as Piece.Arrival, unless its clock was never set.
+// MaxSkew is the most by which the time of a card or a switch may differ from the host's, and still be the time by which a
+// packet is found and replayed. Beyond that, the host's time is used, and the device's is kept only as the arrival time.
 const MaxSkew = 10 * time.Minute
 
 // NotableSkew is the difference from the host's time that is worth a warning. It catches a clock on TAI, which is 37 s
@@ -46,8 +46,9 @@ func (s Stamp) IsSet() bool { return s >= year1980 }
 
 const year1980 Stamp = 315532800e9
 
-// Times returns the time and the arrival time of a packet; see Piece. exact is the time of the
-// source, or 0 if the packet has none. isExact is false if the host's time had to replace it.
+// Times returns the two stored times of a packet: at, by which it is replayed, and arrival, which is what the device has
+// reported, unless its clock was never set. exact is the time of the device, or 0 if the packet has none. isExact is false if
+// at is the host's time.
 func (t Timestamps) Times(host, exact Stamp) (at, arrival Stamp, isExact bool) {
 	if exact == 0 {
 		return host, host, false

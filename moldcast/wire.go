@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 )
 
 // Sizes and counts of MoldUDP64 1.00. All integers are big-endian.
@@ -38,7 +39,7 @@ var (
 	ErrCountZero   = errors.New("request for 0 messages")
 )
 
-// Kind is the type of a downstream packet.
+// Kind is the type of a downstream packet, which is the specification's name for a packet from the sender to its receivers.
 type Kind uint8
 
 // The kinds of a downstream packet.
@@ -107,7 +108,7 @@ func ParseInto(p *Packet, b []byte) error {
 		}
 		return nil
 	}
-	if uint64(p.First) > ^uint64(0)-uint64(n) {
+	if uint64(p.First) > math.MaxUint64-uint64(n) {
 		return ErrSeqOverflow
 	}
 	m, err := ParseMessages(body, n)
@@ -121,8 +122,8 @@ func ParseInto(p *Packet, b []byte) error {
 // Messages is a validated sequence of message blocks, each {length u16, data}.
 // It points into the buffer that it was parsed from, so that buffer must not change.
 type Messages struct {
-	b []byte
-	n int
+	b []byte // the framed messages, that is, with their length fields
+	n int    // their count
 }
 
 // ParseMessages checks that b is exactly n message blocks. Errors:
@@ -219,7 +220,7 @@ type Request struct {
 func (r Request) Range() Range {
 	next := r.First + Seq(r.Count)
 	if next < r.First {
-		next = ^Seq(0)
+		next = math.MaxUint64 // The sum has wrapped around.
 	}
 	return Range{First: r.First, Next: next}
 }

@@ -25,7 +25,7 @@ type Config struct {
 	Group     string
 	Interface string // such as "eth1"; the default is from the routing table
 
-	// GroupB is a second line with the same messages. The default of InterfaceB is Interface.
+	// GroupB is a second line, that is, another group with the same messages. The default of InterfaceB is Interface.
 	GroupB, InterfaceB string
 
 	Senders []netip.Addr // if set, the lines accept only these; name all sites of the venue
@@ -71,11 +71,11 @@ type Config struct {
 
 // Advanced has the further settings of `moldtape listen`. They may change in any version.
 type Advanced struct {
-	// Receiver has further sources of repairs. While the lines are silent, a Listener follows
-	// its peers. So it also receives a session that has ended.
+	// Receiver has further sources of repairs, such as peers, which are recovery servers on SoupBinTCP. While the lines are
+	// silent, a Listener fetches new messages from its peers. So it also receives a session that has ended.
 	Receiver receiver.Config
 
-	RX   string             // see mcast.ParseBackend; default "udp"
+	RX   string             // the kind of socket that receives; see mcast.ParseBackend; default "udp"
 	Line mcast.ListenConfig // the buffers of each line
 
 	OnPiece     func(moldcast.Piece) error // replaces OnMessage
@@ -115,6 +115,7 @@ func (c *Config) openLines() (*mcast.Inbox, error) {
 	return inboxes[0], nil
 }
 
+// receiver translates c for package receiver, whose arbiter merges the lines and requests the gaps.
 func (c *Config) receiver() (receiver.Config, error) {
 	r := c.Advanced.Receiver
 	if c.RequestServer != "" {
@@ -134,9 +135,9 @@ func (c *Config) receiver() (receiver.Config, error) {
 	r.Lines = len(c.groups())
 	r.Log = c.Log
 	r.Arbiter.From = moldcast.Seq(c.From)
-	r.Arbiter.KeepOpen = true
+	r.Arbiter.KeepOpen = true // A Listener stores nothing, so it could not load a closed session again.
 	r.Arbiter.Gap.Timeout = c.GapTimeout
-	r.Arbiter.Gap.OldestFirst = !c.Unordered
+	r.Arbiter.Gap.OldestFirst = !c.Unordered // An ordered delivery stands still behind the oldest gap.
 	r.EnsureDefaults()
 	return r, nil
 }

@@ -29,7 +29,7 @@ const (
 // sink keeps the methods of arbiter.Sink out of the API.
 type sink struct{ *Listener }
 
-// Load implements arbiter.Sink.
+// Load implements arbiter.Sink. A Listener has no stored takes, so it only refuses the sessions that it does not want.
 func (l sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
@@ -42,7 +42,8 @@ func (l *Listener) wants(s moldcast.Session) bool {
 	return l.take == nil || l.mayChangeSession() || *l.session == s
 }
 
-// mayChangeSession reports whether only heartbeats have selected the session. They may be those of yesterday.
+// mayChangeSession reports whether only heartbeats have selected the session. They may be those of yesterday, so the first
+// message of another session replaces it. With a snapshot, the choice is final, because the snapshot is fetched for it.
 func (l *Listener) mayChangeSession() bool { return l.take.isEmpty() && l.cfg.Advanced.Snapshot == nil }
 
 // selectTake makes d the take that is delivered.
@@ -58,7 +59,7 @@ func (l *Listener) closeUnwanted() {
 	for t := range l.receiver.Arbiter.Takes {
 		if !l.wants(t.Name) {
 			l.receiver.Arbiter.Reload(arbiter.ID{Session: t.Name})
-			return
+			return // Reload changes the list of takes. The next call closes any further one.
 		}
 	}
 }
@@ -97,7 +98,7 @@ type delivery struct {
 	// The arbiter checks a source of repairs by comparing the highest message. A long repair must
 	// not push that out of memory, so the messages below head have their own ring.
 	newest, repaired *moldcast.Ring
-	head             moldcast.Seq
+	head             moldcast.Seq // one past the highest message that has arrived, or 0
 
 	first  moldcast.Seq // where the delivery begins
 	next   moldcast.Seq // Nothing below it is wanted any more. It is 0 until the beginning is known.
@@ -107,7 +108,7 @@ type delivery struct {
 	paused bool         // Nothing is delivered until this take is selected, and the snapshot has arrived.
 
 	expired moldcast.Set // the gaps whose time is over, until reviewGaps gives them up
-	passage passage
+	passage passage      // which gaps all lines have passed, and since when; see reviewGaps
 
 	buffer *btree.BTreeG[moldcast.Piece]
 	bytes  int // in the buffer
@@ -127,7 +128,7 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 		d.remember(p)
 		return 0, nil
 	}
-	if p.First < d.first && d.isEmpty() { // The heartbeats of a stale sender may have come first.
+	if p.First < d.first && d.isEmpty() { // The beginning was only from heartbeats, which may be those of a former sender.
 		d.done.Clear()
 		d.startAt(p.First)
 	}
@@ -153,7 +154,7 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 		} else {
 			piece.Msgs = piece.Msgs.Clone()
 			d.buffer.ReplaceOrInsert(piece)
-			d.count(piece, 1)
+			d.bytes += memoryOf(piece)
 		}
 		d.advance(part)
 	}
@@ -163,6 +164,10 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 // isEmpty reports whether no message has arrived.
 func (d *delivery) isEmpty() bool { return d.head == 0 }
 
+// hasReachedEnd reports whether End of Session is confirmed, and all messages before it are delivered or given up.
+func (d *delivery) hasReachedEnd() bool { return d.end != 0 && d.next >= d.end }
+
+// remember keeps p for comparisons.
 func (d *delivery) remember(p moldcast.Piece) {
 	if next := p.Range().Next; next > d.head {
 		d.head = next
@@ -188,10 +193,10 @@ func (d *delivery) isFull() bool {
 	return d.bytes >= d.listener.cfg.BufferBytes
 }
 
-func (d *delivery) count(p moldcast.Piece, sign int) {
-	d.bytes += sign * (pieceCost + len(p.Msgs.Framed()))
-}
+// memoryOf returns the bytes that p takes in the buffer.
+func memoryOf(p moldcast.Piece) int { return pieceCost + len(p.Msgs.Framed()) }
 
+// deliver passes the part of p from d.first on to the application. It first reports the messages before p that were given up.
 func (d *delivery) deliver(p moldcast.Piece) {
 	next := p.Range().Next
 	if next <= d.first {
@@ -239,18 +244,19 @@ func (d *delivery) advance(r moldcast.Range) {
 	if d.paused {
 		return
 	}
-	d.next = d.done.Ranges()[0].Next
+	d.next = d.done.Ranges()[0].Next // startAt marks all from 0 as done, so the first range ends at the first missing message.
 	for p, ok := d.buffer.Min(); ok && p.First < d.next; p, ok = d.buffer.Min() {
 		d.buffer.DeleteMin()
-		d.count(p, -1)
+		d.bytes -= memoryOf(p)
 		d.deliver(p)
 	}
 	d.skipTo(d.next)
 }
 
+// Start receives the first number of the take. It can only raise the beginning of the delivery.
 func (d *delivery) Start(first moldcast.Seq) {
 	if d.isEmpty() {
-		d.expired.Clear() // The arbiter has withdrawn what a stale sender had announced.
+		d.expired.Clear() // These gaps were only announced by the heartbeats of a former sender.
 	}
 	if first > d.first {
 		d.startAt(first)
@@ -263,10 +269,12 @@ func (d *delivery) startAt(first moldcast.Seq) {
 	d.advance(moldcast.Range{Next: first})
 }
 
+// Room reports whether repairs from first on could be delivered or buffered now.
 func (d *delivery) Room(first moldcast.Seq) bool {
 	return d.next != 0 && (d.deliversAtOnce(first) || !d.isFull())
 }
 
+// CompareRecent counts the messages of m that equal, or differ from, the remembered ones. Both rings may hold a message.
 func (d *delivery) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
 	same, different = d.newest.Compare(first, m)
 	if same+different < m.Len() {
@@ -286,10 +294,13 @@ func (d *delivery) AddControl(m moldcast.ControlPacket) {
 	}
 }
 
+// Withdraw cancels the End of Session.
 func (d *delivery) Withdraw() { d.end = 0 }
 
+// OpenDiscontinuity counts a place where the sender may have restarted, until EndDiscontinuity rules that out.
 func (d *delivery) OpenDiscontinuity(discontinuity moldcast.Doubt) {
-	if discontinuity.Reason != moldcast.Source { // Each long repair has such a discontinuity for a moment.
+	// Source means that a source of repairs is not compared yet. Each long repair begins so, which is worth no warning.
+	if discontinuity.Reason != moldcast.Source {
 		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", discontinuity)
 	}
 	d.countDoubt(1)
@@ -302,7 +313,7 @@ func (d *delivery) countDoubt(sign int) {
 	d.listener.totals.Doubts = d.listener.take.doubts
 }
 
-// A listener does not continue after a restart, so it needs no history.
+// An archive stores these facts for the time after its process restarts. A Listener never continues, so it ignores them.
 func (*delivery) AddSender(netip.Addr)                    {}
 func (*delivery) AddStaleSender(moldcast.StaleSender)     {}
 func (*delivery) AddSeqRegression(moldcast.SeqRegression) {}
@@ -311,7 +322,7 @@ func (*delivery) Refuse(*merge.Packet)                    {}
 
 // SetCurrent ends Run with ErrRestart if another take replaces the delivered one before its end.
 func (d *delivery) SetCurrent(current bool) {
-	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {
+	if l := d.listener; !current && d == l.take && !d.hasReachedEnd() {
 		l.fail(fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, d.next))
 	}
 }

@@ -57,7 +57,7 @@ type Listener struct {
 	receiver *receiver.Receiver
 	inbox    *mcast.Inbox
 	clock    mcast.Clock
-	sources  receiver.Config
+	sources  receiver.Config // names the sources of repairs: request servers and peers
 
 	sourceCount int // the number of sources of repairs
 
@@ -70,7 +70,7 @@ type Listener struct {
 	totals  Summary           // without the counters of the receiver
 	err     error             // ends the delivery; it is receiver.ErrDone after Config.Count
 	began   moldcast.Instant
-	doneAt  moldcast.Instant // when the last message was delivered
+	doneAt  moldcast.Instant // when the last wanted message was delivered, or 0
 
 	received    uint64           // the count of stored messages at lastMessage
 	lastMessage moldcast.Instant // when a line or a source of repairs last supplied a new message
@@ -155,9 +155,9 @@ func (l *Listener) Run(ctx context.Context) error {
 		return err
 	case l.hasFailed():
 		return l.err
-	case l.take != nil && l.take.paused:
+	case l.take != nil && l.take.paused: // It still waits for Advanced.Snapshot.
 		return errors.New("no snapshot has arrived, so nothing was delivered")
-	case l.doneAt == 0:
+	case l.doneAt == 0: // The run was stopped before the last message.
 		return ctx.Err()
 	case l.totals.Doubts > 0 && l.totals.Lost == 0:
 		return ErrUnverified
@@ -217,9 +217,9 @@ func (l *Listener) step(now moldcast.Instant) error {
 	}
 	l.reviewGaps(now)
 	switch {
-	case d.end == 0 || d.next < d.end:
+	case !d.hasReachedEnd():
 		return nil
-	case d.first > d.end:
+	case d.first > d.end: // The first wanted message lies behind the End of Session.
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
 	}
 	return l.awaitProofs(now)
@@ -231,12 +231,15 @@ func (l *Listener) awaitProofs(now moldcast.Instant) error {
 		l.doneAt = now
 	}
 	mayWait := !l.cfg.Advanced.SkipsProofs && now.Sub(l.doneAt) < proofLimit
+	// Doubts counts the possible restarts. A busy arbiter still has requests or decisions open.
 	if mayWait && l.totals.Doubts > 0 && l.receiver.Arbiter.Busy() {
 		return nil
 	}
 	return receiver.ErrDone
 }
 
+// timedOut reports whether Config.Timeout has passed without a packet or a new message. The inbox must be empty too, because
+// after a pause of this process, packets may still wait in it.
 func (l *Listener) timedOut(now moldcast.Instant) bool {
 	if n := l.receiver.Arbiter.Counters.Messages; n != l.received {
 		l.received = n
@@ -246,19 +249,22 @@ func (l *Listener) timedOut(now moldcast.Instant) bool {
 	if l.cfg.Timeout <= 0 || quiet < l.cfg.Timeout {
 		return false
 	}
-	ended := l.take != nil && l.take.end != 0 || l.receiver.Arbiter.Ending() // The timeouts of the last gaps then limit the wait.
+	// After an End of Session, confirmed or not, silence is expected. The timeouts of the last gaps then limit the wait.
+	ended := l.take != nil && l.take.end != 0 || l.receiver.Arbiter.Ending()
 	return !ended && l.inbox.Idle()
 }
 
+// lastPacket returns when line A or line B last delivered a packet, or 0.
 func (l *Listener) lastPacket() moldcast.Instant {
 	return max(l.receiver.LastPacket(0), l.receiver.LastPacket(1))
 }
 
+// isSilent reports whether the lines have missed three heartbeats, although the session has not announced its end.
 func (l *Listener) isSilent(now moldcast.Instant) bool {
 	return now.Sub(max(l.lastPacket(), l.began)) > l.receiver.Arbiter.Silence() && !l.receiver.Arbiter.Ending()
 }
 
-// watchLine warns once for each silence.
+// watchLine warns once for each silence, and once if only packets of other sessions arrive.
 func (l *Listener) watchLine(now moldcast.Instant) {
 	silent := l.isSilent(now)
 	if silent && !l.warned {
@@ -280,7 +286,7 @@ func (l *Listener) warnSilent() {
 }
 
 // forgetDelivered stops the requests for lost messages that the delivery has already passed. It returns the arbiter's
-// take, or nil if that is closed.
+// state of the delivered take, or nil if the arbiter has closed it.
 func (l *Listener) forgetDelivered() *merge.Take {
 	for t := range l.receiver.Arbiter.Takes {
 		if t.Writer == l.take {

@@ -14,7 +14,8 @@ import (
 // should not wait in vain. With a source of repairs, a gap is given up when its requests have timed out. Without one, only
 // another line can still fill it, so it is given up 100 ms after all lines have passed it.
 
-// A passage notes that all lines had passed the gaps below a number at an instant.
+// A passage notes that all lines had passed the gaps below a number at an instant. A line has passed a gap when it has
+// delivered a higher number.
 type passage struct {
 	below moldcast.Seq
 	at    moldcast.Instant
@@ -24,7 +25,7 @@ type passage struct {
 func (d *delivery) Lose(r moldcast.Range, _ moldcast.HoleReason) { d.expired.Add(r) }
 
 // reviewGaps gives up the gaps that nothing can fill any more. It does nothing while only heartbeats have arrived, because
-// they may be from a site that the feed has left.
+// they may be from a former sender of the feed, and announce messages that do not exist.
 func (l *Listener) reviewGaps(now moldcast.Instant) {
 	d := l.take
 	if d.isEmpty() && d.end == 0 {
@@ -34,18 +35,19 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 		d.giveUp(r)
 	}
 	d.expired.Clear()
-	t := l.forgetDelivered()
-	if l.sourceCount > 0 || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
+	t := l.forgetDelivered() // the arbiter's state of the delivered messages, or nil
+	onlyLinesCanFill := l.sourceCount == 0
+	if !onlyLinesCanFill || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
 		return
 	}
-	if d.next < d.passage.below {
+	if waitsAtPassedGap := d.next < d.passage.below; waitsAtPassedGap {
 		if now.Sub(d.passage.at) >= continuity.ReorderWindow {
 			d.giveUp(moldcast.Range{Next: d.passage.below})
 		}
 		return
 	}
 	for g := range t.Gaps.Gaps {
-		if !t.IsOnItsWay(g.Range) {
+		if !t.IsOnItsWay(g.Range) { // No slower line can still deliver it.
 			d.passage = passage{below: g.Next, at: now}
 		}
 	}
@@ -54,6 +56,7 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 // knowsAllLines reports whether the positions of the lines in t are up to date. A timer alone must not give up a gap:
 // after a pause of this process, its messages may still wait in the kernel, or in the arbiter for a decision.
 func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
+	// Followers are the senders that have recently continued t. Shortly after the beginning, a line may not have sent yet.
 	mayStillBegin := t.Followers() < l.sources.Lines && now.Sub(t.Began) <= l.receiver.Arbiter.Silence()
 	return t.Followers() > 0 && !mayStillBegin && !t.IsUndecided() && l.inbox.Idle()
 }
@@ -62,10 +65,12 @@ func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
 // sources are dead, each drop would only be the next gap, so the oldest gap is given up instead. Without OnLoss, giving up
 // would end Run, so waiting is never worse.
 func (l *Listener) expectsAnswers() bool {
-	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10)) // A server that only lacks the gap answers a probe meanwhile.
+	// A source must have been silent for a while. A server that works, and only lacks the gap, answers a probe in that time.
+	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10))
 	gaps := &l.sources.Arbiter.Gap
 	for source := range l.sourceCount {
 		isSilent := l.receiver.Arbiter.SilentAt(since, source) != 0
+		// A peer has failed for longer than a gap waits, which is its timeout plus the Patience for outages.
 		outlastsGap := l.receiver.Outage(source)-gaps.Patience > cmp.Or(gaps.Timeout, gap.DefaultTimeout)
 		isDead := isSilent || outlastsGap
 		if l.cfg.OnLoss == nil || !isDead {
@@ -75,7 +80,7 @@ func (l *Listener) expectsAnswers() bool {
 	return false
 }
 
-// giveUp lets the delivery pass over what is missing in r.
+// giveUp lets the delivery pass over what is missing in r. An ordered delivery reports the loss when it gets there, in skipTo.
 func (d *delivery) giveUp(r moldcast.Range) {
 	if d.listener.cfg.Unordered && !d.paused {
 		for _, missing := range d.done.Missing(r) {

@@ -29,8 +29,8 @@ import (
 
 const (
 	snapshotTries = 20
-	peerLine      = 2                           // A Listener treats the position of a peer like heartbeats of this line.
-	lastSeq       = moldcast.Seq(math.MaxInt64) // A login at this number begins at the peer's newest message.
+	peerLine      = 2                           // The position of a peer is passed on as heartbeats of a third line, after A and B.
+	lastSeq       = moldcast.Seq(math.MaxInt64) // A login at it begins at the peer's newest message, and a Read up to it has no limit.
 )
 
 // Snapshot receives an application's state after all messages below a sequence.
@@ -62,7 +62,7 @@ func (l *Listener) usePeers(ctx context.Context) {
 		running := l.receiver.Do(ctx, func() {
 			session = l.session
 			silent = session != nil && l.isSilent(l.clock.Now())
-			needsSnapshot = l.take != nil && l.take.paused
+			needsSnapshot = l.take != nil && l.take.paused // The delivery of a session is paused only for its snapshot.
 		})
 		if !running {
 			return
@@ -81,8 +81,8 @@ func (l *Listener) usePeers(ctx context.Context) {
 	}
 }
 
-// follow reports the head and the end of a peer to the arbiter, which then
-// requests the messages like any others.
+// follow tells the arbiter how far the session has come at a peer, in the form of heartbeats or an End of Session. The arbiter
+// then sees a gap, and requests its messages like any others. follow returns when a line sends again, or the peer is idle.
 func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Session) error {
 	conn, err := l.sources.Connect(ctx, addr, l.sources.Peers.Login(session, lastSeq))
 	if err != nil {
@@ -92,7 +92,7 @@ func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Ses
 	for more := true; more; {
 		e, err := conn.Read(lastSeq, receiver.StreamTimeout)
 		if errors.Is(err, os.ErrDeadlineExceeded) && conn.Next() != lastSeq {
-			return nil // The peer is idle.
+			return nil // The peer has accepted the login, and is idle.
 		} else if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Ses
 			p.Kind = moldcast.End
 		}
 		offer := func() {
-			// The second packet confirms a long jump.
+			// The arbiter believes a long jump of the numbers only after a second packet.
 			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
 			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
 			more = l.isSilent(l.clock.Now()) && (l.take == nil || !l.take.paused)
@@ -158,7 +158,7 @@ func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 	d.first = cmp.Or(seq, wanted, 1)
 	d.passed = d.first
 	d.paused = false
-	if d.first < d.next {
+	if d.first < d.next { // An earlier try has had a snapshot, and has stopped the requests for the messages below it.
 		l.fail(errors.New("the recovery servers no longer have a snapshot"))
 	}
 	d.advance(moldcast.Range{Next: d.first})
@@ -195,7 +195,8 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 			return seq, nil, snapshot.Done()
 		case e.Kind == soup.SnapshotDone:
 			l.receiver.Do(ctx, func() {
-				// Other sources may repair what follows the snapshot until the next try.
+				// The messages below the snapshot are no longer requested, so that other sources can repair those after it
+				// before the next try.
 				l.totals.SnapshotRestarts++
 				l.take.next = max(l.take.next, seq)
 				l.forgetDelivered()
@@ -218,10 +219,10 @@ func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 		return false
 	}
 	defer conn.Close()
-	if _, err := conn.Read(lastSeq, receiver.StreamTimeout); err != nil {
+	if _, err := conn.Read(lastSeq, receiver.StreamTimeout); err != nil { // The first event only accepts the login.
 		return false
 	}
-	e, _ := conn.Read(lastSeq, soup.Beat)
+	e, _ := conn.Read(lastSeq, soup.Beat) // A peer that holds the message sends it within one heartbeat interval.
 	endsEarlier := e.Kind == soup.End && e.First <= live.First
 	differs := e.Kind == soup.Data && e.First == live.First && !bytes.Equal(e.Msgs.Next(), live.Msgs.Next())
 	return endsEarlier || differs
@@ -233,7 +234,7 @@ func (l *Listener) connects(ctx context.Context, conn *receiver.Connection, seq 
 	var buffered, forgotten bool
 	running := l.receiver.Do(ctx, func() {
 		buffered = l.take.isBuffered(seq)
-		forgotten = seq < l.take.next
+		forgotten = seq < l.take.next // An earlier try had a newer snapshot, so this message is no longer requested.
 	})
 	if !running || forgotten {
 		return false

@@ -30,6 +30,8 @@ type Summary struct {
 // Summary returns the totals. Call it after Run, or in a callback.
 func (l *Listener) Summary() Summary {
 	c := l.receiver.Counters()
+	// The receiver's QueueDropped is the sum of two counts: the drops of the sockets' queues, and those of the arbiter, as when
+	// the delivery's buffer is full. The summary separates them.
 	bufferDropped := l.receiver.Arbiter.Counters.QueueDropped
 	return Summary{
 		Received: c.Messages + c.Duplicates, Delivered: l.totals.Delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,

@@ -59,16 +59,17 @@ type Config struct {
 
 // Advanced has the further settings of `moldtape publish`. They may change in any version.
 type Advanced struct {
-	RingBytes int
-	Rates     admit.Config  // of requests; Config.Allow replaces its networks
-	Impair    impair.Config // for data packets, without Jitter
+	RingBytes int           // the memory limit of the ring, which keeps the newest messages for requests
+	Rates     admit.Config  // limits the requests; Config.Allow replaces its networks
+	Impair    impair.Config // loses or reorders data packets on purpose, to test receivers; Jitter is not supported
 
 	// If Quorum.K is set, archives acknowledge their durable messages to the HOST:PORT AckListen.
 	Quorum    quorum.Config
 	AckListen string
 
-	// With Gate, End of Session waits until the quorum holds everything. Run fails without ending the session
-	// if it is stopped before, or if archives lack what has left the ring for GateTimeout, unless that is 0.
+	// With Gate, End of Session waits until K archives hold every message. If Run is stopped before that, it fails without
+	// ending the session. It also does so after GateTimeout without progress, if too many archives lack messages that have left
+	// the ring. A GateTimeout of 0 waits for ever.
 	Gate        bool
 	GateTimeout time.Duration
 }
@@ -93,7 +94,7 @@ func newPublisher(c Config) (*Publisher, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case !(c.Rate == 0 || c.Rate >= MinRate && c.Rate <= MaxRate):
+	case !(c.Rate == 0 || c.Rate >= MinRate && c.Rate <= MaxRate): // This form also refuses NaN.
 		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
 	}
 	c.Ring = cmp.Or(c.Ring, moldcast.DefaultRing)
@@ -109,7 +110,7 @@ func newPublisher(c Config) (*Publisher, error) {
 		return nil, err
 	}
 	p.line = impair.New(c.Advanced.Impair)
-	if acks := c.Advanced.Quorum; acks.K > 0 || c.Advanced.Gate {
+	if acks := c.Advanced.Quorum; acks.K > 0 || c.Advanced.Gate { // A Gate without K is an error of quorum.New.
 		acks.Session = session
 		p.quorum, err = quorum.New(acks)
 	}

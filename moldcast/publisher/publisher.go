@@ -125,6 +125,7 @@ func (p *Publisher) closeSockets() {
 	}
 }
 
+// runSession publishes the input, waits for the archives if Advanced.Gate is set, sends End of Session, and lingers.
 func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	began := time.Now()
 	p.flush() // The first heartbeat announces the first sequence.
@@ -133,8 +134,8 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	if !errors.Is(err, io.EOF) && !p.cfg.AlwaysEnd {
 		return err
 	}
-	stopErr := ctx.Err() // A later stop only shortens the lingering.
-	if errors.Is(err, io.EOF) || err == stopErr {
+	stopErr := ctx.Err()                          // A later stop only shortens the lingering.
+	if errors.Is(err, io.EOF) || err == stopErr { // Neither the end of the input nor a stop is a failure to warn of.
 		err = nil
 	} else {
 		p.cfg.Log.Warn("publishing failed, so the session ends early", "err", err)
@@ -147,12 +148,12 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	p.locked(p.sender.Finish)
 	p.flush()
 	if ctx.Err() != nil {
-		for range 2 { // A single End of Session could be lost.
+		for range 2 { // A stop leaves no time to linger, but a single End of Session could be lost.
 			time.Sleep(stopGap)
 			p.locked(p.sender.Finish)
 			p.flush()
 		}
-	} else if err == nil || p.Summary().Messages > 0 {
+	} else if err == nil || p.Summary().Messages > 0 { // After a failure before the first message, nobody can request anything.
 		p.idle(ctx, p.clock.Now().Add(max(p.cfg.Linger, 0)), nil)
 	}
 	return cmp.Or(err, p.sendErr, stopErr)
@@ -167,7 +168,7 @@ type message struct {
 // readLive copies the input to out, until it has passed on an error or ctx is done. It runs on its own goroutine, so that
 // heartbeats continue while Input.Next blocks.
 func readLive(ctx context.Context, in Input, out chan<- message) {
-	buffers := make([][]byte, cap(out)+2) // Each end of the channel holds one more.
+	buffers := make([][]byte, cap(out)+2) // Besides those in the channel, one is being filled and one is being published.
 	for i := 0; ; i = (i + 1) % len(buffers) {
 		data, err := in.Next()
 		buffers[i] = append(buffers[i][:0], data...)
@@ -193,7 +194,7 @@ func (p *Publisher) publish(ctx context.Context, in Input) error {
 	now := p.clock.Now()
 	for start, count := now, 0.0; ; count++ {
 		var m message
-		var offset moldcast.Instant
+		var offset moldcast.Instant // Config.Rate makes this message due at start+offset.
 		if p.cfg.Rate > 0 {
 			offset = moldcast.Instant(count * 1e9 / p.cfg.Rate)
 		}
@@ -232,8 +233,9 @@ func (p *Publisher) add(now moldcast.Instant, data []byte) error {
 	defer p.mu.Unlock()
 	err := p.sender.Publish(data)
 	if p.sender.Published()-p.sender.Sent() == moldcast.Seq(p.cfg.Ring) {
-		p.sender.Flush() // The ring is smaller than a packet.
+		p.sender.Flush() // The ring is full before the packet is, and the sender would refuse the next message.
 	}
+	// A scripted fault must affect exactly its messages, so a packet ends where such a fault begins or ends.
 	if next := p.sender.Published(); p.cfg.Advanced.Impair.Script.NextCut(next-1) == next {
 		p.sender.Flush()
 	}
@@ -285,7 +287,8 @@ func (p *Publisher) send() {
 	p.arena, p.batch = p.arena[:0], p.batch[:0]
 }
 
-// idle sends heartbeats until a time, the end of ctx, or a live message.
+// idle sends all published messages, and then heartbeats. It returns at the instant until, at the end of ctx, or with the next
+// message from live. live is nil if the caller waits for no message.
 func (p *Publisher) idle(ctx context.Context, until moldcast.Instant, live <-chan message) message {
 	for p.clock.Now() < until && ctx.Err() == nil {
 		p.flush()

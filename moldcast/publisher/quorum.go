@@ -16,7 +16,8 @@ import (
 
 // Multicast does not tell a publisher whether anybody has stored its messages. With Advanced.Quorum, archives acknowledge
 // what they have on disk. This file receives those acknowledgements, and implements Advanced.Gate: End of Session is held
-// back until K archives hold every message. Meanwhile they can still request what they lack from the publisher's ring.
+// back until K archives hold every message. Meanwhile they can still request what they lack from the publisher's ring,
+// which keeps the newest messages.
 
 // Errors of a Publisher with Advanced.Gate.
 var (
@@ -29,15 +30,16 @@ const gatePoll = moldcast.Instant(5 * time.Millisecond)
 
 // quorumStatus is the progress of a quorum.
 type quorumStatus struct {
-	K        int
-	Seq      moldcast.Seq // K archives hold every message below it durably
-	Sent     moldcast.Seq // one past the last message sent
-	At       moldcast.Instant
+	K        int              // how many archives must hold a message
+	Seq      moldcast.Seq     // K archives hold every message below it durably
+	Sent     moldcast.Seq     // one past the last message sent
+	At       moldcast.Instant // when this status was taken
 	Archives []quorum.ArchiveView
 	Stats    quorum.Stats
 }
 
-// Complete counts the archives that hold every sent message durably.
+// Complete counts the archives that hold every sent message durably. ArchiveWhole means that an archive holds this session from
+// its first message, and Held is its range without a hole.
 func (q quorumStatus) Complete() (n int) {
 	for _, a := range q.Archives {
 		if a.State == quorum.ArchiveWhole && a.Held.Next >= q.Sent {
@@ -78,7 +80,7 @@ func (p *Publisher) receiveAcks() {
 			wrongKey.Do(func() {
 				log.Warn("an acknowledgement is not authentic; check that ack_key is the same on both sides", "from", d.Src, "total", after.Verdicts[verdict])
 			})
-		} else if after.Lowered > before.Lowered {
+		} else if after.Lowered > before.Lowered { // This acknowledgement reports less than the archive's previous one.
 			lowered.Do(func() {
 				log.Warn("an archive holds less than before", "from", d.Src, "quorum_seq", p.quorumStatus().Seq)
 			})
@@ -89,12 +91,12 @@ func (p *Publisher) receiveAcks() {
 // waitForQuorum sends heartbeats until the session may end, and then returns nil. Without Advanced.Gate, that is at once.
 // GateTimeout runs only while too few archives can be completed from the ring, and none makes progress.
 func (p *Publisher) waitForQuorum(ctx context.Context) error {
-	var ring moldcast.Seq
-	p.locked(func() { ring = p.sender.Kept().First })
+	var ringFirst moldcast.Seq
+	p.locked(func() { ringFirst = p.sender.Kept().First })
 	report := rate.Sometimes{Interval: warnEvery}
 	lastProgress, lastHeld := time.Now(), uint64(0)
 	for q := p.quorumStatus(); p.cfg.Advanced.Gate && q.Seq < q.Sent; q = p.quorumStatus() {
-		able, held, stuck := q.countAble(ring)
+		able, held, stuck := q.countAble(ringFirst)
 		if able >= q.K || held != lastHeld {
 			lastProgress, lastHeld = time.Now(), held
 		}
@@ -103,7 +105,7 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 				"archives_seen", len(q.Archives), "quorum_seq", q.Seq, "sent_seq", q.Sent, "lag_messages", q.Sent-q.Seq)
 			if len(stuck) > 0 {
 				p.cfg.Log.Warn("archives lack messages that have left the ring; repair them from another archive",
-					"ring_from", ring, "archives", strings.Join(stuck, ", "), "gate_timeout", p.cfg.Advanced.GateTimeout)
+					"ring_from", ringFirst, "archives", strings.Join(stuck, ", "), "gate_timeout", p.cfg.Advanced.GateTimeout)
 			}
 		})
 		switch {
@@ -117,22 +119,25 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 	return nil
 }
 
-// countAble counts the archives that can still become complete from the ring, whose lowest message is ring. held is the
+// countAble counts the archives that can still become complete from the ring, whose lowest message is ringFirst. held is the
 // sum of the messages of all archives, and stuck names the archives that need an older message.
-func (q quorumStatus) countAble(ring moldcast.Seq) (able int, held uint64, stuck []string) {
-	able = max(0, q.K-len(q.Archives)) // An unknown archive may hold everything.
+func (q quorumStatus) countAble(ringFirst moldcast.Seq) (able int, held uint64, stuck []string) {
+	able = max(0, q.K-len(q.Archives)) // Each archive that has not acknowledged yet may hold everything.
 	for _, a := range q.Archives {
 		held += a.Held.Len()
-		missing := a.Held.Next
-		if a.State == quorum.ArchiveLate {
-			missing = 1
+		firstMissing := a.Held.Next
+		if a.State == quorum.ArchiveLate { // It has joined late, and lacks the beginning of the session.
+			firstMissing = 1
 		}
 		switch {
 		case a.State == quorum.ArchiveOther:
-		case missing >= ring || a.State == quorum.ArchiveUnproven:
+		// It holds other messages under this session's name. It cannot count, and a repair would not help.
+		case firstMissing >= ringFirst:
 			able++
+		case a.State == quorum.ArchiveUnproven:
+			able++ // It has reported more than was sent, and counts as soon as one of its messages is found equal.
 		default:
-			stuck = append(stuck, fmt.Sprintf("%v from %d", a.Addr, missing))
+			stuck = append(stuck, fmt.Sprintf("%v from %d", a.Addr, firstMissing))
 		}
 	}
 	return able, held, stuck

@@ -10,12 +10,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// answerRequests answers from the ring until the socket is closed. A request that it
+// answerRequests resends messages from the sender's ring of the newest ones, until the socket is closed. A request that it
 // cannot or may not answer gets no reply, because MoldUDP64 has none for that.
 func (p *Publisher) answerRequests() {
 	limits := p.cfg.Advanced.Rates
 	limits.Allow = p.cfg.Allow
-	admitter := admit.New(limits)
+	admitter := admit.New(limits) // checks the network and the rate of each client
 	warning := rate.Sometimes{Interval: warnEvery}
 	var in, out [mcast.BatchSize]mcast.Datagram
 	for {
@@ -37,7 +37,7 @@ func (p *Publisher) answerRequests() {
 				})
 			case verdict == admit.Admitted && p.answer(answer, r):
 				answer.Dst = d.Src
-				answer.Local = d.Local
+				answer.Local = d.Local // The answer comes from the address to which the request was sent.
 				admitter.Answered(now, d.Src.Addr(), len(answer.Data))
 				answers++
 			}
@@ -61,6 +61,7 @@ func (p *Publisher) answer(out *mcast.Datagram, r moldcast.Request) bool {
 	if r.Session != cfg.Session {
 		return false
 	}
+	// The count of messages is known only after they are appended, so the header is then written again in place.
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
 	packet, n := p.sender.Append(header, r.First, int(r.Count), moldcast.PayloadSize(cfg.MTU)-len(header))
 	moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))

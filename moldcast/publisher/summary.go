@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// Summary is the state of a Publisher. Its sequence numbers are exclusive.
+// Summary is the state of a Publisher. Each sequence number that ends a range is one past its last message.
 type Summary struct {
 	Session    string          `json:"session"`
 	NextSeq    uint64          `json:"next_seq"`
@@ -26,17 +26,17 @@ type Summary struct {
 	Impaired   impair.Counters `json:"-"` // by Advanced.Impair
 }
 
-// QuorumSummary is the progress of Advanced.Quorum.
+// QuorumSummary is the progress of Advanced.Quorum, in which archives acknowledge the messages that they have on disk.
 type QuorumSummary struct {
-	K             int               `json:"k"`
-	Seq           moldcast.Seq      `json:"quorum_seq"`
-	Lag           uint64            `json:"lag"`      // sent messages that the quorum does not hold
-	Complete      int               `json:"complete"` // archives that hold every sent message
+	K             int               `json:"k"`          // how many archives must hold a message
+	Seq           moldcast.Seq      `json:"quorum_seq"` // K archives hold every message below it.
+	Lag           uint64            `json:"lag"`        // sent messages that the quorum does not hold
+	Complete      int               `json:"complete"`   // archives that hold every sent message
 	Archives      []ArchiveSummary  `json:"archives"`
-	Acks          map[string]uint64 `json:"acks"` // by quorum.AckVerdict
-	Lowered       uint64            `json:"lowered"`
-	Replaced      uint64            `json:"replaced"`
-	Evicted       uint64            `json:"evicted"` // always 0 since version 1.2
+	Acks          map[string]uint64 `json:"acks"`     // counts the acknowledgements by their result; see quorum.AckVerdict
+	Lowered       uint64            `json:"lowered"`  // times that an archive held less than before
+	Replaced      uint64            `json:"replaced"` // archives that a new one on the same machine and directory has replaced
+	Evicted       uint64            `json:"evicted"`  // always 0 since version 1.2
 	KernelDropped uint64            `json:"kernel_dropped"`
 }
 
@@ -46,8 +46,8 @@ type ArchiveSummary struct {
 	Addr       netip.Addr          `json:"addr"`
 	FirstSeq   moldcast.Seq        `json:"first_seq"`
 	DurableSeq moldcast.Seq        `json:"durable_seq"`
-	State      quorum.ArchiveState `json:"state"`
-	Silent     bool                `json:"silent"`
+	State      quorum.ArchiveState `json:"state"`  // whether it counts towards the quorum
+	Silent     bool                `json:"silent"` // It has sent no acknowledgement for 3 s.
 	AckAge     float64             `json:"ack_age_seconds"`
 }
 

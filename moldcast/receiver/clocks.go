@@ -8,9 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// A network card or a switch may stamp the packets of each line with its own clock. The messages of a recording come from
-// whichever line is first, so their times would jump back and forth if two such clocks disagreed. This file therefore
-// gives all lines of a channel one clock.
+// A network card or a switch may stamp the packets of each of a feed's redundant lines with its own clock. The messages of a
+// recording come from whichever line is first, so their times would jump back and forth if two such clocks disagreed. This
+// file therefore gives all lines of a channel one clock.
 //
 // The line whose clock is nearest to the host's is the leader. A packet keeps its own time if that agrees with the leader.
 // Any other packet gets the host's time, plus the leader's difference from the host.
@@ -49,7 +49,8 @@ type clocks struct {
 	leader     *LineClock
 }
 
-// times returns the times of a datagram of a line.
+// times returns the times of a datagram of a line. d.Stamp is the host's time, and d.Exact that of the card or switch, or 0.
+// The latter is usable if it is within moldcast.MaxSkew of the host's. In the result, Skew is what to add to the host's time.
 func (c *clocks) times(now moldcast.Instant, d *mcast.Datagram) merge.Times {
 	l := &c.lines[d.Line]
 	_, arrival, isUsable := c.timestamps.Times(d.Stamp, d.Exact)
@@ -60,6 +61,7 @@ func (c *clocks) times(now moldcast.Instant, d *mcast.Datagram) merge.Times {
 		l.usableAt = now
 	}
 	// The timeout counts from the previous packet, because a pause of all lines says nothing about a clock.
+	// The lower bound of 1 excludes the lines whose usableAt is still 0.
 	c.elect(max(l.packetAt.Add(-clockTimeout), 1))
 	l.packetAt = now
 	if isUsable && (skew-c.leader.Skew).Abs() <= clockTolerance {

@@ -33,6 +33,7 @@ func (p *Peers) LoginFor(req fill.Request) soup.Login {
 	login := p.Login(req.Session, req.First)
 	login.Times = true
 	login.Channel = p.Channel
+	// A peer may hold several takes (runs of the sender's numbers) of a venue's feed, so the login describes the wanted one.
 	if p.Take != nil {
 		login.Take = p.Take(req)
 	}
@@ -56,8 +57,8 @@ type Connection struct {
 	err              error        // is returned after the remaining events
 	reason           string       // the text of the last debug packet, which may explain an error
 
-	unchecked moldcast.Range // see Unchecked
-	list      []byte         // see Config.List
+	unchecked moldcast.Range // where the peer has announced a possible restart of the sender
+	list      []byte         // the answer to a query so far; see Config.List
 }
 
 // Connect opens a connection, which is closed when ctx is done.
@@ -75,7 +76,7 @@ func (c *Config) Connect(ctx context.Context, addr string, login soup.Login) (*C
 	}, nil
 }
 
-// maxList bounds the bytes of a list. A recording needs about 1 KiB.
+// maxList bounds the bytes of a peer's list of recordings. Each recording needs about 1 KiB.
 const maxList = 64 << 20
 
 // List returns the answer of a peer to a query; see package soup. The error wraps a *soup.RejectedError if it gives no list.
@@ -87,7 +88,7 @@ func (c *Config) List(ctx context.Context, addr, query string) ([]byte, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	_, err = conn.Read(0, soup.Silence)
+	_, err = conn.Read(0, soup.Silence) // The list arrives in debug packets, which Read collects in conn.list.
 	if len(conn.list) == 0 {
 		return nil, cmp.Or[error](err, &soup.RejectedError{Code: soup.SessionNotAvailable})
 	}
@@ -104,7 +105,7 @@ func (c *Connection) Unchecked() moldcast.Range { return c.unchecked }
 // leadsTo reports whether this connection can serve the login l: it reads the same take, and skipping up to l.Seq is
 // cheaper than a new login.
 func (c *Connection) leadsTo(l soup.Login) bool {
-	l.Take.To = c.login.Take.To // It grows with the take.
+	l.Take.To = c.login.Take.To // The time of the take's newest message keeps growing, so it is left out of the comparison.
 	sameTake := l.Session == c.login.Session && l.Take == c.login.Take
 	return sameTake && c.next <= l.Seq && l.Seq-c.next <= maxSkip
 }
@@ -140,12 +141,12 @@ func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 		}
 		e := c.events[0]
 		if rest := &c.events[0]; e.Kind == soup.Data && uint64(limit-e.First) < uint64(e.Msgs.Len()) {
-			e = rest.Cut(int(limit - e.First))
+			e = rest.Cut(int(limit - e.First)) // The messages reach beyond limit, so the rest stays queued.
 		} else {
 			c.events = c.events[1:]
 		}
 		switch e.Kind {
-		case soup.Alive:
+		case soup.Alive: // A heartbeat is skipped.
 		case soup.Debug:
 			c.noteDebug(e.Text)
 		case soup.Accepted, soup.Data:
@@ -157,6 +158,8 @@ func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 	}
 }
 
+// noteDebug handles a debug packet of SoupBinTCP. Another node uses those to announce a possible restart, and to send a list.
+// Any other text may be the reason for an error that follows.
 func (c *Connection) noteDebug(text string) {
 	if r, ok := soup.ParseUnchecked(text); ok {
 		c.unchecked = r

@@ -1,6 +1,6 @@
 // Package receiver receives a feed and repairs its gaps. One goroutine passes the
-// datagrams of the lines to an arbiter, and sends the arbiter's requests to the
-// sources of repairs. New messages go to the caller's sink.
+// datagrams of the lines (the feed's redundant multicast groups) to an arbiter, which merges them, and sends the arbiter's
+// requests to the sources of repairs. New messages go to the caller's sink. The inbox queues what the sockets have read.
 //
 //	lines ───► inbox ───► framing ───► arbiter ───► sink
 //	             ▲                      ▲   │ requests
@@ -26,8 +26,8 @@ import (
 
 const (
 	batchSize      = 256                   // datagrams between two polls of the arbiter
-	congestedEvery = 32                    // datagrams
-	congestedWait  = 10 * time.Millisecond // between two calls of Config.Congested
+	congestedEvery = 32                    // datagrams between two calls of Config.Congested
+	congestedWait  = 10 * time.Millisecond // the pause after it has returned true
 
 	// A stop reads the sockets until they are quiet, and then repairs the last gaps.
 	stopQuiet  = 20 * time.Millisecond
@@ -53,7 +53,7 @@ func (s Server) IsAtSender() bool {
 	return err == nil && !addr.IsValid()
 }
 
-// Peers are servers of recovery streams.
+// Peers are servers of recovery streams, which send missing messages over SoupBinTCP. They are usually other nodes.
 type Peers struct {
 	Channel string // our name for the feed, or ""; see soup.Login
 
@@ -63,8 +63,8 @@ type Peers struct {
 	// AreWatched says that the caller reports the errors for which IsPeerFault is true, so they are not logged.
 	AreWatched bool
 
-	// Take describes the take of a request, so that peers send their packets. It is
-	// nil for MoldUDP64. Any goroutine may call it.
+	// Take describes the take (the run of the sender's numbers) that a request is for, so that a peer can find its own recording
+	// of it. It is nil for MoldUDP64. Any goroutine may call it.
 	Take func(fill.Request) soup.Take
 
 	// Dial opens a connection. The default is plain TCP.
@@ -77,7 +77,7 @@ type Config struct {
 	Framing feed.Framing   // default MoldUDP64
 	Servers []Server
 	Peers   Peers
-	Venues  []Venue
+	Venues  []Venue // request servers in a venue's own protocol
 
 	// OwnAnswers ignores what a venue answers to its other customers.
 	OwnAnswers bool
@@ -85,7 +85,8 @@ type Config struct {
 	// Timestamps says how the time Datagram.Exact of the lines is stored.
 	Timestamps moldcast.Timestamps
 
-	// Lines is the number of lines. If a raw feed has several, each is a unit.
+	// Lines is the number of lines. The datagrams of a raw feed have no numbers by which its lines could be merged. So each of
+	// its lines is a unit, that is, a sequence with a recording of its own. Line 0 is unit 1.
 	Lines int
 
 	// LineCopies, if set, also receives each line as a unit of a raw feed.
@@ -189,13 +190,15 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 		stepErr := step(now) // It runs even after a failure, because it completes the last batch.
 		err = cmp.Or(socketErr, stepErr)
 		if err == nil && idle > 0 {
+			// The wait ends when the arbiter has work, or at the next multiple of StepEvery.
 			r.inbox.Wait(min(idle, r.cfg.StepEvery-time.Duration(now)%r.cfg.StepEvery))
 		}
 	}
 	if err == ErrDone {
 		err = nil
 	} else {
-		r.finish(ctx.Err() != nil)
+		handOver := ctx.Err() != nil
+		r.finish(handOver)
 	}
 	return err
 }
@@ -223,7 +226,7 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 		_, due := r.LineCopies.Poll(now)
 		next = min(next, due)
 	}
-	if n == batchSize {
+	if n == batchSize { // More datagrams may be waiting.
 		return now, 0
 	}
 	return now, next.Sub(now)
@@ -237,8 +240,8 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 	switch {
 	case d.Line == moldcast.AnswerLine:
 		r.Receive(now, d)
-	case r.linesLeft:
-	case d.Line < 0:
+	case r.linesLeft: // Run is stopping, and drops the datagrams of the lines.
+	case d.Line < 0: // No line accepts its sender.
 		r.Arbiter.Counters.WrongSession++
 	default:
 		if r.hasClocks {
@@ -273,7 +276,7 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 		p.Unit = uint32(d.Line + 1)
 	}
 	r.lastPacket[d.Line] = now
-	p.Resent = p.Resent || p.Unavailable // Only a retransmission group declines a request.
+	p.Resent = p.Resent || p.Unavailable // A packet that declines a request is from a retransmission group too.
 	if r.Arbiter.Wants(p.Session) {
 		r.senders[d.Line].note(now, p)
 	}
@@ -284,6 +287,7 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 // every stop on a lossy line would leave holes. With handOver, it also leaves the sockets to the next process. A receiver
 // that fails alone must not do that, because it may share its sockets with others.
 func (r *Receiver) finish(handOver bool) {
+	// First read until no line has delivered a packet for stopQuiet.
 	last, since := r.lastPacket, r.cfg.Clock.Now()
 	r.workUntil(stopRead, func(now moldcast.Instant) bool {
 		if last != r.lastPacket {
@@ -291,7 +295,8 @@ func (r *Receiver) finish(handOver bool) {
 		}
 		return now.Sub(since) >= stopQuiet && r.inbox.Idle()
 	})
-	// Until the next process reads, only the kernel buffers packets, and it holds far less than the inbox. So catch up first.
+	// Until the next process reads, only the kernel buffers packets, and it holds far less than the inbox. So a sink that can
+	// be congested catches up first.
 	if handOver && r.cfg.Congested != nil {
 		r.workUntil(stopCatchUp, func(now moldcast.Instant) bool {
 			r.LeavesBacklog = r.cfg.Congested(now) || r.inbox.IsBehind()

@@ -8,15 +8,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
+// maxLineSenders bounds the list of a line, because anybody can send to a group.
 const maxLineSenders = 16
 
-// Senders lists the source addresses that one line has carried, and the latest change from one to another. It is for the
-// operator's status and advice, and no decision of the arbiter depends on it. Sessions that are not wanted are ignored.
+// Senders lists the source addresses that one line (a multicast group of the feed) has carried, and the latest change from one
+// to another. It is only for the operator's status and advice, and does not affect what is stored. Sessions that are not wanted
+// are ignored.
 type Senders struct {
 	Addrs []netip.Addr     // the first 16 addresses, in the order of their appearance
 	Since moldcast.Instant // when the first message arrived, or 0
 
-	// ChangedAt is when messages of a unit last came from another address than before, or 0.
+	// ChangedAt is when messages of a unit last came from another address than before, or 0. A unit is one of the sequences
+	// that share the line, and each may have its own sender.
 	ChangedAt moldcast.Instant
 	From, To  netip.Addr // of that change
 
@@ -40,7 +43,7 @@ func (s *Senders) note(now moldcast.Instant, p *merge.Packet) {
 	if len(s.Addrs) < maxLineSenders && !slices.Contains(s.Addrs, addr) {
 		s.Addrs = append(s.Addrs, addr)
 	}
-	if p.Kind != moldcast.Data {
+	if p.Kind != moldcast.Data { // The address of a heartbeat is listed, but only messages count as a change.
 		return
 	}
 	if s.Since == 0 {

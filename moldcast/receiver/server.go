@@ -37,11 +37,13 @@ func (s server) Limits() gap.Limits {
 	return gap.Limits{MaxMessages: moldcast.MaxCount, Window: s.Window, AtSender: s.IsAtSender()}
 }
 
+// Request puts req into the outbox. It always returns true, because the outbox has no limit.
 func (s server) Request(req fill.Request) bool {
 	addr, err := s.Addr.AddrPort()
 	if err != nil {
-		return true // The schedule repeats the request, like a lost one.
+		return true // The name is not resolved. Package gap repeats the request, like a lost one.
 	}
+	// A server that is configured with only a port runs on the host that sends the feed, which may be unknown so far.
 	if host := cmp.Or(addr.Addr(), req.Sender); host.IsValid() {
 		s.sources.outbox.add(req, netip.AddrPortFrom(host, addr.Port()))
 		s.sources.counters.NaksSent++
@@ -66,7 +68,7 @@ func (o *outbox) add(req fill.Request, to netip.AddrPort) {
 
 func (o *outbox) send(s mcast.Socket) {
 	if len(o.datagrams) > 0 {
-		// The schedule repeats a request that the system refuses, like a lost one.
+		// Package gap repeats a request that the system refuses, like a lost one.
 		_, _ = s.WriteBatch(o.datagrams)
 		o.bytes, o.datagrams = o.bytes[:0], o.datagrams[:0]
 	}
@@ -74,6 +76,8 @@ func (o *outbox) send(s mcast.Socket) {
 
 // serverAt returns the index of the server with that address, or -1. Some
 // servers answer from another port, so the port only decides between several.
+// The best match has the same host and port. Then follow a server without a host and with the same port, one with only the
+// same host, and any server without a host.
 func (s *Sources) serverAt(from netip.AddrPort) int {
 	best, bestScore := -1, 0
 	for i, server := range s.cfg.Servers {
@@ -85,7 +89,7 @@ func (s *Sources) serverAt(from netip.AddrPort) int {
 		switch addr.Addr() {
 		case from.Addr():
 			score = 2
-		case netip.Addr{}:
+		case netip.Addr{}: // It is at the sender of the feed, so any host may be it.
 			score = 1
 		}
 		if score > 0 && addr.Port() == from.Port() {
@@ -102,7 +106,7 @@ func (s *Sources) serverAt(from netip.AddrPort) int {
 func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 	source := s.serverAt(d.Src)
 	if source < 0 {
-		s.counters.WrongSession++
+		s.counters.WrongSession++ // This counter includes the packets of unknown senders.
 		return
 	}
 	p := &merge.Packet{Line: d.Line, Sender: d.Src, Stamp: d.Stamp}
@@ -119,7 +123,7 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 	}
 }
 
-// A waitingAnswer is an answer of a request server that waits for the disk. If it were
+// A waitingAnswer is an answer of a request server that can be compared only after stored messages are read from disk. If it were
 // dropped, the server would seem to ignore that request, and the range could become lost.
 type waitingAnswer struct {
 	answer []fill.Answer

@@ -19,11 +19,13 @@ import (
 const (
 	maxCalls = 256 // the most calls that wait for the owning goroutine
 
-	// An answer waits for the disk for at most maxRepeats times repeatWait.
+	// Before it stores an answer, the Consumer may have to read stored messages from disk to compare them. It then returns
+	// fill.Repeat. A stream or a venue delivers the answer again after repeatWait, at most maxRepeats times.
 	repeatWait = 2 * time.Millisecond
 	maxRepeats = 5000
 
-	// The answers of request servers wait in a list. Beyond these limits, they are requested again.
+	// Request servers have no goroutine that could wait, so their answers wait in a list. Beyond these limits, they are
+	// requested again.
 	maxWaiting  = 4 * gap.MaxOutstanding
 	longestWait = time.Second
 )
@@ -46,7 +48,7 @@ type Answers interface {
 	// Deliver reports whether more messages of the request are wanted. See Arbiter.Deliver.
 	Deliver([]fill.Answer) (more bool)
 
-	// Finish reports that the source delivers no more of a request. Request servers never call it; see gap.Limits.Reports.
+	// Finish reports that the source delivers no more of a request. Request servers never call it: their requests time out.
 	Finish(fill.Request, gap.Outcome)
 }
 
@@ -113,14 +115,14 @@ type Sources struct {
 
 	list    []Source // the servers, the peers, then the venues
 	streams []*stream
-	outages [gap.MaxSources]outage
+	outages [gap.MaxSources]outage // since when each peer fails, by its index in list
 	venues  []VenueSource
 
-	calls   chan func()
+	calls   chan func() // wait for the owning goroutine
 	stopped chan struct{}
-	answer  [1]fill.Answer // is reused for each datagram
-	waiting []waitingAnswer
-	outbox  outbox
+	answer  [1]fill.Answer  // is reused for each datagram
+	waiting []waitingAnswer // the answers of request servers that wait for the disk
+	outbox  outbox          // the requests to request servers, until Send
 }
 
 // OpenSources opens the Servers, Peers and Venues of cfg. The answers of the servers arrive in
@@ -145,7 +147,7 @@ func OpenSources(cfg Config, inbox *mcast.Inbox) (*Sources, error) {
 		s.list = append(s.list, server{config, s})
 	}
 	for _, addr := range cfg.Peers.Addrs {
-		s.list = append(s.list, peer{s.newStream(addr), s.newStream(addr)})
+		s.list = append(s.list, peer{short: s.newStream(addr), long: s.newStream(addr)}) // for short and for long gaps
 	}
 	for _, venue := range cfg.Venues {
 		source, err := venue.Open(cfg.Log, !cfg.OwnAnswers)
@@ -202,7 +204,7 @@ func (s *Sources) Start(c Consumer) (stop func()) {
 func (s *Sources) Send(now moldcast.Instant, requests []fill.Request) {
 	for _, req := range requests {
 		if !s.list[req.Source].Request(req) {
-			s.consumer.Finish(now, req, gap.Deferred)
+			s.consumer.Finish(now, req, gap.Deferred) // The source is busy. The request is repeated, and counts as no try.
 		}
 	}
 	s.outbox.send(s.cfg.Requests)
@@ -223,7 +225,7 @@ type delivery struct {
 	source  int
 	call    func() // passes answers to the consumer
 
-	turn    chan struct{} // Only its holder may use the following fields.
+	turn    chan struct{} // is a lock for the following fields, because a source may deliver from several goroutines
 	answers []fill.Answer
 	receipt chan fill.Receipt
 }
@@ -251,7 +253,7 @@ func (d *delivery) once(answers []fill.Answer) fill.Receipt {
 	d.turn <- struct{}{}
 	defer func() { <-d.turn }()
 	d.answers = answers
-	receipt, _ := await(context.Background(), d.sources, d.call, d.receipt) // The zero value is Stop.
+	receipt, _ := await(context.Background(), d.sources, d.call, d.receipt) // After a stop, it is the zero value, fill.Stop.
 	return receipt
 }
 
@@ -284,8 +286,8 @@ func await[T any](ctx context.Context, s *Sources, call func(), result <-chan T)
 	for calls := s.calls; ; {
 		select {
 		case calls <- call:
-			calls = nil
-			s.inbox.Kick()
+			calls = nil    // The call is queued once; a nil channel is never selected.
+			s.inbox.Kick() // This wakes the owning goroutine.
 		case r := <-result:
 			return r, true
 		case <-s.stopped:

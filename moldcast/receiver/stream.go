@@ -27,6 +27,7 @@ const (
 // connections, so that a long gap does not delay the gaps of the live stream.
 type peer struct{ short, long *stream }
 
+// Limits sets no limit on the size of a request. Reports says that the peer ends each request itself, so it needs no timer.
 func (peer) Limits() gap.Limits { return gap.Limits{Reports: true} }
 
 func (p peer) Request(req fill.Request) bool {
@@ -34,6 +35,8 @@ func (p peer) Request(req fill.Request) bool {
 	if req.Len() > maxSkip {
 		s = p.long
 	}
+	// A check is a request outside the schedule of gaps, mostly to compare a stored message with the peer's. It is repeated if
+	// needed, so it is refused if it would only lengthen the queue.
 	if req.Check && len(s.queue) > 1 {
 		return false
 	}
@@ -130,10 +133,10 @@ func (s *stream) run(ctx context.Context, to Answers) {
 	for {
 		select {
 		case req := <-s.queue:
-			if s.sources.cfg.Clock.Now() >= s.retryAt {
+			if s.sources.cfg.Clock.Now() >= s.retryAt { // During the pause after a failure, requests fail at once.
 				s.noteResult(ctx, req, s.fetch(ctx, req))
 			}
-			s.finish(req, gap.Failed)
+			s.finish(req, gap.Failed) // This applies only to the parts of req that are still open, so after a success to none.
 			unused = time.After(StreamIdle)
 		case <-unused:
 			s.disconnect()
@@ -168,7 +171,7 @@ func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	}
 	s.outage.noteFailure(cfg.Clock.Now())
 	s.disconnect()
-	isReported := cfg.Peers.AreWatched && IsPeerFault(err)
+	isReported := cfg.Peers.AreWatched && IsPeerFault(err) // The receiver's owner reports such faults itself.
 	if s.failures == 0 && !isReported {
 		cfg.Log.Warn("recovery stream failed; it is tried again", "peer", s.addr, "session", req.Session, "range", req.Range, "err", err)
 	}
@@ -205,9 +208,11 @@ func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 			}
 		}
 		e, err := s.conn.Read(req.Next, timeout)
+		// absent is the part of req that e shows the peer to lack, and outcome says why. The cases narrow this default.
 		absent, outcome := req, gap.NotYet
 		switch {
 		case timeout < StreamTimeout && errors.Is(err, os.ErrDeadlineExceeded):
+			// The end of a shortened wait is no failure. The peer just does not have the messages yet.
 		case err != nil:
 			return err
 		case e.Kind == soup.Data && !s.deliver(&req, e):
@@ -215,16 +220,16 @@ func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 		case e.Kind == soup.Data:
 			continue
 		case e.Kind == soup.Accepted:
-			// The login begins at the next message that the peer holds, or at its head.
+			// The login begins at the next message that the peer holds, or after its newest one if it is behind.
 			absent.Next = min(e.First, req.Next)
 			if e.First < req.First {
 				timeout = catchUp
 			} else if req.Check {
 				timeout = soup.Beat
 			}
-		case e.Kind == soup.Gap:
+		case e.Kind == soup.Gap: // The peer still waits for this range itself.
 			absent.Next = min(e.Range.Next, req.Next)
-		case e.Kind == soup.Hole:
+		case e.Kind == soup.Hole: // The peer has lost this range.
 			absent.Next = min(e.Range.Next, req.Next)
 			outcome = gap.Lacking
 		case e.Kind == soup.End:
@@ -246,13 +251,13 @@ func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 // deliver passes the requested messages of e to the arbiter. It reports whether
 // more are wanted.
 func (s *stream) deliver(req *fill.Request, e soup.Event) bool {
-	e.Cut(min(int(req.First-e.First), e.Msgs.Len()))
+	e.Cut(min(int(req.First-e.First), e.Msgs.Len())) // A reused connection first returns the messages before the range.
 	if e.Msgs.Len() == 0 {
 		return true
 	}
 	answer := req.Answer()
 	answer.Stamp = s.sources.cfg.Clock.Wall()
-	answer.Unchecked = s.conn.Unchecked()
+	answer.Unchecked = s.conn.Unchecked() // where the peer itself suspects a restart of the sender
 	req.First = e.First + moldcast.Seq(e.Msgs.Len())
 	s.failures = 0
 	s.outage.end()

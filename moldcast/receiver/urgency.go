@@ -12,8 +12,8 @@ import (
 // request for a gap. This file tells the inbox which datagrams are urgent: those that do not have the next number of their
 // line, and the two after them.
 
-// urgentPackets covers the packet that skips messages, and the two later ones that turn the skip into a gap; see package
-// merge.
+// urgentPackets covers the packet that skips messages, and the next two. After those, package merge no longer takes the skip
+// for reordering, and requests the gap.
 const urgentPackets = 3
 
 // NewUrgency returns the test for urgent datagrams on one line of a feed.
@@ -24,7 +24,10 @@ var parsed = sync.Pool{New: func() any { return new(feed.Packet) }}
 
 type urgency struct {
 	framing feed.Framing
-	units   [64]unitUrgency // Higher units share the places, which makes more datagrams urgent.
+
+	// A unit is one of the sequences that share a line. Units from 64 on share these entries, which only makes more datagrams
+	// urgent.
+	units [64]unitUrgency
 }
 
 type unitUrgency struct {
@@ -35,7 +38,7 @@ type unitUrgency struct {
 func (u *urgency) IsUrgent(datagram []byte) bool {
 	p := parsed.Get().(*feed.Packet)
 	defer parsed.Put(p)
-	if u.framing.Parse(datagram, p) != nil || p.First == 0 {
+	if u.framing.Parse(datagram, p) != nil || p.First == 0 { // A packet without a number cannot show a gap.
 		return false
 	}
 	unit := &u.units[int(p.Unit)%len(u.units)]

@@ -14,22 +14,23 @@ import (
 
 // This file plans the servers that answer from a node's archive. A configuration may name servers at its top level, which
 // serve all channels, and below a channel, which serve only that one. Each becomes a part, which the node starts and
-// replaces on its own. An offer says which recordings a group of servers answers from.
+// replaces on its own. An offer says which recordings a group of servers answers from. "Keys" are the settings of the
+// configuration, and a catalog finds the recordings of some channels by their session names.
 
-// archiveParts returns the servers of the top level, those of each channel, and the jobs that they need. At the top level,
-// requests are answered from shared, and recovery streams from streamed.
+// archiveParts returns the servers of the top level, those of each channel, and the jobs that they need. The top level answers
+// requests from the offer shared. Its recovery streams, which send long ranges over TCP, read the catalog streamed.
 func (n *node) archiveParts(c *config.Config, shared offer, streamed *retransmit.Catalog) ([]part, error) {
-	roles := c.ReceivedGroups()
+	roles := c.ReceivedGroups() // the multicast groups in use; each offer adds its own, so that none is used twice
 	parts, err := n.offerParts(c, roles, shared, streamed)
 	if err != nil {
 		return nil, err
 	}
 	for i, keys := range c.ChannelServices() {
 		catalog := n.catalogOf(keys.Channel)
-		if len(c.Channels[i].Lines) == 0 { // The file of a replay need not name the feed.
+		if len(c.Channels[i].Lines) == 0 { // A channel without lines, as in the configuration of a replay, need not name its feed.
 			keys.Feed = feedOf(catalog, keys.Feed)
 		}
-		own, err := n.offerParts(c, roles, n.offerOf(keys, catalog, ""), catalog)
+		own, err := n.offerParts(c, roles, n.offerOf(keys, catalog, currentSession), catalog)
 		if err != nil {
 			return nil, fmt.Errorf("channel %s: %w", keys.Channel, err)
 		}
@@ -82,7 +83,7 @@ func (n *node) awaitArchive(s *Services) {
 // feedOf returns the feed of a channel's recordings, or the configured one if it has none.
 func feedOf(catalog *retransmit.Catalog, configured string) string {
 	for _, v := range catalog.Views() {
-		if !v.Feed().LineCopy {
+		if !v.Feed().LineCopy { // The raw copy of a line does not name the venue's feed.
 			return v.Feed().Name
 		}
 	}
@@ -93,24 +94,29 @@ func feedOf(catalog *retransmit.Catalog, configured string) string {
 func (n *node) catalogOf(channels ...string) *retransmit.Catalog {
 	catalog := retransmit.NewCatalog(n.Archive, channels, n.Log)
 	if n.recorder != nil {
-		catalog.Captured = n.recorder.Names
+		catalog.Captured = n.recorder.Names // the channels that this node records
 	}
 	return catalog
 }
 
-// offerOf offers the recordings of a catalog. session is SESSION[@TAKE] for a venue's protocol, or empty for the current
-// one.
+// currentSession makes an offer follow the current session of its channel.
+const currentSession = ""
+
+// offerOf offers the recordings of a catalog. A MoldUDP64 request names its session. For snapshots and a venue's own protocol,
+// the argument session selects the recording: it is SESSION[@TAKE], or currentSession.
 func (n *node) offerOf(keys config.Services, catalog *retransmit.Catalog, session string) offer {
 	o := offer{keys: keys, checkPort: atMostOne}
 	o.mold = retransmit.Config{Sessions: catalog, Cores: n.Archive.Workers()}
 	o.venue.Recordings = venue.Stored(func() []*store.View { return catalog.OfFeed(keys.Feed, session) })
-	if session == "" {
-		o.venue.Older = catalog.Spelled
+	if session == currentSession {
+		o.venue.Older = catalog.Spelled // A client of IEX may also name an earlier session.
 	}
-	if n.recorder != nil {
+	if isCapture := n.recorder != nil; isCapture {
+		// If a client requests what the capture lacks, the capture requests it from its own sources.
 		o.mold.Upstream = capture.Upstream{Node: n.recorder, Channel: keys.Channel}
-		o.venue.MayBeEmpty = true
-		o.checkPort = anyNumber // A unit that the venue has added must not close the port at the next start.
+		o.venue.MayBeEmpty = true // The first packet may still come, so a missing recording is worth no warning.
+		// Each unit of a feed has its own recording. If the venue adds one, the snapshot port must still open at the next start.
+		o.checkPort = anyNumber
 	}
 	return o
 }

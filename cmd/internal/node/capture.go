@@ -31,13 +31,17 @@ const (
 	gcPercent = 40
 	// serverGrace is how long a slow client may delay an urgent exit.
 	serverGrace = 600 * time.Millisecond
+	// blockingThreads counts the threads that wait in system calls: for two interfaces, answers, requests and sealing.
+	blockingThreads = 5
 )
 
 // Capture is the node of "moldtape capture". Package capture records the channels. This type adds the archive, the servers,
-// the background jobs and the contact with systemd.
+// the background jobs and the contact with systemd. Each server or job is a part: it opens and fails on its own, and a
+// reload replaces it if the text in its field settings has changed.
 //
 // The command calls OpenCapture, Start, Wait, Stopped and Close, in that order. A packet that is not received may be lost
-// for good, so the recording comes first: the lines open before the archive, and no failed server stops them.
+// for good, so the recording comes first: the lines (the multicast groups of the feeds) open before the archive, and no failed
+// server stops them.
 type Capture struct {
 	*node
 	storeOptions func(*config.Config) bucket.Options
@@ -54,7 +58,7 @@ type Capture struct {
 // are buffered while the archive opens. It fails only for wrong settings, for an unusable or locked archive,
 // or if no line opens. Any other fault is a problem in the status, and the node keeps trying.
 func OpenCapture(o Options, storeOptions func(*config.Config) bucket.Options) (*Capture, error) {
-	RaiseProcs(5) // Two interfaces, answers, requests and sealing have threads.
+	RaiseProcs(blockingThreads)
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
@@ -85,7 +89,7 @@ func OpenCapture(o Options, storeOptions func(*config.Config) bucket.Options) (*
 		return nil, err
 	}
 	n.reportOmitted(omitted)
-	n.reportFaults(n.openParts(context.Background(), true))
+	n.reportFaults(n.openParts(context.Background(), updateAll))
 	return n, nil
 }
 
@@ -103,7 +107,7 @@ func (n *Capture) channelConfigs(c *config.Config, log *slog.Logger) ([]capture.
 	return configs, omitted, err
 }
 
-// reloadChannels implements role.
+// reloadChannels implements role. It applies c to the channels and the archive. After an error, nothing has changed.
 func (n *Capture) reloadChannels(c *config.Config) error {
 	configs, omitted, err := n.channelConfigs(c, n.Log)
 	if err != nil {
@@ -123,8 +127,8 @@ func (n *Capture) reloadChannels(c *config.Config) error {
 // retryChannels implements role. It does nothing unless the set of missing files and interfaces has changed, or a line that
 // has not found its feed now has a route to another interface.
 func (n *Capture) retryChannels() {
-	mayOmitLess := len(n.omitted) > 0 && !slices.Equal(n.omitted, n.Config.Omitted())
-	if !mayOmitLess && !slices.ContainsFunc(n.recorder.Channels(), (*capture.Channel).IsRerouted) {
+	omissionsChanged := len(n.omitted) > 0 && !slices.Equal(n.omitted, n.Config.Omitted())
+	if !omissionsChanged && !slices.ContainsFunc(n.recorder.Channels(), (*capture.Channel).IsRerouted) {
 		return
 	}
 	configs, omitted, err := n.channelConfigs(n.Config, n.Log)
@@ -160,17 +164,21 @@ func (n *Capture) reportOmitted(omitted config.Faults) {
 // its channel is.
 func (n *Capture) channelJobs() (jobs []part) {
 	channels := n.recorder.Channels()
-	if n.hasStarted { // Each channel with new hours costs a sync of the disk, which must not delay the recording.
+	// Storing new trading hours costs a sync of the disk for each channel, so it waits until the recording has begun.
+	// Its settings are the pointer to the configuration, so it is repeated after each reload.
+	if n.hasStarted {
 		storeHours := func(*Services) error { return n.recorder.StoreHours(n.Config.Source) }
 		jobs = append(jobs, part{name: "hours", kind: health.NoHours, settings: fmt.Sprintf("%p", n.Config), open: storeHours})
 	}
 	for _, c := range channels {
-		serve := func(ctx context.Context) { n.recorder.ServeRepairs(ctx, c) }
+		serve := func(ctx context.Context) { n.recorder.ServeRepairs(ctx, c) } // for "moldtape repair" in another process
 		jobs = append(jobs, newJob("repairs of "+c.Name(), fmt.Sprintf("%p", c), serve))
 	}
+	// Healing fetches what the archive lacks from the peers and request servers of the channels that have any.
 	healed := channels.WithSources()
 	heal := func(ctx context.Context) { healed.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) }
 	jobs = append(jobs, newJob("heal", settingsOf(healed), heal))
+	// A channel with the key ack reports to its publisher which messages are on disk.
 	if slices.ContainsFunc(n.Config.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		acknowledge := func(ctx context.Context) { n.recorder.Acknowledge(ctx, channels) }
 		jobs = append(jobs, newJob("ack", settingsOf(channels), acknowledge))
@@ -178,8 +186,10 @@ func (n *Capture) channelJobs() (jobs []part) {
 	return jobs
 }
 
-// plan implements role.
+// plan implements role. It returns the servers and jobs that c configures, and opens nothing.
 func (n *Capture) plan(c *config.Config) ([]part, error) {
+	// Requests are answered from all recordings of the archive. Recovery streams have their own catalog, which is limited to
+	// the node's channel if it has only one.
 	all, streamed := n.catalogOf(), n.catalogOf()
 	streamed.Channels = func() []string {
 		if names := n.recorder.Names(); len(names) == 1 { // A login then needs no session name.
@@ -187,20 +197,20 @@ func (n *Capture) plan(c *config.Config) ([]part, error) {
 		}
 		return nil
 	}
-	servers, err := n.archiveParts(c, n.offerOf(c.Shared(), all, ""), streamed)
+	servers, err := n.archiveParts(c, n.offerOf(c.Shared(), all, currentSession), streamed)
 	if err != nil {
 		return nil, err
 	}
 	web := site{pages: httpd.Config{Describe: n.describe, Captures: true}, settings: settingsOf(c.Serve)}
-	if c.Serve {
+	if c.Serve { // The key serve also adds live order books to the HTTP port.
 		web.books = n.liveBooksOf(all)
 	}
 	jobs := []part{n.retentionJob(c), newJob("unload", "", n.unloadIdle)}
 	return slices.Concat(n.schemaParts(c), jobs, servers, n.webParts(c, web)), nil
 }
 
-// retentionJob returns the job that deletes old segments. It also runs without limits, to note that earlier ones have
-// ended.
+// retentionJob returns the job that deletes old segments. It also runs if no limit is configured, to note that the limits
+// of an earlier configuration have ended.
 func (n *Capture) retentionJob(c *config.Config) part {
 	rules, _ := c.Retention()
 	return newJob("retention", settingsOf(rules), func(ctx context.Context) {
@@ -211,7 +221,8 @@ func (n *Capture) retentionJob(c *config.Config) part {
 	})
 }
 
-// schemaParts store the schemas. Each reload replaces these parts, because the files may have changed.
+// schemaParts returns the jobs that copy each channel's schemas, which describe its messages, into the archive. Their settings
+// are the pointer c, so each reload repeats them, because the files may have changed.
 func (n *Capture) schemaParts(c *config.Config) (parts []part) {
 	for i, channel := range c.Channels {
 		name, venue := string(channel.Name), channel.Framing.Properties().Feed(0).Venue().Name
@@ -227,7 +238,7 @@ func (n *Capture) schemaParts(c *config.Config) (parts []part) {
 	return parts
 }
 
-// unloadIdle frees the recordings of past days, until ctx is done.
+// unloadIdle frees the memory of the recordings of past days, until ctx is done.
 func (n *Capture) unloadIdle(ctx context.Context) {
 	for mcast.Sleep(ctx, time.Hour) == nil {
 		n.Archive.Resident().UnloadIdle()
@@ -245,8 +256,8 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	return d, err
 }
 
-// Start records until ctx is done or every channel has ended. It then stops the
-// servers, but does not wait long for them once hurry is done. It does not seal.
+// Start records until ctx is done or every channel has ended, and then stops the servers. hurry is done when the exit becomes
+// urgent; the servers then get only serverGrace. Start does not seal, that is, move the journal into segment files.
 //
 // It feeds the watchdog of systemd until hurry is done. Each channel must
 // first answer from its own loop, so a channel that hangs causes a restart.
@@ -276,9 +287,9 @@ func (n *Capture) run(ctx, hurry context.Context) error {
 	n.recorder.Start(recording)
 	var supervising sync.WaitGroup
 	supervising.Go(func() {
-		n.startParts(serving) // The status does not wait for the disk.
+		n.startParts(serving) // The HTTP port starts first, because openParts now waits for the disk to store the hours.
 		n.hasStarted = true
-		n.reportFaults(n.openParts(recording, false))
+		n.reportFaults(n.openParts(recording, updateFailed))
 		n.supervise(recording, serving)
 	})
 	err := n.recorder.Wait()
@@ -335,13 +346,14 @@ func (n *Capture) Stopped() Stopped {
 	s := n.earlier.add(channels)
 	s.Upload = bucket.BacklogOf(n.Archive)
 	s.NeverOpened = n.recorder.Channels().NeverOpened()
-	if len(s.NeverOpened) > 0 && s.Verdict.Sound() {
+	if len(s.NeverOpened) > 0 && s.Verdict.Sound() { // No recording shows what such a channel has missed.
 		s.Verdict = store.Unverified
 	}
 	return s
 }
 
-// add returns the summary after further channels have stopped. A recording that both have counts with its later state.
+// add returns the summary after further channels have stopped. If a recording is in earlier and in channels, as after a
+// reload, only its later state counts.
 func (earlier Stopped) add(channels []capture.Status) Stopped {
 	s := Stopped{Event: "stopped", Counters: earlier.Counters, Channels: channels}
 	var sessions []capture.SessionStatus

@@ -15,12 +15,13 @@ import (
 // "moldtape conformance" tests a user's feed handler in scenarios, such as a gap whose first answer is lost. Package
 // conformance may not import package retransmit, so this file opens the servers of a scenario for it.
 
-// ListenScenario opens the servers of a scenario, in the protocols of its feed.
+// ListenScenario opens the request and snapshot servers of a scenario on the loopback, in the protocols of its feed. It builds
+// the keys that a user would configure, so that the servers are the same as those of a node.
 func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 	noLimits := &config.Config{Requests: config.Requests{RatePerClient: new(0.0)}}
 	s := newServices(noLimits, slog.New(slog.DiscardHandler))
 	s.images = service.Images
-	s.tap = service.Tap
+	s.tap = service.Tap // lets the scenario see the traffic of the sockets
 	s.send = conformance.SendConfig(netip.AddrPort{})
 	addr := config.Service(conformance.Loopback.String())
 	keys := config.Services{Feed: service.Feed, Interface: s.send.Interface, Requests: addr + config.Service(service.Options.String())}
@@ -45,8 +46,9 @@ func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 func scenarioRequestHook(s conformance.Service) retransmit.RequestHook {
 	return func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}
-		r.IsSilence = x.Why == retransmit.Silent
-		if hasBooks := x.Next > 0; hasBooks {
+		r.IsSilence = x.Why == retransmit.Silent // The client has connected, but has sent nothing in time.
+		// Next is the first message that a snapshot lacks. It is 0 for all other requests, and for a refused snapshot.
+		if isServedSnapshot := x.Next > 0; isServedSnapshot {
 			r.Wanted = moldcast.Range{First: 1, Next: x.Next}
 			r.Answered = r.Wanted
 		}
@@ -59,6 +61,7 @@ func scenarioRequestHook(s conformance.Service) retransmit.RequestHook {
 	}
 }
 
+// scenarioSessions finds the sessions for the MoldUDP64 server. A window has the messages of a session that were played so far.
 type scenarioSessions struct{ windows conformance.Windows }
 
 func (s scenarioSessions) Lookup(session moldcast.Session) (retransmit.View, bool) {

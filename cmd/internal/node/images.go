@@ -29,7 +29,8 @@ func newBackgroundImages(source *books.Images, p *problems) backgroundImages {
 	return backgroundImages{source, p, books.NewBuilders(2), books.NewBuilders(2), books.NewBuilders(1)}
 }
 
-// forLoops returns images whose method At uses the pool of the snapshot loops.
+// forLoops returns images whose method At uses the pool of the snapshot loops, which keep sending images to a multicast group.
+// Images without pools are returned as they are.
 func forLoops(images venue.Images) venue.Images {
 	if b, isBackground := images.(backgroundImages); isBackground {
 		b.forClients = b.forLoops
@@ -38,6 +39,7 @@ func forLoops(images venue.Images) venue.Images {
 	return images
 }
 
+// At builds the image of the recording v after all messages below next.
 func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.Seq) (image *book.Image, err error) {
 	err = b.forClients.Run(ctx, func() error {
 		image, err = b.source.At(ctx, v, next)
@@ -46,6 +48,7 @@ func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.S
 	return image, err
 }
 
+// Prepare advances the books of v to next ahead of time, so that a later At is fast. The node's status shows a failure.
 func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
 	err := b.preparing.Run(ctx, func() error { return b.source.Advance(ctx, v, next) })
 	b.problems.set(ctx, "books of "+v.Ref().Channel, health.NotServing, err)

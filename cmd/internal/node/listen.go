@@ -22,8 +22,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file opens the ports that may need protection: recovery streams and HTTP. It also has the event that lists all open
-// addresses. The servers of requests and snapshots are in services.go.
+// This file opens the ports that may need passwords and TLS: HTTP, and recovery streams, which send long ranges of messages
+// over SoupBinTCP. It also has the event that lists all open addresses. The servers of requests and snapshots are in services.go.
 
 // Ready is the event that a command prints when its sockets are open. Scripts wait for it, and learn from it which ports
 // were chosen.
@@ -34,7 +34,7 @@ type Ready struct {
 	Snapshot   []string       `json:"snapshot,omitempty"` // in the order of their flags
 	Recovery   string         `json:"recovery,omitempty"`
 	HTTP       string         `json:"http,omitempty"`
-	HTTPS      bool           `json:"https,omitempty"` // HTTP needs TLS.
+	HTTPS      bool           `json:"https,omitempty"` // The port HTTP expects TLS.
 	Ack        string         `json:"ack,omitempty"`
 }
 
@@ -49,7 +49,7 @@ type ReadyChannel struct {
 
 // add enters the addresses of another server.
 func (r *Ready) add(other Ready) {
-	r.Retransmit += other.Retransmit // Only one server has each kind of address.
+	r.Retransmit += other.Retransmit // Only one server has each kind of address, so one of the two texts is empty.
 	r.Recovery += other.Recovery
 	r.HTTP += other.HTTP
 	r.HTTPS = r.HTTPS || other.HTTPS
@@ -75,7 +75,7 @@ func ListenRequests(keys config.Requests, archive *store.Archive, log *slog.Logg
 	return s.listenMold(netip.MustParseAddrPort("127.0.0.1:0"), retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, log)})
 }
 
-// streamPart returns the server of recovery streams. Its key must be set.
+// streamPart returns the server of recovery streams. keys.Streams, its address, must be set.
 func streamPart(c *config.Config, keys config.Services, catalog *retransmit.Catalog) part {
 	return part{
 		channel: keys.Channel, name: "recovery_listen", kind: health.NotServing,
@@ -84,6 +84,7 @@ func streamPart(c *config.Config, keys config.Services, catalog *retransmit.Cata
 	}
 }
 
+// openStreams binds the server of recovery streams. It adds the server's task to s, and an update that a reload runs.
 func (s *Services) openStreams(addr config.Address, catalog *retransmit.Catalog) (err error) {
 	c, log := s.config, s.log
 	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: c.Allow, Readers: c.RecoveryReaders, Log: log}
@@ -106,7 +107,7 @@ func (s *Services) openStreams(addr config.Address, catalog *retransmit.Catalog)
 	}
 	server := retransmit.NewStream(cfg)
 	s.firstStream = cmp.Or(s.firstStream, server)
-	server.ShareWork(s.firstStream)
+	server.ShareWork(s.firstStream) // All stream servers of the process share one limit on disk reads and CPU time.
 	s.streams = append(s.streams, server)
 	s.Tasks = append(s.Tasks, server.Run)
 	s.updates = append(s.updates, func(c *config.Config) error {
@@ -131,7 +132,7 @@ func (s *Services) renewableTLS() (*tls.Config, error) {
 		current.Store(renewed)
 		return nil
 	}
-	if err := read(s.config); current.Load() == nil {
+	if err := read(s.config); current.Load() == nil { // The certificate is unreadable, or none is configured and err is nil.
 		return nil, err
 	}
 	s.updates = append(s.updates, read)
@@ -168,8 +169,9 @@ func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Por
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
 	port := &httpd.Port{Listener: l, Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
+	// Other hosts see the content of messages only with a password, or if the key http_messages permits it.
 	port.SharesMessages = c.HTTPMessages || security.HasPasswords
-	port.IsLocal = bound.IsLoopback() && len(c.HTTPHosts) == 0 // A DNS name for loopback means a proxy.
+	port.IsLocal = bound.IsLoopback() && len(c.HTTPHosts) == 0 // With a DNS name, a proxy may pass on the requests of other hosts.
 	for _, name := range c.HTTPHosts {
 		port.Hosts = append(port.Hosts, string(name))
 	}
@@ -178,7 +180,8 @@ func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Por
 	return port, nil
 }
 
-// CheckHost returns the faults of Config.CheckHost, and adds those in the protection of the HTTP port.
+// CheckHost returns what would keep c from working on this host. To the faults of Config.CheckHost, it adds those in the
+// protection of the HTTP port.
 func CheckHost(ctx context.Context, c *config.Config) config.Faults {
 	var ofHTTP error
 	switch security, err := httpd.ReadSecurity(c.HTTPConfig); {

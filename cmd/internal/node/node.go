@@ -2,8 +2,8 @@
 // archive, the channels that record into it, and the servers around them. The commands "replay", "conformance" and
 // "publish" use only its servers.
 //
-// A node must keep recording whatever else fails. So everything but the channels is a part (parts.go), which opens, fails
-// and is replaced on its own. What cannot open appears as a problem in the status, and is tried again every two seconds.
+// A node must keep recording whatever else fails. So each server and each background job is a part (parts.go), which opens,
+// fails and is replaced on its own. What cannot open appears as a problem in the status, and is tried again every two seconds.
 package node
 
 import (
@@ -31,7 +31,7 @@ type Options struct {
 	Config     *config.Config
 	Log        *slog.Logger
 	Version    string
-	Reloads    bool          // The node has a configuration file.
+	Reloads    bool          // The node has a configuration file, which it can reload.
 	User       string        // for the audit log
 	LogDropped func() uint64 // counts the log lines that were lost
 }
@@ -60,13 +60,13 @@ type node struct {
 	Archive *store.Archive
 
 	role           role
-	recorder       *capture.Node // nil if the node only serves
-	follower       *retransmit.Follower
-	followerNeeded chan struct{} // is closed when a server needs the follower
-	startFollower  func()        // closes followerNeeded; it may be called many times
-	shared         *shared
+	recorder       *capture.Node        // nil if the node only serves
+	follower       *retransmit.Follower // loads the archive for the servers, and notices its changes
+	followerNeeded chan struct{}        // is closed when a server needs the follower
+	startFollower  func()               // closes followerNeeded; it may be called many times
+	shared         *shared              // the order books and the limits that all parts share
 	problems       problems
-	current        atomic.Pointer[config.Config]
+	current        atomic.Pointer[config.Config] // Config, for other goroutines
 
 	planned []part // the parts of the configuration
 	wanted  []part // planned, and the jobs of the running channels
@@ -96,22 +96,22 @@ func newNode(o Options, archive *store.Archive, r role) *node {
 	return n
 }
 
-// renewBooks forgets all order books, because the keys that decode them have changed. The parts that use books have
-// Config.BookChanges among their settings, so they are replaced too.
+// renewBooks begins without any order books: at the start, and when a reload has changed the keys that decode them.
+// Config.BookChanges counts such reloads. The parts that use books have it among their settings, so they are replaced too.
 func (n *node) renewBooks() {
 	n.shared.opener = books.NewOpener(func(v *store.View) (books.Settings, error) { return n.current.Load().BookSettings(v) })
 	images := books.NewImages(n.shared.opener, n.Log)
 	n.shared.books = images
 	n.shared.images = images
-	if len(n.Config.Channels) > 0 {
+	if len(n.Config.Channels) > 0 { // Building the books of many channels at once could starve the recording.
 		n.shared.images = newBackgroundImages(images, &n.problems)
 	}
 }
 
 // openParts makes the open parts match the planned ones and the jobs of the channels. It returns the errors by part.
-func (n *node) openParts(ctx context.Context, isReload bool) map[string]error {
+func (n *node) openParts(ctx context.Context, scope updateScope) map[string]error {
 	n.wanted = append(n.role.channelJobs(), n.planned...)
-	return n.reconcile(ctx, isReload)
+	return n.reconcile(ctx, scope)
 }
 
 // followIfNeeded runs the follower, which loads the archive, once a server needs it. A node without servers never loads it.
@@ -135,7 +135,7 @@ func (n *node) supervise(ctx, serving context.Context) {
 			r.result <- n.reload(ctx, r.config)
 		case <-time.After(retryEvery):
 			n.role.retryChannels()
-			n.reportFaults(n.openParts(ctx, false))
+			n.reportFaults(n.openParts(ctx, updateFailed))
 		}
 	}
 }
@@ -176,8 +176,8 @@ func (n *node) reload(ctx context.Context, c *config.Config) error {
 	n.Config = c
 	n.current.Store(c)
 	n.planned = planned
-	n.reportFaults(n.openParts(ctx, true))
-	n.problems.setAll("reload", nil)
+	n.reportFaults(n.openParts(ctx, updateAll))
+	n.problems.setAll("reload", nil) // This removes the problem that Reject has set.
 	return nil
 }
 
@@ -192,7 +192,7 @@ func (n *node) Ended() <-chan struct{} { return n.ended }
 
 // Ready returns the addresses that are open now. It must not be called during Reload.
 func (n *node) Ready() (ready Ready) {
-	ofChannel := map[string]*Ready{"": &ready}
+	ofChannel := map[string]*Ready{"": &ready} // The parts of the whole node have no channel.
 	channels := n.current.Load().Channels
 	for _, c := range channels {
 		ofChannel[string(c.Name)] = new(Ready)

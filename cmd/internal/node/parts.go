@@ -24,7 +24,7 @@ const stopGrace = 5 * time.Second
 // A part is one server or one job. It opens, fails and stops without the others.
 type part struct {
 	channel, name string      // They identify it. The channel is empty for a part of the whole node.
-	settings      string      // A running part is replaced if these change. Other keys reach it through Services.updates.
+	settings      string      // A running part is replaced if these change. Other changes are applied as an update.
 	kind          health.Kind // of the problem if the part fails
 
 	// open adds sockets and tasks to s. For a server it must change nothing else, because checkReplacements also calls it, and
@@ -43,6 +43,7 @@ func newJob(name, settings string, run func(context.Context)) part {
 	}}
 }
 
+// isServer reports whether p listens or sends. Only the failure of a server is of the kind NotServing.
 func (p part) isServer() bool { return p.kind == health.NotServing }
 
 func (p part) id() string { return p.channel + "/" + p.name }
@@ -90,6 +91,7 @@ func (n *node) checkReplacements(ctx context.Context, c *config.Config, wanted [
 	running := byID(n.parts())
 	probe := n.shared.newServices(c, slog.New(slog.DiscardHandler), newResolver(ctx))
 	defer probe.Close()
+	// The probe binds a free port in place of each address that a running server still occupies.
 	for _, p := range running {
 		probe.inUse = append(probe.inUse, p.named...)
 	}
@@ -103,9 +105,18 @@ func (n *node) checkReplacements(ctx context.Context, c *config.Config, wanted [
 	return nil
 }
 
+// An updateScope says which running parts reconcile updates. An update applies the settings that need no new socket, such as
+// who may use a server.
+type updateScope int
+
+const (
+	updateFailed updateScope = iota // only the parts whose last update has failed
+	updateAll                       // after the configuration has changed
+)
+
 // reconcile stops the parts that have failed, have changed or are not wanted, and opens those that are missing.
-// It updates the others if isReload is set, or if their last update has failed. It returns the errors by part.
-func (n *node) reconcile(ctx context.Context, isReload bool) map[string]error {
+// Of the others, it updates those in scope. It returns the errors by the ID of the part.
+func (n *node) reconcile(ctx context.Context, scope updateScope) map[string]error {
 	obsolete, kept := byID(n.parts()), map[string]*openPart{}
 	faults := map[string]error{}
 	for _, p := range n.wanted {
@@ -115,7 +126,7 @@ func (n *node) reconcile(ctx context.Context, isReload bool) map[string]error {
 		}
 		kept[p.id()] = old
 		delete(obsolete, p.id())
-		if isReload || n.faults[p.id()] != nil {
+		if scope == updateAll || n.faults[p.id()] != nil {
 			faults[p.id()] = p.withChannel(old.update(n.Config))
 		}
 	}
@@ -182,7 +193,7 @@ func (n *node) reportFaults(faults map[string]error) {
 // startParts runs the parts that have been opened since its last call, until ctx is done.
 func (n *node) startParts(ctx context.Context) {
 	for _, p := range n.parts() {
-		if p.stop != nil {
+		if hasStarted := p.stop != nil; hasStarted {
 			continue
 		}
 		var running context.Context

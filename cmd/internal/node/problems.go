@@ -20,7 +20,7 @@ type subjectProblems struct {
 	all   []health.Problem
 }
 
-// set replaces the problem of a subject, and a nil error removes it. The problem also ends with ctx, because a part that
+// set replaces the problem of a subject, and a nil error removes it. The problem also ends with ctx, because a job that
 // has stopped can no longer remove it.
 func (p *problems) set(ctx context.Context, subject string, kind health.Kind, err error) {
 	if err == nil {
@@ -35,8 +35,8 @@ func (p *problems) setAll(subject string, all []health.Problem) {
 	p.bySubject.Store(subject, subjectProblems{context.Background(), all})
 }
 
-// causeOf returns the cause by which the status groups problems. That is the key, or the missing interface if there is one,
-// because the lines on that interface report the same cause.
+// causeOf returns the cause by which the status groups problems. That is the configuration key that has failed. If a network
+// interface is missing, it is that interface instead, because the lines of a feed on it report the same cause.
 func causeOf(key, missingInterface string) string {
 	if missingInterface != "" {
 		return "interface " + missingInterface

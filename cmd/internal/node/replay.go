@@ -23,7 +23,7 @@ import (
 func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Ready) (*Services, error) {
 	s := newServices(o.Config, o.Log)
 	for _, line := range replay.LinesOf(player.Config().Streams) {
-		s.roles[line] = "a line"
+		s.roles[line] = "a line" // No server may send to a group that the replay uses.
 	}
 	for _, keys := range o.Config.Services() {
 		served := player.Served(keys.Channel)
@@ -35,32 +35,34 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 		if err != nil {
 			return nil, err
 		}
-		if keys.Channel == "" {
+		if isTopLevel := keys.Channel == ""; isTopLevel { // These servers answer for all channels without their own.
 			ready.Retransmit = bound.Retransmit
 			ready.Snapshot = bound.Snapshot
 		} else {
 			ready.Channels = append(ready.Channels, bound)
 		}
 	}
+	// The order books of each recording with a snapshot service are built now, so that the first client need not wait.
 	for _, r := range s.snapshotted {
 		err := s.images.Prepare(ctx, r.View, r.Served.Position())
-		if err != nil && !errors.Is(err, book.ErrNoSchema) { // The loop reports that.
+		if err != nil && !errors.Is(err, book.ErrNoSchema) { // CME's snapshot loop reports a missing schema itself.
 			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
 		}
 	}
 	return s, nil
 }
 
-// openReplayed binds the servers of one channel. Their hook reports each request to the player.
+// openReplayed binds the servers of one channel. Its offer tells them to answer from served, which is that channel's share of
+// the replay. Their hook reports each request to the player.
 func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ ReadyChannel, err error) {
 	o := offer{keys: keys, mold: retransmit.Config{Sessions: replaySessions{served}}, checkPort: exactlyOne}
 	o.venue.Recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
 	o.mold.RequestHook = func(x retransmit.Exchange) bool {
-		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
-		if isUnderstood {
+		concernsReplay := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
+		if concernsReplay {
 			served.Requested(x.Session, x.Wanted, x.Answered)
 		}
-		return true
+		return true // The answer is always sent.
 	}
 	o.venue.RequestHook = o.mold.RequestHook
 	o.keys.Feed, err = served.Feed()
@@ -79,6 +81,7 @@ func exactlyOne(port config.SnapshotPort, served []venue.Recording) error {
 	return atMostOne(port, served)
 }
 
+// recordingsOf converts windows for the servers of a venue's protocol. A window limits a recording to what was played so far.
 func recordingsOf(windows []*replay.RetransmitWindow) (recordings []venue.Recording) {
 	for _, window := range windows {
 		recordings = append(recordings, venue.Recording{View: window.View(), Session: window.Session(), Served: window, IsReplayed: true})

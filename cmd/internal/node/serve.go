@@ -44,8 +44,9 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 	if err != nil {
 		return nil, err
 	}
-	faults := n.openParts(context.Background(), true)
-	mayOmit := o.Reloads && slices.ContainsFunc(n.parts(), (*openPart).isServer)
+	faults := n.openParts(context.Background(), updateAll)
+	hasConfigFile := o.Reloads
+	mayOmit := hasConfigFile && slices.ContainsFunc(n.parts(), (*openPart).isServer)
 	for _, p := range n.wanted {
 		if err := faults[p.id()]; err != nil && !mayOmit {
 			n.closeParts()
@@ -67,12 +68,12 @@ func (n *Server) logServing() {
 	log.Info("serving", "archive", n.Archive.Dir(), "recordings", len(n.catalogOf(n.selection.Channels...).Views()))
 }
 
-// A Server records no channels.
+// A Server records no channels, so these methods of role have nothing to do.
 func (n *Server) reloadChannels(*config.Config) error { return nil }
 func (n *Server) retryChannels()                      {}
 func (n *Server) channelJobs() []part                 { return nil }
 
-// plan implements role.
+// plan implements role. It loads the archive, and returns the parts (servers and jobs) that c configures, without opening them.
 func (n *Server) plan(c *config.Config) ([]part, error) {
 	if c.Relay != "" {
 		return n.planRelay(c)
@@ -87,7 +88,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 	for _, name := range s.Channels {
 		if !slices.ContainsFunc(n.Archive.Resident().Views(), func(v *store.View) bool { return v.InChannel(name) }) {
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", n.Archive.Dir())
-			shared.venue.MayBeEmpty = true
+			shared.venue.MayBeEmpty = true // The servers need not repeat this warning.
 		}
 	}
 	if err := n.checkSelection(keys, catalog); err != nil {
@@ -97,7 +98,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if keys.HasAny() {
+	if keys.HasAny() { // The servers of the top level find a session by its name, which several channels may use.
 		catalog.WarnOfSharedNames()
 	}
 	describe := func(context.Context) (httpd.Document, error) {
@@ -110,9 +111,10 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 // checkSelection compares the flags with each other and with the archive.
 func (n *Server) checkSelection(keys config.Services, catalog *retransmit.Catalog) error {
 	s := n.selection
-	needsRecording := keys.Feed != moldcast.DefaultFeed || keys.Snapshots.IsSet() // Only the requests of MoldUDP64 name their session.
+	// Only the requests of MoldUDP64 name their session. For all other servers, the flags must select the recording.
+	needsRecording := keys.Feed != moldcast.DefaultFeed || keys.Snapshots.IsSet()
 	switch {
-	case keys.Protocol() != keys.Feed:
+	case keys.Protocol() != keys.Feed: // The request protocol of this feed is not supported.
 		return usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
 	case !needsRecording && (s.Session != "" || keys.Requests.Options().String() != ""):
 		return usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
@@ -148,11 +150,12 @@ func (n *Server) planRelay(c *config.Config) ([]part, error) {
 		return nil, err
 	}
 	trusted, _ := os.ReadFile(c.HTTPCA) // HTTPClient has checked the file, if there is one.
+	// A reload replaces the HTTP port if the credentials or the trusted certificates have changed.
 	web := site{settings: settingsOf(upstream.Header, string(trusted))}
 	web.books = func(s *Services) {
 		s.live = live.New(live.Config{Upstream: upstream, Clients: c.LiveClients, Log: s.log})
 		s.addJob(func(ctx context.Context) {
-			go s.live.TryUpstream(ctx) // A silent upstream must not delay a stop.
+			go s.live.TryUpstream(ctx) // It is not awaited, because a node that does not answer must not delay a stop.
 			s.live.Run(ctx)
 		})
 	}

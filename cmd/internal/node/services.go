@@ -42,7 +42,7 @@ type Services struct {
 	config      *config.Config
 	log         *slog.Logger
 	ready       Ready
-	tap         tap
+	tap         tap               // lets a conformance scenario see the traffic
 	send        mcast.SendConfig  // for sending to groups; dial adds the group and the interface
 	roles       config.Roles      // what each multicast group is used for, so that none is used twice; only for the method serve
 	snapshotted []venue.Recording // the recordings with a snapshot service; a replay prepares their books
@@ -55,8 +55,8 @@ type Services struct {
 type shared struct {
 	opener *books.Opener // only of a node
 	books  *books.Images // only of a node; the source of images
-	images venue.Images
-	rounds *venue.Rounds
+	images venue.Images  // builds the state of all order books at a message, for snapshots
+	rounds *venue.Rounds // limits how often CME's snapshot loops repeat
 
 	// Later servers share the limits on disk reads of these first ones, even after they have stopped.
 	firstMold   *retransmit.Server
@@ -71,18 +71,20 @@ func (sh *shared) newServices(c *config.Config, log *slog.Logger, names *resolve
 	return &Services{sockets: sockets{host: mcast.HostOrSystem(c.Host.Host), resolver: names}, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
 }
 
-// newServices returns the only Services of a process.
+// newServices returns the Services of a process that is no node, such as a replay. They have nobody to share limits with.
 func newServices(c *config.Config, log *slog.Logger) *Services {
 	s := newShared(books.NewImages(c.Opener, log)).newServices(c, log, newResolver(context.Background()))
 	s.roles = c.ReceivedGroups()
 	return s
 }
 
-// An offer is what the servers of one channel, or of the top level, serve: their keys, and the source of their messages.
+// An offer is what the servers of one channel, or of the top level, serve: their configuration keys, and the source of
+// their messages.
 type offer struct {
 	keys config.Services
 
-	// These name the source of the messages. The method withSettings fills in the rest.
+	// These name the source of the messages, for MoldUDP64 and for a venue's own protocol. The method withSettings fills in
+	// the rest.
 	mold  retransmit.Config
 	venue venue.Config
 
@@ -113,8 +115,10 @@ func (o offer) parts(c *config.Config) (parts []part) {
 		p.open = func(s *Services) error { return open(s, s.withSettings(o)) }
 		parts = append(parts, p)
 	}
+	// These settings stay empty unless a server uses them, so that their change replaces no other server.
 	var sending, refreshing string
-	if len(options.Answers) > 0 || keys.SnapshotGroup.Snapshots.IsValid() {
+	sendsToGroups := len(options.Answers) > 0 || keys.SnapshotGroup.Snapshots.IsValid()
+	if sendsToGroups {
 		sending = settingsOf(keys.Interface)
 		if c.TTL != nil {
 			sending += settingsOf(*c.TTL)
@@ -128,7 +132,9 @@ func (o offer) parts(c *config.Config) (parts []part) {
 	if keys.Requests != "" {
 		add("retransmit_listen", (*Services).openRequests, keys.Requests, sending, refreshing, c.MTU, c.VenueLimits)
 	}
-	ofUnit := map[uint8]int{} // A port keeps its name if that of another unit is removed.
+	// The ports are numbered within each unit (one of Cboe's sequences), so that a port keeps its name, and with it its clients,
+	// if the port of another unit is removed.
+	ofUnit := map[uint8]int{}
 	for _, port := range keys.SnapshotListen {
 		ofUnit[port.Unit]++
 		name := fmt.Sprintf("snapshot_listen %d of unit %d", ofUnit[port.Unit], port.Unit)
@@ -143,6 +149,7 @@ func (o offer) sendsRefreshes() bool {
 	return o.keys.SnapshotGroup.Snapshots.IsValid() && recovery.SnapshotServiceOf(o.keys.Feed) == recovery.SnapshotRefresh
 }
 
+// withSettings returns o with the settings of the process filled in.
 func (s *Services) withSettings(o offer) offer {
 	o.venue.Feed = o.keys.Feed
 	o.venue.Options = o.keys.Requests.Options()
@@ -227,6 +234,7 @@ func (s *Services) dial(o offer, group netip.AddrPort) (mcast.Socket, error) {
 	return socket, nil
 }
 
+// openRequests opens the request server. For NYSE, it also opens the group to which that server sends snapshots.
 func (s *Services) openRequests(o offer) error {
 	if err := readUsers(&o.venue, o.keys.Requests); err != nil {
 		return s.config.Wrong(o.keys.Path+"retransmit_listen", err)
@@ -248,6 +256,7 @@ func (s *Services) openRequests(o offer) error {
 	return nil
 }
 
+// listenRequests binds a request server in the protocol of the feed. refresh is the socket for NYSE's snapshots, or nil.
 func (s *Services) listenRequests(o offer, refresh mcast.Socket) (server, error) {
 	addr, err := s.bindableIPv4(o.keys.Requests.Address())
 	if err != nil {
@@ -266,7 +275,7 @@ func (s *Services) listenRequests(o offer, refresh mcast.Socket) (server, error)
 		s.open = append(s.open, bound.UDP)
 		o.venue.Sockets.UDP = s.tap.Socket(bound.UDP, netip.AddrPort{})
 	}
-	for _, g := range o.venue.Options.Answers {
+	for _, g := range o.venue.Options.Answers { // Some venues send their answers to multicast groups.
 		socket, err := s.dial(o, g.Addr)
 		if err != nil {
 			return nil, err
@@ -292,14 +301,14 @@ func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retr
 	return server, nil
 }
 
-// openSnapshots opens one port of GLIMPSE or of a spin server. Without a login file of its own, it uses that of the request
-// server.
+// openSnapshots opens one TCP port for snapshots: Nasdaq's GLIMPSE, or Cboe's spin server. Without a login file of its own, it
+// uses that of the request server.
 func (s *Services) openSnapshots(o offer, port config.SnapshotPort) error {
 	cfg := o.venue
 	cfg.Recordings = func() []venue.Recording {
 		return slices.DeleteFunc(slices.Clone(o.venue.Recordings()), func(r venue.Recording) bool {
 			f := r.View.Feed()
-			isConverted := f.Name != o.keys.Feed
+			isConverted := f.Name != o.keys.Feed // as in a replay with --as
 			isOtherUnit := port.Unit != 0 && f.Unit != uint32(port.Unit)
 			return isConverted || isOtherUnit
 		})
@@ -338,7 +347,7 @@ func atMostOne(_ config.SnapshotPort, served []venue.Recording) error {
 // another.
 func anyNumber(config.SnapshotPort, []venue.Recording) error { return nil }
 
-// openLoop opens the groups of CME's snapshot loop.
+// openLoop opens the groups of CME's snapshot loop, which keeps sending the order books without any request.
 func (s *Services) openLoop(o offer) error {
 	groups := o.keys.SnapshotGroup
 	socket, err := s.dial(o, groups.Snapshots)

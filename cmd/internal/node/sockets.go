@@ -15,10 +15,10 @@ import (
 // lookupLimit is how long the name of a local address may delay a start.
 const lookupLimit = 2 * time.Second
 
-// A resolver looks up each name only once, so that a failure of the DNS delays many servers no longer than one.
+// A resolver looks up each name only once, so that a failed DNS delays the start by one timeout, and not by one for each server.
 type resolver struct {
 	ctx     context.Context
-	results map[string]error
+	results map[string]error // by host; the empty host means all interfaces, and needs no lookup
 }
 
 func newResolver(ctx context.Context) *resolver { return &resolver{ctx, map[string]error{"": nil}} }
@@ -62,7 +62,7 @@ func (s *sockets) bindable(addr config.Address) (config.Address, error) {
 	return config.Address(net.JoinHostPort(host, port)), s.resolver.lookUp(host)
 }
 
-// bindableIPv4 is bindable for a request server.
+// bindableIPv4 is like bindable, but returns the numeric IPv4 address that a request server needs.
 func (s *sockets) bindableIPv4(addr config.Address) (netip.AddrPort, error) {
 	addr, err := s.bindable(addr)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *sockets) bindableIPv4(addr config.Address) (netip.AddrPort, error) {
 	return addr.ResolveUDP()
 }
 
-// listenTCP keeps to the family of a numeric address. Otherwise 0.0.0.0 would include [::].
+// listenTCP opens a TCP port. For a numeric address it names the IP version, because Go would otherwise open 0.0.0.0 for IPv6 too.
 func (s *sockets) listenTCP(addr config.Address) (net.Listener, error) {
 	addr, err := s.bindable(addr)
 	if err != nil {

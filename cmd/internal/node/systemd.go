@@ -49,11 +49,12 @@ func notify(log *slog.Logger, state string, fds ...int) {
 // feedWatchdog feeds the watchdog of the unit until ctx is done, but only while
 // check succeeds. It returns at once if the unit has no watchdog.
 func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
-	limit, _ := daemon.SdWatchdogEnabled(false) // systemd sets only valid values.
+	const unsetEnv = false
+	limit, _ := daemon.SdWatchdogEnabled(unsetEnv) // systemd sets only valid values.
 	if limit == 0 {
 		return
 	}
-	every := max(limit/4, time.Millisecond)
+	every := max(limit/4, time.Millisecond) // So one slow check causes no restart.
 	for ctx.Err() == nil {
 		checking, cancel := context.WithTimeout(ctx, every)
 		if err := check(checking); err == nil {
@@ -66,8 +67,8 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// fdStore implements mcast.FDStore. It passes the sockets of the lines to systemd, which keeps them open while the process
-// restarts. The kernel buffers the packets meanwhile, so a short restart loses nothing.
+// fdStore implements mcast.FDStore. It passes the sockets that receive the feeds to systemd, which keeps them open while the
+// process restarts. The kernel buffers the packets meanwhile, so a short restart loses nothing.
 type fdStore struct {
 	log *slog.Logger
 
@@ -78,7 +79,8 @@ type fdStore struct {
 // newFDStore begins with the sockets of the previous process.
 func newFDStore(log *slog.Logger) *fdStore {
 	s := &fdStore{log: log, fds: map[string]int{}}
-	for _, f := range activation.Files(true) {
+	const unsetEnv = true
+	for _, f := range activation.Files(unsetEnv) {
 		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0) // Unlike the file, its duplicate stays out of Go's network poller.
 		f.Close()
 		if err != nil {
@@ -91,7 +93,7 @@ func newFDStore(log *slog.Logger) *fdStore {
 	return s
 }
 
-// Claim implements mcast.FDStore.
+// Claim implements mcast.FDStore. It returns the kept sockets that have one of these names, and closes all others.
 func (s *fdStore) Claim(names []string) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,13 +109,13 @@ func (s *fdStore) Claim(names []string) map[string]int {
 	return claimed
 }
 
-// Keep implements mcast.FDStore.
+// Keep implements mcast.FDStore. It passes a socket to systemd, in place of an earlier one with that name.
 func (s *fdStore) Keep(name string, fd int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drop(name)
 	s.fds[name] = fd
-	// Without FDPOLL=0, systemd closes a receive ring when its interface goes down.
+	// Without FDPOLL=0, systemd closes a packet socket with a receive ring when its interface goes down.
 	notify(s.log, "FDSTORE=1\nFDPOLL=0\nFDNAME="+name, fd)
 }
 

@@ -14,14 +14,14 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// This file makes the HTTP port a part of the node. Package httpd has the pages. The code here gives them the node's
-// status, and keeps the port and its WebSocket clients open across a reload.
+// This file makes the HTTP port a part of the node, that is, a server that opens and fails on its own. Package httpd has the
+// pages. The code here gives them the node's status, and keeps the port and its WebSocket clients open across a reload.
 
 // A site is what the HTTP port of a node shows.
 type site struct {
-	pages    httpd.Config    // Its Describe returns only the role and the channels.
-	books    func(*Services) // sets Services.live; may be nil
-	settings string          // a change of these replaces the port, as in part.settings
+	pages    httpd.Config    // Its Describe returns only the role and the channels; serveSite adds the rest of the status.
+	books    func(*Services) // adds the server of live order books as Services.live; may be nil
+	settings string          // If this text changes at a reload, the port is closed and opened again.
 }
 
 // liveBooksOf returns a site.books for the recordings of a catalog.
@@ -55,6 +55,7 @@ func (n *node) webParts(c *config.Config, w site) []part {
 	return []part{{name: "http", kind: health.NotServing, settings: settings, open: open}}
 }
 
+// serveSite adds the task that serves w on port to s, and the update that applies a new list of allowed networks.
 func (n *node) serveSite(s *Services, port *httpd.Port, w site) {
 	p := &pages{config: w.pages, current: &n.current}
 	p.config.Port = port
@@ -89,14 +90,14 @@ type pages struct {
 	current *atomic.Pointer[config.Config]
 
 	mu       sync.Mutex
-	settings string
+	settings string // those with which handler was built
 	handler  http.Handler
 	stop     context.CancelFunc // of the handler
 }
 
 func (p *pages) serve(ctx context.Context, port *httpd.Port) error {
 	p.stop = func() {}
-	p.latest(ctx) // The handler begins to measure the disk.
+	p.latest(ctx) // The handler is built now, so that it measures the disk before the first request.
 	return port.Serve(ctx, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.latest(ctx).ServeHTTP(w, r) }))
 }
 
@@ -107,7 +108,7 @@ func (p *pages) latest(ctx context.Context) http.Handler {
 	c, cfg := p.current.Load(), p.config
 	cfg.Zone = c.Zone.Location()
 	cfg.Schemas = c.SchemasFor
-	if cfg.Captures {
+	if cfg.Captures { // Only the node of "moldtape capture" uses these keys.
 		cfg.Pprof = c.Pprof
 		cfg.Signs = c.EvidenceKey != ""
 		cfg.Stamps = c.EvidenceTSA != ""

@@ -1,11 +1,12 @@
-// Package simulation holds the test that plays the life of a plant: a venue, two sites, a bucket
-// and backups, for days of virtual time. The sites run the real commands through cli.MainOn.
+// Package simulation holds the test that plays the life of a plant, which is a whole installation: a venue, two sites, a
+// bucket and backups, for days of virtual time. The sites run the real commands through cli.MainOn.
 // Only their disks, sockets, clocks and signals are simulated.
 //
 //	seed ──draw──▶ script ──play──▶ finding ──shrink──▶ script in testdata
 //
 // A script names the features of the plant, and lists what happens to it. After each event, an oracle
-// compares the archives with what the venue has sent. It shares no rule with the program.
+// compares the archives with what the venue has sent. The oracle shares no rule with the program. A finding is a difference that
+// it reports, and shrinking reduces the script to what is needed to show it.
 //
 //	go test ./cmd/internal/simulation                                   plays the scripts and some seeds
 //	MOLDTAPE_SEED=N go test ./cmd/internal/simulation -v -search 10m    plays new seeds, and counts what occurs

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// keyPoll is how soon ReadKeys notices the end of its context, or a return to the foreground.
 const keyPoll = 100 * time.Millisecond
 
 // ReadKeys lets a user control a running replay. It switches the terminal to single keys without echo, and passes each key
@@ -34,7 +35,7 @@ func ReadKeys(ctx context.Context, stdin any, handle func(key rune)) {
 		if mode, err := unix.IoctlGetTermios(fd, unix.TCGETS); err == nil && mode.Lflag&unix.ICANON != 0 {
 			original = new(*mode)
 			mode.Lflag &^= unix.ICANON | unix.ECHO
-			mode.Cc[unix.VMIN], mode.Cc[unix.VTIME] = 1, 0
+			mode.Cc[unix.VMIN], mode.Cc[unix.VTIME] = 1, 0  // A read returns with the first byte, and has no timeout.
 			_ = unix.IoctlSetTermios(fd, unix.TCSETS, mode) // If it fails, keys need Enter.
 		}
 		ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(keyPoll.Milliseconds()))

@@ -20,12 +20,14 @@ import (
 func (q *Stderr) Logger(json bool, level slog.Level) (log *slog.Logger, flush func()) {
 	q.SetLog(json, level)
 	all := &repeats{minutes: map[string]*minute{}}
-	either := eitherFormat{&q.isJSON, newHandler(q, false, &q.level), newHandler(q, true, &q.level)}
+	const asText, asJSON = false, true
+	either := eitherFormat{&q.isJSON, newHandler(q, asText, &q.level), newHandler(q, asJSON, &q.level)}
 	return slog.New(repeatFilter{Handler: either, repeats: all}), all.flush
 }
 
 // SetLog changes the format and the level of all loggers of q, also of those that are in use.
 func (q *Stderr) SetLog(json bool, level slog.Level) {
+	// The notice about dropped lines bypasses the queue of q, so it has its own logger.
 	q.notice.Store(slog.New(newHandler(q.out, json, level)))
 	q.isJSON.Store(json)
 	q.level.Set(level)
@@ -67,7 +69,7 @@ func newHandler(w io.Writer, json bool, level slog.Leveler) slog.Handler {
 	return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: withoutStackTrace})
 }
 
-// withoutStackTrace reduces an error to its message. Those of Pebble would print a stack trace.
+// withoutStackTrace reduces an error to its message. The errors of the database Pebble would print a stack trace.
 func withoutStackTrace(_ []string, a slog.Attr) slog.Attr {
 	if err, ok := a.Value.Any().(error); ok {
 		a.Value = slog.StringValue(err.Error())
@@ -75,7 +77,8 @@ func withoutStackTrace(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// forTerminal makes the message and all texts Plain, because tint passes escape sequences on.
+// forTerminal escapes the control characters in the message and in all texts, because tint passes escape sequences on.
+// The level keeps its type, so that tint can colour it.
 func forTerminal(_ []string, a slog.Attr) slog.Attr {
 	_, isLevel := a.Value.Any().(slog.Level)
 	if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny && !isLevel {
@@ -110,6 +113,7 @@ type repeatFilter struct {
 	scope string // the attributes of the logger, so that each channel has its own count
 }
 
+// repeats has the counts that all loggers of one Logger call share, by scope, message and subjects.
 type repeats struct {
 	mu      sync.Mutex
 	minutes map[string]*minute
@@ -148,7 +152,7 @@ func (f repeatFilter) count(r slog.Record) int {
 	m := f.minutes[key]
 	if m == nil {
 		if len(f.minutes) == maxCounted {
-			return 1
+			return 1 // The table is full, so the message passes as if it were the first.
 		}
 		m = &minute{handler: f.Handler, timer: time.AfterFunc(time.Minute, func() {
 			f.mu.Lock()

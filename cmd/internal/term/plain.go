@@ -28,6 +28,7 @@ func Fprintf(w io.Writer, format string, args ...any) {
 // Fprintln is like fmt.Fprintln, but makes each argument Plain.
 func Fprintln(w io.Writer, args ...any) { fmt.Fprintln(w, plainValues(args)...) }
 
+// A plainValue is formatted like its value, with the same verb and flags, and then made Plain.
 type plainValue struct{ value any }
 
 func (p plainValue) Format(f fmt.State, verb rune) {
@@ -54,7 +55,7 @@ func (p plainJSON) Write(text []byte) (int, error) {
 			plain = utf8.AppendRune(plain, r)
 			continue
 		}
-		for _, unit := range utf16.AppendRune(nil, r) {
+		for _, unit := range utf16.AppendRune(nil, r) { // JSON writes a rune above U+FFFF as two escapes.
 			plain = fmt.Appendf(plain, `\u%04x`, unit)
 		}
 	}

@@ -25,7 +25,7 @@ func fileOf(stream any) *os.File {
 	return f
 }
 
-// Size returns the size of a terminal, and false if the stream is none.
+// Size returns the size of a terminal, or 80 by 24 if that is unknown. ok is false if the stream is no terminal.
 func Size(stream any) (columns, rows int, ok bool) {
 	size, err := unix.IoctlGetWinsize(int(fileOf(stream).Fd()), unix.TIOCGWINSZ) // It fails for a nil file.
 	if err != nil || size.Col == 0 || size.Row == 0 {
@@ -76,14 +76,16 @@ func newBar(w io.Writer, name string, amount func(uint64) string) (update func(d
 				mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage(), decor.Any(describe)))
 		})
 		if bar != nil {
-			bar.SetTotal(int64(min(total, 1<<62)), false)
-			bar.SetCurrent(int64(min(done, 1<<62)))
+			const largest, isComplete = 1 << 62, false // The limit keeps the numbers within an int64.
+			bar.SetTotal(int64(min(total, largest)), isComplete)
+			bar.SetCurrent(int64(min(done, largest)))
 		}
 	}
 	return update, func() {
-		once.Do(func() {})
+		once.Do(func() {}) // No later update may create the bar.
 		if bar != nil {
-			bar.Abort(true)
+			const erase = true
+			bar.Abort(erase)
 		}
 		p.Wait()
 	}
@@ -99,7 +101,7 @@ type rateEstimate struct {
 
 // next returns the text for the current progress, or "" while there is no rate.
 func (f *rateEstimate) next(now time.Time, done, total int64) string {
-	beginsPass := f.last == 0 || done < f.last
+	beginsPass := f.last == 0 || done < f.last // A job that reads its input twice counts from the beginning again.
 	if beginsPass {
 		f.began = now
 		f.first = done

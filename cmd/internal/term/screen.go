@@ -19,13 +19,13 @@ func Redraw(w io.Writer, text string, columns, rows int) {
 		case len(runes) <= width:
 			lines = append(lines, line)
 		case strings.Contains(line, "  "): // Only a Table has two spaces in a row.
-			cells := string(runes[:width-1]) // A part of a number would mislead, so the last cell goes.
+			cells := string(runes[:width-1]) // A part of a number would mislead, so the last cell is left out.
 			lines = append(lines, cells[:strings.LastIndexByte(cells, ' ')+1]+"…")
 		default:
 			lines = append(lines, wrap(runes, width)...)
 		}
 	}
-	// The last row holds the cursor.
+	// The last row holds the cursor, and the one above it the count of omitted lines.
 	if shown := max(rows-2, 1); len(lines) > shown+1 {
 		lines = append(lines[:shown], fmt.Sprintf("… and %d more lines", len(lines)-shown))
 	}

@@ -21,7 +21,7 @@ func ShellWord(text string) string {
 func Commander(common ...string) func(verb, recording string, flags ...string) string {
 	return func(verb, recording string, flags ...string) string {
 		words := slices.Concat([]string{recording}, flags, common)
-		if strings.HasPrefix(recording, "-") {
+		if strings.HasPrefix(recording, "-") { // The name would be read as a flag, so it goes behind "--".
 			words = slices.Concat(flags, common, []string{"--", recording})
 		}
 		line := "moldtape " + verb

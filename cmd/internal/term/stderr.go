@@ -30,14 +30,14 @@ type Stderr struct {
 	writes  chan queuedWrite
 	dropped atomic.Uint64
 	notice  atomic.Pointer[slog.Logger] // reports dropped lines; it writes directly to out
-	level   slog.LevelVar
-	isJSON  atomic.Bool
+	level   slog.LevelVar               // of the loggers that write to this queue; see SetLog
+	isJSON  atomic.Bool                 // their format
 }
 
 type queuedWrite struct {
 	data []byte
-	done chan struct{}
-	last bool
+	done chan struct{} // is closed after the write
+	last bool          // ends the goroutine
 }
 
 // NewStderr starts the goroutine. Finish ends it.
@@ -55,10 +55,11 @@ func NewStderr(out io.Writer) *Stderr {
 
 func (q *Stderr) run() {
 	var reported uint64
-	for w := (queuedWrite{}); !w.last; close(w.done) {
-		w = <-q.writes
+	for {
+		w := <-q.writes
 		n := q.dropped.Load()
 		notice := q.notice.Load()
+		// Dropped lines are reported when the reader has caught up, so that one stall causes one notice.
 		if n > reported && len(q.writes) == 0 && notice != nil {
 			line := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped because stderr was not read", 0)
 			line.Add("log_dropped", n-reported)
@@ -68,6 +69,10 @@ func (q *Stderr) run() {
 		}
 		if _, err := q.out.Write(w.data); err != nil {
 			q.dropped.Add(1)
+		}
+		close(w.done)
+		if w.last {
+			return
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 )
 
-// Comma formats a number from 0 with commas between thousands.
+// Comma formats a number, which must not be negative, with commas between thousands.
 func Comma[N ~int | ~int64 | ~uint64](n N) string {
 	return humanize.BigComma(new(big.Int).SetUint64(uint64(n)))
 }
@@ -58,13 +58,13 @@ func NewTable(w io.Writer, titles ...string) Table {
 	return t
 }
 
-// Row adds a row, and makes each cell Plain. Only the first cell may be indented.
+// Row adds a row, and escapes the control characters in each cell. Only the first cell may be indented.
 func (t Table) Row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
 		texts[i] = Plain(fmt.Sprint(cell))
 		if i > 0 {
-			// Two spaces would look like the next column, and many like the next row.
+			// A text from outside could forge a column with two spaces, or a row with enough spaces to wrap the line.
 			texts[i] = strings.ReplaceAll(texts[i], "  ", ` \x20`)
 		}
 	}
@@ -108,6 +108,7 @@ func (z Zone) String() string {
 	if name := z.Location.String(); name != "Local" {
 		return name
 	}
+	// Go calls the host's zone only "Local". Its name is in the target of this link.
 	link, _ := os.Readlink("/etc/localtime")
 	if _, name, ok := strings.Cut(link, "zoneinfo/"); ok {
 		return strings.TrimPrefix(name, "Etc/")

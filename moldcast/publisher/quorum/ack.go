@@ -15,8 +15,8 @@ import (
 // Sizes of an acknowledgement, in bytes.
 const (
 	AckSize = 102
-	ackBody = AckSize - ackTag
-	ackTag  = 16
+	ackBody = AckSize - ackTag // the signed fields
+	ackTag  = 16               // the signature
 
 	ackMagic   = 0x4D41 // "MA"
 	ackVersion = 1
@@ -46,12 +46,12 @@ func (n NodeID) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
 type Ack struct {
 	Session moldcast.Session
 	Node    NodeID
-	Place   uint64         // a hash of machine and directory, or 0
+	Place   uint64         // a hash of machine and directory, or 0; it shows that a new archive has replaced another
 	Epoch   uint64         // counts the starts of captures into the archive, from 1
 	Counter uint64         // counts the acknowledgements of an epoch, from 1
 	Held    moldcast.Range // synced and without a hole; may be empty
 	Checked moldcast.Seq   // a message in Held, or 0
-	Check   uint64         // the AckCheck of that message; it reveals another stream with the same name
+	Check   uint64         // the AckCheck of that message; it reveals an archive with other messages under this session's name
 }
 
 // Errors of AckCodec.Parse.

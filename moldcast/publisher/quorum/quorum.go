@@ -61,8 +61,8 @@ type ArchiveState uint8
 const (
 	ArchiveWhole    ArchiveState = iota // It counts towards the quorum.
 	ArchiveLate                         // It lacks the beginning of the session.
-	ArchiveOther                        // It holds another stream under the same name.
-	ArchiveUnproven                     // It reported more than was sent, and no message is compared yet.
+	ArchiveOther                        // It holds other messages under the same session name.
+	ArchiveUnproven                     // It has reported more than was sent, so it may hold an earlier run. No message is compared yet.
 )
 
 func (s ArchiveState) String() string { return [...]string{"whole", "late", "other", "unproven"}[s] }
@@ -147,7 +147,8 @@ func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s
 	case a.Epoch < r.Epoch, a.Epoch == r.Epoch && a.Counter <= r.Counter:
 		return AckOld
 	}
-	less := r.Epoch != 0 && (a.Held.Next < r.Held.Next || a.Held.First > r.Held.First)
+	isKnown := r.Epoch != 0 // Epochs count the starts of the archive's capture from 1.
+	less := isKnown && (a.Held.Next < r.Held.Next || a.Held.First > r.Held.First)
 	if less {
 		q.stats.Lowered++
 	}
@@ -158,6 +159,7 @@ func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s
 	r.addr = from
 	r.lastAck = now
 	r.ahead = r.ahead || a.Held.Next > s.Sent()
+	// An Ack has the hash of one stored message. It can be compared only while the sender still keeps that message.
 	if data, kept := s.Message(a.Checked); kept {
 		r.same = AckCheck(a.Checked, data) == a.Check
 		r.other = !r.same
@@ -217,7 +219,7 @@ func (q *Quorum) Seq(sent moldcast.Seq) moldcast.Seq {
 		return 1
 	}
 	slices.Sort(q.votes)
-	return max(1, min(q.votes[len(q.votes)-q.cfg.K], sent))
+	return max(1, min(q.votes[len(q.votes)-q.cfg.K], sent)) // K archives have reached the K-th highest vote.
 }
 
 // Archives appends the known archives in order of their first acknowledgement.

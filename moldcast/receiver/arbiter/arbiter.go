@@ -16,6 +16,12 @@ import (
 // reviewEvery is the shortest time between two checks of the rules that depend on silence.
 const reviewEvery = 25 * time.Millisecond
 
+// These are the values of the argument force of the methods that decide about waiting packets.
+const (
+	whenKnown = false // only about the packets of which enough is known
+	atOnce    = true  // about all, because no further packet will arrive
+)
+
 // An Arbiter turns the packets of one channel into recordings.
 //
 // A channel has redundant lines, each of which may lose, repeat or reorder packets. Its sender may also fail over, or
@@ -39,9 +45,11 @@ type Arbiter struct {
 	IsTrading bool
 
 	cfg     Config
-	channel *merge.Channel
+	channel *merge.Channel // the settings, counters and current time that all sessions share
 	sink    Sink
 
+	// A session is all that arrives under one name and unit. Its router assigns packets to takes, and its filler requests the
+	// gaps and stores the answers.
 	sessions   []*session
 	last       *session       // the session of the last packet, which saves a search
 	requests   []fill.Request // is reused by Poll
@@ -62,8 +70,8 @@ func New(cfg Config, sink Sink) *Arbiter {
 // Silence is the time after which a sender counts as silent.
 func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 
-// File returns Packet.File of the packet that is being stored. A TakeWriter needs it, because that packet may have waited
-// and is not always the one that was offered last.
+// File returns, during an import, from which capture file the packet is that is being stored. A TakeWriter needs it, because
+// that packet may have waited and is not always the one that was offered last.
 func (a *Arbiter) File() int32 { return a.channel.File }
 
 // Offer handles a packet of a line, and copies what it keeps. In all methods, now must be positive and must not decrease.
@@ -76,11 +84,11 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
 	}
 	s := a.session(p)
 	switch {
-	case s == nil:
+	case s == nil: // The session is not wanted, or too many are open.
 		a.Counters.WrongSession++
 	case s.router.Loaded:
 		s.router.Route(p)
-	default:
+	default: // The packet waits until the Sink has loaded the session's stored takes.
 		s.early.Push(a.channel, p)
 		s.load()
 	}
@@ -98,7 +106,7 @@ func (a *Arbiter) offerResent(s *session, p *merge.Packet) {
 	}
 	s.filler.QueueResent(p)
 	s.load()
-	s.filler.StoreResent(false)
+	s.filler.StoreResent(whenKnown)
 }
 
 // OfferAnswer handles the answer of a request server that an import has found in a capture file.
@@ -110,7 +118,7 @@ func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
 	} else if s != nil && p.Kind == moldcast.Data {
 		s.filler.QueueAnswer(p)
 		s.load()
-		s.filler.StoreAnswers(false)
+		s.filler.StoreAnswers(whenKnown)
 	}
 }
 
@@ -122,7 +130,7 @@ func (a *Arbiter) Deliver(now moldcast.Instant, packets []fill.Answer) (receipt 
 		answer := fill.FirstAnswer(packets)
 		packets = packets[len(answer):]
 		s := a.named(answer[0].Session, answer[0].Unit)
-		if answer[0].IsShared(a.channel) {
+		if answer[0].IsShared(a.channel) { // It answers another customer, so it is identified like a packet of a line.
 			s = a.find(idOf(&answer[0].Packet))
 		}
 		if s == nil || answer[0].Kind != moldcast.Data {
@@ -171,7 +179,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next mold
 	a.channel.Now = now
 	if now >= a.nextReview {
 		a.nextReview = now.Add(reviewEvery)
-		for _, s := range slices.Backward(a.sessions) {
+		for _, s := range slices.Backward(a.sessions) { // A review may close its session, which removes it from the list.
 			s.review()
 		}
 	}
@@ -179,10 +187,10 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next mold
 	next = moldcast.Never
 	for _, s := range a.sessions {
 		s.load()
-		s.router.DecideAll(false)
+		s.router.DecideAll(whenKnown)
 		var due moldcast.Instant
 		a.requests, due = s.filler.Poll(a.requests)
-		if s.isUndecided() {
+		if s.isUndecided() { // Waiting packets are examined every millisecond, but after an error of the Sink not before RetryAt.
 			due = min(due, max(now.Add(time.Millisecond), s.router.RetryAt))
 		}
 		next = min(next, due, now.Add(s.reviewWait()))
@@ -193,11 +201,11 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next mold
 // Close decides about all waiting packets and closes all takes. The Arbiter can
 // then be used again, and loads the sessions anew.
 func (a *Arbiter) Close(now moldcast.Instant) {
-	// No more packets arrive, so a take that its senders have left is over.
 	a.channel.Now = now
 	for _, s := range a.sessions {
-		s.router.DecideAll(true)
+		s.router.DecideAll(atOnce)
 	}
+	// No more packets arrive, so the clock skips the wait for reordered ones. A take that its senders have left is then over.
 	a.channel.Now = now.Add(2 * continuity.ReorderWindow)
 	for len(a.sessions) > 0 {
 		a.sessions[0].close()
@@ -224,13 +232,15 @@ func (a *Arbiter) Busy() bool {
 // Ending reports whether a session has announced its end, and all other takes
 // are over too.
 func (a *Arbiter) Ending() bool {
-	ending := a.channel.SawEnd
+	ending := a.channel.SawEnd // An End of Session was confirmed earlier.
 	for _, s := range a.sessions {
 		for _, t := range s.router.Takes {
-			if t.End == 0 && !s.over(t) {
+			hasAnnouncedEnd := t.End != 0
+			if !hasAnnouncedEnd && !s.over(t) {
 				return false
 			}
-			ending = ending || t.End != 0 && !t.Ended
+			awaitsConfirmation := hasAnnouncedEnd && !t.Ended
+			ending = ending || awaitsConfirmation
 		}
 	}
 	return ending
@@ -260,8 +270,8 @@ func (a *Arbiter) Stats() *measure.LineTotals {
 	return &sum
 }
 
-// SilentAt returns about when a source last failed to answer, or 0 if it does not count as silent. The request servers
-// have the lowest indexes.
+// SilentAt returns about when a source last failed to answer, or 0 if it does not count as silent. source is an index in
+// Config.Gap.Sources, where the request servers come first.
 func (a *Arbiter) SilentAt(now moldcast.Instant, source int) moldcast.Instant {
 	return a.channel.Gap.Pace.SilentAt(now, source)
 }

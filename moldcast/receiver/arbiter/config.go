@@ -13,21 +13,22 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// These limits keep stray packets from using unbounded memory.
 const (
 	maxSessions = 256
 	maxTakes    = 16      // that are open under one name
 	maxSenders  = 64      // of one session
-	maxJump     = 100_000 // messages above the head that need no confirmation
+	maxJump     = 100_000 // A packet that skips more messages is believed only when further packets confirm it.
 )
 
 // Config configures an Arbiter. A zero field selects its default.
 type Config struct {
 	Sessions  []moldcast.Session // the names to accept; empty accepts all
-	From      moldcast.Seq       // where a new take begins; 0 is its first packet
+	From      moldcast.Seq       // where a new take (see Sink) begins; 0 is its first packet
 	Lines     int                // the number of lines that may deliver each message; default 1
-	Feed      feed.Properties
-	Heartbeat time.Duration // the time between the packets of an idle sender; default 1 s
-	Gap       gap.Config
+	Feed      feed.Properties    // how the feed numbers its messages and names its sessions
+	Heartbeat time.Duration      // the time between the packets of an idle sender; default 1 s
+	Gap       gap.Config         // the sources of repairs, and how long a gap is requested
 
 	// KeepOpen keeps takes open until Close. Otherwise a take that is over is
 	// closed after a minute of silence.
@@ -60,8 +61,8 @@ var (
 	ErrUnwanted = takes.ErrUnwanted                    // The packets count as wrong_session.
 )
 
-// ID names one sequence of messages on a channel. A dated feed has no session names on the wire. There, Session is the
-// name that is derived from the day of the packet.
+// ID names one sequence of messages on a channel. Some feeds have no session names on the wire. They are called dated,
+// because Session is then derived from the day of the packet.
 type ID struct {
 	Session moldcast.Session
 	Unit    uint32 // tells apart the sequences that share a channel; see feed.Packet
@@ -84,11 +85,11 @@ type Sink interface {
 // Stored describes a take that was recorded earlier, with all that the Arbiter needs to continue it.
 type Stored struct {
 	Writer         merge.TakeWriter
-	Session        moldcast.Session // its name; only a dated feed needs it
-	Held           moldcast.Held    // its bounds, holes and doubts
-	IdleUntil      moldcast.Stamp   // see continuity.IdleUntil; 0 means Held.HeadTime
-	History        merge.History
-	Senders        []netip.Addr             // that TakeWriter.AddSender has received
-	StaleSenders   []moldcast.StaleSender   // that TakeWriter.AddStaleSender has received
-	SeqRegressions []moldcast.SeqRegression // that TakeWriter.AddSeqRegression has received
+	Session        moldcast.Session         // its name; only a dated feed needs it
+	Held           moldcast.Held            // its bounds, holes and doubts
+	IdleUntil      moldcast.Stamp           // the time of the last heartbeat that continued it; 0 means Held.HeadTime
+	History        merge.History            // when it was received; only an import needs that
+	Senders        []netip.Addr             // the addresses that have sent it
+	StaleSenders   []moldcast.StaleSender   // former senders that kept sending heartbeats or ends
+	SeqRegressions []moldcast.SeqRegression // heartbeats and ends with a lower number than was stored
 }

@@ -1,4 +1,4 @@
-// Package arbiter merges the lines of one channel into recordings, and requests what they lack.
+// Package arbiter merges the lines of one channel, which carry the same messages, into recordings, and requests what they lack.
 // It does no I/O: it takes the time as an argument, and passes its decisions to a [Sink].
 //
 // A take is the recording of one run of a sender's numbers under a session name. A restart of the sender begins another.
@@ -13,14 +13,14 @@
 //
 // # Sessions
 //
-// A session is everything that arrives under one name and unit. Its first packet opens it,
-// unless Config.Sessions names others. Then the packet counts as wrong_session. The packets
+// A session is everything that arrives under one name and unit (one of the sequences of a feed). Its first packet opens it.
+// If Config.Sessions names only other sessions, the packet counts as wrong_session instead. The packets
 // wait in memory until the Sink has loaded the stored takes. After an error of the Sink they
 // keep waiting, and the call is repeated every 100 ms. A single heartbeat or end begins no take.
-// An End of Session begins none while another address sends on its line. Its later repetitions are ignored too.
+// Nor does a repeated End of Session while another address sends on its line; its later repetitions are then ignored too.
 //
-// A take is over when its End of Session is confirmed. It is also over when no sender follows it
-// and the feed has continued with another take or session, or when it had fewer than 16 packets.
+// A take is over when its End of Session is confirmed. It is also over when no sender continues it any more,
+// and either the feed has moved on to another take or session, or the take had fewer than 16 packets.
 // Such a short take stays open if several senders have delivered it.
 // It is closed when it is over, has been silent for a minute, and has no open gap. The current take
 // of a session is closed last. A packet for a closed session loads it again.

@@ -1,6 +1,7 @@
 // This module loads and draws the timeline of a recording, for the views Day, Moment and Replay.
 // The plot shows the rate of messages. Lanes below it mark the holes (messages that are missing),
-// the repairs, the restarts of the capture, and the times in which a line was late.
+// the repairs, the restarts of the capture, and the times in which a line was late. A line is one of the redundant
+// multicast groups of a feed. The node divides the period into steps of equal length, and counts the messages of each.
 
 import {band, chartWidth, frame, gridLine, lane, laneHeight, laneMark, roundStep, timeAxis, top} from './chart.js';
 import {button, empty, h, note} from './dom.js';
@@ -29,7 +30,7 @@ import {brief, date, iso, millis, unixSecond} from './time.js';
  */
 
 const axisHeight = 26;
-const maxShades = 20; // More of them would hide the curve.
+const maxShades = 20; // A shade is a band across the plot that marks an event. More of them would hide the curve.
 
 /** @type {Loader<api.Timeline>} */
 const load = loader();
@@ -55,7 +56,8 @@ export function loadTimeline(recording, zoom, info) {
   const step = data.step_seconds * 1000;
   const end = 1000 * (unixSecond(last_time) + 1);
   const period = zoom ?? {from: Math.min(start, end - 1000), to: end};
-  // A long step shows its mean for a second. The recording or the zoom may end within it.
+  // A step of up to a second shows its count. A longer one shows messages per second, of the part that is covered:
+  // the recording or the zoom may end within it.
   const means = data.messages.map((messages, i) => {
     if (step <= 1000) return messages;
     const covered = clamp(Math.min(end, period.to) - start - i * step, 1000, step);
@@ -66,13 +68,14 @@ export function loadTimeline(recording, zoom, info) {
 
 /** @param {Period | null} zoom */
 function wantedSteps(zoom) {
-  // The steps of a short period are powers of ten, so it gets fewer than it requests.
+  // For a short period, the node rounds the length of a step up to a power of ten, so more steps must be requested.
   const isShort = zoom && zoom.to - zoom.from <= 10_000;
   return isShort ? clamp(Math.round(chartWidth()), 400, 2000) : Math.round(chartWidth() / 3);
 }
 
 /**
- * The node reads the messages of a short period, so a past period is rarely loaded again.
+ * Returns after how many milliseconds the timeline is loaded again. A past period rarely changes, and is loaded less often,
+ * because the node may have to read all its messages.
  * @param {Period | null} zoom
  * @param {api.Recording} [info]
  */
@@ -88,10 +91,14 @@ function maxAgeOf(zoom, info) {
  */
 export const eventClass = event => (event.awaited ? 'gap' : event.kind);
 
-/** @type {(kind: string) => string} */
+/**
+ * Messages that retention has deleted (pruned) share the lane of the holes.
+ * @type {(kind: string) => string}
+ */
 const laneOf = kind => (kind === 'pruned' ? 'hole' : kind);
 
 /**
+ * Draws the whole chart: the time axis, the plot and the lanes.
  * @param {Timeline} data
  * @param {Gestures & Markers & {attrs: Attrs, isLow?: boolean}} options A low timeline has no empty lanes.
  */
@@ -163,11 +170,11 @@ const stepStart = (data, i) => data.start + i * data.step;
  * @param {number} plotHeight
  */
 function plot(data, {x, width}, plotHeight) {
-  const most = Math.max(4, ...data.peak);
+  const most = Math.max(4, ...data.peak); // The linear axis has about four intervals, each of at least one message.
   const {ticks, share} = isLogarithmic ? logarithmicAxis(most) : linearAxis(most);
   /** @type {(rate: number) => string} */
   const y = rate => (top + plotHeight * (1 - share(rate))).toFixed(1);
-  /** @param {number[]} rates */
+  /** @param {number[]} rates become an SVG path with one level stair for each step. */
   const staircase = rates => {
     const stairs = rates.map((rate, i) => `V${y(rate)}H${x(stepStart(data, i + 1)).toFixed(1)}`);
     return `M${x(data.start)},${y(0)}${stairs.join('')}V${y(0)}`;
@@ -211,7 +218,7 @@ function marks(data, {x, width}, lanes, plotHeight) {
     ...data.events.map(e => ({lane: laneOf(e.kind), classes: eventClass(e), from: millis(e.from), to: millis(e.to)})),
     ...data.lines.late.map(span => ({lane: 'late', classes: 'late', from: millis(span.from), to: millis(span.to)})),
   ];
-  // The node may omit events, but the counts of its steps are complete.
+  // If the node has omitted events, the holes and repairs are also marked from the counts of the steps, which are complete.
   const steps =
     data.omitted_events > 0 ? [...marksOfSteps(data, 'hole', data.missing), ...marksOfSteps(data, 'repair', data.repaired)] : [];
   const visible = [...steps, ...events].filter(mark => lanes.includes(mark.lane) && mark.to >= data.from && mark.from < data.to);
@@ -229,7 +236,7 @@ function marks(data, {x, width}, lanes, plotHeight) {
   return h('g', null, backgrounds, visible.map(drawMark));
 }
 
-/** @type {(data: Timeline) => string} the time to which a peak refers */
+/** @type {(data: Timeline) => string} the time in which a peak was counted: a step, but at most a second */
 export const stepName = data => (data.step_seconds < 1 ? duration(data.step_seconds) : 'second');
 
 /** @param {Timeline} data */
