@@ -21,14 +21,14 @@ import (
 // and call [Archive.Record]. Any number of processes may read and write one directory at the same time.
 type Archive struct {
 	*settings
-	views   *Registry
+	views   *Registry // the Views that are loaded
 	backend Backend
 	local   *directory // the backend, or nil if that is no directory
 	writer  *writer    // nil unless the archive was opened with OpenWriter
 
-	resident  Resident
-	decisions decisionCache
-	schemas   schemaCache
+	resident  Resident      // see Archive.Resident
+	decisions decisionCache // see Archive.Decisions
+	schemas   schemaCache   // the venues' message schemas that were read from the audit log
 	closeOnce sync.Once
 }
 
@@ -39,6 +39,7 @@ func Open(dir string, o Options) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A backup commits its files in a side folder, and then moves them into place. MergeIncoming finishes that move.
 	if err := a.local.disk.MergeIncoming(); err != nil {
 		a.opts.Log.Warn("the newest files may seem to be missing", "err", err)
 	}
@@ -62,7 +63,7 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	if err := a.local.identity.Initialize(); err != nil {
 		return nil, err
 	}
-	root, err := a.local.disk.Anchor()
+	root, err := a.local.disk.Anchor() // With it, the writer notices if the directory is removed.
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +73,8 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	return a, nil
 }
 
-// CheckOwner fails for root if dir belongs to another user, who could not write root's files.
+// CheckOwner fails if this process runs as root and dir belongs to another user, who could not write the files that root
+// creates.
 func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.CheckOwner() }
 
 // OpenBackend returns an Archive that lies in another place than a directory; package bucket uses it.
@@ -135,7 +137,7 @@ func (a *Archive) Close() error {
 		if a.local != nil {
 			a.local.close()
 		}
-		a.views.env.tables.Purge()
+		a.views.env.tables.Purge() // This closes the open segments.
 	})
 	return a.Err()
 }
@@ -151,8 +153,8 @@ func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) { return a.backend.A
 // process of a capture that is one, so that the job does not delay the capture.
 func (a *Archive) Workers() int { return a.workers() }
 
-// KeepLogInMemory makes an archive read its whole audit log at the next comparison, and later only the new lines.
-// That is faster for a job with many channels, because the index would find the same long lines for each.
+// KeepLogInMemory makes later loads read the whole audit log once and then only its new lines, even with the check OwnLines.
+// That is faster for a job with many channels. One line of the log may name all channels, and would be read again for each.
 func (a *Archive) KeepLogInMemory() {
 	if a.local != nil {
 		a.local.audit.isRead.Store(true)
@@ -165,8 +167,8 @@ func (a *Archive) Uploads() bool {
 	return a.local != nil && a.local.uploads()
 }
 
-// BasePatchOn makes a new, empty directory show the segments of a recording in a bucket. A repair then
-// stores only what the recording lacks. Only package bucket calls it.
+// BasePatchOn makes a new, empty directory show the segments of a recording in a bucket. A repair into that directory then
+// stores only what the recording lacks, which is the patch. Only package bucket calls it.
 func (a *Archive) BasePatchOn(v *View) {
 	a.views.Show(v.ref, Sealed{Files: v.Segments(), Facts: v.Sealed().Facts})
 }
@@ -174,7 +176,7 @@ func (a *Archive) BasePatchOn(v *View) {
 // Archive returns the archive of the recording, for a job that was given only the View. The view layer itself never uses it.
 func (v *View) Archive() *Archive { return v.env.owner.(*Archive) }
 
-// The following methods implement viewOwner.
+// The following methods implement viewOwner, the interface through which a View reloads itself and changes its files.
 
 func (a *Archive) refresh(views ...*View) error {
 	_, err := a.backend.Load(views, FilesOnly)

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -24,7 +23,7 @@ import (
 // The audit log stores the hours; see package calendar. So they also exist for a channel that has never
 // received a packet, they reach the bucket and the auditor, and each change has its time.
 type Calendars struct {
-	Now    time.Time                 // its zone is that of the dates without hours
+	Now    time.Time                 // its time zone divides the dates that have no trading hours
 	Given  Hours                     // the configured hours, for the dates that have no stored ones
 	Stored map[string][]hours.Change // the changes in the audit log, by channel
 }
@@ -42,8 +41,11 @@ func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
 		if !e.Event.ChangesHours() {
 			continue
 		}
-		c := hours.Change{First: e.FirstDate, Last: e.LastDate, Stored: e.Time, Archive: e.Log, Source: e.Name, IsUndated: e.FirstDate == ""}
-		_ = json.Unmarshal(e.Calendar, &c.Calendar) // A form of a later version counts as no hours.
+		c := hours.Change{
+			First: e.FirstDate, Last: e.LastDate, IsUndated: e.FirstDate == "",
+			Stored: e.Time, Archive: e.Log, Source: e.Name,
+		}
+		_ = json.Unmarshal(e.Calendar, &c.Calendar) // Hours in the format of a later version count as no hours.
 		if e.Event == history.AuditHoursCorrected {
 			c.Correction = e.Reason
 		}
@@ -52,6 +54,8 @@ func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
 	return cs
 }
 
+// hoursEntries returns entries of the audit log that include all changes of hours. Without a usable index, it returns all
+// entries.
 func (a *Archive) hoursEntries(check Check) ([]AuditEntry, error) {
 	if check != WholeLog {
 		if entries, ok := a.indexedEntries(func(x *index.Index) []int64 { return x.Hours }); ok {
@@ -80,14 +84,15 @@ func (cs Calendars) Channels(name string) []string {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(cs.Stored)), maps.Keys(cs.Given.Channels))
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(channel string) bool {
-		return !strings.HasPrefix(cmp.Or(name, channel)+".", channel+".")
+		isChannelOrItsUnit := strings.HasPrefix(name+".", channel+".") // "cboe" and "cboe.3" both select "cboe".
+		return name != "" && !isChannelOrItsUnit
 	})
 }
 
 // Today returns the date of Now.
 func (cs Calendars) Today() string { return cs.Now.Format(time.DateOnly) }
 
-// OnlyDateOf returns the date of a recording that is known to begin and end on one, or else "".
+// OnlyDateOf returns the date of a recording that is known to begin and end on the same date, or else "".
 func (cs Calendars) OnlyDateOf(i Info) string {
 	day := cs.Of(i.BaseChannel()).DayAt(moldcast.TimeOrZero(i.Earliest))
 	if i.Earliest == nil || !day.Has(*i.Latest) {
@@ -102,15 +107,16 @@ func (cs Calendars) OnlyDateOf(i Info) string {
 func (cs Calendars) ExpectedUnits(channel, date string, recordings []Info) (names []string) {
 	var own []Info
 	for _, i := range recordings {
+		// Void recordings, such as deleted ones, and the raw copies of single lines say nothing about the units of a feed.
 		isJudged := !i.IsVoid() && !i.LineCopy && i.Earliest != nil
-		if isJudged && strings.HasPrefix(i.Channel, channel) && i.BaseChannel() == channel {
+		if isJudged && strings.HasPrefix(i.Channel, channel) && i.BaseChannel() == channel { // The prefix is only a cheap first test.
 			own = append(own, i)
 		}
 	}
 	h := cs.Of(channel)
 	day := h.Day(date)
 	if received, isRecorded := unitsWithin(own, day.Begin, day.End); isRecorded && received == nil {
-		return nil // The channel has another feed on this date.
+		return nil // On this date, the channel has recorded a feed without units.
 	}
 	units := h.On(date).Units
 	if units == nil {
@@ -122,10 +128,11 @@ func (cs Calendars) ExpectedUnits(channel, date string, recordings []Info) (name
 	return names
 }
 
-// unitsBefore returns the units of the last earlier day with a recording in its hours. A day without hours counts as a whole.
+// unitsBefore returns the units of the last earlier day on which anything was recorded within the trading hours. If a day has
+// no configured hours, all of it counts. Each pass of the loop steps back to the previous day that has a recording.
 func unitsBefore(h hours.History, day hours.Day, recordings []Info) hours.Units {
 	for {
-		var last moldcast.Stamp
+		var last moldcast.Stamp // the latest recorded time before the day
 		for _, i := range recordings {
 			if i.Earliest.Before(day.Begin) {
 				last = max(last, min(moldcast.StampOf(*i.Latest), moldcast.StampOf(day.Begin)-1))

@@ -7,8 +7,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// Retention must know every hold and every limit before each deletion, but these are only a few lines in an audit log of
-// years. This file filters them out once, and then follows the new lines of the log.
+// Before each deletion, retention must know every legal hold and every configured limit. But these are only a few lines in an
+// audit log of years. This file selects them once, and then follows the new lines of the log.
 
 // A decisionCache has the result of Archive.Decisions for a directory, and knows how far the audit log was read.
 type decisionCache struct {
@@ -20,7 +20,7 @@ type decisionCache struct {
 // Decisions returns the entries of the audit log that decide what must be kept: holds, releases,
 // trading hours and limits. Only the first call reads the whole log. The caller must not change them.
 func (a *Archive) Decisions() ([]AuditEntry, error) {
-	if a.local == nil {
+	if a.local == nil { // The archive is a bucket, which has no file to follow.
 		entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
 		var found []AuditEntry // A prune calls this for each segment, so the whole log is not copied.
 		for i := range entries {
@@ -33,8 +33,9 @@ func (a *Archive) Decisions() ([]AuditEntry, error) {
 	d := &a.decisions
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.follower.Shorten = history.WithoutRecordings
-	err := d.follower.Read(a.local.disk, func() { d.entries = nil }, func(e AuditEntry, _ int64) {
+	d.follower.Shorten = history.WithoutRecordings // Decisions do not need these long lists, which are slow to decode.
+	restart := func() { d.entries = nil }          // The follower calls it before it reads the log from the beginning.
+	err := d.follower.Read(a.local.disk, restart, func(e AuditEntry, _ int64) {
 		if e.Event.IsDecision() {
 			d.entries = append(d.entries, e)
 		}

@@ -15,8 +15,8 @@ import (
 //
 //   - The hold of a date covers each recording with a part of that date. It also covers the next one, if that may begin with
 //     messages of the date.
-//   - The hold of a redundant recording covers the recordings that replace it. A recording is redundant if it has mixed or
-//     repeated takes, and others now have all its messages.
+//   - The hold of a redundant recording covers the recordings that replace it. A recording is redundant if it mixes or repeats
+//     takes (the numberings between two restarts of a sender), and other recordings now have all its messages.
 //
 // A covered recording is "due" for an ordinary hold, which is the only kind that other code and version 1.2 know. The writer
 // places that hold before it seals the first segment, and retention searches again before it deletes.
@@ -74,6 +74,7 @@ func (a *Archive) readHoldLog() (holdLog, error) {
 		case history.AuditHold:
 			l.placed[e.Session] = position
 		case history.AuditRelease:
+			// The Session of an entry names the recording. A release ends its last hold, so the reason of that hold counts.
 			l.released[heldFor{e.Session, entries[l.placed[e.Session]].Reason}] = position
 		case history.AuditHoldDate:
 			l.dates = append(l.dates, DateHold{e.Channel, e.FirstDate, e.Reason, e, position})
@@ -87,10 +88,12 @@ func (a *Archive) readHoldLog() (holdLog, error) {
 	return l, err
 }
 
-// endsWith reports whether an entry releases the hold. A node can end only its own hold. A release that was made on the
-// bucket has a File, and ends those of all nodes.
+// endsWith reports whether an entry releases the hold. A bucket joins the audit logs of several nodes, and a node can end only
+// its own hold. But a release that was made on the bucket itself ends those of all nodes.
 func (h DateHold) endsWith(release AuditEntry) bool {
-	mayEnd := release.Log == h.entry.Log || release.File != ""
+	isOfSameNode := release.Log == h.entry.Log
+	wasMadeOnBucket := release.File != "" // See logDateHold.
+	mayEnd := isOfSameNode || wasMadeOnBucket
 	return mayEnd && release.Channel == h.Channel && release.FirstDate == h.Date
 }
 
@@ -129,7 +132,8 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 	}
 	for _, i := range infos {
 		first, isKnown := next[i.Channel]
-		if isKnown && i.HasEnd && i.Latest != nil && i.Latest.After(begin) && i.Latest.Before(*first.Earliest) {
+		hasEndedBetween := isKnown && i.HasEnd && i.Latest != nil && i.Latest.After(begin) && i.Latest.Before(*first.Earliest)
+		if hasEndedBetween {
 			delete(next, i.Channel)
 		}
 	}
@@ -143,11 +147,13 @@ func (h DateHold) successors(infos []Info) map[string]Info {
 func (s holdSearch) mayReachBack(v *View) bool {
 	held := moldcast.SetOf(v.Coverage())
 	lowest := held.Bounds().First
+	// A witness shows that another site has received the message live. firstFromLine caches the result of the read below.
 	isWitnessed := slices.ContainsFunc(v.Witnessed().Packets, func(p Observation) bool { return p.Seqs().Contains(lowest) })
 	if isWitnessed || v.firstFromLine.Load() == uint64(lowest) {
 		return false
 	}
 	for f := range v.Files() {
+		// The message is only in the bucket, and a writer must not wait for that read.
 		if s.isUrgent && f.State == Moved && f.Bounds.Seqs().Contains(lowest) {
 			return false
 		}
@@ -165,7 +171,7 @@ func mayReplace(i, redundant Info) bool {
 	if i.Channel != redundant.Channel || redundant.Earliest == nil {
 		return false
 	}
-	margin := time.Nanosecond
+	margin := time.Nanosecond // Overlaps excludes the end of its period.
 	if i.Session == redundant.Session {
 		margin = time.Hour // Its times may come from the clock of another site.
 	}
@@ -211,6 +217,7 @@ func (a *Archive) DueHolds(views []*View) (map[*View]*Hold, error) {
 	return holdSearch{}.find(a, views)
 }
 
+// find implements DueHolds.
 func (s holdSearch) find(a *Archive, views []*View) (_ map[*View]*Hold, err error) {
 	s.holdLog, err = a.readHoldLog()
 	if err != nil {
@@ -243,7 +250,7 @@ func (s holdSearch) place(a *Archive, views []*View) error {
 	due, failure := s.find(a, views)
 	for v, hold := range due {
 		e := AuditEntry{Event: history.AuditHold, Session: v.name, Reason: hold.Reason, By: hold.By}
-		if err := a.changeHold(v.ref, e); !errors.Is(err, ErrOnHold) {
+		if err := a.changeHold(v.ref, e); !errors.Is(err, ErrOnHold) { // ErrOnHold means that somebody else was faster.
 			failure = errors.Join(failure, err)
 		}
 	}
@@ -285,7 +292,7 @@ func (a *Archive) logDateHold(e AuditEntry) error {
 		return err
 	}
 	if a.local == nil {
-		e.File = a.Dir()
+		e.File = a.Dir() // This marks an entry that was made on a bucket; see endsWith.
 	}
 	return a.Audit(e)
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/index"
 )
 
-// This file finds recordings by their names, such as "itch/DAY1@2", and lists them. It returns only Refs; Archive.Load then
-// reads the recordings. Names that mean a time, such as "itch/yesterday", are resolved by package span.
+// This file finds recordings by their names, such as "itch/DAY1@2", and lists them. That name means take 2 of the session DAY1
+// on the channel itch; a take begins when a sender restarts its numbers. It returns only Refs; Archive.Load then reads the
+// recordings. Names that mean a time, such as "itch/yesterday", are resolved by package span.
 
 // Find resolves CHANNEL/SESSION or SESSION. Both may end in @TAKE; the default
 // is take 1. Errors wrap ErrNotFound or ErrAmbiguous and list the candidates.
@@ -30,7 +31,7 @@ func (a *Archive) Find(name string) (Ref, error) {
 // matching returns the recordings that a name may mean. It lists no directory of a channel.
 func (a *Archive) matching(name string) ([]Ref, error) {
 	channel, session := SplitName(name)
-	r, isValid := disk.ParseSession(cmp.Or(channel, "any"), session)
+	r, isValid := disk.ParseSession(cmp.Or(channel, "any"), session) // The parser needs some channel; the selection ignores "any".
 	if !isValid {
 		return nil, nil
 	}
@@ -39,7 +40,8 @@ func (a *Archive) matching(name string) ([]Ref, error) {
 	if err != nil || len(found) > 0 {
 		return found, err
 	}
-	// The recording may have been deleted. After an error, it is not found.
+	// The folder of the recording may have been deleted by hand. The audit log still names it, and a load then lists it with
+	// that fault. If the load fails, the recording is just not found.
 	_ = a.loadIndexed(func(x *index.Index) []Ref { return x.Named(r.Session) })
 	return a.selected(s)
 }

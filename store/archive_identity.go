@@ -10,7 +10,8 @@ import (
 )
 
 // Each directory has a random ID in its file archive.json. It distinguishes the archive from all others: in the
-// acknowledgements to a publisher, and in a bucket to which several nodes upload. A bucket itself has no ID.
+// acknowledgements to a publisher, and in a bucket to which several nodes upload. A bucket itself has no ID, so for a bucket
+// (a.local is nil) these methods return ErrInBucket.
 
 // Identity tells a publisher which archive has acknowledged its messages, and whether that archive has restarted since.
 type Identity struct {
@@ -42,7 +43,8 @@ func (a *Archive) ID() (string, error) {
 	return hex.EncodeToString(id.ID), nil
 }
 
-// RenewID gives a directory another ID, and logs the reason.
+// RenewID gives a directory another ID, and logs the reason. The uploader calls it for a copied or restored directory, whose
+// folder in the bucket has another history.
 func (a *Archive) RenewID(reason string) error {
 	if a.local == nil {
 		return ErrInBucket

@@ -11,13 +11,14 @@ import (
 // retention say. It is written to both the audit log and the manifest, and counts if either has it, so one damaged line
 // releases nothing. View.Protection reads it, and archive_dueholds.go extends holds to later recordings.
 
-// Hold protects a recording from removal until Release. The argument by names
-// the user. A hold that is unlogged or borrowed may be placed again. Errors wrap
-// ErrNotFound, ErrOnHold or ErrReason.
+// Hold protects a recording from removal until Release. The argument by names the user. An existing hold may be placed again
+// if the audit log has lost it, or if it is only borrowed from another recording; see Protection. Errors wrap ErrNotFound,
+// ErrOnHold or ErrReason.
 func (a *Archive) Hold(r Ref, reason, by string) error {
 	if err := a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by}); err != nil {
 		return err
 	}
+	// A repair has stored the messages of a redundant recording again, in other recordings. Those need the hold too.
 	if !a.views.view(r).Activity().Redundant {
 		return nil
 	}
@@ -55,7 +56,7 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 	}
 	return v.Change(func(c *Change) error {
 		p := c.Protection()
-		hasLastingHold := p.Hold != nil && !p.Unlogged && !p.Borrowed
+		hasLastingHold := p.Hold != nil && !p.Unlogged && !p.Borrowed // Any other hold may be placed again.
 		switch {
 		case e.Event == history.AuditHold && hasLastingHold:
 			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, p.Hold.Reason)
@@ -63,7 +64,7 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
 		}
 		e = a.stamped(e)
-		line := history.Entry{Released: true}
+		line := history.Entry{Released: true} // for the manifest, while e is for the audit log
 		if e.Event == history.AuditHold {
 			line = history.Entry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: e.Time}}
 		}

@@ -68,7 +68,7 @@ func (q Query) selects(i Info) bool {
 	}
 	faultHidesTimes := times.To == 0 && !i.Verdict.Sound()
 	if i.State == Live || faultHidesTimes {
-		times.To = Forever
+		times.To = Forever // Its end is unknown, so it may reach into any later period.
 	}
 	return times.From <= q.period().To && q.From <= times.To
 }
@@ -149,17 +149,19 @@ func (a *Archive) Load(q Query) (Recordings, error) {
 	case len(q.Refs) > 0:
 		return a.loadRefs(q.Refs, q.Check)
 	case q.OnlyUnsealed:
-		err := a.loadIndexed(func(*index.Index) []Ref { return nil }) // That always loads the recordings in journals.
-		return Recordings{Views: a.loadedWhere(func(v *View) bool { return len(v.fileSet().runs) > 0 })}, err
+		// loadIndexed always adds the recordings in journals, so the search need find nothing.
+		err := a.loadIndexed(func(*index.Index) []Ref { return nil })
+		hasPartInJournal := func(v *View) bool { return len(v.fileSet().runs) > 0 }
+		return Recordings{Views: a.loadedWhere(hasPartInJournal)}, err
 	case q.hasChannelOrPeriod():
 		shared, err := a.loadPeriod(q)
 		return Recordings{Views: a.loadedWhere(func(v *View) bool { return q.selects(v.Info()) }), Shared: shared}, err
 	case q.NeedsView != nil && a.isLarge():
-		shared, err := a.local.loadNeeded(new(lastRefresh), q.NeedsView, q.Check)
+		shared, err := a.local.loadNeeded(new(lastRefresh), q.NeedsView, q.Check) // A new lastRefresh forces a listing.
 		views := a.views.Views()
 		return Recordings{Views: views, Cached: a.local.cache.infosExcept(views, q.NeedsView), Shared: shared}, err
 	}
-	shared, err := a.backend.Load(nil, q.Check)
+	shared, err := a.backend.Load(nil, q.Check) // Without Views, it loads all recordings.
 	return Recordings{Views: a.views.Views(), Shared: shared}, err
 }
 
@@ -220,7 +222,8 @@ func (a *Archive) loadWithNeighbours(channel string, period Times) error {
 // loadNewest loads at least the newest recording of a channel, and of each of its units.
 func (a *Archive) loadNewest(channel string) error {
 	err := a.loadIndexed(func(x *index.Index) []Ref { return x.Newest(channel, Forever) })
-	// Such a recording does not count as the newest one, but the index cannot know that. So the true one may be any other.
+	// A recording from an unknown sender, or a damaged one without messages, does not count as the newest one. The index
+	// cannot know that, so the true newest one may be any other, and all of the channel are loaded.
 	doesNotCount := func(i Info) bool { return i.UnknownSender || i.Fault != "" && i.Messages == 0 }
 	if slices.ContainsFunc(infosOf(a.views.Views()), doesNotCount) {
 		return a.loadIndexed(func(x *index.Index) []Ref { return x.During(channel, Times{To: Forever}) })
@@ -231,7 +234,7 @@ func (a *Archive) loadNewest(channel string) error {
 // loadIndexed loads what a search finds in the index. Without an index, as in a bucket, it loads all recordings.
 func (a *Archive) loadIndexed(find func(*index.Index) []Ref) error {
 	if a.local != nil {
-		if x, err := a.local.index(); err == nil { // The load of all recordings reports the reason for an error.
+		if x, err := a.local.index(); err == nil { // After an error, the load of all recordings below reports its cause.
 			return a.local.loadWithJournals(find(x))
 		}
 	}
@@ -250,6 +253,8 @@ func Near(times map[Ref]Times, period Times) map[Ref]bool {
 	previous := map[string]Ref{}         // the last recording of each channel so far
 	first := map[string]moldcast.Stamp{} // the earliest time of each channel
 	for _, r := range refs {
+		// The recordings come in the order of their beginnings. A zero From means that one has no times, or that r is the
+		// first.
 		before := times[previous[r.Channel]]
 		first[r.Channel] = moldcast.MinNonZero(first[r.Channel], times[r].From)
 		near[r] = before.From <= period.To // This includes the first recording after the period.

@@ -21,8 +21,11 @@ type Resident struct {
 	// Update and UpdateNeeded list the directory only if it has changed since their own last call.
 	lastUpdate, lastUpdateNeeded lastRefresh
 
-	mu       sync.RWMutex             // never held during I/O
-	followed map[moldcast.Session]Ref // one recording of each session name for which HasAll is true
+	mu sync.RWMutex // guards followed; never held during I/O
+
+	// followed has the session names whose recordings are all loaded, and are kept up to date. The value is any one of these
+	// recordings, from which Update finds the others.
+	followed map[moldcast.Session]Ref
 }
 
 // Resident returns the recordings that this Archive keeps in memory, for a server. Each call returns the same set.
@@ -39,25 +42,29 @@ func (r *Resident) Named(s moldcast.Session) []*View { return r.archive.views.Na
 // of each channel, and updates those that are in memory. It is cheap enough for twenty calls a second.
 func (r *Resident) Update() error {
 	a, d := r.archive, r.archive.local
-	if d == nil {
+	if d == nil { // A bucket has no index, and is loaded whole.
 		return a.refresh()
 	}
 	var refs []Ref
 	err := d.refresh(&r.lastUpdate, func() ([]Ref, error) {
 		x, err := d.index()
-		if err != nil || x.Len() <= fewRecordings { // A server does not need the audit log, so it can do without an index.
+		// A small archive is loaded whole. So is one without an index, because a server must work even if the audit log, from
+		// which the index is built, cannot be read.
+		if err != nil || x.Len() <= fewRecordings {
 			refs, err = d.listAll()
 			return refs, err
 		}
-		others, err := d.withoutDirectory()
+		others, err := d.withoutDirectory() // These are only in journals, or were deleted.
 		r.mu.RLock()
 		followed := slices.Collect(maps.Values(r.followed)) // A recording that was deleted by hand may be copied back.
 		r.mu.RUnlock()
-		refs = d.existing(withSameNames(x, slices.Concat(others, x.Newest("", Forever), RefsOf(r.Views()), followed)))
+		newestOfEachChannel := x.Newest("", Forever)
+		refs = d.existing(withSameNames(x, slices.Concat(others, newestOfEachChannel, RefsOf(r.Views()), followed)))
 		return append(others, refs...), err
 	})
 	r.noteFollowed(refs)
-	// The index may take the recording of an unknown sender for the newest one of its channel. The true one is then unknown.
+	// A recording from an unknown sender never counts as the newest one of its channel, but the index cannot know that. The
+	// true newest one may then be any other, so all recordings are loaded.
 	if slices.ContainsFunc(refs, func(ref Ref) bool { return a.views.view(ref).Activity().UnknownSender }) {
 		return a.refresh()
 	}
@@ -95,13 +102,13 @@ func withSameNames(x *index.Index, refs []Ref) []Ref {
 // HasAll reports whether Named has all recordings of a session name. It neither allocates nor reads the disk.
 func (r *Resident) HasAll(s moldcast.Session) bool {
 	if r.archive.local == nil {
-		return true
+		return true // A bucket is loaded whole.
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	x := r.archive.local.cache.locations.Load()
 	_, isFollowed := r.followed[s]
-	return isFollowed || x == nil || !x.Has(s)
+	return isFollowed || x == nil || !x.Has(s) // Without an entry in the index, there is nothing more to load.
 }
 
 // LoadNamed loads the recordings of a session name, unless HasAll is true.

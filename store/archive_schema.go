@@ -36,8 +36,8 @@ func NewSchema(name string, content []byte) Schema {
 
 func (s Schema) equals(other Schema) bool { return s.SHA256 == other.SHA256 }
 
-// StoreSchemas makes these the preferred schemas of a channel, durably. It writes nothing if
-// they are that already. The channel has no unit, and feed is the name of its venue's framing.
+// StoreSchemas makes these the preferred schemas of a channel, durably. It writes nothing if they are that already. The
+// channel is named without a unit ("cboe", not "cboe.3"), and feed is the name of its venue's packet format.
 func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 	if len(schemas) == 0 {
 		return nil
@@ -48,13 +48,16 @@ func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 	own := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !isOwn(e) })
 	stored := decodeSchemas(own, feed)
 	schemas = distinct(schemas)
-	if slices.EqualFunc(schemas, stored[:min(len(schemas), len(stored))], Schema.equals) {
+	arePreferredAlready := slices.EqualFunc(schemas, stored[:min(len(schemas), len(stored))], Schema.equals)
+	if arePreferredAlready {
 		return nil
 	}
-	shared := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
+	ofOtherChannels := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
 	for _, s := range slices.Backward(schemas) { // The last line is preferred.
 		e := AuditEntry{Event: history.AuditSchema, Channel: channel, Reason: channel + ": " + s.Name, SHA256: s.SHA256}
-		if !slices.ContainsFunc(shared, s.equals) { // Version 1.1 skips a line without a feed, and uses that of the other channel.
+		// If another channel has stored the content, this line has only the hash, and names no feed. Version 1.1 skips such a
+		// line, and uses that of the other channel.
+		if !slices.ContainsFunc(ofOtherChannels, s.equals) {
 			e.Feed = feed
 			e.Name = s.Name
 			e.Bytes = uint64(len(s.Content))
@@ -75,14 +78,15 @@ func (v *View) Schemas() ([]Schema, error) {
 	entries, err := v.Archive().schemaEntries()
 	entries = resolveHashes(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
+	// The last entries are preferred, so those of the channel are repeated at the end.
 	return decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name), err
 }
 
 // CopySchemasFrom stores the schemas of another copy of a recording for ours, unless it has them.
 func (v *View) CopySchemasFrom(theirs *View) error {
-	known, _ := v.Schemas()        // A damaged one is replaced.
-	offered, _ := theirs.Schemas() // A damaged one is of no use.
-	missing := distinct(slices.Concat(known, offered))[len(known):]
+	known, _ := v.Schemas()                                         // A damaged one is replaced.
+	offered, _ := theirs.Schemas()                                  // A damaged one is of no use.
+	missing := distinct(slices.Concat(known, offered))[len(known):] // The known ones are distinct, and come first.
 	return v.Archive().StoreSchemas(v.Info().BaseChannel(), v.Feed().Venue().Name, missing)
 }
 
@@ -116,6 +120,7 @@ func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 	defer l.mu.Unlock()
 	added, ok := a.indexedEntries(func(x *index.Index) []int64 {
 		n := len(l.entries)
+		// If the cached lines no longer have the same offsets, the log was replaced, and all are read again.
 		if isReplaced := !slices.Equal(l.offsets[:n], x.Schemas[:min(n, len(x.Schemas))]); isReplaced {
 			l.entries = nil
 		}
@@ -137,19 +142,20 @@ func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []
 		return nil, false
 	}
 	err = history.ReadLines(a.local.disk, offsets(x), func(e AuditEntry, _ int64) { entries = append(entries, e) })
-	return entries, err == nil && !x.HasGaps
+	return entries, err == nil && !x.HasGaps // A lost line of the log may have been one of these.
 }
 
 // resolveHashes replaces each entry that has only the hash of a schema by the feed's last entry with the content. It keeps
 // the channel of the entry.
 func resolveHashes(entries []AuditEntry, feed string) []AuditEntry {
-	files := map[[2]string]AuditEntry{}
+	type key struct{ feed, sha256 string }
+	files := map[key]AuditEntry{}
 	for _, e := range entries {
-		files[[2]string{e.Feed, e.SHA256}] = e
+		files[key{e.Feed, e.SHA256}] = e
 	}
 	for i, e := range entries {
-		if e.Feed == "" {
-			entries[i] = files[[2]string{feed, e.SHA256}]
+		if hasOnlyHash := e.Feed == ""; hasOnlyHash {
+			entries[i] = files[key{feed, e.SHA256}]
 			entries[i].Channel = e.Channel
 		}
 	}

@@ -7,7 +7,7 @@ import (
 // Messages have the first claim to the disk, because a lost packet cannot be computed again. These methods let other jobs ask
 // whether there is room for their files, and tell retention how much it must free. directory_space.go measures the disk.
 
-// Space measures the disk. It returns nil if that fails, or if the archive has none.
+// Space measures the disk. It returns nil if that fails, or if the archive is a bucket.
 func (a *Archive) Space() *Space {
 	if a.local == nil {
 		return nil
@@ -21,11 +21,13 @@ func (a *Archive) CheckRoom() error {
 	if a.local == nil {
 		return nil
 	}
-	return a.local.checkFree(true)
+	const withMargin = true // That is a quarter more than the capture needs.
+	return a.local.checkFree(withMargin)
 }
 
 // CheckCacheRoom returns an error that wraps ErrDiskFull unless the disk can spare so many bytes for a cache.
 func (a *Archive) CheckCacheRoom(bytes int) error {
+	// The headroom is the free space that would remain above the reserve. Caches need at least cacheAbove of it.
 	if headroom(a.Space(), bytes) < cacheAbove {
 		return fmt.Errorf("%w: the free space of %s is kept for messages", ErrDiskFull, a.Dir())
 	}

@@ -15,8 +15,10 @@ import (
 // This file has the methods of an Archive that concern recording: opening a Recording, reserving a channel, waiting for the
 // disk, and asking how the writer fares. Most of them need an Archive from OpenWriter. The writer_ files do the work.
 //
-// The write buffer is the memory in which appended messages wait for the disk (Options.QueueBytes). Live packets go first:
-// jobs pause when it is three quarters full (AwaitRoom), and the lines only at seven eighths (IsCongested).
+// The write buffer is the memory in which appended messages wait for the disk (Options.QueueBytes). The writer's gate counts
+// its bytes, and has a refusal while the disk is full or has failed. Live packets go first: jobs such as a repair pause when
+// the buffer is three quarters full (AwaitRoom), and the lines, which deliver the live feed, only at seven eighths
+// (IsCongested).
 
 // Record opens a recording for writing and creates it if necessary. It waits for
 // the scan of left-behind journals that hold this recording. Errors wrap
@@ -28,6 +30,7 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	if !ref.Valid() {
 		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)
 	}
+	// If the recording had segments and its folder is gone, it was deleted by hand. Its messages must not count as stored.
 	if v := a.views.view(ref); v.lastSegment.Load() > 0 && !a.local.has(ref) {
 		a.views.drop(v)
 	}
@@ -57,6 +60,7 @@ var errNotWriter = errors.New("the archive was opened for reading")
 // TakeOver is Archive.Record for a capture. It waits briefly for another writer to give way.
 // If the error wraps ErrLocked, call it again.
 func (a *Archive) TakeOver(ref Ref) (*Recording, error) {
+	// This second lock shows the present writer, such as a repair, that a capture waits for the recording.
 	wanted, err := a.local.disk.TryLock(wantedName(ref))
 	if err != nil {
 		return nil, err
@@ -115,7 +119,7 @@ func (a *Archive) HasCapture() bool {
 	if err != nil {
 		return false
 	}
-	channels, _ := d.List(disk.RecordingsDir) // The selection has reported the error.
+	channels, _ := d.List(disk.RecordingsDir) // A listing that fails shows no capture.
 	return slices.ContainsFunc(channels, func(channel string) bool { return a.IsCaptured(channel) })
 }
 
@@ -125,7 +129,8 @@ func (a *Archive) Flush(ctx context.Context) error {
 	if a.writer == nil {
 		return errNotWriter
 	}
-	return a.writer.flush(ctx, false)
+	const finishJournal = false
+	return a.writer.flush(ctx, finishJournal)
 }
 
 // Seal finishes the current journal and waits until it is sealed, together with
@@ -135,7 +140,8 @@ func (a *Archive) Seal(ctx context.Context, progress func(Progress)) error {
 	if a.writer == nil {
 		return errNotWriter
 	}
-	if err := a.writer.flush(ctx, true); err != nil {
+	const finishJournal = true
+	if err := a.writer.flush(ctx, finishJournal); err != nil {
 		return err
 	}
 	if err := a.writer.sealer.Await(ctx, progress); err != background.ErrStopped {

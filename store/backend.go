@@ -10,8 +10,11 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// A Backend is the place where an archive lies: a directory, or a bucket. It lists, reads,
-// writes and deletes. Only the Archive and the jobs call it. It is safe for concurrent use.
+// A Backend is the place where an archive lies: a directory, or a bucket. It lists, reads, writes and deletes. Only the
+// Archive and the jobs call it. It is safe for concurrent use.
+//
+// The audit log records what was done to the whole archive. Each recording also has its own list of segments and holds, which
+// in a directory is its manifest.
 type Backend interface {
 	// Name returns the directory or the URL.
 	Name() string
@@ -19,8 +22,8 @@ type Backend interface {
 	// List lists the selected recordings in any order, possibly with repetitions.
 	List(disk.Selection) ([]Ref, error)
 
-	// Load reads some recordings, or all if there is no View, and replaces their Sealed values.
-	// It may check more than is requested. Only the check WholeLog needs the result.
+	// Load reads the given recordings, or all if the list is empty, and updates the segments that each View shows. It may
+	// check more than is requested. Only a caller with the check WholeLog needs the Shared result.
 	Load([]*View, Check) (Shared, error)
 
 	// AuditLog returns the intact entries and the breaks of the chain. It may apply shorten,
@@ -31,15 +34,16 @@ type Backend interface {
 	// statement. It fails if the archive combines several nodes, and one has statements.
 	Statements() (disk.Reader, error)
 
-	// Write stores an entry of the audit log, and then a line about a recording, durably.
-	// Either may be nil. Without a line, the View may be nil too.
+	// Write stores an entry of the audit log, and then a line in the manifest of the View, durably. The entry or the line may
+	// be nil. Without a line, the View may be nil too.
 	Write(*AuditEntry, *View, *history.Entry) error
 
 	// Keeps says why a segment cannot be deleted yet, or returns "". It may take long,
 	// so it runs before View.Change. For a dry run it reads no content.
 	Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error)
 
-	// Remove logs the entry and deletes a segment. Only Change.Remove calls it, with a reason that holds.
+	// Remove logs the entry and deletes a segment. Only Change.Remove calls it, after it has checked that the Reason allows
+	// the deletion.
 	Remove(context.Context, File, AuditEntry, disk.Reason) error
 }
 
@@ -68,11 +72,11 @@ const (
 // Shared has the results of a comparison with the audit log that belong to no single recording, such as damage to that log.
 type Shared struct {
 	Faults     []Fault      // these may hide a loss of any recording, so each View has them too
-	Unassigned []Fault      // these concern the archive as a whole, and only the recordings that show them
+	Unassigned []Fault      // these concern the archive as a whole; a View has one only if it affects that recording
 	Notes      []Fault      // irregularities that are harmless, or were repaired or accepted
-	IsPending  bool         // further segments exist, so the archive as a whole is not complete
+	IsPending  bool         // further segments are not uploaded yet, so the archive as a whole is not complete
 	Awaited    []Awaited    // only a bucket has these
-	Hidden     map[Ref]bool // the names, with the take 0, that are not loaded because the caller does not need them
+	Hidden     map[Ref]bool // the sessions (Refs with the take 0) that a bucket has not loaded, because the caller does not need them
 }
 
 // Awaited describes a recording that its node has sealed, but of which no node has uploaded a segment yet.
@@ -81,7 +85,7 @@ type Awaited struct {
 	Times Times
 }
 
-// AddUnassigned adds a fault, or a note if it is settled.
+// AddUnassigned adds a fault, or a note if the fault is settled, which means repaired or accepted.
 func (s *Shared) AddUnassigned(f Fault, isSettled bool) {
 	if isSettled {
 		s.Notes = append(s.Notes, f)

@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/identity"
 )
 
-// fullRefreshEvery bounds the time until Refresh sees recordings that were copied into
+// fullRefreshEvery bounds the time until directory.refresh sees recordings that were copied into
 // the archive or deleted by hand.
 const fullRefreshEvery = 10 * time.Second
 
@@ -34,14 +34,14 @@ type directory struct {
 	disk     disk.Dir
 	journals journalSet
 	free     atomic.Int64 // the free bytes on the disk at the last checkFree
-	evictor  evictor
+	evictor  evictor      // deletes cache files when space is short
 
 	identity identity.Keeper // archive.json, with the ID and the number of the last journal
 	channels disk.Locks      // the locks of Archive.LockChannel
 	appendMu sync.Mutex      // orders the goroutines that append to manifests and the audit log
 
-	audit     auditLog
-	cache     indexCache
+	audit     auditLog    // the content of the audit log, as far as it was read
+	cache     indexCache  // the index, which finds recordings without opening them
 	deleted   sync.Map    // its keys are the Refs of deleted recordings that still have a fault; see noteDeleted
 	refreshed lastRefresh // when Load has last listed all recordings
 }
@@ -53,7 +53,7 @@ func newDirectory(views *Registry, root string) *directory {
 	d.journals.dir = d
 	d.journals.open = map[uint64]*openJournal{}
 	d.audit.holds.Store(new(history.Holds))
-	d.free.Store(math.MaxInt64)
+	d.free.Store(math.MaxInt64) // Nothing is measured yet.
 	return d
 }
 
@@ -96,7 +96,7 @@ func (d *directory) withoutDirectory() ([]Ref, error) {
 
 func refsIn(journals []*openJournal) (refs []Ref) {
 	for _, j := range journals {
-		for _, r := range j.Header().Runs {
+		for _, r := range j.Header().Runs { // A run is the part of a journal that belongs to one recording.
 			refs = append(refs, r.Ref)
 		}
 	}
@@ -112,7 +112,7 @@ func (d *directory) Load(views []*View, check Check) (Shared, error) {
 	case check == FilesOnly:
 		err = d.refresh(&d.refreshed, d.listAll)
 	default:
-		err = d.refresh(new(lastRefresh), d.listAll)
+		err = d.refresh(new(lastRefresh), d.listAll) // A new lastRefresh forces a listing.
 		views = d.loadedAndLogged()
 	}
 	if err != nil || check == FilesOnly {
@@ -148,9 +148,10 @@ func (d *directory) load(views []*View) error {
 // loadScanned completes the update of a View after the journals were scanned.
 func (d *directory) loadScanned(v *View) error {
 	err := v.readManifest()
-	v.recheck()
-	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
-	v.locked(func(st *viewState) { st.writtenElsewhere = claimed && st.writing == nil })
+	v.recheck() // Somebody may have restored a damaged segment.
+	// A writer holds the lock of the recording's folder. We may become that writer meanwhile, so st.writing is tested too.
+	isLockedByOther := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
+	v.locked(func(st *viewState) { st.writtenElsewhere = isLockedByOther && st.writing == nil })
 	d.views.markLoaded(v)
 	return err
 }
@@ -159,7 +160,8 @@ func (d *directory) loadScanned(v *View) error {
 // time. Each caller has its own, because they list different recordings.
 type lastRefresh = atomic.Pointer[refreshState]
 
-// refreshState is the fingerprint of the archive at a time. While the fingerprint stays the same, a listing can be skipped.
+// refreshState is the fingerprint of the archive at a time. While the fingerprint stays the same, a listing can be skipped. It
+// changes whenever a process has changed a manifest.
 type refreshState struct {
 	fingerprint identity.Fingerprint
 	at          time.Time
@@ -252,7 +254,7 @@ func (d *directory) log(e AuditEntry) error { return d.appendEntry(new(d.stamped
 // appendEntry appends to the audit log. It first begins that log, if a full disk has interrupted the creation of the archive.
 func (d *directory) appendEntry(e *AuditEntry) error {
 	end, _ := history.End(d.disk, disk.AuditFile) // The append reports an error.
-	if end == 0 && d.disk.Missing(disk.IdentityFile) {
+	if isUnfinished := end == 0 && d.disk.Missing(disk.IdentityFile); isUnfinished {
 		if err := d.appendLine(disk.AuditFile, d.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
 			return err
 		}

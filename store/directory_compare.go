@@ -101,12 +101,13 @@ func (d *directory) agreeWithOwnLines(views []*View) bool {
 	if !ok || err != nil {
 		return false
 	}
-	common := auditExcerpt{settled: log.Settled, journals: journals, shared: d.sharedFaults()}
+	common := auditExcerpt{settled: log.Settled, journals: journals, shared: d.sharedFaults()} // Settled faults were repaired or accepted.
 	for _, v := range views {
 		d.compareWith(v, common.forRecording(v, log))
 		s := v.Sealed()
 		hasSameHold := (s.Hold == nil) == (log.Holds[v.name] == nil)
-		if len(s.suspects) > 0 || !hasSameHold || s.Err != nil || !d.has(v.ref) {
+		hasDifference := len(s.suspects) > 0 || !hasSameHold
+		if hasDifference || s.Err != nil || !d.has(v.ref) {
 			return false
 		}
 	}
@@ -115,30 +116,32 @@ func (d *directory) agreeWithOwnLines(views []*View) bool {
 
 // compareOnce reads the audit log, and then gives each recording its part of it.
 func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
-	// In this order, a journal that is created or sealed meanwhile is not missing.
+	// First comes the highest journal number, then the list of journals, and then the audit log. In this order, a journal that
+	// is created or sealed meanwhile does not seem to be missing.
 	id, _ := identity.Read(d.disk) // sharedFaults reports an error.
 	journals, err := d.disk.Numbers(disk.JournalDir, "")
 	if err != nil {
 		return shared, err
 	}
 	shared = Shared{Faults: d.sharedFaults(), Notes: d.journalNotes()}
-	parts := make([]*auditExcerpt, len(views))
+	excerpts := make([]*auditExcerpt, len(views))
 	logErr := d.audit.with(d.disk, func(log *inventory.Log, breaks []Break) {
 		last := max(id.LastJournal, log.LastJournal())
 		common := auditExcerpt{settled: maps.Clone(log.Settled), gaps: log.Gaps(breaks), journals: journals, shared: shared.Faults}
 		for i, v := range views {
-			parts[i] = common.forRecording(v, log)
+			excerpts[i] = common.forRecording(v, log)
 		}
 		for _, g := range common.gaps {
 			shared.AddUnassigned(g.Fault, log.Settled.Has(g.ID))
 		}
 		if len(common.gaps) > 0 {
+			// The log has lost lines. A reader of only its own lines would not notice that, so the index must be built again.
 			index.Distrust(d.disk)
 		}
 		shared.Unassigned = append(shared.Unassigned, log.UnknownJournals(last, journals)...)
 	})
 	if errors.Is(logErr, compat.ErrNewer) {
-		return shared, logErr // A verdict would call it damaged.
+		return shared, logErr // A later version has written the log, and a verdict would wrongly call it damaged.
 	}
 	if logErr != nil {
 		unreadable := Fault{Kind: inventory.BrokenLine, File: disk.AuditFile, Problem: logErr.Error()}
@@ -146,9 +149,9 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 	}
 	for i, v := range views {
 		if logErr != nil {
-			parts[i] = &auditExcerpt{shared: shared.Faults}
+			excerpts[i] = &auditExcerpt{shared: shared.Faults}
 		}
-		d.compareWith(v, parts[i])
+		d.compareWith(v, excerpts[i])
 		if newer := v.Sealed().Err; errors.Is(newer, compat.ErrNewer) {
 			err = newer
 		}
@@ -167,7 +170,7 @@ func (l auditExcerpt) forRecording(v *View, log *inventory.Log) *auditExcerpt {
 // compareWith gives a View a new Sealed value that includes an excerpt of the audit log. It reads the manifest once more,
 // because the copy in memory may be older than the excerpt.
 func (d *directory) compareWith(v *View, log *auditExcerpt) {
-	runs := v.fileSet().runs
+	runs := v.fileSet().runs // its parts of the unsealed journals
 	log.folder.HasRuns = len(runs) > 0
 	log.folder.Captures = nil
 	for _, r := range runs {
@@ -189,8 +192,8 @@ func (d *directory) noteDeleted(v *View) {
 	s := v.Sealed()
 	d.deleted.Delete(v.ref)
 	switch {
-	case !s.inputs.audit.folder.IsDeleted:
-	case len(s.suspects) > 0:
+	case !s.inputs.audit.folder.IsDeleted: // It has files, so it is listed anyway.
+	case len(s.suspects) > 0: // The audit log still expects its files.
 		d.deleted.Store(v.ref, true)
 		d.views.markLoaded(v)
 	default:
@@ -204,7 +207,7 @@ func (d *directory) sharedFaults() (faults []Fault) {
 		faults = append(faults, Fault{File: disk.IdentityFile, Problem: err.Error()})
 	}
 	for _, j := range d.journals.all() {
-		if err := j.Header().Err; err != nil && err != ErrStale {
+		if err := j.Header().Err; err != nil && err != ErrStale { // A journal that was sealed meanwhile is no fault.
 			faults = append(faults, Fault{File: j.Name(), Problem: err.Error()})
 		}
 	}
@@ -212,10 +215,11 @@ func (d *directory) sharedFaults() (faults []Fault) {
 }
 
 // journalNotes describes the journals that have lost one of their two headers. That is no fault, because the other one is
-// enough.
+// enough. A power failure can cause it. A journal that still grows is skipped, because its writer may be just rewriting a
+// header.
 func (d *directory) journalNotes() (notes []Fault) {
 	for _, j := range d.journals.all() {
-		if h := j.Header(); h.IntactSlots == 1 && !h.Growing { // A power failure can cause this.
+		if h := j.Header(); h.IntactSlots == 1 && !h.Growing {
 			notes = append(notes, Fault{File: j.Name(), Problem: "one of its two headers is damaged or incomplete; the other is used"})
 		}
 	}

@@ -30,12 +30,13 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 	if err != nil {
 		return id, err
 	}
-	if id.LastJournal == 0 {
+	if id.LastJournal == 0 { // Nothing was ever recorded, so the audit log begins here.
 		if err := d.appendLine(disk.AuditFile, d.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
 			return id, err
 		}
 	}
-	// After a full disk, a new archive may have open recordings, but no journal. Any other recording may have lost its journal.
+	// A recording shows that the archive is not new, even if its journal is lost. Those that are being written do not count:
+	// after a full disk, a new archive may have open recordings and no journal yet.
 	hasEarlierRecording := slices.ContainsFunc(d.views.Views(), func(v *View) bool { return !v.Activity().Writing })
 	if id.LastJournal > 0 || hasEarlierRecording {
 		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"

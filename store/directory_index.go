@@ -42,7 +42,8 @@ func (d *directory) loadWithJournals(refs []Ref) error {
 	unindexed, err := d.withoutDirectory()
 	var views []*View
 	for _, r := range sortedRefs(append(unindexed, refs...)) {
-		// A recording that cannot be read has the reason in Info.Fault, and must not hide the others.
+		// A recording that cannot be read has the reason in Info.Fault, and must not hide the others. But one that a later
+		// version has written is compared, so that the comparison returns compat.ErrNewer.
 		if v := d.views.view(r); v.Refresh() == nil || errors.Is(v.Sealed().Err, compat.ErrNewer) {
 			views = append(views, v)
 		}
@@ -61,7 +62,8 @@ func (d *directory) isLarge() (isLarge bool) {
 	return isLarge
 }
 
-// loadNeeded implements Query.NeedsView. It also updates the recordings that are loaded already.
+// loadNeeded implements Query.NeedsView: it loads the recordings for which the cached info is not enough. It also updates
+// those that are loaded already. last remembers the caller's previous listing, so an unchanged archive is not listed again.
 func (d *directory) loadNeeded(last *lastRefresh, needsView func(*CachedInfo) bool, check Check) (Shared, error) {
 	var needed []*View
 	err := d.refresh(last, func() (_ []Ref, err error) {
@@ -69,8 +71,9 @@ func (d *directory) loadNeeded(last *lastRefresh, needsView func(*CachedInfo) bo
 		if err != nil {
 			return nil, err
 		}
-		others, err := d.withoutDirectory()
-		return append(others, d.existing(RefsOf(append(d.views.Views(), needed...)))...), err
+		others, err := d.withoutDirectory() // These are only in journals, or were deleted.
+		loadedOrNeeded := RefsOf(append(d.views.Views(), needed...))
+		return append(others, d.existing(loadedOrNeeded)...), err
 	})
 	if err != nil || check == FilesOnly {
 		return Shared{}, err
@@ -87,7 +90,7 @@ func (d *directory) neededViews(needsView func(*CachedInfo) bool) (views []*View
 	for r, x := range c.byRef {
 		if !x.isEnoughFor(needsView) {
 			v := d.views.view(r)
-			v.isUsed.Store(true)
+			v.isUsed.Store(true) // So Resident.UnloadIdle keeps it.
 			views = append(views, v)
 		}
 	}

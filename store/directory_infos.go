@@ -55,7 +55,7 @@ type LocalFiles struct {
 	Bytes   uint64
 	First   uint64         // the lowest number, or math.MaxUint64
 	Oldest  moldcast.Stamp // the earliest seal, or Forever
-	Targets []string       // the URLs of their copies; "" stands for no copy
+	Targets []string       // the URLs of the buckets to which they were uploaded; "" stands for no upload
 }
 
 func (l *LocalFiles) add(f File) {
@@ -66,24 +66,26 @@ func (l *LocalFiles) add(f File) {
 	l.Targets = slices.Compact(append(l.Targets, f.upload().URL))
 }
 
-// cachedInfoOf needs a View that was compared with the audit log.
+// cachedInfoOf describes a recording. Its View must have been compared with the audit log.
 func cachedInfoOf(v *View, sources string) *CachedInfo {
 	s := v.Sealed()
 	x := &CachedInfo{Info: v.Info(), Sealed: len(s.Files), Oldest: Forever, Sources: sources}
 	x.OnDisk = LocalFiles{First: math.MaxUint64, Oldest: Forever}
 	for _, f := range s.Files {
 		x.Seals = append(x.Seals, Seal{f.Number, f.Sealed})
-		if f.State < Pruned {
+		if f.State != Pruned {
 			x.Oldest = min(x.Oldest, moldcast.StampOf(f.Sealed))
 		}
-		if f.State < Moved {
+		if hasLocalFile := f.State < Moved; hasLocalFile {
 			x.OnDisk.add(f)
 		}
 	}
 	x.Seals = slices.Clone(slices.CompactFunc(x.Seals, func(a, b Seal) bool { return a.Time.YearDay() == b.Time.YearDay() }))
-	names, _ := v.env.disk.List(v.ref.Dir()) // After an error, the count differs.
+	names, _ := v.env.disk.List(v.ref.Dir()) // After an error, the count below differs, so the info is not plain.
 	isHeld := x.Hold != nil || slices.ContainsFunc(s.Files, func(f File) bool { return f.upload().Held })
-	x.IsPlain = x.Fault == "" && !s.isUnsure && !isHeld && len(names) == x.OnDisk.Count+1
+	mayHaveFault := x.Fault != "" || s.isUnsure
+	hasOnlySegmentsAndManifest := len(names) == x.OnDisk.Count+1
+	x.IsPlain = !mayHaveFault && !isHeld && hasOnlySegmentsAndManifest
 	return x
 }
 
@@ -122,14 +124,14 @@ func (c *infoCache) infosExcept(views []*View, needsView func(*CachedInfo) bool)
 type infoReader struct {
 	infoBasis
 	dir    *directory
-	common auditExcerpt
+	common auditExcerpt // what the audit log says about all recordings alike
 }
 
 // newInfoReader reads the new lines of the audit log. It also returns the recordings that these lines name, whose infos may
 // be out of date.
 func newInfoReader(d *directory) (reader infoReader, named []Ref, err error) {
 	reader.dir = d
-	shared, err := d.compareOnce(nil)
+	shared, err := d.compareOnce(nil) // Without Views, it finds only the faults of the whole archive.
 	if err != nil {
 		return reader, nil, err
 	}
@@ -177,8 +179,8 @@ func (c *infoCache) update(d *directory) error {
 	if err != nil {
 		return err
 	}
-	share := fewRecordings
-	if c.basis != reader.infoBasis {
+	share := fewRecordings           // how many recordings of the round this update checks
+	if c.basis != reader.infoBasis { // This is the first update, or any info may be out of date.
 		c.byRef = map[Ref]*CachedInfo{}
 		_ = index.ReadInfos(d.disk, &c.byRef) // After an error, all infos are computed again.
 		c.round = nil
@@ -196,7 +198,9 @@ func (c *infoCache) update(d *directory) error {
 		return err
 	}
 	c.basis = reader.infoBasis
-	if c.unsaved > len(c.byRef)/100 { // So the bytes written for each change do not grow with the file.
+	// The whole file is rewritten, so that waits until 1 % of it is new. Then the bytes written for each change do not grow
+	// with the file.
+	if c.unsaved > len(c.byRef)/100 {
 		c.unsaved = 0
 		_ = index.WriteInfos(d.disk, c.byRef) // Without the file, the next process is only slower.
 	}
@@ -211,9 +215,10 @@ func (c *infoCache) movedByHand(d *directory) (moved []Ref) {
 	for _, channel := range slices.Sorted(slices.Values(channels)) {
 		folders = fmt.Appendln(folders, channel, d.disk.Status(disk.RecordingsDir+"/"+channel))
 	}
-	if hasChanged := set(&c.folders, string(folders)); !hasChanged {
+	if c.folders == string(folders) {
 		return nil
 	}
+	c.folders = string(folders)
 	listed, _ := d.listAll()
 	vanished := maps.Clone(c.byRef)
 	for _, r := range listed {

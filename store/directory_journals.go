@@ -58,7 +58,7 @@ func (s *journalSet) unsealed() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, j := range s.open {
-		if j.Claimed() {
+		if j.Claimed() { // It is finished, and this process holds its lock.
 			n++
 		}
 	}
@@ -84,15 +84,15 @@ func (s *journalSet) list() ([]*openJournal, error) {
 			numbers = slices.Delete(numbers, i, i+1)
 		}
 		switch {
-		case j.own || j.Claimed():
+		case j.own || j.Claimed(): // This process writes or seals it, so it knows the journal already.
 		case listed:
 			j.readHeader()
 		default:
 			j.retire()
 		}
 	}
-	for _, number := range numbers {
-		if err := identity.CheckFormat(s.dir.disk); err != nil { // A later version may have raised it.
+	for _, number := range numbers { // Only the new journals remain in the list.
+		if err := identity.CheckFormat(s.dir.disk); err != nil { // A later version may have raised the archive's format.
 			return nil, err
 		}
 		file, err := journal.Open(s.dir.disk, number)
@@ -114,11 +114,11 @@ type openJournal struct {
 	journalFile
 	dir *directory
 
-	isPublished atomic.Bool // an own journal has got its final file name
+	isPublished atomic.Bool // a journal of this process has got its final file name
 
 	logMu        sync.Mutex    // held while the audit log is written; guards the rest
 	logged       map[*run]bool // the runs that the audit log names; nil until that log has the journal
-	sealIsLogged bool
+	sealIsLogged bool          // the audit log has the entry for its seal
 }
 
 func newOpenJournal(d *directory, file *journal.Journal) *openJournal {
@@ -137,8 +137,8 @@ func (j *openJournal) retire() {
 	j.scanMu.Lock()
 	defer j.scanMu.Unlock()
 	for _, r := range j.runs {
-		if r.view.readManifest() != nil {
-			return // The open file still serves its messages.
+		if err := r.view.readManifest(); err != nil {
+			return // The new segment is unknown, so the open file goes on serving its messages. The next listing tries again.
 		}
 		r.abandon()
 	}
@@ -157,7 +157,7 @@ func (j *openJournal) scan() error {
 	if err == nil {
 		err = j.scanLocked(h)
 	}
-	if err == nil || err == ErrStale { // A closed journal has become segments.
+	if err == nil || err == ErrStale { // ErrStale is no failure: the journal was closed, because it has become segments.
 		j.scanErr.Store(nil)
 		return nil
 	}
@@ -166,14 +166,17 @@ func (j *openJournal) scan() error {
 	return err
 }
 
+// scanLocked does the work of scan. The header h says how much of the journal was synced, and how many messages each run had
+// then. The caller holds scanMu.
 func (j *openJournal) scanLocked(h journal.Header) error {
 	if j.IsClosed() { // It was retired after it was listed, so nothing would remove a new run.
 		return ErrStale
 	}
+	// Attach the runs that the header has gained since the last scan.
 	for _, r := range h.Runs[min(len(j.runs), len(h.Runs)):] {
 		j.runs = append(j.runs, attachScanned(j.dir.views.view(r.Ref), &j.journalFile))
 	}
-	beyondSync := make([]journal.Count, len(j.runs))
+	beyondSync := make([]journal.Count, len(j.runs)) // the records of each run after the synced length, which h does not count
 	err := j.scanner.Scan(h, func(at int64, rec record.Record) error {
 		j.runs[rec.Run].Enter(at, rec)
 		if at >= h.Length {
@@ -192,6 +195,7 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	}
 	for i, synced := range h.Runs {
 		j.runs[i].setDurable(synced, h.Growing)
+		// After damaged records, or messages that a full disk has refused, the counts of the header show what is lost.
 		if len(j.scanner.Damage) > 0 || synced.Refused != 0 {
 			j.runs[i].reconcile(h, synced, beyondSync[i])
 		}

@@ -15,23 +15,26 @@ import (
 
 // uploads implements Archive.Uploads.
 func (d *directory) uploads() bool {
-	return d.opts.Remote.Target() != "" || !d.disk.Missing(disk.UploadDir)
+	isConfigured := d.opts.Remote.Target() != ""
+	return isConfigured || !d.disk.Missing(disk.UploadDir) // An uploader leaves this folder as a mark for other processes.
 }
 
 // Keeps implements Backend. If the archive uploads, a local segment is kept until its uploaded copy is proved intact.
 func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error) {
 	o := d.opts
 	switch {
-	case f.State == Moved || f.IsLost() || !d.uploads():
+	case f.State == Moved || f.IsLost(): // There is no usable local file that could be the only copy.
 		return "", nil
-	case f.State == Local || f.AwaitsUpload(o.Remote.Target()):
+	case !d.uploads():
+		return "", nil
+	case f.State == Local || f.AwaitsUpload(o.Remote.Target()): // It has no copy, or only one in another bucket.
 		return NotUploaded, nil
 	case dryRun:
 		return "", nil
 	}
-	err = o.Remote.Secure(ctx, f)
+	err = o.Remote.Secure(ctx, f) // This verifies the uploaded copy.
 	switch {
-	case err == nil || err == ErrStale:
+	case err == nil || err == ErrStale: // ErrStale means that the segment was pruned meanwhile.
 		return "", nil
 	case errors.Is(err, ErrUnavailable):
 		return "", fmt.Errorf("%s is kept, because its uploaded copy cannot be checked: %w", f.Name, err)
@@ -40,12 +43,12 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 	return NotUploaded, nil
 }
 
-// Remove implements Backend. It writes the audit log first, because only that explains a missing file. Then it writes the
-// line of the manifest, with which the segment counts as pruned, and then it deletes the file. For a segment that is pruned
-// already, it finishes an interrupted removal.
+// Remove implements Backend. It writes the audit log first, because a missing file counts as a loss unless that log has its
+// deletion. Then it writes the line of the manifest, with which the segment counts as pruned, and then it deletes the file.
+// For a segment that is pruned already, it finishes an interrupted removal.
 func (d *directory) Remove(_ context.Context, f File, e AuditEntry, why disk.Reason) error {
 	s := f.segment
-	if err := d.logRemoval(s, why, func() error { return d.Write(&e, nil, nil) }); err != nil {
+	if err := d.logRemoval(s, why, func() error { return d.appendEntry(&e) }); err != nil {
 		return err
 	}
 	if f.Current().State != Pruned {
@@ -64,7 +67,7 @@ func (d *directory) logRemoval(s *storedSegment, why disk.Reason, write func() e
 	if err := write(); !disk.IsFull(err) {
 		return err
 	}
-	d.views.env.tables.Remove(s)
+	d.views.env.tables.Remove(s) // An open file would keep its disk space.
 	if err := d.disk.Drop(s.name, "", why); err != nil {
 		return err
 	}

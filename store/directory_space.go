@@ -12,8 +12,9 @@ import (
 // This file measures the free space of a directory, and makes sure that cache files (package cache) use only space that no
 // message needs. They can be computed again, so they are deleted before a capture has to refuse a message.
 
-// Cache files are deleted below the first limit, and may be stored above the second. The unit is that of Space.Headroom.
-// Between the two nothing is stored or deleted, so the same files are not computed and deleted in turn.
+// These limits apply to the headroom: the free space above the reserve and its margin, in multiples of the default reserve (at
+// most 1 GiB). Cache files are deleted below the first limit, and may be stored above the second. Between the two nothing is
+// stored or deleted, so the same files are not computed and deleted in turn.
 const (
 	evictBelow = 1
 	cacheAbove = 2
@@ -29,10 +30,11 @@ type evictor struct {
 // observe takes a measurement of the disk. If the disk has room again, any process may store new cache files, so the next
 // shortage needs a new search.
 func (e *evictor) observe(space *Space) {
-	e.isExhausted.CompareAndSwap(true, space.Headroom(0) < cacheAbove)
+	isStillShort := space.Headroom(0) < cacheAbove
+	e.isExhausted.CompareAndSwap(true, isStillShort) // This can only clear the flag.
 }
 
-// headroom is Space.Headroom for a measurement that may have failed.
+// headroom returns the headroom that remains after some more bytes are taken. space is nil if the measurement has failed.
 func headroom(space *Space, taken int) float64 {
 	if space == nil {
 		return math.Inf(1) // If the free space is unknown, the write decides.
@@ -53,6 +55,7 @@ func (d *directory) checkFree(margin bool) error {
 	return d.measureFree(margin)
 }
 
+// measureFree is checkFree without the deletion of cache files.
 func (d *directory) measureFree(margin bool) error {
 	space := d.space()
 	if space == nil {
@@ -73,7 +76,8 @@ func (d *directory) makeRoom() {
 	defer e.mu.Unlock()
 	hasRoom := func() bool { return headroom(d.space(), 0) >= cacheAbove }
 	if !e.isExhausted.Load() && headroom(d.space(), 0) < evictBelow {
-		e.isExhausted.Store(d.disk.RemoveCaches(hasRoom))
+		noneLeft := d.disk.RemoveCaches(hasRoom)
+		e.isExhausted.Store(noneLeft)
 	}
 }
 
@@ -83,6 +87,7 @@ func (d *directory) writeEvictingCaches(write func() error) error {
 	if err := write(); !disk.IsFull(err) {
 		return err
 	}
-	d.disk.RemoveCaches(func() bool { return false })
+	neverEnough := func() bool { return false }
+	d.disk.RemoveCaches(neverEnough)
 	return write()
 }

@@ -22,7 +22,8 @@ type FileNames map[string]string
 func (taken FileNames) Of(name string) string {
 	legal := illegalOnWindows.ReplaceAllStringFunc(name, escape)
 	owner, isTaken := taken[strings.ToLower(legal)]
-	if isTaken && owner != name || deviceOfWindows.MatchString(legal) {
+	collides := isTaken && owner != name
+	if collides || deviceOfWindows.MatchString(legal) { // Escaped letters have no case, and spell no device such as "nul".
 		legal = escapeOrLetter.ReplaceAllStringFunc(legal, escape)
 	}
 	taken[strings.ToLower(legal)] = name

@@ -24,14 +24,16 @@ const (
 	MinSegmentSize     = 16 << 10
 )
 
-// MaxJournalRuns is the number of recordings that one journal holds. One more begins the next journal.
+// MaxJournalRuns is the largest number of recordings that one journal holds. One more begins the next journal.
 const MaxJournalRuns = journal.MaxRuns
 
 // FS is a file system. See also disk.Locker and remote.Sockets, which a simulated one can implement.
 type FS = vfs.FS
 
-// Options configure an Archive. The zero value of a field selects its default.
-// The caller checks the ranges of the numbers. None may be negative.
+// Options configure an Archive. The zero value of a field selects its default. The caller checks the ranges of the numbers.
+// None may be negative.
+//
+// Messages are first appended to a journal, which is later sealed into compressed segments.
 type Options struct {
 	FS    FS               // default: the file system of the machine
 	Log   *slog.Logger     // default: nothing is logged

@@ -30,25 +30,25 @@ import (
 // It is safe for concurrent use, and valid until the Archive is closed. Most methods answer from memory. Those that may use
 // the disk return an error, or say so.
 type View struct {
-	env           *viewEnv
+	env           *viewEnv // what all Views of the archive share, such as the caches
 	ref           Ref
 	name          string        // ref.String()
 	lastSegment   atomic.Uint64 // the highest number of a segment that this directory has sealed for it
 	lastJournal   atomic.Uint64 // the highest number of a journal that has had a part of it
 	isUsed        atomic.Bool   // set by each load, and cleared by Resident.UnloadIdle
-	firstFromLine atomic.Uint64 // the first message, if it is known to have come from a line; see mayReachBack
+	firstFromLine atomic.Uint64 // the number of the first message, once a read has shown that it was received live; see mayReachBack
 
 	// Only methods of View take mu. It is on the path of a datagram, so it is never
 	// held during I/O.
 	mu    sync.Mutex
-	state viewState
+	state viewState // its ledger tracks which sequence numbers are stored, missing, pruned or in doubt
 }
 
 func newView(env *viewEnv, r Ref) *View {
 	return &View{env: env, ref: r, name: r.String(), state: viewState{Sealed: new(Sealed)}}
 }
 
-// newPrivateView returns a View of some segments that is in no Registry, so it never gains others.
+// newPrivateView returns a View of only the given segments. The Archive does not know it, so it is never refreshed.
 func newPrivateView(env *viewEnv, r Ref, s Sealed) *View {
 	v := newView(env, r)
 	v.replace(func(Sealed) Sealed { return s })
@@ -63,7 +63,8 @@ func (v *View) locked(fn func(*viewState)) {
 	fn(&v.state)
 }
 
-// fileSet returns the segments and the runs that the recording has now. The caller may use the lists without the mutex.
+// fileSet returns the segments that the recording has now, and its runs, which are its parts of the unsealed journals. The
+// caller may use the lists without the mutex.
 func (v *View) fileSet() fileSet {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -144,6 +145,7 @@ func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	const holesPerLock = 256
 	n := 0
 	for hole := range v.state.ledger.EachHole {
+		// A hole may still be filled if no writer has given it up, and the recording has a writer.
 		hole.Awaited = v.state.ledger.IsUnexplained(hole) && v.state.isWritten()
 		if !yield(hole) {
 			return
@@ -215,14 +217,15 @@ func (v *View) InChannel(name string) bool {
 	f := v.Feed()
 	unit, hasUnit := strings.CutPrefix(suffix, ".")
 	feedHasUnits := f.Name != moldcast.DefaultFeed && !f.LineCopy
+	// A feed that is recorded line by line has a letter in place of the number: unit 1 is "A".
 	return hasUnit && feedHasUnits && (unit == strconv.Itoa(int(f.Unit)) || unit == moldcast.LineName(int(f.Unit)-1))
 }
 
 // Senders says which addresses have sent a recording. Each list has at most 16 elements.
 type Senders struct {
-	Addrs          []netip.Addr             // see Recording.AddSender
-	StaleSenders   []moldcast.StaleSender   // see Recording.AddStaleSender
-	SeqRegressions []moldcast.SeqRegression // see Recording.AddSeqRegression
+	Addrs          []netip.Addr             // the addresses that have sent messages
+	StaleSenders   []moldcast.StaleSender   // those that the feed has left, and that keep sending heartbeats
+	SeqRegressions []moldcast.SeqRegression // those that have announced a number below the stored messages
 }
 
 // Senders returns a copy of what was recorded about the senders of the recording.
@@ -258,16 +261,21 @@ func (v *View) Held() (held moldcast.Held) {
 		held = st.ledger.Resume()
 		began = st.captureBegan()
 		head = st.ledger.Head()
+		// Without a stored message, the last one that a full disk has refused gives the time.
 		latest = cmp.Or(st.ledger.Bounds.To, st.ledger.RefusedTime)
 		coverage = slices.Clone(st.ledger.Held.Ranges())
 	})
 	ledger.SetNeighbourTimes(&held, coverage, v.timeOf)
-	if held.HeadTime == 0 && held.First != 0 { // Even without a stored message, the next day must not look like a continuation.
+	// HeadTime is the time of the highest message. A recording that has begun needs such a time even without a stored message,
+	// or the next day would look like its continuation.
+	if held.HeadTime == 0 && held.First != 0 {
 		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began)
 	}
-	// The index has only the latest time of a range. If the clock of a switch has stepped back, that is not the time of the
-	// highest message, to which Skew belongs. So that message is read.
-	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
+	// The index has only the latest time of a range. If the packets were stamped by another clock than the host's, such as
+	// that of a switch, that clock may have stepped back. The latest time is then not that of the highest message, which the
+	// caller needs. So that message is read.
+	hasOtherClock := func(f File) bool { return f.Timestamps != nil }
+	if slices.ContainsFunc(slices.Collect(v.Files()), hasOtherClock) {
 		highest, _ := v.Cursor(head - 1).Next() // After an error, the time from the index remains.
 		held.HeadTime = cmp.Or(highest.Time, held.HeadTime)
 	}
@@ -282,7 +290,7 @@ func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 	return bounds
 }
 
-// UpToDiscontinuity returns the leading part of r that is known to be of one take. It has at most one
+// UpToDiscontinuity returns the leading part of r that is known to have no restart of the sender within it. It has at most one
 // message of each possible restart, and it is empty only if r is.
 //
 // A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.

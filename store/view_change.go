@@ -22,7 +22,7 @@ func (v *View) Change(fn func(*Change) error) error {
 		}
 		return fn(&Change{v})
 	}
-	if env.disk != nil {
+	if env.disk != nil { // A directory also has a file lock, which keeps out other processes. A bucket has none.
 		return env.disk.Locked(disk.RecordingsDir, &env.changeMu, change)
 	}
 	env.changeMu.Lock()
@@ -30,6 +30,7 @@ func (v *View) Change(fn func(*Change) error) error {
 	return change()
 }
 
+// refreshWithHolds reads the manifest and the audit log, because a hold counts if either has it.
 func (v *View) refreshWithHolds() error {
 	if err := v.Refresh(); err != nil {
 		return err
@@ -69,7 +70,7 @@ func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
 // Leftovers lists the pruned segments that still have a file, because their removal was interrupted. Outside a Change, the
 // result may include a file that another process is just removing.
 func (v *View) Leftovers() (files []File, err error) {
-	if v.env.disk == nil {
+	if v.env.disk == nil { // The archive is a bucket.
 		return nil, nil
 	}
 	numbers, err := v.env.disk.Numbers(v.ref.Dir(), disk.SegmentSuffix)

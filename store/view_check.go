@@ -22,8 +22,8 @@ type Checked struct {
 	Lost   error // set if a segment is missing, or the disk cannot read all of it
 	Blocks int   // the number of blocks that were decoded, or tried
 
-	// Damaged lists the messages of a segment that no other file holds intact. Damage in
-	// a journal is shared by its recordings, so View.JournalFaults reports it.
+	// Damaged lists the messages of a segment that are damaged, and that no other file holds intact. Damage in a journal is
+	// shared by its recordings, so View.JournalFaults reports it.
 	Damaged         []moldcast.Range
 	DamagedControls uint64 // the number of unsequenced packets that cannot be read
 }
@@ -44,6 +44,7 @@ func (f File) Check(ctx context.Context, m *background.Meter) (Checked, error) {
 	return f.segment.check(ctx, m)
 }
 
+// check reads the part of a journal that belongs to one recording. Reading marks the damage, so the packets are not needed.
 func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err error) {
 	defer func() { m.Add(uint64(r.file().Size)) }()
 	if err := r.each(ctx, func([]moldcast.Piece) error { return nil }); err != nil {
@@ -53,12 +54,13 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 	return c, err
 }
 
+// check decodes a segment, and compares the result with the ranges that its seal lists.
 func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked, error) {
 	c, decoded, err := s.hashAndDecode(ctx, m)
 	if err != nil {
 		return c, err
 	}
-	s.view.env.tables.Remove(s) // The file may have been restored.
+	s.view.env.tables.Remove(s) // The file may have been restored, so later reads must open it again.
 	s.view.locked(func(st *viewState) {
 		for _, intact := range decoded.Ranges() {
 			st.markIntact(s, intact)
@@ -74,17 +76,19 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 	return c, nil
 }
 
-// hashAndDecode reads the file twice, for its SHA-256 and for its messages. It returns the messages that are intact. A
-// failure that may pass, such as that of a bucket, is an error and no damage.
+// hashAndDecode reads the file twice, for its SHA-256 and for its messages. It returns the messages that are intact. A failure
+// that may pass, such as that of a bucket, is an error and no damage. Only disk.LostForGood, which means a missing file or an
+// I/O error of the disk, is damage.
 func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
 	s.uncacheUpload() // A cache would hide what the uploaded copy holds now.
 	var hashing sync.WaitGroup
 	hash := func() {
 		c.SHA256, c.Size, c.Lost = disk.HashFile(ctx, s.open)
-		c.Lost = s.ruleOutFalseDamage(c.Lost)
+		c.Lost = s.ruleOutFalseDamage(c.Lost) // A file that was pruned meanwhile is not lost.
 	}
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
-	if s.file().Upload == nil && s.view.env.workers() > 1 {
+	mayHashInParallel := s.file().Upload == nil && s.view.env.workers() > 1
+	if mayHashInParallel {
 		hashing.Go(hash)
 	} else {
 		hash()
@@ -99,12 +103,12 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 
 // decode returns the intact messages of the segment. It counts blocks and damaged control packets in c.
 func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Meter) (decoded moldcast.Set, err error) {
-	unread := s.Size
+	unread := s.Size // the bytes that the meter of progress has not counted yet
 	t, err := segment.Open(s.open, s.Magic)
 	if err = s.ruleOutFalseDamage(err); err != nil && !disk.LostForGood(err) {
 		return decoded, err
 	}
-	if t != nil {
+	if t != nil { // If the file is lost, no message is decoded.
 		defer t.Close()
 		reader := segment.Reader{Workers: s.view.env.workers(), Reuse: true}
 		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {

@@ -13,7 +13,7 @@ import (
 // unsequenced packets of some venues. They are stored apart from the messages, in order of arrival, so they need their own
 // cursor. It visits the files of the recording one after another.
 
-// openControls returns the control packets that the run has now.
+// openControls returns a reader of the control packets that a run, the recording's part of a journal, has now.
 func (r *run) openControls() *record.ControlReader {
 	reader := &record.ControlReader{File: r.journal.File, AtEnd: r.view.damagedControlsOf(r.journal.Name(), &r.damagedControls)}
 	r.view.locked(func(*viewState) {
@@ -25,7 +25,7 @@ func (r *run) openControls() *record.ControlReader {
 	return reader
 }
 
-// openControls returns the control packets in a table of the segment. The table is nil if the file is lost.
+// openControls returns a reader of the control packets of a segment. t is its open file, or nil if that is lost.
 func (s *storedSegment) openControls(t *segment.Table) *record.ControlReader {
 	reader := &record.ControlReader{Unsequenced: s.Controls.Unsequenced, AtEnd: s.view.damagedControlsOf(s.name, &s.damagedControls)}
 	if t != nil {
@@ -40,7 +40,10 @@ func (s *storedSegment) openControls(t *segment.Table) *record.ControlReader {
 func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64) {
 	return func(damaged uint64) {
 		var changed bool
-		v.locked(func(*viewState) { changed = set(count, damaged) })
+		v.locked(func(*viewState) {
+			changed = *count != damaged
+			*count = damaged
+		})
 		if changed && damaged > 0 {
 			v.env.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
 		}
@@ -52,7 +55,7 @@ func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64
 // It belongs to one goroutine.
 type ControlCursor struct {
 	view *View
-	from moldcast.Seq
+	from moldcast.Seq // see View.Controls
 
 	files    []segment.ControlFile    // the files that remain; the first one is being read
 	done     int                      // how many control packets of files[0] were read since it was opened
@@ -100,12 +103,12 @@ func (c *ControlCursor) Next() (moldcast.ControlPacket, error) {
 			c.controls, err = c.file.Next()
 		}
 		switch {
-		case err == io.EOF:
+		case err == io.EOF: // This file is finished.
 			c.files = c.files[1:]
 			c.restart(0)
-		case err == ErrStale: // The journal was sealed, or the segment was closed.
+		case err == ErrStale: // The journal was sealed, or the segment was closed. Open it again, and continue at the same place.
 			c.restart(max(c.done, c.skip))
-		case err != nil && !disk.LostForGood(err):
+		case err != nil && !disk.LostForGood(err): // Damage is skipped, but a failure that may pass is returned.
 			return moldcast.ControlPacket{}, err
 		}
 	}
@@ -123,7 +126,7 @@ func (c *ControlCursor) open() error {
 			return nil
 		}
 	}
-	if id.rank != c.rank {
+	if id.rank != c.rank { // The files of the next node begin.
 		c.rank = id.rank
 		c.since = c.latest
 	}
@@ -144,11 +147,12 @@ func (c *ControlCursor) pop() (m moldcast.ControlPacket, wanted bool) {
 	m = c.controls[0]
 	c.controls = c.controls[1:]
 	c.done++
+	// segment.InOrderOfControls may have limited the file to the packets before a time.
 	if until := c.files[0].Until; until != 0 && m.Stamp >= until {
 		return m, false
 	}
 	c.latest = max(c.latest, m.Stamp)
-	wasReturned := c.done <= c.skip
+	wasReturned := c.done <= c.skip // before the file was opened again
 	lowerRankHasIt := c.since != 0 && m.Stamp <= c.since
 	return m, m.Next >= c.from && !wasReturned && !lowerRankHasIt
 }

@@ -21,7 +21,7 @@ import (
 type Cursor struct {
 	view   *View
 	seq    moldcast.Seq     // the next message to return
-	pieces []moldcast.Piece // the rest of the current block
+	pieces []moldcast.Piece // the remaining packets of the current block, which is what one read returns
 	reader segment.Reader
 }
 
@@ -90,9 +90,9 @@ func (c *Cursor) fill() (err error) {
 		case isHole:
 			c.seq = hole.Hole.Range.Next
 			return err
-		case err == ErrBelow:
+		case err == ErrBelow: // The position precedes the recording, so skip to its first message.
 			c.seq, _ = c.view.Bounds()
-		case err == ErrBeyond:
+		case err == ErrBeyond: // The position follows all known messages.
 			return io.EOF
 		case err != nil:
 			return err
@@ -111,19 +111,19 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 	}
 }
 
-// SkipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
-// [since, before). It stops at the first block that may have such a time, or at the head.
+// SkipToTimes returns where a reader of the times [since, before) should begin. From the sequence from on, it skips the blocks
+// whose index shows that they have no such time. It stops at the first block that may have one, or after the highest message.
 // It never returns less than from.
 func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
 	st := &v.state
 	first := max(st.ledger.FirstRetained(), from)
 	segments := st.segments
-	start := st.ledger.Head()
+	start := st.ledger.Head() // the lowest candidate so far
 	if st.writing != nil {
-		start = ledger.FirstAbsent(&st.ledger.Synced, first) // The rest may be in no index yet.
+		start = ledger.FirstAbsent(&st.ledger.Synced, first) // Unsynced messages may be in no index yet, so they are not skipped.
 	}
-	for _, r := range st.runs {
+	for _, r := range st.runs { // These are its parts of the unsealed journals.
 		start = min(start, r.index.FirstWithin(from, since, before))
 	}
 	v.mu.Unlock()
@@ -135,14 +135,14 @@ func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) mold
 		if table, err := s.table(); err == nil && table.Fault == nil {
 			start = min(start, table.FirstWithin(from, since, before))
 		} else {
-			start = s.Bounds.First // The cursor reports the problem.
+			start = s.Bounds.First // Its index is unusable, so nothing of it is skipped. The cursor reports the problem.
 		}
 	}
 	return max(start, from)
 }
 
-// HeldBelow yields the results of NextBlock below a sequence, and skips the holes. It ends
-// there, or at the head. An error, also that of ctx, is the last value.
+// HeldBelow yields the results of NextBlock for the messages below next, and skips the holes. It ends at next, or after the
+// highest stored message. An error, also that of ctx, is the last value.
 func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]moldcast.Piece, error] {
 	return func(yield func([]moldcast.Piece, error) bool) {
 		for c.Seq() < next {
@@ -152,7 +152,7 @@ func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]m
 				err = ctx.Err()
 			}
 			switch {
-			case moldcast.IsHole(err):
+			case moldcast.IsHole(err): // The cursor has passed the hole.
 			case err == io.EOF:
 				return
 			case err != nil:

@@ -44,20 +44,19 @@ type File struct {
 	// nodes have uploaded, each node has its own rank from 1 on, and its own numbers.
 	Rank int
 
-	// Spare says that a node of lower rank has recorded the same time. Statistics count
-	// only that copy.
+	// Spare says that a node of lower rank has recorded the same time, so statistics skip this file.
 	Spare bool
 
 	// These come from the comparison with the audit log.
 	Standing inventory.State // whether the file agrees with its description and with that log
-	Unlisted bool            // its description is lost
+	Unlisted bool            // the manifest, or its counterpart in a bucket, has lost the description of the file
 	Hash     string          // the SHA-256 that it should have, or "" if that is unknown
 
 	Loaded time.Time       // when this process first saw the segment, which is at least that old
 	Upload *history.Upload // nil unless it was uploaded
 
-	// Info is shared, and must not be changed. A part of a journal has only the number,
-	// its magic, the totals, the notes and the size.
+	// Info is the content of the seal, the description that a segment has of itself. It is shared, and must not be changed.
+	// For a part of a journal it has only the number, the journal's magic number, the totals, the notes and the size.
 	*segment.Info
 
 	run     *run           // set for the state InJournal
@@ -91,11 +90,14 @@ func FileOf(s inventory.Segment, upload *history.Upload) File {
 
 func (f File) id() fileID { return fileID{f.Rank, f.Number} }
 
-// preferredTo chooses between two copies of a message. A recorded segment wins. Then the lowest
-// rank wins, so that the times come from one clock, and then the later segment, which holds a repair.
+// isOfBucket reports whether the file was found in a bucket, and not recorded by this directory.
+func (f File) isOfBucket() bool { return f.Rank > 0 }
+
+// preferredTo chooses between two files that have the same message. A segment whose hash is in the audit log wins. Then the
+// lowest rank wins, so that the times come from one clock, and then the later segment, which holds a repair.
 func (f File) preferredTo(o File) bool {
-	if f.isRecorded() != o.isRecorded() {
-		return f.isRecorded()
+	if f.hasLoggedHash() != o.hasLoggedHash() {
+		return f.hasLoggedHash()
 	}
 	if f.Rank != o.Rank {
 		return f.Rank < o.Rank
@@ -103,8 +105,8 @@ func (f File) preferredTo(o File) bool {
 	return f.Number > o.Number
 }
 
-// isRecorded reports whether the audit log vouches for the segment with a hash.
-func (f File) isRecorded() bool { return f.Standing != inventory.Unrecorded && f.Hash != "" }
+// hasLoggedHash reports whether the audit log vouches for the segment with a hash.
+func (f File) hasLoggedHash() bool { return f.Standing != inventory.Unrecorded && f.Hash != "" }
 
 // Current returns the file in the state that its View knows now.
 func (f File) Current() File {
@@ -126,9 +128,10 @@ func (f File) Occupied() uint64 {
 	return uint64(f.Size)
 }
 
-// AwaitsUpload reports whether a segment has yet to be uploaded to a URL. It is false if the URL is "".
+// AwaitsUpload reports whether a segment has yet to be uploaded to a URL. It is false if the URL is "", and for a lost
+// segment, of which only the entry in the audit log is left.
 func (f File) AwaitsUpload(url string) bool {
-	if url == "" || f.Rank > 0 || f.IsLost() {
+	if url == "" || f.isOfBucket() || f.IsLost() {
 		return false
 	}
 	return f.State == Local || f.State == Uploaded && f.Upload.URL != url
@@ -179,7 +182,7 @@ func (f File) Traffic() (t traffic.Compact, err error) {
 
 func (s *storedSegment) readCounts() (traffic.Counts, error) {
 	seal, err := segment.ReadSeal(s.open)
-	if err == nil && seal.Magic != s.Magic {
+	if err == nil && seal.Magic != s.Magic { // Each segment has a random magic number.
 		return traffic.Counts{}, errors.New("it belongs to another segment")
 	}
 	return seal.Counts, err
@@ -188,11 +191,11 @@ func (s *storedSegment) readCounts() (traffic.Counts, error) {
 // Timings says where the times of the file's messages were taken. Repairs during a capture are not listed.
 func (f File) Timings() Timings {
 	switch {
-	case f.Timestamps != nil:
+	case f.Timestamps != nil: // Only other times than the unchanged ones of the host or of a file are stored.
 		return f.Timestamps
 	case f.IsCaptured():
 		return Timings{{Source: moldcast.FromHost}}
-	case len(f.Fills) > 0:
+	case len(f.Fills) > 0: // A fill is the note of a repair.
 		return Timings{{Source: ledger.FromRepair}}
 	}
 	return Timings{{Source: ledger.FromFile}}
@@ -215,8 +218,10 @@ func FilesByNode(views ...*View) map[string][]File {
 	return byNode
 }
 
-// IsCaptured reports whether a capture has written the file.
+// IsCaptured reports whether a capture has written the file. Only a capture stores its counters (Captures), or the state of
+// the host's clock.
 func (f File) IsCaptured() bool { return len(f.Captures) > 0 || f.Clock != ledger.Clock{} }
 
-// IsOfLines reports whether a capture has stored the file while it received its lines, and not only for a repair.
+// IsOfLines reports whether a capture has stored the file while it received the live feed, and not only for a repair. A file
+// without counters qualifies only if it has no note of a repair (Fills).
 func (f File) IsOfLines() bool { return len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0 }

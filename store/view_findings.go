@@ -23,15 +23,15 @@ func (v *View) SetFindings(faults []Fault) {
 	v.locked(func(st *viewState) { st.setFindings(faults, v.env.now()) })
 }
 
-// StoreFindings writes the findings of this process to the archive, so that other processes show them too. If the archive
-// cannot be written, it only logs a warning.
+// StoreFindings writes the findings of this process to the recording's manifest, so that other processes show them too. If the
+// archive cannot be written, it only logs a warning.
 func (v *View) StoreFindings() {
 	var found []Fault
 	v.locked(func(st *viewState) { found = st.findings })
-	if slices.Equal(found, v.Sealed().Found) {
+	if areStoredAlready := slices.Equal(found, v.Sealed().Found); areStoredAlready {
 		return
 	}
-	if err := v.env.owner.write(nil, v, &history.Entry{Found: &history.Found{Faults: found}}); err != nil {
+	if err := v.appendLine(history.Entry{Found: &history.Found{Faults: found}}); err != nil {
 		v.env.opts.Log.Warn("the result of this check cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
 	}
 }
@@ -68,14 +68,14 @@ func (st *viewState) setFindings(faults []Fault, at moldcast.Stamp) {
 		}
 		for _, r := range s.unreadableIn(faults) {
 			st.markDamaged(s, r)
-			s.damageAsOf = at - 1 // A file of the same time may be newer, because times are coarse.
+			s.damageAsOf = at - 1 // File times are coarse, so a file with the time at may be newer, and must be rechecked.
 		}
 	}
 	st.findings = faults
 }
 
-// unreadableIn returns the messages of a segment that some findings call unreadable. Those of a
-// segment without a seal are holes anyway.
+// unreadableIn returns the messages of a segment that some findings call unreadable. It returns none for a lost segment, of
+// which only the entry in the audit log is left. All messages of such a segment are holes, whatever the findings say.
 func (s *storedSegment) unreadableIn(faults []Fault) (ranges []moldcast.Range) {
 	for _, f := range faults {
 		if f.Unreadable && f.File == s.name && !s.IsLost() {
@@ -105,11 +105,11 @@ func (v *View) recheck() {
 // recheck hashes a file that was written at a time, and ends its damage if it has the right hash again. It notes that time,
 // so the same file is not read at each refresh.
 func (s *storedSegment) recheck(written moldcast.Stamp) {
-	s.uncacheUpload()
+	s.uncacheUpload() // Neither a cached download nor the open file may hide the new content.
 	s.view.env.tables.Remove(s)
 	sum, _, err := disk.HashFile(context.Background(), s.open)
 	if err != nil && !disk.LostForGood(err) {
-		return // The next refresh tries again.
+		return // The failure says nothing about the file, so the next refresh tries again.
 	}
 	s.view.locked(func(st *viewState) {
 		s.damageAsOf = written
@@ -122,7 +122,7 @@ func (s *storedSegment) recheck(written moldcast.Stamp) {
 
 // writtenAt returns when the file of a segment was last written, or 0 if that is not known.
 func (f File) writtenAt() moldcast.Stamp {
-	if f.Rank > 0 {
+	if f.isOfBucket() {
 		return f.Upload.Stored
 	}
 	return f.View.env.disk.Status(f.Name).Placed

@@ -34,7 +34,7 @@ type Follower struct {
 
 	mayGrow    bool // the recording was growing before or after the last refresh
 	wasWritten bool // a writer was seen; without one, nobody will fill a gap
-	isAtGap    bool
+	isAtGap    bool // see IsAtGap
 }
 
 // Follow returns a Follower that continues at the position of a cursor. The caller must no longer read from that cursor.
@@ -51,7 +51,7 @@ func (f *Follower) NextBlock() ([]moldcast.Piece, error) {
 	missing, isHole := errors.AsType[*moldcast.HoleError](err)
 	f.isAtGap = isHole && f.awaits(missing.Hole)
 	if f.isAtGap {
-		f.cursor.seq = missing.Hole.Range.First
+		f.cursor.seq = missing.Hole.Range.First // The cursor has passed the hole, so move it back.
 		return nil, io.EOF
 	}
 	return block, err
@@ -59,7 +59,7 @@ func (f *Follower) NextBlock() ([]moldcast.Piece, error) {
 
 // awaits reports whether the messages of a hole may still arrive.
 func (f *Follower) awaits(hole moldcast.Hole) bool {
-	var isUnexplained bool
+	var isUnexplained bool // No writer has given the hole up, and no full disk has caused it.
 	f.cursor.view.locked(func(st *viewState) { isUnexplained = st.ledger.IsUnexplained(hole) })
 	return isUnexplained && f.mayGrow && f.wasWritten
 }
@@ -94,6 +94,8 @@ func Await(ctx context.Context, followers ...*Follower) (err error) {
 	return err
 }
 
+// isGrowing reports whether more messages may follow: a process records the session, still requests missing messages
+// (Awaited), or may be restarted.
 func (f *Follower) isGrowing() bool {
 	info := f.cursor.view.Info()
 	mayRestart := info.State == Stopped && f.until == SessionEnds

@@ -60,7 +60,7 @@ func (v *View) Info() Info {
 	}
 	i.Doubts = l.RemainingDoubts(st.isWritten())
 	i.HasEnd = l.Ended()
-	i.Unsynced = l.FirstUnsynced() < l.FirstMissing()
+	i.Unsynced = l.FirstUnsynced() < l.FirstMissing() // A stored message is not durable yet.
 	messages, controls := st.sumFiles(&i)
 	st.setTimes(&i, messages, controls)
 	i.CountHoles(v.eachHole)
@@ -74,18 +74,19 @@ func (v *View) Info() Info {
 func (st *viewState) evidence(i *Info) verdict.Evidence {
 	lost := i.Missing - i.Awaited // A message that is still requested is not lost yet.
 	return verdict.Evidence{
-		HasStart: st.ledger.Origin() == 1,
+		HasStart: st.ledger.Origin() == 1, // The recording begins with the first message of its session.
 		HasEnd:   i.HasEnd,
 		Numbered: !i.IsRaw(),
 		Pruned:   i.PrunedMessages > 0,
-		Pending:  i.Unsynced || st.IsPending || i.Awaited > 0,
+		Pending:  i.Unsynced || st.IsPending || i.Awaited > 0, // A sync, an upload or a requested message is outstanding.
 		Missing:  lost + i.UnsequencedLost,
 		Damaged:  i.Fault != "",
 		Doubts:   i.Doubts,
 	}
 }
 
-// extent returns the positions of the recording, without the counts of its holes. lastSegment is View.lastSegment.
+// extent returns the positions of the recording, without the counts of its holes. lastSegment is the highest number of a
+// segment, so a journal with a higher number is not sealed yet.
 func (st *viewState) extent(lastSegment uint64) Extent {
 	l := &st.ledger
 	e := Extent{
@@ -94,7 +95,7 @@ func (st *viewState) extent(lastSegment uint64) Extent {
 		DurableSeq:    l.FirstUnsettled(),
 		HeadSeq:       l.Head(),
 		Messages:      l.Held.Count(),
-		NeverRecorded: uint64(max(l.Origin(), 1) - 1),
+		NeverRecorded: uint64(max(l.Origin(), 1) - 1), // The origin is the first wanted message, or 0 if there is none.
 	}
 	// We can read what another process has written before that process has synced it. Only the header of
 	// its current journal says how much is durable.
@@ -145,8 +146,9 @@ func (st *viewState) firstFault(i *Info) string {
 	return ""
 }
 
-// provenance returns the stored provenance, except that Deleted is set only when no file is left. As long as messages remain,
-// they need their verdict. In a bucket, they may also come from another node, which has not deleted its copy.
+// provenance returns the stored facts about the origin and the fate of the recording, except that Deleted is set only when no
+// file is left. As long as messages remain, they need their verdict. In a bucket, they may also come from another node, which
+// has not deleted its copy.
 func (st *viewState) provenance() moldcast.Provenance {
 	p := st.ledger.Provenance
 	p.Deleted = p.Deleted && len(st.segments)+len(st.runs) == 0

@@ -16,7 +16,8 @@ import (
 //
 // Here the recording also counts for Tuesday, whose verdict then shows the hole. The caller holds the mutex of the View.
 
-// setTimes sets the four times of i from the results of sumFiles.
+// setTimes sets the four times of i. messages has the bounds of the stored messages. controls has the times of the control
+// packets, which use no sequence number: heartbeats, the End of Session, and unsequenced packets.
 func (st *viewState) setTimes(i *Info, messages ledger.TimedRange, controls record.ControlTotals) {
 	stored := Times{From: messages.From, To: messages.To}
 	if neverHadMessage := st.ledger.Bounds.Next == 0; neverHadMessage {
@@ -29,12 +30,14 @@ func (st *viewState) setTimes(i *Info, messages ledger.TimedRange, controls reco
 
 // widestTimes extends the times of the stored packets by all that the recording has had, or should have had.
 func (st *viewState) widestTimes(stored Times, controls record.ControlTotals) Times {
-	l := &st.ledger
+	l := &st.ledger // It tracks which messages were stored, pruned or lost.
 	if l.Pruned.Len() > 0 && l.Bounds.From != 0 {
 		stored = Times{From: l.Bounds.From, To: l.Bounds.To} // The ledger remembers the pruned messages.
 	}
-	controls.Include(st.prunedControls)
-	all := l.LossTimes(controls.Announced) // These date the holes before the first message and after the last one.
+	controls.Include(st.prunedControls) // Those of pruned segments still date the recording.
+	// Announced has the times of the control packets that have announced sequence numbers. They date the holes before the
+	// first message and after the last one.
+	all := l.LossTimes(controls.Announced)
 	all.Add(stored.From, stored.To)
 	all.Include(controls.UnsequencedTimes)
 	all.Include(st.LostTimes) // The audit log shows that journals of these times were deleted.
@@ -42,7 +45,8 @@ func (st *viewState) widestTimes(stored Times, controls record.ControlTotals) Ti
 	witnessedMessages, witnessedPackets := st.witnessedTimes()
 	all.Include(witnessedMessages)
 	if all.From == 0 {
-		// A copy of a recording with only heartbeats has no other time. Without any, its hole would count against all dates.
+		// If a repair has copied a recording of only heartbeats from another site, only that site has times for it. Without
+		// any time, its hole would count against all dates.
 		return witnessedPackets
 	}
 	return all
@@ -52,7 +56,8 @@ func (st *viewState) widestTimes(stored Times, controls record.ControlTotals) Ti
 // it returns 0. Nothing else shows on which date that hole begins: a disk may be full from Monday to Friday, while a peer
 // supplies only Wednesday onwards.
 func (st *viewState) firstRefusal() moldcast.Stamp {
-	if st.ledger.Refused == 0 || !st.ledger.LacksBeginning() {
+	diskWasFull := st.ledger.Refused != 0 // That is one past the highest message that the disk has refused.
+	if !diskWasFull || !st.ledger.LacksBeginning() {
 		return 0
 	}
 	return st.captureBegan()
@@ -68,7 +73,7 @@ func (st *viewState) captureBegan() (began moldcast.Stamp) {
 	for _, s := range st.segments {
 		add(s.Captures)
 	}
-	for _, r := range st.runs {
+	for _, r := range st.runs { // A run is the recording's part of an unsealed journal.
 		add(r.notes.Captures)
 	}
 	return began

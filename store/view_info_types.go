@@ -29,7 +29,7 @@ const (
 type Info struct {
 	Channel string `json:"channel"`
 	Session string `json:"session"` // as it is printed; Ref returns the parsed name
-	Take    int    `json:"take"`    // counted from 1
+	Take    int    `json:"take"`    // counted from 1; it rises when the sender restarts its numbers under the same session name
 	State   State  `json:"state"`
 	Extent
 	BytesRaw       uint64        `json:"bytes_raw"`  // messages with their length fields
@@ -49,7 +49,7 @@ type Info struct {
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 
-	Feed     string `json:"feed"`                // the name of the framing
+	Feed     string `json:"feed"`                // the name of the framing, which is the format of the packets
 	Unit     uint32 `json:"unit,omitempty"`      // the part of a divided feed, such as 3 in "cboe.3"
 	Spec     string `json:"row,omitempty"`       // the description of a framing that has no code of its own
 	LineCopy bool   `json:"line_copy,omitempty"` // it is a raw recording of one line, beside the merged recording
@@ -64,13 +64,13 @@ type Info struct {
 
 // Extent says which messages a recording has, and which it lacks.
 type Extent struct {
-	FirstSeq      moldcast.Seq `json:"first_seq"`   // the first message that is not pruned; it may be missing
-	NextSeq       moldcast.Seq `json:"next_seq"`    // the first missing message, or else HeadSeq
-	DurableSeq    moldcast.Seq `json:"durable_seq"` // each lower message is on disk, or its loss is
-	HeadSeq       moldcast.Seq `json:"head_seq"`    // one past the highest stored message
-	Messages      uint64       `json:"messages"`    // how many messages can be read
-	Missing       uint64       `json:"missing"`     // messages in holes
-	Holes         int          `json:"holes"`
+	FirstSeq      moldcast.Seq `json:"first_seq"`      // the first message that is not pruned; it may be missing
+	NextSeq       moldcast.Seq `json:"next_seq"`       // the first missing message, or else HeadSeq
+	DurableSeq    moldcast.Seq `json:"durable_seq"`    // each lower message is on disk, or its loss is
+	HeadSeq       moldcast.Seq `json:"head_seq"`       // one past the highest stored message
+	Messages      uint64       `json:"messages"`       // how many messages can be read
+	Missing       uint64       `json:"missing"`        // messages in holes
+	Holes         int          `json:"holes"`          // the number of missing ranges
 	NeverRecorded uint64       `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
 }
 
@@ -79,10 +79,10 @@ type Assessment struct {
 	// Verdict knows only the damage that was found so far, and the last comparison with the audit log.
 	Verdict  verdict.Verdict  `json:"verdict"`
 	Awaited  uint64           `json:"awaited"` // the part of Missing that a writer still requests
-	Doubts   []moldcast.Doubt `json:"doubts"`  // the open and the accepted ones
-	Faults   []verdict.Fault  `json:"faults"`
-	HasEnd   bool             `json:"-"` // it has an End of Session
-	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
+	Doubts   []moldcast.Doubt `json:"doubts"`  // why it may be wrong without a hole, such as a possible restart; includes accepted ones
+	Faults   []verdict.Fault  `json:"faults"`  // the damage to its files
+	HasEnd   bool             `json:"-"`       // it has an End of Session
+	Unsynced bool             `json:"-"`       // some messages are only in the memory of this process
 }
 
 // Ref names the recording.
@@ -128,8 +128,8 @@ func (i Info) IsPruned() bool {
 	return i.Deleted || isEmpty && i.State != Live && i.Hold == nil && i.Verdict.Sound()
 }
 
-// Summary is Info with the holes that are not awaited. Messages below FirstSeq were pruned,
-// or they were never recorded because the capture joined late.
+// Summary is Info with the list of the holes that no writer still requests. Messages below FirstSeq were pruned, or they were
+// never recorded because the capture joined late.
 type Summary struct {
 	Info
 	HoleList []moldcast.Hole `json:"hole_list"`

@@ -15,15 +15,15 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-// A journalFile is an open journal with what has been read of it. One journal holds runs of many recordings,
-// so their Views share it.
+// A journalFile is an open journal with what has been read of it. One journal holds parts (runs) of many recordings, so their Views
+// share it. A journal is the file to which one process appends all that it records.
 type journalFile struct {
 	*journal.Journal
 	own bool // this process writes the journal, and enters its records without a scan
 
 	scanMu  sync.Mutex // held during a scan; guards scanner and runs
 	scanner *journal.Scanner
-	runs    []*run // in the order of the journal's slot
+	runs    []*run // in the order in which the journal's header lists them
 
 	// These are the results of the last scan.
 	scanErr   atomic.Pointer[error]
@@ -71,11 +71,13 @@ type run struct {
 	size   int64        // of its records
 	sealed bool         // a segment has replaced it, or its journal was deleted
 
-	// factsAt is the offset of the last intact record with facts.
+	// factsAt is the offset of the last intact record with facts, which describe the whole recording: its bounds, its feed and
+	// more.
 	factsAt int64
-	// durable is the watermark in the slot while another process writes the run.
+	// durable is the first message that another process has not made durable yet, according to the slot. It is ledger.MaxSeq
+	// unless such a process still writes the run.
 	durable moldcast.Seq
-	// damagedControls is the part of totals.Controls.Unsequenced that cannot be read.
+	// damagedControls counts the unsequenced packets, whose messages have no numbers, that are in totals but cannot be read.
 	damagedControls uint64
 }
 
@@ -124,7 +126,9 @@ func (r *run) Enter(at int64, rec record.Record) {
 		return
 	}
 	controls := rec.ControlTotals()
-	isNew := false // The traffic counts skip a record that a seal has counted, itself or as a damaged copy.
+	// isNew says whether the traffic statistics count the record. They skip messages that a segment has too, even as a damaged
+	// copy, because its seal has counted them.
+	isNew := false
 	r.view.locked(func(st *viewState) {
 		if r.sealed {
 			return
@@ -137,6 +141,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 		case record.KindNotes:
 			r.addNotes(st, at, notes)
 		}
+		// The writer counts the unsequenced packets that no record has yet, to report them as lost if the disk is full.
 		if w := st.writing; w != nil && r.journal.own {
 			w.unenteredControls -= min(w.unenteredControls, controls.Unsequenced+notes.LostControls)
 		}
@@ -151,13 +156,14 @@ func (r *run) Enter(at int64, rec record.Record) {
 }
 
 func (r *run) addPackets(st *viewState, rec record.Record) {
-	for again := range r.held.Parts(rec.Seqs(), true) {
-		r.index.Remove(again) // The writer found the first copy damaged.
+	const isHeld = true
+	for again := range r.held.Parts(rec.Seqs(), isHeld) {
+		r.index.Remove(again) // A writer stores a message twice only if it has found the first copy damaged.
 	}
 	r.held.Add(rec.Seqs())
 	r.totals.Count(rec.TimedRange, uint64(rec.Raw))
 	st.ledger.AddHeld(rec.TimedRange)
-	if !r.journal.own {
+	if !r.journal.own { // Our own writer marks its messages itself, after each sync.
 		st.ledger.AddSynced(rec.Seqs())
 	}
 }
@@ -167,7 +173,7 @@ func (r *run) addNotes(st *viewState, at int64, n ledger.Notes) {
 		r.factsAt = at
 	}
 	r.notes.Merge(n)
-	if !r.journal.own {
+	if !r.journal.own { // Our own notes were in the ledger before they were written.
 		st.ledger.AddNotes(n)
 	}
 }
@@ -194,7 +200,8 @@ func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, er
 		return pieces, err
 	}
 	r.markDamaged(record.Unreadable(e.Seqs(), pieces))
-	// A scan must not displace the blocks that answer requests. It returns only to an extent with gaps.
+	// A long read (View.Scan, which sets Reuse) must not displace the cached blocks that answer requests. It needs the cache
+	// only for an extent with gaps, which it reads again after each gap.
 	isReadOnce := reader.Reuse && record.Consecutive(pieces) == len(pieces)
 	if !isReadOnce {
 		r.view.env.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
@@ -277,19 +284,22 @@ func (r *run) reconcile(header journal.Header, synced journal.SlotRun, beyondSyn
 			return
 		}
 		if r.isNewest(st) {
-			synced.Restore(&st.ledger, r.factsAt < header.Length)
+			slotIsNewer := r.factsAt < header.Length // The last intact facts were written before the sync that the slot describes.
+			synced.Restore(&st.ledger, slotIsNewer)
 			r.notes.Facts = new(st.ledger.Facts)
 		}
 		if len(r.journal.scanner.Damage) > 0 { // A damaged record may have noted a worse clock.
 			r.notes.Clock.Include(Clock{State: ClockUnknown})
 		}
 		found := r.count()
-		mayYetBeWritten := header.Growing && synced.Refused != 0
+		mayYetBeWritten := header.Growing && synced.Refused != 0 // The disk is full, but the writer still runs.
+		// The unsequenced packets that the slot counts beyond those found are damaged.
 		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced && !mayYetBeWritten {
 			r.totals.Controls.Unsequenced += synced.Unsequenced - unsequenced
 			r.damagedControls += synced.Unsequenced - unsequenced
 		}
-		// If no synced message is missing, the open gaps are not damage.
+		// If fewer messages were found than were synced, each one within the bounds of the run that is neither stored nor
+		// recorded as lost counts as damaged. Otherwise those are ordinary gaps.
 		if found.Messages-beyondSync.Messages < synced.Messages {
 			damaged = st.ledger.Settled.Missing(synced.Stored)
 		}

@@ -14,9 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// This file computes the Sealed value of a recording in a directory. Three sources say which segments it should have: its
-// manifest (a file with one line for each seal, upload, prune or hold), the files in its folder, and the audit log of the
-// archive. Any of them may be damaged or deleted, so all three are passed to package inventory, which names the differences.
+// This file computes the Sealed value of a recording in a directory: the list of its segments, with their faults. Three
+// sources say which segments it should have: its manifest (a file with one line for each seal, upload, prune or hold), the
+// files in its folder, and the audit log of the archive. Any of them may be damaged or deleted, so all three are passed to
+// package inventory, which names the differences.
 //
 // A refresh is frequent, and usually nothing has changed. So the inputs are kept with the value, only the new lines of the
 // manifest are read, and the value is computed again only if an input differs.
@@ -129,6 +130,7 @@ func (inputs sealedInputs) evidence(ref Ref, log *auditExcerpt) (list []inventor
 	if files == nil { // They could not be listed.
 		files = &segmentFiles{}
 	}
+	// The audit log adds the segments that it has seen sealed, and not pruned.
 	numbers := slices.Collect(maps.Keys(log.recorded.Segments))
 	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return log.recorded.Pruned[n] })
 	numbers = slices.AppendSeq(numbers, maps.Keys(m.Segments))
@@ -138,12 +140,14 @@ func (inputs sealedInputs) evidence(ref Ref, log *auditExcerpt) (list []inventor
 		name := ref.File(disk.SegmentName(n))
 		list = append(list, inventory.Evidence{
 			Number: n, File: name,
-			Description:   cmp.Or(m.Segments[n], files.unlisted[n]),
-			HasFile:       !files.absent[n] || m.Uploads[n] != nil,
-			IsLossKnown:   m.IsMended() && files.unlisted[n] != nil, // Version 1.0 could read a line with one flipped bit.
+			Description: cmp.Or(m.Segments[n], files.unlisted[n]),
+			HasFile:     !files.absent[n] || m.Uploads[n] != nil,
+			// A repair has dealt with the damaged lines, and the file has its own seal. So its missing line is no new fault.
+			// Such manifests exist because version 1.0 could read a line with one flipped bit.
+			IsLossKnown:   m.IsMended() && files.unlisted[n] != nil,
 			IsRemoved:     m.Removed[n],
 			IsPruneLogged: log.recorded.Pruned[n],
-			IsUnderway:    !log.isRead || slices.Contains(log.journals, n),
+			IsUnderway:    !log.isRead || slices.Contains(log.journals, n), // Its seal may not be in the audit log yet.
 		})
 	}
 	return list
@@ -166,6 +170,7 @@ func (inputs sealedInputs) toSealed(ref Ref) Sealed {
 		Settled: log.settled, LostTimes: c.LostTimes, ManifestSize: m.Size(),
 		inputs: inputs, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}
+	// A gap in the audit log is a fault of each recording whose lines it may have had, until it is repaired or accepted.
 	for _, g := range log.gaps {
 		if g.Concerns(&log.recorded, c.Segments) && !log.settled.HasFor(g.ID, ref.String()) {
 			sealed.Differences = append(sealed.Differences, g.Fault)
@@ -177,9 +182,9 @@ func (inputs sealedInputs) toSealed(ref Ref) Sealed {
 		f.Label = disk.SegmentName(f.Number)
 		sealed.Files = append(sealed.Files, f)
 	}
-	lacksLine := false
+	lacksLine := false // A segment is known from its file or from the audit log, but not from the manifest.
 	for _, e := range in.Evidence {
-		sealed.lastNumber = e.Number
+		sealed.lastNumber = e.Number // The list is sorted, so the highest number remains.
 		lacksLine = lacksLine || m.Segments[e.Number] == nil && !e.IsLossKnown
 	}
 	if lacksLine || m.IsBroken() {
@@ -203,9 +208,9 @@ func (v *View) ManifestBreaks() ([]Break, error) {
 
 // JournalFaults lists the damage that was found in the journals of the recording.
 func (v *View) JournalFaults() (faults []Fault) {
-	for _, r := range v.fileSet().runs {
+	for _, r := range v.fileSet().runs { // A run is the part of a journal that belongs to this recording.
 		for _, f := range r.journal.faults() {
-			if f.Session == "" || f.Session == v.name {
+			if f.Session == "" || f.Session == v.name { // Without a name, the fault concerns the whole journal.
 				faults = append(faults, f)
 			}
 		}

@@ -22,7 +22,8 @@ type Outage struct {
 	To   time.Time `json:"to"`
 	Node string    `json:"node"` // the machine of the next process
 
-	// IsOpen says that no next process is known. One that has received nothing leaves no trace.
+	// IsOpen says that no next process is known. There may have been one, because a process that receives nothing leaves no
+	// trace.
 	IsOpen bool `json:"-"`
 
 	// IsUntimed says that the clock was set back, so the length of the outage is unknown. From and To are then a second apart.
@@ -77,7 +78,7 @@ type Outages []Outage
 // OutagesOf returns the outages between the captures that some recordings of one channel show. It does no I/O.
 func OutagesOf(views ...*View) Outages {
 	all := DowntimeOf(views...)
-	return all[1:max(1, len(all)-1)]
+	return all[1:max(1, len(all)-1)] // Drop the two open ends. Without any capture, they are one element.
 }
 
 // DowntimeOf is like OutagesOf, but adds the two open ends: the time from 1970 to the first capture, and the time from the
@@ -104,9 +105,11 @@ func (o Outage) overlaps(from, to moldcast.Stamp) bool {
 func (v *View) Explain(holes []moldcast.Hole, doubts []moldcast.Doubt) Outages {
 	ledger.SetNeighbourTimes(&moldcast.Held{Holes: holes}, v.Coverage(), v.timeOf)
 	return slices.DeleteFunc(OutagesOf(v), func(o Outage) bool {
+		// Damage to a file is never caused by an outage.
 		hasHole := slices.ContainsFunc(holes, func(h moldcast.Hole) bool {
 			return h.Reason != moldcast.Damaged && o.overlaps(h.Before, h.After)
 		})
+		// Skipped is the doubt that the numbers jump after a pause, in which the sender may have restarted.
 		hasDiscontinuity := slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool {
 			return d.Reason == moldcast.Skipped && o.overlaps(v.timeOf(d.Range.First), v.timeOf(d.Range.Next-1))
 		})

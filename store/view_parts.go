@@ -19,14 +19,14 @@ type Part struct {
 
 // Uploader returns the node in whose folder of a bucket the file lies. It is "" for a file of this directory.
 func (f File) Uploader() string {
-	if f.Rank == 0 {
+	if !f.isOfBucket() {
 		return ""
 	}
 	node, _, _ := strings.Cut(f.Name, "/")
 	return node
 }
 
-// Parts returns the parts of a recording by rank. One that a directory has recorded has none.
+// Parts returns the parts of a recording by rank, which counts the nodes from 1. A recording of a directory has none.
 func (v *View) Parts() (parts []Part) {
 	byRank := map[int][]File{}
 	sealed := v.Sealed()

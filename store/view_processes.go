@@ -23,8 +23,10 @@ func ProcessesOf(views ...*View) (all []uptime.Process) {
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for _, p := range processesOf(byNode[node]) {
 			p.Node = node
-			// Before version 1.3, all counters look final, so only a later packet shows a kill.
-			p.IsOrderly = time.Duration(p.To-p.closed) < 100*time.Millisecond
+			// A process has stopped in order if its final counters are about the last thing that it has stored. Before
+			// version 1.3, all counters look final, so only a later packet shows a kill.
+			const tolerance = 100 * time.Millisecond
+			p.IsOrderly = time.Duration(p.To-p.closed) < tolerance
 			all = append(all, p.Process)
 		}
 	}
@@ -45,7 +47,7 @@ func processesOf(files []File) []*captureProcess {
 	current := new(captureProcess) // This is the unknown process.
 	all := []*captureProcess{current}
 	byStart := map[moldcast.Stamp]*captureProcess{}
-	var previous *View
+	var previous *View // the recording of the previous counters
 	for _, f := range files {
 		var skew moldcast.Stamp // The counters have the host's times. The skew converts them to the clock of the packets.
 		if f.Facts != nil {
@@ -71,7 +73,7 @@ func processesOf(files []File) []*captureProcess {
 		// A killed process has stored packets after its last counters. Those of a repair do not count, because
 		// their times may lie in the outage itself.
 		if f.IsOfLines() {
-			current.To = max(current.To, f.Bounds.To, f.Controls.To, f.Controls.Last)
+			current.To = max(current.To, f.Bounds.To, f.Controls.To, f.Controls.Last) // Controls has the times of heartbeats and the like.
 			first := moldcast.MinNonZero(f.Bounds.From, f.Controls.Announced.Since)
 			current.From = cmp.Or(current.From, first, current.To)
 			if f.Clock.State != "" {
@@ -91,7 +93,7 @@ func Watched(views ...*View) *TimeSet {
 	watched := uptime.Running(ProcessesOf(views...))
 	watched.Add(ImportedTimes(FilesOf(views))...)
 	for _, w := range Witnesses(views...) {
-		watched.Add(w.Watched...)
+		watched.Add(w.Watched...) // A witness is what a repair has copied of the observations of another site.
 	}
 	return &watched
 }
@@ -110,7 +112,8 @@ func importedFileOf(name string, began, imported time.Time) importedFile {
 	return importedFile{name, moldcast.StampOf(began)}
 }
 
-// ImportedTimes returns the times within the capture files that were imported into some of ours. They may overlap. It does no I/O.
+// ImportedTimes returns, for each capture file that was imported into the given files of an archive, the period from its first
+// packet to its last. The periods may overlap. It does no I/O.
 func ImportedTimes(files []File) []Times {
 	imported := map[importedFile]Times{}
 	add := func(key importedFile, stamps ...moldcast.Stamp) {
@@ -124,7 +127,7 @@ func ImportedTimes(files []File) []Times {
 				add(importedFileOf(fill.Source, fill.FileBegan, fill.Time), f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
 			}
 		}
-		for _, c := range f.ControlImports {
+		for _, c := range f.ControlImports { // These are imports of packets without sequence numbers, such as heartbeats.
 			if c.Packets.From != 0 {
 				add(importedFileOf(c.Source, c.FileBegan, c.Time), c.Packets.From, c.Packets.To)
 			}

@@ -17,8 +17,8 @@ type Protection struct {
 	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
 	Unlogged bool
 
-	// Borrowed says that the hold belongs to another recording, which may have the same
-	// messages. It stops protecting this one when the two are proved to differ.
+	// Borrowed says that the hold was placed on another recording, which may have the same messages. It stops protecting this
+	// one when the two are proved to differ.
 	Borrowed bool
 
 	// Damaged is set if the manifest is damaged, or if the View is out of date for good.
@@ -41,14 +41,14 @@ func (p Protection) Err() error {
 func (v *View) Protection() Protection {
 	s := v.Sealed()
 	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}
-	if s.IsReplaced {
+	if s.IsReplaced { // Another View has this name now, so this one would not learn of a new hold.
 		p.Damaged = errors.New("the recording has changed meanwhile; repeat the command")
 	}
 	if i := slices.IndexFunc(s.Differences, inventory.ShowsLostEntries); i >= 0 {
 		p.LostEntries = &s.Differences[i]
 	}
 	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
-	if v.env.disk != nil {
+	if v.env.disk != nil { // This is a directory. In a bucket, s.Hold has all holds already.
 		logged := v.env.owner.loggedHold(v.name)
 		p.Unlogged = p.Hold != nil && logged == nil
 		p.Hold = cmp.Or(p.Hold, logged)

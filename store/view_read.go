@@ -27,7 +27,7 @@ type Block struct {
 // blockAt returns the Block that has the message q, without I/O. If the segment is not open, its index is unknown, and the
 // result stands for the whole segment.
 func (v *View) blockAt(at location, q moldcast.Seq) Block {
-	if at.run != nil {
+	if at.run != nil { // The message is in a run, the recording's part of an unsealed journal.
 		return Block{v, at.run.id(), at.within.Seqs()}
 	}
 	b := Block{view: v, file: at.segment.id()}
@@ -56,7 +56,7 @@ func (v *View) Block(q moldcast.Seq) Block {
 // The flag cold and the errors are those of Append.
 func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
 	if !cold {
-		return v.pieces(q, nil)
+		return v.pieces(q, nil) // Without a reader, it answers only from memory.
 	}
 	return v.pieces(q, new(segment.Reader))
 }
@@ -74,7 +74,7 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 			return pieces, err
 		}
 		cached, _ := v.env.blocks.Get(v.blockAt(at, q))
-		pieces = record.From(cached, q)
+		pieces = record.From(cached, q) // The result is nil unless a packet contains q.
 		switch {
 		case pieces != nil:
 			return pieces, nil
@@ -101,7 +101,7 @@ func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if err := v.state.Err; errors.Is(err, compat.ErrNewer) {
-		return location{}, nil, err // An unread line may put the messages in doubt.
+		return location{}, nil, err // A later version has written lines that we cannot read, and they may put the messages in doubt.
 	}
 	if !v.state.ledger.Held.Contains(q) {
 		return location{}, nil, v.state.ledger.MissError(q)
@@ -124,14 +124,14 @@ func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 // *moldcast.HoleError. Unless cold is set, Append does not read the disk. It
 // then returns ErrCold, possibly after some messages, and does not allocate.
 func (v *View) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error) {
-	a := record.Answer{Framed: dst, First: first, Next: first, Count: count, Size: size}
+	a := record.Answer{Framed: dst, First: first, Next: first, Count: count, Size: size} // Add advances Next, and lowers Count.
 	for a.Count > 0 && err == nil {
 		held, inTail := v.appendTail(&a)
 		if inTail {
 			continue
 		}
 		if !held && a.Next > first {
-			break
+			break // The answer ends at a hole or at the newest message.
 		}
 		var pieces []moldcast.Piece
 		pieces, err = v.Pieces(a.Next, cold)
@@ -167,12 +167,13 @@ func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
 // The index has that time unless the hole is damage.
 func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
-	at, _ := v.state.locate(q) // The zero location has no edges.
+	at, _ := v.state.locate(q) // If the message is not on disk, edgeTime fails.
 	v.mu.Unlock()
 	if t, ok := at.edgeTime(q); ok {
 		return t
 	}
-	if pieces, err := v.Pieces(q, true); err == nil {
+	const cold = true
+	if pieces, err := v.Pieces(q, cold); err == nil {
 		return pieces[0].Time
 	}
 	return 0
@@ -191,7 +192,7 @@ func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	case !isHeld:
 		return 0
 	case !isOnDisk:
-		return newest
+		return newest // It is only in the tail, so it is recent.
 	}
 	r := at.within
 	share := float64(q-r.First) / float64(max(r.Seqs().Len()-1, 1))

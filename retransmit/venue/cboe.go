@@ -19,6 +19,8 @@ import (
 
 const cboeSilence = 10 * time.Second // two missed heartbeats of a client
 
+// cboeLoginStatus and cboeStatus translate the result of a login and of a request into Cboe's status. Any other error of a
+// request is reported as CboeUnitDown.
 var cboeLoginStatus = map[error]recovery.CboeLoginStatus{
 	nil:                 recovery.CboeLoggedIn,
 	retransmit.ErrLogin: recovery.CboeNotAuthorized,
@@ -44,6 +46,7 @@ var cboeStatus = map[error]recovery.CboeStatus{
 
 func cboeHeartbeat(unit uint8) []byte { return recovery.CboeHeartbeat{Unit: unit}.Append(nil) }
 
+// serveCboe serves one connection of the Gap Request Proxy until it ends.
 func (c *conn) serveCboe() error {
 	login, messages, err := c.logInCboe()
 	if err != nil {
@@ -53,7 +56,7 @@ func (c *conn) serveCboe() error {
 		switch m := message.(type) {
 		case recovery.CboeRequest:
 			c.answerCboe(login, m)
-			c.postponeBeat()
+			c.postponeBeat() // The response has shown that the server is alive.
 		case recovery.CboeSpinRequest:
 			const text = "a spin request (type %#02x) has come to the request server; send it to the port of --snapshot-listen"
 			c.server.countSnapshot(c.host, refuse(retransmit.Malformed, fmt.Sprintf(text, m.Type)))
@@ -99,24 +102,26 @@ func (c *conn) logInCboe() (recovery.Login, []recovery.Message, error) {
 	}
 	err = c.server.access.LogIn(c.socket, m.Login)
 	if err == nil && !c.server.cfg.NoLimits {
-		err = c.server.accounts.claim(m.Login, c)
+		err = c.server.accounts.claim(m.Login, c) // Cboe permits one connection for each login.
 	}
 	c.respond(recovery.CboeLoginResponse{Status: cboeLoginStatus[err]})
 	return m.Login, messages[1:], err
 }
 
+// answerCboe responds with the status of a request. If that is accepted, it sends the messages to the answer group.
 func (c *conn) answerCboe(login recovery.Login, r recovery.CboeRequest) {
 	s := c.server
 	a, err := c.fetchCboe(login, r)
 	c.respond(recovery.CboeResponse{Request: r, Status: cmp.Or(cboeStatus[err], recovery.CboeUnitDown)})
 	if err == nil {
 		packets := a.packets(feed.Cboe{}, moldcast.PayloadSize(s.cfg.MTU))
-		s.charge(c.host, &a, packets)
+		s.charge(c.host, &a, packets) // The packets count against the rate limits.
 		err = s.multicast(r.Unit, packets...)
 	}
-	s.count(c.host, a.request(), err)
+	s.count(c.host, a.request(), err) // The outcome enters the statistics.
 }
 
+// fetchCboe reads the requested messages, unless the login has spent its quota or the unit cannot be served.
 func (c *conn) fetchCboe(login recovery.Login, r recovery.CboeRequest) (answer, error) {
 	s := c.server
 	if err := c.waitForRate(); err != nil {

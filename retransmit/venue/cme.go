@@ -32,7 +32,9 @@ var cmeNoRequest = map[recovery.CMESchema]error{
 func (c *conn) serveCME() error {
 	s := c.server
 	a, err := c.fetchCME()
-	if err == io.EOF || a.isWithheld { // On TCP, an answer can be lost only together with its connection.
+	// An answer is withheld if Config.RequestHook simulates its loss. On TCP, it can be lost only together with its
+	// connection.
+	if err == io.EOF || a.isWithheld {
 		return io.EOF
 	}
 	if err == nil {
@@ -52,6 +54,7 @@ func (c *conn) serveCME() error {
 	return nil
 }
 
+// fetchCME exchanges the Logons, receives the request, and reads its packets from the recording.
 func (c *conn) fetchCME() (answer, error) {
 	s := c.server
 	logon, err := c.readCME(recovery.CMELogon)
@@ -72,14 +75,16 @@ func (c *conn) fetchCME() (answer, error) {
 	if err := c.waitForRate(); err != nil {
 		return answer{}, err
 	}
-	rec, ok := s.recordingOf(0)
-	if own := s.cfg.Options.Channel; !ok || own != nil && *own != r.Channel {
+	rec, ok := s.recordingOf(0)  // CME's feed is not divided into units, so its recording has the unit 0.
+	own := s.cfg.Options.Channel // If it is not configured, any channel is answered.
+	isOtherChannel := own != nil && *own != r.Channel
+	if !ok || isOtherChannel {
 		return answer{}, errChannel
 	}
 	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
 }
 
-// readCME returns the next message, which must be of a kind. It skips heartbeats.
+// readCME returns the next message, which must be of the given kind. It skips heartbeats.
 func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error) {
 	for deadline := time.Now().Add(stepTime); ; {
 		frame, err := c.read(deadline)
@@ -93,7 +98,7 @@ func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error)
 			return m, io.EOF
 		case m.Unknown != "":
 			return m, unknownRequest(fmt.Sprintf("type 35=%.8q", m.Unknown))
-		case m.Kind != recovery.CMEOther:
+		case m.Kind != recovery.CMEOther: // CMEOther is a heartbeat or the like.
 			return m, errUnexpected
 		}
 	}
@@ -102,7 +107,7 @@ func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error)
 // sendCME writes each frame with its own call, because some clients fail if a frame is divided between two reads.
 func (c *conn) sendCME(a *answer) error {
 	packets := a.packets(feed.CME{}, moldcast.MaxDatagram)
-	c.server.charge(c.host, a, packets)
+	c.server.charge(c.host, a, packets) // The packets count against the rate limits.
 	for _, packet := range packets {
 		if err := c.write(recovery.CMEServerMessage{Kind: recovery.CMEData, Packet: packet}.Append(nil)); err != nil {
 			return err

@@ -38,16 +38,16 @@ type conn struct {
 	server *Server
 	socket net.Conn
 	host   netip.Addr
-	number int // rises with each connection
+	number int // rises with each connection, so it shows which of two is newer
 
-	frames  chan []byte
-	readErr error // valid when frames is closed
-	beatDue time.Time
+	frames  chan []byte // from the goroutine that reads the socket
+	readErr error       // valid when frames is closed
+	beatDue time.Time   // when the next heartbeat must be sent
 
 	life      context.Context // is done when the connection handles no more requests
 	sender    sync.WaitGroup  // the goroutine of a snapshot
 	isSending atomic.Bool     // a snapshot has begun and not ended
-	writing   chan struct{}   // holds a token during a write
+	writing   chan struct{}   // a mutex: it holds a token during a write
 }
 
 func (s *Server) serveConn(ctx context.Context, socket net.Conn, number int) {
@@ -92,10 +92,10 @@ func (c *conn) run() {
 		_ = tcp.CloseWrite()
 	}
 	_ = c.socket.SetReadDeadline(time.Now().Add(lingerTime))
-	for range c.frames {
+	for range c.frames { // Discard the input until the client closes or the deadline passes.
 	}
-	_, _ = io.Copy(io.Discard, c.socket)
-	c.socket.Close() // A snapshot may still wait in a write.
+	_, _ = io.Copy(io.Discard, c.socket) // After a malformed frame, receive has stopped early.
+	c.socket.Close()                     // This also ends a snapshot that still waits in a write.
 	c.sender.Wait()
 }
 
@@ -108,7 +108,7 @@ func (c *conn) receive() {
 	for scanner.Scan() {
 		c.frames <- bytes.Clone(scanner.Bytes())
 	}
-	c.readErr = io.EOF
+	c.readErr = io.EOF // Any failure of the socket counts as a client that has left.
 	if errors.Is(scanner.Err(), recovery.ErrMalformed) {
 		c.readErr = scanner.Err()
 	}
@@ -158,6 +158,7 @@ func (c *conn) write(frames []byte) error {
 	return c.writeWithToken(frames)
 }
 
+// writeWithToken is write for a caller that has put the token into c.writing.
 func (c *conn) writeWithToken(frames []byte) error {
 	_ = c.socket.SetWriteDeadline(time.Now().Add(stallTime))
 	_, err := c.socket.Write(frames)
@@ -188,7 +189,7 @@ func (c *conn) send(frames []byte) {
 // waitForRate waits until the server's own rate limits permit an answer. It does not refuse the request, because the
 // venues' protocols have no status for these limits.
 func (c *conn) waitForRate() error {
-	if mcast.Sleep(c.ctx, c.server.Pay(c.host)) != nil {
+	if mcast.Sleep(c.ctx, c.server.Pay(c.host)) != nil { // Pay counts the request, and returns how long it must wait.
 		return errStopped
 	}
 	return nil

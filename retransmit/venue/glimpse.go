@@ -23,7 +23,8 @@ func (c *conn) serveGlimpse() error {
 		if err != nil {
 			return err
 		}
-		login, err = parseSoup(frame, false)
+		const loggedIn = false
+		login, err = parseSoup(frame, loggedIn)
 		if err != nil {
 			return err
 		}
@@ -37,12 +38,13 @@ func (c *conn) serveGlimpse() error {
 		c.send(soup.AppendRejected(nil, soup.SessionNotAvailable))
 		return errChannel
 	}
-	present := rec.present()
-	c.send(soup.AppendAccepted(nil, rec.session(), 1))
+	present := rec.present()                           // the position in the feed that the snapshot must reach
+	c.send(soup.AppendAccepted(nil, rec.session(), 1)) // The messages of each snapshot are numbered from 1.
 	c.postponeBeat()
-	c.beginSnapshot(present, encodeGlimpse)
+	c.beginSnapshot(present, encodeGlimpse) // Another goroutine sends it.
 	handle := func(frame []byte) error {
-		_, err := parseSoup(frame, true)
+		const loggedIn = true
+		_, err := parseSoup(frame, loggedIn)
 		return err
 	}
 	return c.converse(login.Silence(), handle, func() { c.send(soup.AppendHeartbeat(nil)) })
@@ -58,6 +60,7 @@ func parseSoup(frame []byte, loggedIn bool) (*soup.Login, error) {
 	return login, err
 }
 
+// session returns the name that clients know: that of a replay, or else the recorded one.
 func (r Recording) session() moldcast.Session { return cmp.Or(r.Session, r.View.Ref().Session) }
 
 // recordingNamed returns the recording of a session. A blank name means the first recording.
@@ -70,6 +73,7 @@ func (s *Server) recordingNamed(name moldcast.Session) (Recording, bool) {
 	return Recording{}, false
 }
 
+// encodeGlimpse passes each message of a snapshot to emit, as a SoupBinTCP frame. An image is the state of all order books.
 func encodeGlimpse(image *book.Image, emit func(frame []byte)) {
 	var frame []byte
 	recovery.Glimpse(image, func(message []byte) {

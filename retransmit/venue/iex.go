@@ -25,14 +25,14 @@ import (
 // iexNextRequest is how long a connection stays open after an answer. A further request may be on its way.
 const iexNextRequest = 100 * time.Millisecond
 
-// serveIEXDatagrams answers one request at a time. Other requests wait in the socket,
-// and are admitted only when earlier answers have been charged. A queue of admitted
+// serveIEXDatagrams answers one request at a time; several goroutines run it. Other requests wait in the socket, and are
+// admitted only when earlier answers have been charged, which means counted against the rate limits. A queue of admitted
 // requests would let a forger exceed the rates by the size of their answers.
 func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 	var in [1]mcast.Datagram
 	var r recovery.IEXRequest
 	for ctx.Err() == nil {
-		s.reading <- struct{}{}
+		s.reading <- struct{}{} // Only one goroutine may read the socket at a time.
 		_, err := s.cfg.Sockets.UDP.ReadBatch(in[:])
 		<-s.reading
 		if err != nil {
@@ -45,12 +45,12 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		}
 		request := describeIEX(&r)
 		switch why := s.Admit(in[0].Src); why {
-		case retransmit.NoReason:
+		case retransmit.NoReason: // There is no reason to refuse it.
 			s.count(client, request, s.answerIEXDatagram(&in[0], &r))
 		case retransmit.NotAllowed:
 			s.count(client, request, errNotAllowed)
 		default:
-			s.record(client, request, retransmit.Exchange{Why: why})
+			s.record(client, request, retransmit.Exchange{Why: why}) // Unlike count, record logs no warning.
 		}
 	}
 	return nil
@@ -66,7 +66,8 @@ func describeIEX(r *recovery.IEXRequest) moldcast.Request {
 	return request
 }
 
-// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit or a possible restart.
+// answerIEXDatagram sends the first messages of a request. The answer ends at the venue's limit, or at a discontinuity, which
+// is a place where the sender may have restarted its numbers.
 func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) error {
 	rec, err := s.findIEX(r)
 	if err != nil {
@@ -80,9 +81,10 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		err = s.read(&a)
 		if err == nil {
 			a.pieces = moldcast.Below(a.pieces, rec.upToDiscontinuity(a.held()).Next)
-			s.callHook(&a)
+			s.callHook(&a) // The hook may withhold the answer, to simulate a loss.
 		}
-		if left == 0 || err != nil && !isAbsent(err) {
+		hasFailed := err != nil && !isAbsent(err) // If the range is only absent, a later one may still have messages.
+		if left == 0 || hasFailed {
 			break
 		}
 	}
@@ -105,6 +107,7 @@ func leading(r moldcast.Range, count uint64) moldcast.Range {
 	return moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), count))}
 }
 
+// findIEX returns the recording of the requested session and channel. The archive stores IEX's channel as the unit.
 func (s *Server) findIEX(r *recovery.IEXRequest) (Recording, error) {
 	name := recovery.IEXSessionName(r.Session, r.Channel)
 	for _, rec := range s.cfg.Recordings() {
@@ -124,8 +127,8 @@ func (s *Server) findIEX(r *recovery.IEXRequest) (Recording, error) {
 func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, size int) (segments [][]byte, err error) {
 	v := a.rec.View
 	var header moldcast.Header
-	if len(r.Ranges) == 0 {
-		var p feed.Packet
+	if isTest := len(r.Ranges) == 0; isTest {
+		var p feed.Packet // A heartbeat is a packet without messages, which has the number and the stream offset of the next one.
 		_, p.First = a.rec.Served.Bounds()
 		header, err = s.offsets.headerAt(v, p.First)
 		p.Kind = moldcast.Data
@@ -135,13 +138,13 @@ func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, 
 		p.Header.Sent = now()
 		segments = [][]byte{feed.IEX{}.Append(nil, &p)}
 	} else {
-		header, err = s.offsets.complete(a)
+		header, err = s.offsets.complete(a) // Repaired messages may lack their stream offsets.
 		segments = a.packets(feed.IEX{}, size)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if protocol, _ := feed.IEXProtocolID(v.Feed(), header); protocol != r.Protocol {
+	if protocol, _ := feed.IEXProtocolID(v.Feed(), header); protocol != r.Protocol { // The client wants another feed of IEX.
 		return nil, errChannel
 	}
 	s.charge(client, a, segments)
@@ -174,7 +177,7 @@ func (c *conn) serveIEX() error {
 		err = c.answerIEX(&r, next)
 		c.server.count(c.host, describeIEX(&r), err)
 		if err != nil && !isAbsent(err) {
-			return nil
+			return nil // The connection ends. The error is counted already, so the caller must not count it again.
 		}
 	}
 }
@@ -190,9 +193,9 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 	if len(r.Ranges) == 0 {
 		return c.sendIEX(&answer{rec: rec}, r)
 	}
-	rec.Served.Await(next)
+	rec.Served.Await(next) // The client may have seen messages that are not stored yet.
 	first, head := rec.Served.Bounds()
-	var held moldcast.Range
+	var held moldcast.Range // from the first message that was read to the last
 	for _, wanted := range r.Ranges {
 		for rest := wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
 			a := answer{rec: rec, wanted: s.nextPart(rec, rest)}

@@ -18,19 +18,24 @@ import (
 
 const (
 	loopPause = 100 * time.Millisecond // between two rounds
-	loopBurst = 2                      // packets
+	loopBurst = 2                      // packets that are sent without a pause
 )
 
 // Rounds limits how often the loops of a process send a round, and how often they warn. They share one Rounds, so that the
 // load does not grow with the number of channels.
 type Rounds struct {
-	turns             *rate.Limiter
-	failures, partial rate.Sometimes // warnings
+	turns             *rate.Limiter  // grants the rounds of all loops
+	failures, partial rate.Sometimes // limit the warnings of failed rounds, and of books with unknown levels
 }
 
 // NewRounds returns limits with which each of 200 channels has a round every 4 s.
 func NewRounds() *Rounds {
-	return &Rounds{rate.NewLimiter(50, 1), rate.Sometimes{Interval: time.Minute}, rate.Sometimes{Interval: time.Minute}}
+	const roundsPerSecond = 50
+	return &Rounds{
+		turns:    rate.NewLimiter(roundsPerSecond, 1),
+		failures: rate.Sometimes{Interval: time.Minute},
+		partial:  rate.Sometimes{Interval: time.Minute},
+	}
 }
 
 // Loop imitates the snapshot loop of one CME channel. CME has no requests for snapshots. Instead it sends the books of all
@@ -39,8 +44,8 @@ func NewRounds() *Rounds {
 // Books can be built only with the venue's SBE schema. Without it, each round has one empty placeholder, which lets a
 // handler start.
 type Loop struct {
-	Recordings func() []Recording // as in Config
-	Images     Images
+	Recordings func() []Recording // only the first one is used
+	Images     Images             // builds an image, the state of all books, from the stored messages
 	Rounds     *Rounds
 	Channel    uint32 // the venue's number; 0 if it is unknown
 	Log        *slog.Logger
@@ -63,13 +68,14 @@ func (l *Loop) Run(ctx context.Context) error {
 	return nil
 }
 
+// sendRound sends all books once, as they are at the present position of the recording.
 func (l *Loop) sendRound(ctx context.Context) error {
 	present, exists := presentOf(l.Recordings())
 	if !exists {
 		return nil
 	}
 	v := present.view
-	sample, err := v.SampleAt(present.next-1, 1)
+	sample, err := v.SampleAt(present.next-1, 1) // The newest message shows the version of the feed's schema.
 	if len(sample) == 0 {
 		return err
 	}
@@ -83,7 +89,9 @@ func (l *Loop) sendRound(ctx context.Context) error {
 		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(image.Next-1, 1)),
 	}
 	snapshots := round.Prices
-	if v == l.schemaless { // No handler has a book of the placeholder, so both kinds can share its loop.
+	// Orders has both kinds of books, which a handler of single orders needs to start. A handler of prices may fail on a book
+	// of orders, but it has no book of the placeholder. So here both kinds can share one group.
+	if v == l.schemaless {
 		snapshots = round.Orders
 	}
 	return errors.Join(sendPaced(ctx, l.Snapshots, snapshots), sendPaced(ctx, l.Orders, round.Orders), sendPaced(ctx, l.Definitions, round.Definitions))
@@ -115,12 +123,13 @@ func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
 	})
 }
 
+// sendPaced sends packets in small bursts. For a group that is not configured, the socket is nil, and no packet is built.
 func sendPaced(ctx context.Context, socket mcast.Socket, packets func() [][]byte) error {
 	if socket == nil {
 		return nil
 	}
 	return inBursts(packets(), loopBurst, func(burst [][]byte) (int, error) {
-		if err := ctx.Err(); err != nil { // A round of options takes seconds.
+		if err := ctx.Err(); err != nil { // For a channel of options contracts, one round takes seconds.
 			return 0, err
 		}
 		return socket.Send(burst)

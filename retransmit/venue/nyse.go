@@ -20,7 +20,7 @@ import (
 const (
 	nyseBeat       = time.Minute
 	nyseMaxRejects = 100 // A connection is closed after so many unknown source IDs and messages.
-	nyseBurst      = 2   // packets; a slow reader with a default socket has kept up with 0.5 ms for each
+	nyseBurst      = 2   // packets that are sent without a pause; a slow reader with a default socket has kept up with 0.5 ms for each
 )
 
 // nyseRefusals has the status for each refusal. A request for messages that the archive lacks is not refused: it is
@@ -29,7 +29,7 @@ var nyseRefusals = map[error]recovery.NYSEStatus{
 	retransmit.ErrLogin: recovery.NYSENoSourceID,
 	errSeqZero:          recovery.NYSETooMany,
 	errCountZero:        recovery.NYSETooMany,
-	errDiscontinuity:    recovery.NYSETooOld, // A client then needs a refresh.
+	errDiscontinuity:    recovery.NYSETooOld, // The sender may have restarted within the range. This status makes a client request a refresh.
 	errTooMany:          recovery.NYSETooMany,
 	errDay:              recovery.NYSEDayQuota,
 	errRefreshes:        recovery.NYSERefreshQuota,
@@ -40,7 +40,7 @@ var nyseRefusals = map[error]recovery.NYSEStatus{
 
 func now() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
 
-// nyseHeartbeat has the number 1, so that it shows no gap to any client.
+// nyseHeartbeat returns a heartbeat for the answer group. It has the number 1, so that it shows no gap to any client.
 func nyseHeartbeat(uint8) []byte {
 	return recovery.NYSEHeartbeat{Header: recovery.NYSEHeader{Seq: 1, Sent: now()}}.Append(nil)
 }
@@ -48,8 +48,8 @@ func nyseHeartbeat(uint8) []byte {
 // nyseSession is the state of a connection.
 type nyseSession struct {
 	conn      *conn
-	responses uint32
-	rejects   int
+	responses uint32    // how many were sent; it numbers the packets
+	rejects   int       // see nyseMaxRejects
 	sourceID  string    // the last one that was accepted
 	due       time.Time // of the next heartbeat, or of the response to it
 	awaiting  bool      // a heartbeat has no response yet
@@ -99,7 +99,7 @@ func (n *nyseSession) handle(message recovery.Message) {
 			n.awaiting = false
 			n.due = time.Now().Add(nyseBeat)
 		}
-	case recovery.NYSEHeartbeat:
+	case recovery.NYSEHeartbeat: // It needs no response.
 	default:
 		other, _ := m.(recovery.NYSEOther)
 		n.rejects++
@@ -121,7 +121,7 @@ func (n *nyseSession) identify(id string) error {
 	}
 	n.sourceID = id
 	if !s.cfg.NoLimits {
-		s.accounts.takeOver(login, n.conn)
+		s.accounts.takeOver(login, n.conn) // NYSE closes the older connection of a source ID.
 	}
 	return nil
 }
@@ -135,7 +135,8 @@ func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
 	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
 }
 
-// admit checks the rates, the source ID, a quota and the channel of a request.
+// admit checks the rates, the source ID, the quota and the channel of a request, and returns the recording that answers it.
+// The function spend counts the request against its quota, which differs for refreshes.
 func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) error) (Recording, error) {
 	s := n.conn.server
 	if err := n.conn.waitForRate(); err != nil {
@@ -147,12 +148,12 @@ func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) e
 	if err := spend(recovery.Login{User: r.SourceID}); err != nil {
 		return Recording{}, err
 	}
-	rec, ok := s.recordingOf(0)
+	rec, ok := s.recordingOf(0) // NYSE's feed is not divided into units, so its recording has the unit 0.
 	if !ok {
 		return Recording{}, errChannel
 	}
 	switch own, known := s.nyseChannel(rec); {
-	case !known, s.cfg.AnyChannel:
+	case !known, s.cfg.AnyChannel: // Any product and channel are accepted.
 	case own.Product != r.Channel.Product:
 		return Recording{}, errProduct
 	case own != r.Channel:
@@ -197,8 +198,9 @@ func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 			first, last := uint32(feed.OnWire(hole.First)), uint32(feed.OnWire(hole.Next-1))
 			packets = append(packets, recovery.NYSEUnavailable{Sent: now(), First: first, Last: last, Channel: r.Channel}.Append(nil))
 		}
-		s.charge(c.host, &a, packets)
-		if sendErr := s.multicast(0, packets...); sendErr != nil {
+		s.charge(c.host, &a, packets) // The packets count against the rate limits.
+		const unit = 0
+		if sendErr := s.multicast(unit, packets...); sendErr != nil {
 			err = sendErr
 		}
 	}

@@ -23,26 +23,33 @@ type offsets struct {
 	found *lru.Cache[position, moldcast.Header]
 }
 
+// A position names the packet of a recording that begins with the message seq.
 type position struct {
 	view *store.View
 	seq  moldcast.Seq
 }
+
+// isKnownHeader reports whether a header was stored or computed. A message that was repaired without one has the zero Header.
+func isKnownHeader(h moldcast.Header) bool { return h != moldcast.Header{} }
+
+// mayReadDisk is the flag cold of View.Pieces.
+const mayReadDisk = true
 
 func newOffsets() offsets {
 	found, _ := lru.New[position, moldcast.Header](1 << 16) // The size is positive.
 	return offsets{found}
 }
 
-// complete gives each piece a header, and returns the first one. It removes the
-// pieces whose offset cannot be known, because a wrong one would mislead the client.
+// complete gives each piece (stored packet) of an answer a header, and returns the first header. It removes the pieces whose
+// offset cannot be known, because a wrong one would mislead the client.
 func (o offsets) complete(a *answer) (moldcast.Header, error) {
 	var kept []moldcast.Piece
-	var next moldcast.Seq
+	var next moldcast.Seq         // the message after the previous piece
 	var following moldcast.Header // at next; zero if it is unknown
 	for _, p := range a.pieces {
-		if p.Header == (moldcast.Header{}) {
+		if !isKnownHeader(p.Header) {
 			var err error
-			if p.First != next {
+			if p.First != next { // No piece directly precedes it, so the recording must be searched.
 				following, err = o.headerAt(a.rec.View, p.First)
 			}
 			if err != nil && err != errMissing {
@@ -50,7 +57,7 @@ func (o offsets) complete(a *answer) (moldcast.Header, error) {
 			}
 			p.Header = moldcast.Header{Offset: following.Offset, Flags: following.Flags}
 		}
-		if p.Header != (moldcast.Header{}) {
+		if isKnownHeader(p.Header) {
 			kept = append(kept, p)
 		}
 		next = p.Range().Next
@@ -66,10 +73,11 @@ func (o offsets) complete(a *answer) (moldcast.Header, error) {
 // headerAt returns the offset and the flags of a packet that begins at q. The error is
 // errMissing if holes separate q from every header, and from the start of the session.
 func (o offsets) headerAt(v *store.View, q moldcast.Seq) (moldcast.Header, error) {
+	// Walk back to a packet with a known header, and add up the bytes of the messages from its start to q.
 	start, bytes := q, 0
 	var h moldcast.Header // at start
-	for start > 1 && h == (moldcast.Header{}) {
-		pieces, err := v.Pieces(start-1, true)
+	for start > 1 && !isKnownHeader(h) {
+		pieces, err := v.Pieces(start-1, mayReadDisk)
 		if err != nil {
 			break // A later header may still help.
 		}
@@ -77,11 +85,11 @@ func (o offsets) headerAt(v *store.View, q moldcast.Seq) (moldcast.Header, error
 		start = p.First
 		bytes += len(p.Msgs.Framed())
 		h = p.Header
-		if h == (moldcast.Header{}) {
+		if !isKnownHeader(h) {
 			h, _ = o.found.Get(position{v, start})
 		}
 	}
-	if h == (moldcast.Header{}) {
+	if !isKnownHeader(h) {
 		var err error
 		h, err = headerFromLater(v, start)
 		if err != nil {
@@ -93,9 +101,10 @@ func (o offsets) headerAt(v *store.View, q moldcast.Seq) (moldcast.Header, error
 	return h, nil
 }
 
-// remember keeps the header at q for the start of its packet, where a search will look.
+// remember caches the header h of the packet at q. A search walks back from packet to packet, so the entry is converted to the
+// start of the packet that has the message before q.
 func (o offsets) remember(v *store.View, q moldcast.Seq, h moldcast.Header) {
-	pieces, err := v.Pieces(max(q-1, 1), true)
+	pieces, err := v.Pieces(max(q-1, 1), mayReadDisk)
 	if err != nil || q <= 1 {
 		return
 	}
@@ -114,9 +123,9 @@ func headerFromLater(v *store.View, q moldcast.Seq) (moldcast.Header, error) {
 			return moldcast.Header{}, errMissing
 		case err != nil:
 			return moldcast.Header{}, err
-		case p.First != next && q != 1:
+		case p.First != next && q != 1: // A hole lies between.
 			return moldcast.Header{}, errMissing
-		case p.Header == (moldcast.Header{}):
+		case !isKnownHeader(p.Header):
 			next = p.Range().Next
 			bytes += uint64(len(p.Msgs.Framed()))
 		case q == 1:

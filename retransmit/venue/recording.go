@@ -8,8 +8,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A Recording is what a Server answers from: the stored messages of one take (one run of a session's numbers), and the part
-// of them that may be served. A server of an archive serves all of them. A replay serves only what it has played so far.
+// A Recording is what a Server answers from: the stored messages of one take (a session between two restarts of its numbers),
+// and the part of them that may be served. A server of an archive serves all of them. A replay serves only what it has played
+// so far.
 type Recording struct {
 	View   *store.View
 	Served Served
@@ -38,7 +39,8 @@ type Served interface {
 	Await(next moldcast.Seq)
 }
 
-// upToDiscontinuity has the contract of store.View.UpToDiscontinuity.
+// upToDiscontinuity returns the leading part of a range that one answer may have. That part ends at a discontinuity, a place
+// where the sender may have restarted unseen, because the messages after it may belong to another numbering.
 func (r Recording) upToDiscontinuity(held moldcast.Range) moldcast.Range {
 	if r.IsReplayed {
 		return held
@@ -52,7 +54,7 @@ func (r Recording) crossesDiscontinuity(held moldcast.Range) bool {
 
 func (r Recording) unit() uint8 { return uint8(r.View.Feed().Unit) }
 
-// recordingOf returns the recording of a unit. A feed without units has the unit 0.
+// recordingOf returns the recording of a unit, a part of a feed with its own numbers. A feed without units has the unit 0.
 func (s *Server) recordingOf(unit uint8) (Recording, bool) {
 	for _, rec := range s.cfg.Recordings() {
 		if rec.unit() == unit {
@@ -83,8 +85,8 @@ func Stored(list func() []*store.View) func() []Recording {
 }
 
 const (
-	storedPoll = 25 * time.Millisecond
-	storedLag  = 250 * time.Millisecond // A capture syncs several times within it.
+	storedPoll = 25 * time.Millisecond  // how long a list of recordings is reused, and how often Await looks for new messages
+	storedLag  = 250 * time.Millisecond // the longest wait of Await; a capture syncs several times within it
 )
 
 // stored implements Served for a whole recording of an archive.
@@ -102,6 +104,6 @@ func (s stored) Await(next moldcast.Seq) {
 	}
 	for waited := time.Duration(0); waited < storedLag && isAwaited(); waited += storedPoll {
 		time.Sleep(storedPoll)
-		_ = s.Refresh() // The follower of the archive reports an error.
+		_ = s.Refresh() // The regular refresh of the archive reports an error.
 	}
 }

@@ -35,10 +35,10 @@ type refresh struct {
 type refreshGroup struct {
 	socket  mcast.Socket
 	waiting chan refresh                // has room for maxRefreshes, and for one more of each connection
-	symbols atomic.Pointer[symbolIndex] // of the newest image; nil if that has failed
+	symbols atomic.Pointer[symbolIndex] // of the newest image; nil if that could not be built
 
 	mu   sync.Mutex
-	sent uint32 // messages
+	sent uint32 // counts the messages, and so gives the next sequence number
 	err  error  // of the newest packet
 }
 
@@ -48,8 +48,8 @@ type symbolIndex struct {
 	refresher *recovery.NYSERefresher
 }
 
-// hasAnswer reports whether r is certain to have an answer at m. An index of an earlier moment is enough for that, because
-// a recording only gains symbols. d may be nil.
+// hasAnswer reports whether r is certain to have an answer at the moment m, a position in a recording. An index of an earlier
+// moment is enough for that, because a recording only gains symbols. d may be nil.
 func (d *symbolIndex) hasAnswer(r recovery.NYSERefreshRequest, m moment) (hasPacket bool) {
 	if d != nil && d.at.view == m.view && d.at.next <= m.next {
 		d.refresher.Answer(r, func(recovery.NYSEPacket) { hasPacket = true })
@@ -78,7 +78,7 @@ func (g *refreshGroup) send(p recovery.NYSEPacket) (size int, err error) {
 	return len(datagram), g.err
 }
 
-// beat sends a heartbeat to the group each second. A known client requests nothing before it has received one.
+// beat sends a heartbeat to the group each second. One real client requests nothing before it has received one.
 func (g *refreshGroup) beat(ctx context.Context) error {
 	for ctx.Err() == nil {
 		_, _ = g.send(recovery.NYSEPacket{Flag: recovery.NYSEFlagHeartbeat}) // A refresh reports a group that fails.
@@ -87,7 +87,7 @@ func (g *refreshGroup) beat(ctx context.Context) error {
 	return nil
 }
 
-// requestRefresh responds without waiting for the group. The data follows when that is free.
+// requestRefresh responds to a request, and queues it if it is accepted. serveRefreshes sends the data later.
 func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 	c, s := n.conn, n.conn.server
 	if s.refreshes == nil {
@@ -112,7 +112,8 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 		return
 	}
 	n.respond(r.Base, recovery.NYSEAccepted)
-	c.respond(recovery.NYSEHeartbeat{Header: n.header()}) // A known client reads past the response, and would lose data while it waits.
+	// One real client reads past the response. Without a further packet it would block there, and lose data of the group.
+	c.respond(recovery.NYSEHeartbeat{Header: n.header()})
 	s.refreshes.waiting <- refresh{r, c}
 }
 
@@ -120,7 +121,7 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 // of the previous image has no answer.
 func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest, m moment) error {
 	if !s.refreshes.symbols.Load().hasAnswer(r, m) {
-		symbols, err := s.withRefreshImage(ctx, m, func(*book.Image) {})
+		symbols, err := s.withRefreshImage(ctx, m, func(*book.Image) {}) // Only the index is needed.
 		if err != nil {
 			return err
 		}
@@ -128,7 +129,7 @@ func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest
 			return unknownSymbol(r)
 		}
 	}
-	return s.refreshes.lastError()
+	return s.refreshes.lastError() // Nothing is accepted while sending to the group fails.
 }
 
 // withRefreshImage is withImage, but it also keeps the symbolIndex for later requests.
@@ -185,7 +186,7 @@ func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 		for _, r := range batch {
 			next := image.Next
 			if r.request.Type == recovery.NYSEMapping {
-				next = 0
+				next = 0 // A mapping has no orders, so it stands for no position in the feed.
 			}
 			s.callSnapshotHook(present.view, next)
 			r.finish(s.sendRefresh(refresher, r))
@@ -206,9 +207,9 @@ func (s *Server) sendRefresh(refresher *recovery.NYSERefresher, r refresh) (err 
 		packets++
 		var size int
 		size, err = s.refreshes.send(p)
-		s.Streamed(r.conn.host, int(p.Count), size)
+		s.Streamed(r.conn.host, int(p.Count), size) // This only counts them for the statistics.
 	})
-	if packets == 0 { // A replay has moved back since the request.
+	if packets == 0 { // The symbol existed at the request, but a replay has moved back since.
 		return unknownSymbol(r.request)
 	}
 	return err

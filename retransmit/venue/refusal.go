@@ -77,6 +77,7 @@ func (s *Server) count(client netip.Addr, r moldcast.Request, err error) {
 	s.warn(client, why, err)
 }
 
+// warn logs a refusal. MayLog limits how often each reason is logged.
 func (s *Server) warn(client netip.Addr, why retransmit.Reason, err error) {
 	deservesWarning := err != nil && why != retransmit.Stopped && !isAbsent(err)
 	if deservesWarning && s.MayLog(why) {
@@ -84,13 +85,13 @@ func (s *Server) warn(client netip.Addr, why retransmit.Reason, err error) {
 	}
 }
 
-// record is count without a warning. It also passes a refusal to the RequestHook, which has already seen an answer in
-// callHook.
+// record is count without a warning. It also shows a refusal to Config.RequestHook, which observes each request. An answered
+// request has reached that hook already, through callHook.
 func (s *Server) record(client netip.Addr, r moldcast.Request, x retransmit.Exchange) {
 	if x.Why != retransmit.NoReason {
 		x.Session = r.Session
 		x.Wanted = r.Range()
-		s.cfg.RequestHook.Permits(x)
+		s.cfg.RequestHook.Permits(x) // There is no answer to withhold, so the result does not matter.
 	}
 	s.Count(client, r, x.Why)
 }

@@ -31,15 +31,15 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	Feed     string
-	Options  recovery.Options  // checked for the feed and recovery.Server
+	Feed     string            // the name of the venue's framing, which selects the protocol
+	Options  recovery.Options  // the venue's settings, such as its channel number; the caller has checked them for Feed
 	Users    *retransmit.Users // nil accepts every login
 	NoLimits bool              // lifts the venue's window and quotas
 
-	// AnyChannel makes NYSE's server accept every product and channel, whatever the recording's reset says.
+	// AnyChannel makes NYSE's server accept every product and channel, even if the recording's sequence reset names others.
 	AnyChannel bool
 
-	// Recordings returns one recording for each unit, or for each session of IEX.
+	// Recordings returns one recording for each unit (a part of a feed with its own numbers), or for each session of IEX.
 	// It must be safe for concurrent use.
 	Recordings func() []Recording
 
@@ -53,25 +53,26 @@ type Config struct {
 	// Other request servers ignore it.
 	Images Images
 
-	Sockets     Sockets // Run closes those that receive.
-	Admit       admit.Config
-	RequestHook retransmit.RequestHook
-	MTU         int         // default 1500
-	Clock       mcast.Clock // of the rates and the quotas; may be nil
+	Sockets     Sockets                // Run closes those that receive.
+	Admit       admit.Config           // the allowed networks and the rate limits
+	RequestHook retransmit.RequestHook // sees each request, and may withhold its answer; may be nil
+	MTU         int                    // default 1500
+	Clock       mcast.Clock            // of the rates and the quotas; may be nil
 	Log         *slog.Logger
 }
 
 // A protocol has everything in which the servers of the venues differ.
 type protocol struct {
-	split bufio.SplitFunc
-	serve func(*conn) error
-	beat  func(unit uint8) []byte // returns a heartbeat for an answer group
+	split bufio.SplitFunc         // divides the input of a connection into frames
+	serve func(*conn) error       // handles a connection until it ends
+	beat  func(unit uint8) []byte // returns a heartbeat for the multicast group of the answers; nil if there is none
 	burst int                     // packets that are sent to an answer group at once
-	lag   time.Duration           // how old the moment of a snapshot may be
+	lag   time.Duration           // how far behind the feed a requested snapshot may be
 
 	hasUDP bool // The same port also receives requests as datagrams.
 
-	// knowsChannel reports whether the venue's number of a recording is known. It is nil if requests have none.
+	// knowsChannel reports whether the venue's channel number of a recording is known. It is nil if the
+	// protocol needs no such number.
 	knowsChannel func(*Server, Recording) bool
 }
 
@@ -89,19 +90,19 @@ var snapshotProtocols = map[string]protocol{
 
 // Server imitates the recovery service or the snapshot service of one venue.
 type Server struct {
-	*retransmit.Meter
+	*retransmit.Meter // limits the rates, and counts the requests
 
 	cfg      Config
-	access   *retransmit.Access
+	access   *retransmit.Access // checks addresses and logins
 	protocol protocol
-	limits   recovery.Limits
-	accounts *accounts
-	offsets  offsets
-	disk     chan struct{} // holds a token for each read
-	reading  chan struct{} // Only its holder may read the UDP socket.
+	limits   recovery.Limits // the venue's own limits
+	accounts *accounts       // the quotas of each login
+	offsets  offsets         // computes IEX's stream offsets
+	disk     chan struct{}   // holds a token for each running disk read
+	reading  chan struct{}   // Only its holder may read the UDP socket.
 
 	hasSnapshots bool
-	refreshes    *refreshGroup // nil without Sockets.Refresh
+	refreshes    *refreshGroup // NYSE's snapshots, which it calls refreshes; nil without Sockets.Refresh
 }
 
 // New returns a Server that does nothing until Run. Package recovery must have the protocol of the feed.
@@ -113,6 +114,7 @@ func New(cfg Config) *Server {
 	s := newServer(cfg, gapProtocols[cfg.Feed], limits)
 	if cfg.Sockets.Refresh != nil {
 		s.hasSnapshots = true
+		// Each connection tests the length of the queue before it adds a request, so all of them may add one beyond the limit.
 		s.refreshes = &refreshGroup{socket: cfg.Sockets.Refresh, waiting: make(chan refresh, maxRefreshes+maxConnections)}
 	}
 	return s
@@ -132,7 +134,8 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 	}
 }
 
-// Review replaces Config.Admit; see retransmit.Access.Review.
+// Review applies a reloaded configuration. It replaces Config.Admit, and closes the connections that would not be admitted
+// now.
 func (s *Server) Review(limits admit.Config) error {
 	s.SetLimits(limits)
 	return s.access.Review(limits.Allow)
@@ -188,7 +191,8 @@ func (s *Server) warnOfRecordings() {
 			s.cfg.Log.Warn("the venue's number of the channel is unknown, so requests for any channel are answered",
 				"recording", rec.View.Ref().String(), "help", "add channel=N to the address, and for NYSE product=N")
 		}
-		if s.protocol.beat != nil && len(s.groupsOf(rec.unit())) == 0 {
+		needsAnswerGroup := s.protocol.beat != nil
+		if needsAnswerGroup && len(s.groupsOf(rec.unit())) == 0 {
 			s.cfg.Log.Warn("a unit has no answer group, so its requests are refused",
 				"recording", rec.View.Ref().String(), "help", "add answers=UNIT@G:P to the address")
 		}

@@ -21,7 +21,7 @@ import (
 // bounds the memory of the images in use, and an encoder of the protocol turns an image into frames.
 
 const (
-	spinLag   = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
+	spinLag   = 15 * time.Second // exceeds the age of the oldest image that Cboe's snapshot service (spin server) offers
 	chunkSize = 64 << 10         // of one write
 )
 
@@ -36,7 +36,7 @@ type Images interface {
 	Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error
 }
 
-// NewSnapshots returns a Server of GLIMPSE for MoldUDP64, or the spin server of one unit for Cboe.
+// NewSnapshots returns a Server of Nasdaq's GLIMPSE for MoldUDP64, or the spin server of one unit for Cboe.
 // It needs Config.Images and Sockets.TCP. A spin server serves the first of Config.Recordings.
 func NewSnapshots(cfg Config) *Server {
 	s := newServer(cfg, snapshotProtocols[cfg.Feed], recovery.Limits{})
@@ -50,6 +50,7 @@ type moment struct {
 	next moldcast.Seq
 }
 
+// present returns the moment of a snapshot that is taken now.
 func (r Recording) present() moment { return moment{r.View, r.Served.Position()} }
 
 // last returns the number on the wire of the message before m.
@@ -85,7 +86,7 @@ func (s *Server) prepareImages(ctx context.Context) error {
 	return nil
 }
 
-// imageAt builds an image. Only a transfer may call it, because that counts the memory.
+// imageAt builds an image. Only transferList may call it, which accounts for the memory; all others use withImage.
 func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	image, err := s.cfg.Images.At(ctx, m.view, m.next)
 	if err != nil {
@@ -94,12 +95,13 @@ func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	return image, nil
 }
 
-// callSnapshotHook passes a snapshot to the RequestHook. Refusals reach it through countSnapshot.
+// callSnapshotHook shows an accepted snapshot to Config.RequestHook, which observes all requests. Refusals reach it through
+// countSnapshot.
 func (s *Server) callSnapshotHook(v *store.View, next moldcast.Seq) {
 	s.cfg.RequestHook.Permits(retransmit.Exchange{Session: v.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: next})
 }
 
-// countSnapshot is count for the request of a snapshot.
+// countSnapshot enters the outcome of a request for a snapshot in the statistics, and warns of a failure.
 func (s *Server) countSnapshot(client netip.Addr, err error) {
 	why := reasonOf(err)
 	s.record(client, moldcast.Request{}, retransmit.Exchange{Why: why, Err: err, IsSnapshot: true})
@@ -139,7 +141,7 @@ func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	size := 0
 	encode(image, func(frame []byte) {
 		if len(chunk) >= chunkSize {
-			if err == nil {
+			if err == nil { // The encoder cannot be stopped, so after a failure the rest is discarded.
 				err = c.write(chunk)
 			}
 			chunk = chunk[:0]
@@ -153,7 +155,8 @@ func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	c.server.Streamed(c.host, len(image.Orders), size)
 
 	// isSending is cleared before the last write, because a client may request another snapshot as soon as it has read the
-	// last frame. The token is held meanwhile, so that the response to such a request cannot overtake that frame.
+	// last frame. The write lock (the token in c.writing) is held meanwhile, so that the response to such a request cannot
+	// overtake that frame.
 	c.writing <- struct{}{}
 	defer func() { <-c.writing }()
 	c.isSending.Store(false)

@@ -29,7 +29,7 @@ type Sockets struct {
 
 // Group sends to an answer group.
 type Group struct {
-	Unit   uint8 // 0 is every unit that has no group of its own
+	Unit   uint8 // the part of the feed whose answers it carries; 0 is every unit that has no group of its own
 	Socket mcast.Socket
 }
 
@@ -65,7 +65,7 @@ func (s Sockets) stopReceiving() {
 	}
 }
 
-// groupsOf returns the answer groups of a unit, or the common ones if it has none of its own.
+// groupsOf returns the answer groups of a unit, or the common ones (unit 0) if it has none of its own.
 func (s *Server) groupsOf(unit uint8) []Group {
 	all := s.cfg.Sockets.Groups
 	if !slices.ContainsFunc(all, func(g Group) bool { return g.Unit == unit }) {
@@ -97,7 +97,7 @@ func inBursts[T any](datagrams []T, burst int, send func([]T) (int, error)) erro
 	return nil
 }
 
-// sendError turns the result of sending to a group into a refusal.
+// sendError turns the error of a send into a refusal, which has the reason under which the statistics count it.
 func sendError(err error) error {
 	if errors.Is(err, net.ErrClosed) {
 		return errStopped

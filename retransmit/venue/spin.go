@@ -15,7 +15,7 @@ import (
 // announces each second up to which message an image of the books is available. The client requests one of these numbers,
 // receives the orders, and continues with the live feed after that message.
 
-const spinImages = 10 // A client may request one of the last so many.
+const spinImages = 10 // A client may request any of the last so many announced images.
 
 var (
 	errSpinning    = refuse(retransmit.Repeated, "another spin is running on the connection")
@@ -24,8 +24,8 @@ var (
 	errGapAtSpin   = refuse(retransmit.Malformed, "a gap request (type 0x03) has come to the spin server; send it to the port of the request server")
 )
 
-// spinSession is the state of a connection. It remembers only the moments that it has offered; an image is built when the
-// client requests it.
+// spinSession is the state of a connection. It remembers only the moments (positions in the recording) that it has offered; an
+// image is built when the client requests it.
 type spinSession struct {
 	conn    *conn
 	offered []moment // rising, and of one recording
@@ -38,10 +38,10 @@ func (c *conn) serveSpin() error {
 	}
 	s := spinSession{conn: c}
 	s.offer()
-	return c.converseCboe(messages, s.handle, s.offer)
+	return c.converseCboe(messages, s.handle, s.offer) // The offer of each second takes the place of a heartbeat.
 }
 
-// offer announces a new image. It sends only a heartbeat during a spin, and without a recording.
+// offer announces a new image. While a spin is being sent, or if there is no recording, it sends only a heartbeat.
 func (s *spinSession) offer() {
 	present, exists := presentOf(s.conn.server.cfg.Recordings())
 	if !exists || s.conn.isSending.Load() {
@@ -77,10 +77,11 @@ func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, e
 		return recovery.CboeSpinning, errSpinning
 	case r.Type == recovery.CboeDefinitions && r.Last != 0:
 		return recovery.CboeOutOfRange, errDefinitions
-	case r.Type == recovery.CboeDefinitions:
+	case r.Type == recovery.CboeDefinitions: // The request is accepted, but the list of instruments is empty.
 		c.send(recovery.AppendNoDefinitions(nil))
 		return recovery.CboeAccepted, nil
 	}
+	// The answer is the oldest offered image that includes the requested message.
 	includes := func(m moment) bool { return m.last() >= r.Last }
 	if !slices.ContainsFunc(s.offered, includes) { // The client is ahead, so wait for the next offer.
 		_ = mcast.Sleep(c.ctx, time.Until(c.beatDue)) // The next read notices the end.
@@ -90,6 +91,6 @@ func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, e
 	if i < 0 {
 		return recovery.CboeOutOfRange, fmt.Errorf("message %d: %w", r.Last, errNoImage)
 	}
-	c.beginSnapshot(s.offered[i], recovery.Spin)
+	c.beginSnapshot(s.offered[i], recovery.Spin) // Another goroutine sends the response and the orders.
 	return recovery.CboeAccepted, nil
 }

@@ -17,8 +17,8 @@ const (
 	recordingMemory = 32 << 20
 	processMemory   = 256 << 20
 
-	orderMemory  = 48
-	symbolMemory = 300 // with its notices
+	orderMemory  = 48  // of one order in an image
+	symbolMemory = 300 // of one symbol, with its status messages
 )
 
 const (
@@ -47,8 +47,8 @@ type transferList struct {
 // A transfer is one image with its clients. The mutex of the list guards it.
 type transfer struct {
 	server  *Server
-	at      moment
-	clients []io.Closer
+	at      moment      // the recording, and the position in it
+	clients []io.Closer // nil for a client that cannot be disconnected
 	state   transferState
 
 	ready  chan struct{} // is closed when image or err is set
@@ -56,7 +56,7 @@ type transfer struct {
 	timer  *time.Timer   // of holdTime
 	image  *book.Image
 	err    error
-	size   int
+	size   int // the estimated bytes of the image
 }
 
 // A transferState only ever rises, so states are compared by their order.
@@ -70,8 +70,9 @@ const (
 	evicted                       // Its clients are disconnected.
 )
 
-// withImage passes the books of a moment to use, which must not keep their orders. The books may be of a later
-// moment, except for a spin. A client that is not nil is closed if it lets others wait for too long.
+// withImage passes the books of a moment to use, which must not keep their orders. The books may be of a later moment, except
+// in Cboe's spin server, whose clients request an exact one. A client that is not nil is closed if it lets others wait for too
+// long.
 func (s *Server) withImage(ctx context.Context, m moment, client io.Closer, use func(*book.Image) error) error {
 	t := transfers.join(s, m, client)
 	var err error
@@ -95,8 +96,9 @@ func (t *transfer) canBeSharedWith(s *Server, m moment, othersWait bool) bool {
 	if t.server != s || t.at.view != m.view || len(t.clients) == 0 {
 		return false
 	}
-	if isSpin := s.protocol.lag > 0; t.state == waiting && !isSpin {
-		return t.at.next <= m.next
+	needsExactMoment := s.protocol.lag > 0 // Only the spin server has a lag, because it offers past moments.
+	if t.state == waiting && !needsExactMoment {
+		return t.at.next <= m.next // Nothing is built yet, so join can move the transfer on to m.
 	}
 	// A client may join a finished image only if nobody waits, because it restarts holdTime.
 	// It does not join an image with a fault, because a repair may have arrived since that was built.
@@ -133,7 +135,7 @@ func (l *transferList) leave(t *transfer, client io.Closer) (wasEvicted bool) {
 	t.clients = slices.Delete(t.clients, i, i+1)
 	if len(t.clients) == 0 {
 		if t.state != waiting {
-			l.mu.Unlock()
+			l.mu.Unlock() // free waits for endBuild, which needs the mutex.
 			t.free()
 			l.mu.Lock()
 		}
@@ -149,10 +151,10 @@ func (t *transfer) free() {
 	<-t.ready
 	t.timer.Stop()
 	t.image = nil
-	book.Reclaim(t.size / orderMemory)
+	book.Reclaim(t.size / orderMemory) // It takes a number of orders.
 }
 
-// dispatch begins each build that has room, and makes room for the others.
+// dispatch begins each build that has room, and makes room for the others. The caller holds the mutex.
 func (l *transferList) dispatch() {
 	total := 0
 	sizes := map[*store.View]int{}
@@ -166,7 +168,7 @@ func (l *transferList) dispatch() {
 	}
 	for _, t := range l.all {
 		switch v := t.at.view; {
-		case t.state != waiting:
+		case t.state != waiting: // It has its image, or that is being built.
 		case sizes[v] > recordingMemory:
 			l.evictOldest(func(other *transfer) bool { return other.at.view == v })
 		case total > processMemory:

@@ -29,16 +29,16 @@ type Order struct {
 	Time        uint64 // of the message that gave it its priority, in nanoseconds; 0 in ITCH, because GLIMPSE does not promise it
 	Number      uint32 // NYSE: the symbol's own number in that message
 
-	rank int
+	rank int // rises with the time at which it has joined its price level
 }
 
 // A Book has the open orders of all symbols in their time priority.
 type Book struct {
-	Notices map[string]string // the newest message of each type and symbol
-	Second  uint64            // from which the times of Cboe and NYSE count
+	Notices map[string]string // the messages that are no orders, such as a trading status: the newest of each type and symbol
+	Second  uint64            // the last second that the feed has announced; Cboe and NYSE count nanoseconds from it
 
 	orders map[uint64]Order
-	ranks  int
+	ranks  int // the highest Order.rank so far
 	apply  func(*Book, []byte)
 }
 
@@ -72,7 +72,7 @@ func (b *Book) Want(t testing.TB, other *Book) {
 	t.Helper()
 	got, want := b.Orders(), other.Orders()
 	for i := range min(len(got), len(want)) {
-		if want[i].Time < 1e9 {
+		if want[i].Time < 1e9 { // The other book has seen no second, so only the nanoseconds are compared.
 			got[i].Time %= 1e9
 		}
 		if got[i] != want[i] {
@@ -108,7 +108,8 @@ func (b *Book) reduce(id uint64, size uint32) {
 	}
 }
 
-// modify gives the order id the ID, the price and the size of change. If it loses its place, it also gets the time.
+// modify gives the order id the ID, the price and the size of change. The order keeps its place in the queue only if mayStay
+// is set and its price is the same. Otherwise it goes to the end of its level, with the time of change.
 func (b *Book) modify(id uint64, change Order, mayStay bool) {
 	o, ok := b.orders[id]
 	if !ok {
@@ -139,18 +140,18 @@ func u32(b []byte) uint64 { return uint64(le.Uint32(b)) }
 func (b *Book) itch(m []byte) {
 	number := func(at int) uint64 { return uint64(be.Uint32(m[at:])) }
 	switch m[0] {
-	case 'S':
+	case 'S': // system event
 		b.notice("S"+string(m[11:12]), m)
-	case 'R', 'H', 'Y', 'N', 'h':
+	case 'R', 'H', 'Y', 'N', 'h': // directory and states of a symbol
 		b.notice(string(m[:3]), m)
-	case 'A', 'F':
+	case 'A', 'F': // add
 		symbol := fmt.Sprint(text(m[24:32]), " ", be.Uint16(m[1:]))
 		b.add(Order{Symbol: symbol, ID: be.Uint64(m[11:]), Side: m[19], Size: number(20), Price: number(32), Firm: text(m[36:])})
-	case 'E', 'C', 'X':
+	case 'E', 'C', 'X': // execute or cancel a part
 		b.reduce(be.Uint64(m[11:]), be.Uint32(m[19:]))
-	case 'D':
+	case 'D': // delete
 		delete(b.orders, be.Uint64(m[11:]))
-	case 'U':
+	case 'U': // replace
 		b.modify(be.Uint64(m[11:]), Order{ID: be.Uint64(m[19:]), Size: number(27), Price: number(31)}, false)
 	}
 }
@@ -158,36 +159,36 @@ func (b *Book) itch(m []byte) {
 func (b *Book) pitch(m []byte) {
 	const maintainsPriority = 2
 	switch m[1] {
-	case 0x20:
+	case 0x20: // time
 		b.Second = u32(m[2:])
-	case 0x97:
+	case 0x97: // unit clear
 		clear(b.orders)
-	case 0x31, 0x98:
+	case 0x31, 0x98: // trading status, retail price improvement
 		b.notice(string(m[1:2])+text(m[6:14]), m)
 	}
-	if len(m) < 14 {
+	if len(m) < 14 { // It is too short for an order ID.
 		return
 	}
 	id, time := le.Uint64(m[6:]), b.Second*1e9+u32(m[2:])
 	switch m[1] {
-	case 0x21:
+	case 0x21: // add, long
 		b.add(Order{ID: id, Time: time, Side: m[14], Size: u32(m[15:]), Symbol: text(m[19:25]), Price: le.Uint64(m[25:])})
-	case 0x22:
+	case 0x22: // add, short
 		b.add(Order{ID: id, Time: time, Side: m[14], Size: u16(m[15:]), Symbol: text(m[17:23]), Price: 100 * u16(m[23:])})
-	case 0x2F:
+	case 0x2F: // add, expanded
 		b.add(Order{ID: id, Time: time, Side: m[14], Size: u32(m[15:]), Symbol: text(m[19:27]), Price: le.Uint64(m[27:]), Firm: text(m[36:40])})
-	case 0x23, 0x25:
+	case 0x23, 0x25: // execute; reduce, long
 		b.reduce(id, le.Uint32(m[14:]))
-	case 0x26:
+	case 0x26: // reduce, short
 		b.reduce(id, uint32(u16(m[14:])))
-	case 0x24:
+	case 0x24: // execute at a price and size
 		old, remaining := b.orders[id], u32(m[18:])
 		b.modify(id, Order{ID: id, Time: time, Size: remaining, Price: old.Price}, u32(m[14:])+remaining == old.Size)
-	case 0x27:
+	case 0x27: // modify, long
 		b.modify(id, Order{ID: id, Time: time, Size: u32(m[14:]), Price: le.Uint64(m[18:])}, m[26]&maintainsPriority != 0)
-	case 0x28:
+	case 0x28: // modify, short
 		b.modify(id, Order{ID: id, Time: time, Size: u16(m[14:]), Price: 100 * u16(m[16:])}, m[18]&maintainsPriority != 0)
-	case 0x29:
+	case 0x29: // delete
 		delete(b.orders, id)
 	}
 }
@@ -208,28 +209,28 @@ func (b *Book) addPillar(m []byte, second uint64) {
 
 func (b *Book) pillar(m []byte) {
 	switch u16(m[2:]) {
-	case 2:
+	case 2: // time reference
 		b.Second = u32(m[12:])
 	case 3:
 		b.notice(fmt.Sprint("mapping ", u32(m[4:])), m)
 	case 34:
 		b.notice(fmt.Sprint("status ", u32(m[12:])), m)
-	case 32:
+	case 32: // symbol clear
 		maps.DeleteFunc(b.orders, func(_ uint64, o Order) bool { return o.Symbol == fmt.Sprint(u32(m[12:])) })
-	case 100:
+	case 100: // add
 		b.addPillar(m, b.Second)
-	case 106: // It is a 100 with the seconds in front.
+	case 106: // add in a refresh, which is type 100 with the seconds in front
 		b.addPillar(m[4:], u32(m[4:]))
-	case 101:
+	case 101: // modify
 		o := pillarOrder(m, b.Second)
 		o.Price = u32(m[24:])
 		o.Size = u32(m[28:])
 		b.modify(o.ID, o, m[32] == 0)
-	case 102:
+	case 102: // delete
 		delete(b.orders, le.Uint64(m[16:]))
-	case 103:
+	case 103: // execute
 		b.reduce(le.Uint64(m[16:]), le.Uint32(m[32:]))
-	case 104:
+	case 104: // replace
 		o := pillarOrder(m, b.Second)
 		o.ID = le.Uint64(m[24:])
 		o.Price = u32(m[32:])

@@ -18,13 +18,13 @@ import (
 
 // A Snapshot is what a client has received.
 type Snapshot struct {
-	Messages [][]byte // those that the feed has, too
-	Next     uint64   // the feed's first message that it lacks
+	Messages [][]byte // the orders and states, without the snapshot protocol's own messages
+	Next     uint64   // the first message of the feed that the snapshot does not include
 	Session  string   // of GLIMPSE
 }
 
-// WantBooks fails the test unless s gives the same books as the messages before it. It checks that
-// again after the later messages. It returns the number of orders in s.
+// WantBooks fails the test unless s gives the same books as the feed's messages before it. It checks that again after applying
+// the later messages to both. It returns the number of orders in s.
 func (s Snapshot) WantBooks(t testing.TB, protocol string, before, later [][]byte) (orders int) {
 	t.Helper()
 	joined, whole := NewBook(protocol), NewBook(protocol)
@@ -84,7 +84,7 @@ func (c *Client) read(n int) []byte {
 	return b
 }
 
-// soupPacket answers and skips heartbeats.
+// soupPacket returns the next SoupBinTCP packet without its length. It answers a heartbeat ('H') with its own ('R'), and skips it.
 func (c *Client) soupPacket() []byte {
 	for {
 		if packet := c.read(int(be.Uint16(c.read(2)))); packet[0] != 'H' {
@@ -101,6 +101,8 @@ func (c *Client) Glimpse(user, password, session string) (s Snapshot) {
 	accepted := c.soupPacket()
 	c.check(len(accepted) == 31 && accepted[0] == 'A' && string(accepted[11:]) == fmt.Sprintf("%20d", 1), "a login with sequence 1", accepted)
 	s.Session = strings.TrimSpace(string(accepted[1:11]))
+	// The message types must come in this order: system events, the directory, the states of symbols, the orders, and the end
+	// ('G').
 	stages := map[byte]int{'S': 1, 'R': 2, 'H': 3, 'Y': 3, 'N': 3, 'h': 3, 'A': 4, 'F': 4, 'G': 5}
 	sizes := map[byte]int{'A': 36, 'F': 40, 'G': 21}
 	for stage := 1; ; {
@@ -119,17 +121,19 @@ func (c *Client) Glimpse(user, password, session string) (s Snapshot) {
 	}
 }
 
-// sized reads a frame of Cboe or NYSE.
+// sized reads a frame of Cboe or NYSE, which begins with its whole size in two bytes.
 func (c *Client) sized() []byte {
 	size := c.read(2)
 	return append(size, c.read(int(u16(size))-2)...)
 }
 
+// writeCboe sends one message behind Cboe's header: size (2 bytes), count of messages, unit, and sequence (4 bytes).
 func (c *Client) writeCboe(m []byte) {
 	c.write(slices.Concat([]byte{byte(8 + len(m)), 0, 1, 0, 0, 0, 0, 0}, m))
 }
 
-// cboeBlock answers and skips heartbeats.
+// cboeBlock returns the messages of the next frame; each begins with its size and its type. It answers and skips heartbeats,
+// which have the count 0.
 func (c *Client) cboeBlock() (messages [][]byte) {
 	block := c.sized()
 	for ; block[2] == 0; block = c.sized() {
@@ -142,6 +146,14 @@ func (c *Client) cboeBlock() (messages [][]byte) {
 	return messages
 }
 
+// The types of the messages of Cboe's spin server.
+const (
+	imageAvailable = 0x80
+	spinRequest    = 0x81
+	spinResponse   = 0x82
+	spinFinished   = 0x83
+)
+
 // Spin logs in to Cboe's spin server, and reads the first image that it offers.
 func (c *Client) Spin(subID, user, password string) (s Snapshot) {
 	c.t.Helper()
@@ -149,26 +161,26 @@ func (c *Client) Spin(subID, user, password string) (s Snapshot) {
 	login := c.cboeBlock()
 	c.check(len(login) == 1 && string(login[0]) == "\x03\x02A", "an accepted login", login[0])
 	offer := c.cboeBlock()[0]
-	c.check(len(offer) == 6 && offer[1] == 0x80, "an image", offer)
-	c.writeCboe(slices.Concat([]byte{6, 0x81}, offer[2:]))
+	c.check(len(offer) == 6 && offer[1] == imageAvailable, "an image", offer)
+	c.writeCboe(slices.Concat([]byte{6, spinRequest}, offer[2:]))
 	block := c.cboeBlock()
-	for block[0][1] == 0x80 {
+	for block[0][1] == imageAvailable {
 		block = c.cboeBlock()
 	}
 	response := block[0]
-	c.check(len(block) == 1 && len(response) == 11 && response[1] == 0x82 && response[10] == 'A', "an acceptance in a block of its own", response)
+	c.check(len(block) == 1 && len(response) == 11 && response[1] == spinResponse && response[10] == 'A', "an acceptance in a block of its own", response)
 	c.check(u32(response[2:]) == u32(offer[2:]), "the requested image", response)
-	sizes := map[byte]int{0x21: 34, 0x22: 26, 0x2F: 41}
+	sizes := map[byte]int{0x21: 34, 0x22: 26, 0x2F: 41} // of the three forms of Add Order
 	var orders uint64
 	var hasTime bool
 	for {
 		for _, m := range c.cboeBlock() {
 			switch m[1] {
-			case 0x83:
+			case spinFinished:
 				c.check(u32(m[2:]) == u32(offer[2:]) && orders == u32(response[6:]), "the end after all announced orders", m)
 				s.Next = u32(m[2:]) + 1
 				return s
-			case 0x20:
+			case 0x20: // Time
 				hasTime = true
 			case 0x21, 0x22, 0x2F:
 				c.check(hasTime && len(m) == sizes[m[1]], "a whole order after a time", m)
@@ -193,20 +205,28 @@ func (c *Client) RequestNYSE(kind byte, symbol uint32, sourceID string) byte {
 	c.t.Helper()
 	size := map[byte]byte{Mapping: 21, Refresh: 20}[kind]
 	request := make([]byte, 16+size)
-	copy(request, []byte{16 + size, 0, 11, 1, 7})
+	copy(request, []byte{16 + size, 0, 11, 1, 7}) // The packet header has 16 bytes: size, flag 11, one message, number 7.
 	copy(request[16:], le.AppendUint32([]byte{size, 0, kind, 0}, symbol))
 	copy(request[24:], sourceID)
-	copy(request[34:], []byte{11, 1})
+	copy(request[34:], []byte{11, 1}) // product and channel
 	c.write(request)
 	response := c.sized()
 	want := slices.Concat([]byte{29, 0, 11, 0, 7, 0, 0, 0}, make([]byte, 8), request[24:36])
 	c.check(len(response) == 45 && slices.Equal(response[16:44], want), "a response without a range", response)
-	if response[44] == '0' {
+	if response[44] == '0' { // The request is accepted.
 		beat := c.sized()
-		c.check(len(beat) == 16 && beat[2] == 1, "a heartbeat after the response", beat)
+		c.check(len(beat) == 16 && beat[2] == flagHeartbeat, "a heartbeat after the response", beat)
 	}
 	return response[44]
 }
+
+// The delivery flags of NYSE's packets.
+const (
+	flagHeartbeat     = 1
+	flagRefreshStart  = 18
+	flagRefreshMiddle = 19
+	flagRefreshEnd    = 20
+)
 
 // A RefreshPacket is a datagram of NYSE's refresh group.
 type RefreshPacket struct {
@@ -218,7 +238,7 @@ type RefreshPacket struct {
 // NextNYSE returns the next packet of the refresh group that is no heartbeat.
 func (c *Client) NextNYSE(receive func() []byte) RefreshPacket {
 	d := receive()
-	for d[2] == 1 {
+	for d[2] == flagHeartbeat {
 		d = receive()
 	}
 	p := RefreshPacket{Flag: d[2], Seq: u32(d[4:])}
@@ -230,17 +250,18 @@ func (c *Client) NextNYSE(receive func() []byte) RefreshPacket {
 }
 
 // ReadRefresh reads a refresh of all symbols from the datagrams of the refresh group.
-// Like one real client, it accepts the flag 18 only once and stops at the first 20.
+// Like one real client, it accepts flagRefreshStart only once, and stops at the first flagRefreshEnd.
 func (c *Client) ReadRefresh(receive func() []byte) (s Snapshot) {
 	c.t.Helper()
-	var seq, packet, packets uint64
+	var seq, packet, packets uint64 // The current symbol has so many packets, and packet of them were read.
 	for isFirst := true; ; isFirst = false {
 		p := c.NextNYSE(receive)
-		header := p.Messages[0]
-		c.check(p.Flag == 20 || isFirst && p.Flag == 18 || !isFirst && p.Flag == 19, "the flags 18, 19 and 20", []byte{p.Flag})
+		header := p.Messages[0] // Each packet begins with a refresh header, which has the type 35.
+		isInOrder := p.Flag == flagRefreshEnd || isFirst && p.Flag == flagRefreshStart || !isFirst && p.Flag == flagRefreshMiddle
+		c.check(isInOrder, "the flags 18, 19 and 20", []byte{p.Flag})
 		c.check(isFirst || p.Seq == seq, "consecutive numbers", header)
 		seq = p.Seq + uint64(len(p.Messages))
-		if packet == packets {
+		if packet == packets { // The next symbol begins.
 			c.check(len(header) == 16 && (isFirst || s.Next == u32(header[8:])+1), "a full header, with one number for all symbols", header)
 			s.Next = u32(header[8:]) + 1
 			packet = 0
@@ -255,7 +276,7 @@ func (c *Client) ReadRefresh(receive func() []byte) (s Snapshot) {
 			c.check(kind == 3 || kind == 34 || kind == 106 && len(m) == 43, "a mapping, a status or an order", m)
 		}
 		s.Messages = append(s.Messages, p.Messages[1:]...)
-		if p.Flag == 20 {
+		if p.Flag == flagRefreshEnd {
 			c.check(packet == packets, "the symbol's last packet", header)
 			return s
 		}
