@@ -20,8 +20,8 @@ const acceptPause = 100 * time.Millisecond
 // An Acceptor accepts the TCP connections of a server, whatever its protocol is.
 type Acceptor struct {
 	Listener net.Listener
-	Access   *Access
-	Limit    int // the most connections that are served at one time
+	Access   *Access // decides which networks may connect
+	Limit    int     // the most connections that are served at one time
 	Log      *slog.Logger
 
 	// Serve gets a goroutine for each connection, and a number that rises with each.
@@ -29,7 +29,8 @@ type Acceptor struct {
 	// log in or falls silent, because nothing else frees its place.
 	Serve func(ctx context.Context, conn net.Conn, number int)
 
-	// Refuse gets the other connections, with the reason NotAllowed or Full. It must not wait.
+	// Refuse gets each connection that is not served, with the reason NotAllowed or Full. It runs in the accepting
+	// goroutine, so it must not wait.
 	Refuse func(conn net.Conn, why Reason)
 }
 
@@ -53,7 +54,7 @@ func (a Acceptor) Run(ctx context.Context) error {
 			return err
 		default:
 			warning.Do(func() { a.Log.Warn("a connection could not be accepted", "error", err) })
-			_ = mcast.Sleep(ctx, acceptPause) // The next Accept notices the end.
+			_ = mcast.Sleep(ctx, acceptPause) // If ctx is done, the next Accept fails.
 		}
 	}
 }

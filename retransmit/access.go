@@ -19,7 +19,8 @@ type Access struct {
 	admitted map[net.Conn]*recovery.Login // The value is nil until the connection has logged in.
 }
 
-// NewAccess admits the networks as admit.Allowed does. Without users, it accepts every login.
+// NewAccess admits the clients in the networks allow, or in admit.DefaultAllow if that is nil. If users is nil, it accepts
+// every login.
 func NewAccess(allow []netip.Prefix, users *Users) *Access {
 	return &Access{users: users, allow: allow, admitted: map[net.Conn]*recovery.Login{}}
 }
@@ -55,15 +56,15 @@ func (a *Access) LogIn(conn net.Conn, login recovery.Login) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	err := a.users.Check(hostOf(conn), login)
-	if err == nil && a.users != nil {
+	if err == nil && a.users != nil { // Without users, there is nothing to check again.
 		a.admitted[conn] = &login
 	}
 	return err
 }
 
-// Review is called at a reload. It replaces the allowed networks, reads the users again, and closes each connection that
-// would not be admitted now. If the file of users cannot be read, it closes every connection that has logged in, and
-// returns the error.
+// Review is called when the configuration is reloaded. It replaces the allowed networks, reads the users again, and closes
+// each connection that would not be admitted now. If the file of users cannot be read, it closes every connection that has
+// logged in, and returns the error.
 func (a *Access) Review(allow []netip.Prefix) (err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

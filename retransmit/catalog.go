@@ -20,9 +20,13 @@ import (
 // Catalog chooses the recording that answers a request or a login. A client names only a session, but the archive may hold
 // that name several times:
 //   - A sender that restarts may use the name and the numbers again. Each such run is a take with its own recording, and
-//     the current take answers. That is the highest one that is not marked as superseded.
+//     the current take answers. That is the highest one that its capture has not marked as superseded by another.
 //   - Unrelated feeds use the same names. If several channels hold the name, none answers, because the client could get the
 //     messages of another feed.
+//
+// A channel is the operator's name for one feed. Some feeds are divided into units, which each have their own numbers and
+// recordings. A line copy is a raw recording of only line A or B, which is kept beside the channel's repaired recording.
+// A store.View is an open recording.
 //
 // Catalog implements Sessions and Recordings, and it is safe for concurrent use. It lists the recordings that a Follower
 // has loaded, and loads older ones when a client names them.
@@ -74,20 +78,23 @@ func (c *Catalog) IsLoaded(name moldcast.Session) bool { return c.archive.Reside
 func (c *Catalog) Load(name moldcast.Session) { c.archive.Resident().LoadNamed(name) }
 
 // Recording implements Recordings. There is a current session only if the
-// catalog holds a single channel, not counting the copies of lines.
+// catalog holds a single channel, not counting line copies.
 func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
 	if name != soup.Blank {
 		v = c.Spelled(name)
 	}
 	if v == nil && soup.SameName(name, soup.Blank) {
-		v = c.Current("")
+		v = c.Current(onlyOne)
 	}
 	if v == nil {
 		return name, nil, false
 	}
 	return v.Ref().Session, recording{v, c}, true
 }
+
+// onlyOne, as the channel name for Current, means the only channel of the catalog.
+const onlyOne = ""
 
 // longestTake bounds the period that a client can name, so that one login cannot load the recordings of all years.
 const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
@@ -102,15 +109,16 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
 	}
-	if t.Number != 0 {
+	if t.Number != 0 { // The client has chosen an exact take from the result of List.
 		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
 		return c.listed(ref)
 	}
-	period := store.Query{From: max(t.From, t.To-longestTake), To: max(t.To, 1), Check: store.OwnLines} // To a query, 0 would mean no end.
-	_, _ = c.archive.Load(period)                                                                       // It loads more candidates. The follower reports an error.
-	dated := framing.IsDated(t.Feed)
+	// In a Query, the end 0 would mean no limit.
+	period := store.Query{From: max(t.From, t.To-longestTake), To: max(t.To, 1), Check: store.OwnLines}
+	_, _ = c.archive.Load(period) // It loads more candidates. If the archive cannot be read, the Follower logs that.
+	isNamedByDate := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
-		otherSession := !dated && !soup.SameName(v.Ref().Session, name)
+		otherSession := !isNamedByDate && !soup.SameName(v.Ref().Session, name)
 		return v.Feed() != t.Feed || otherSession
 	})
 	ofSameChannel := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
@@ -139,7 +147,7 @@ func (c *Catalog) listed(ref store.Ref) (moldcast.Session, Recording, bool) {
 
 // List implements Recordings.
 func (c *Catalog) List(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
-	q.From = max(q.From, q.To-5*longestTake)
+	q.From = max(q.From, q.To-5*longestTake) // One query must not load the recordings of all years either.
 	list, err := listing.Offered(ctx, c.archive, q)
 	return slices.DeleteFunc(list, func(r *listing.Recording) bool { return !c.serves(r.View) }), err
 }
@@ -186,17 +194,18 @@ func (c *Catalog) OfFeed(feed, name string) []*store.View {
 	switch {
 	case name != "":
 		return slices.DeleteFunc(views, func(v *store.View) bool { return !hasName(v.Ref(), name) })
-	case feed == moldcast.DefaultFeed || framing.IsDated(moldcast.Feed{Name: feed}):
+	case feed == moldcast.DefaultFeed || framing.IsDated(moldcast.Feed{Name: feed}): // The requests name no session.
 		return currentSessions(views)
 	}
 	return currentTakes(views)
 }
 
+// hasName reports whether name, which has the form SESSION[@TAKE], selects r. The take defaults to 1.
 func hasName(r store.Ref, name string) bool {
 	session, take, _ := strings.Cut(name, "@")
 	take = cmp.Or(take, "1")
-	date, _, _ := strings.Cut(r.Session.String(), ".")
-	return (session == r.Session.String() || session == date) && take == strconv.Itoa(r.Take)
+	withoutUnit, _, _ := strings.Cut(r.Session.String(), ".")
+	return (session == r.Session.String() || session == withoutUnit) && take == strconv.Itoa(r.Take)
 }
 
 // serves reports whether v is of a served channel. It also leaves out void recordings (deleted, redundant, or from an
@@ -212,13 +221,14 @@ func (c *Catalog) served() []*store.View {
 	return slices.DeleteFunc(c.archive.Resident().Views(), func(v *store.View) bool { return !c.serves(v) })
 }
 
+// ofVenue reports whether v has a venue's own packet format, and not MoldUDP64.
 func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed }
 
 // named returns the recording that answers for a name, or nil. It does not allocate.
 func (c *Catalog) named(name moldcast.Session) (current *store.View) {
 	for _, v := range c.archive.Resident().Named(name) {
 		switch {
-		case !c.serves(v):
+		case !c.serves(v): // It is ignored.
 		case current == nil:
 			current = v
 		case !sameChannel(v, current):
@@ -232,7 +242,7 @@ func (c *Catalog) named(name moldcast.Session) (current *store.View) {
 }
 
 // Current returns the recording that was written last on a channel. Without a name, it
-// returns nil unless the catalog holds a single channel, not counting the copies of lines.
+// returns nil unless the catalog holds a single channel, not counting line copies.
 func (c *Catalog) Current(channel string) *store.View {
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool { return channel != "" && v.Ref().Channel != channel })
 	if current := currentSessions(views); len(current) == 1 {
@@ -276,7 +286,7 @@ func sameSession(v, other *store.View) bool {
 // written wins over one that is not, and then the later last message decides.
 func isNewer(v, other *store.View) bool {
 	a, b := v.Activity(), other.Activity()
-	// A session without messages has only just begun. It becomes current once the other one has stopped.
+	// A session without messages (LastTime is 0) has only just begun. It becomes current once the other one has stopped.
 	switch bothGrow := a.Writing && writerRank(a) == writerRank(b); {
 	case bothGrow && a.LastTime == 0:
 		return hasStopped(other)
@@ -306,14 +316,15 @@ func writerRank(a store.Activity) int {
 
 // replacesTake reports whether a higher take answers in place of a lower one.
 func replacesTake(higher, lower *store.View) bool {
-	_, head := higher.Bounds() // An empty take may be so new that it is not yet marked as superseded.
-	return lower.Activity().Superseded || head > 0 && !higher.Activity().Superseded
+	_, head := higher.Bounds()
+	hasMessages := head > 0 // An empty take does not count, because it may be so new that it is not yet marked as superseded.
+	return lower.Activity().Superseded || hasMessages && !higher.Activity().Superseded
 }
 
 // WarnOfSharedNames logs the sessions of MoldUDP64 that several channels hold, before a request fails.
 func (c *Catalog) WarnOfSharedNames() {
 	for _, v := range slices.DeleteFunc(c.served(), ofVenue) {
-		c.named(v.Ref().Session)
+		c.named(v.Ref().Session) // It logs the warning.
 	}
 }
 

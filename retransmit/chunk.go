@@ -17,7 +17,7 @@ import (
 
 // Many clients of a StreamServer read the same messages, for example when all applications of a site restart together. To
 // read and encode each message only once, the server caches its SoupBinTCP frames in chunks, and each reader writes the
-// same bytes to its own connection.
+// same bytes to its own connection. A reader is the server's state for one client.
 //
 // Readers that log in at the messages 100 and 700 begin with a chunk each. Both chunks end before message 2048, and from
 // there on the two readers share their chunks.
@@ -33,11 +33,12 @@ const (
 // A chunk holds consecutive messages as SoupBinTCP frames. The first reader that
 // needs more of it extends it for all readers.
 type chunk struct {
-	extending *semaphore.Weighted
+	extending *semaphore.Weighted // a lock for which a reader stops waiting when its connection ends
 	first     moldcast.Seq
 	content   atomic.Pointer[content]
 }
 
+// A chunkKey identifies a chunk by its recording and its first message.
 type chunkKey struct {
 	shared *sharedRecording
 	first  moldcast.Seq
@@ -50,8 +51,9 @@ type content struct {
 	next   moldcast.Seq // one past the last message
 }
 
-// nextFrames returns the frames from the reader's next message on, which is
-// below the head. If that message is missing, the error is a *moldcast.HoleError.
+// nextFrames returns the frames from the reader's next message on, which must be below the end of the stored messages. If
+// that message is missing, the error is a *moldcast.HoleError. r.offset counts the bytes of r.chunk that were returned
+// before.
 func (r *reader) nextFrames() (content, error) {
 	q := r.info.Next
 	needsChunk := r.chunk == nil || q/chunkMessages != r.chunk.first/chunkMessages || r.offset >= chunkBytes
@@ -59,7 +61,7 @@ func (r *reader) nextFrames() (content, error) {
 		r.chunk = r.server.chunkAt(chunkKey{r.shared, q})
 		r.offset = 0
 	}
-	if r.chunk.content.Load().next == q {
+	if hasSentAll := r.chunk.content.Load().next == q; hasSentAll {
 		if err := r.extendChunk(q); err != nil {
 			return content{}, err
 		}
@@ -93,7 +95,7 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 		return nil
 	}
 	encode := r.shared.appendMessages
-	if r.shared.packets || r.shared.times {
+	if r.shared.packets || r.shared.times { // The readers have requested packet boundaries or arrival times.
 		encode = r.shared.appendPackets
 	}
 	return r.fromArchive(func(cold bool) error {
@@ -118,7 +120,8 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 
 var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
-// appendMessages appends messages from q on to the frames of a chunk, and returns their number.
+// appendMessages appends messages from q on to the frames of a chunk, and returns their number. It may read the disk only if
+// cold is set.
 func (f *sharedRecording) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
 	buf := readBuffers.Get().(*[chunkBytes]byte)
 	defer readBuffers.Put(buf)
@@ -136,10 +139,11 @@ func (f *sharedRecording) appendPackets(frames []byte, q moldcast.Seq, cold bool
 	pieces, err := f.rec.Pieces(q, cold)
 	next := q
 	for _, p := range pieces {
-		if !p.Range().Contains(next) || next/chunkMessages != q/chunkMessages || len(frames) >= chunkBytes {
+		isChunkFull := next/chunkMessages != q/chunkMessages || len(frames) >= chunkBytes
+		if followsGap := !p.Range().Contains(next); followsGap || isChunkFull {
 			break
 		}
-		p.Cut(int(next - p.First))
+		p.Cut(int(next - p.First)) // Drop its messages before next.
 		if f.times {
 			frames = soup.AppendTime(frames, p.Time, p.Msgs.Len())
 		}
@@ -163,7 +167,8 @@ func (r *reader) fromArchive(read func(cold bool) error) error {
 	return r.fromDisk(func() error { return read(true) })
 }
 
-// fromDisk calls read when it is the reader's turn. Readers queue in order.
+// fromDisk calls read when it is the reader's turn. Readers queue in order. The ticket only serves to report the reader's
+// place in that queue.
 func (r *reader) fromDisk(read func() error) error {
 	s := r.server
 	s.locked(func() {

@@ -24,8 +24,8 @@ type Client struct {
 	Addr     netip.Addr
 	Requests uint64
 	Answered uint64
-	Bytes    uint64 // UDP payload of the answers
-	Refused  [Reasons]uint64
+	Bytes    uint64           // UDP payload of the answers
+	Refused  [Reasons]uint64  // unanswered requests, by Reason
 	Last     moldcast.Instant // time of the newest request
 	Session  moldcast.Session // of the newest valid request
 	Range    moldcast.Range   // of the same request
@@ -36,7 +36,7 @@ type Client struct {
 func (c *Client) countRequest(now moldcast.Instant, r moldcast.Request) {
 	c.Requests++
 	c.Last = now
-	if r.First == 0 {
+	if isMalformed := r.First == 0; isMalformed {
 		return
 	}
 	if c.Session != r.Session || c.Lowest == 0 || r.First < c.Lowest {
@@ -124,11 +124,11 @@ func (m *Meter) describe(c *Client) ClientStatus {
 		AgainSeconds: wait.Seconds(), Allowed: isAllowed,
 	}
 	maps.DeleteFunc(status.Refused, func(_ string, n uint64) bool { return n == 0 })
-	if c.Lowest > 0 {
+	if hasValidRequest := c.Lowest > 0; hasValidRequest {
 		status.Session = new(c.Session)
 		status.LowestSeq = c.Lowest
 		status.FirstSeq = c.Range.First
-		status.LastSeq = max(c.Range.First, c.Range.Next-1)
+		status.LastSeq = max(c.Range.First, c.Range.Next-1) // The range may be empty.
 	}
 	return status
 }

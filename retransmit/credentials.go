@@ -16,11 +16,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
-// This file reads the files with logins and TLS certificates. It also has the client's end of a recovery stream's
-// connection, StreamClient, which follows the same rules for logins as the server. The server's list of users is in
-// users.go.
+// This file reads the files with logins and TLS certificates, for servers and clients. It also has StreamClient, which uses
+// them to connect to a recovery stream: a SoupBinTCP connection on which another node sends its stored messages. The
+// server's list of users is in users.go.
 
-// These are the sizes of the fields in a SoupBinTCP login. It is sent in clear text, so only TLS protects it.
+// These are the sizes of the fields in a SoupBinTCP login. A login is sent in clear text, so only TLS protects it.
 const (
 	maxUser     = 6
 	maxPassword = 10
@@ -44,7 +44,7 @@ type StreamClient struct {
 	host           mcast.Host
 }
 
-// Open reads the files.
+// Open reads the login and the certificates, and returns a client that uses them.
 func (f ClientFiles) Open() (c *StreamClient, err error) {
 	c = &StreamClient{host: mcast.HostOrSystem(f.Host)}
 	if f.Login != "" {
@@ -139,6 +139,7 @@ func ServerTLS(cert, key string) (*tls.Config, error) {
 	return &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}, nil
 }
 
+// checkClientLogin is checkLogin, but also refuses the user name with which a client requests a snapshot.
 func checkClientLogin(user, password string) error {
 	if user == soup.SnapshotUser {
 		return fmt.Errorf("user %q is reserved for requests of snapshots", user)
@@ -162,7 +163,8 @@ func checkLogin(user, password string) error {
 }
 
 // readLines calls parse for each line of a file of logins, and adds the place to its errors.
-// It skips empty lines, and those that begin with #. At least one line must remain.
+// It skips empty lines, and those that begin with #. At least one line must remain. want describes the expected content, for
+// the errors.
 func readLines(file, want string, parse func(line string) error) error {
 	data, err := os.ReadFile(file)
 	if err != nil && strings.Contains(file, ":") { // The name may be the login itself, which must not be shown.

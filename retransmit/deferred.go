@@ -25,7 +25,7 @@ import (
 
 // Upstream fetches messages that clients request and the archive lacks.
 type Upstream interface {
-	// Want reports a range in a hole or below the first message. It must not
+	// Want reports a range that the recording lacks, within it or before its first message. It must not
 	// wait, and it may do nothing. Fetched messages appear in the View.
 	Want(s moldcast.Session, r moldcast.Range)
 }
@@ -44,10 +44,10 @@ const (
 // deferred tracks the requests that wait for the disk or for Upstream.
 type deferred struct {
 	running sync.WaitGroup
-	disk    *semaphore.Weighted
-	blocks  singleflight.Group
+	disk    *semaphore.Weighted // limits the simultaneous reads
+	blocks  singleflight.Group  // merges simultaneous reads of one block, and loads of one session
 
-	requests map[request]bool // The mutex of the Server guards it.
+	requests map[request]bool // those that have a job; the mutex of the Server guards the map
 
 	// Only the goroutine of Run uses these.
 	upstreamRate *rate.Limiter
@@ -68,14 +68,14 @@ func newDeferred(cores int) deferred {
 	}
 }
 
-// deferAnswer handles a request that memory could not answer. It lets the
-// request wait if that can help, and otherwise counts it as unanswered.
+// deferAnswer handles a request that memory could not answer, for the reason in o. It starts a job if waiting can help, and
+// otherwise counts the request as unanswered. v is the recording, or nil if that is not loaded.
 func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) {
 	now := s.cfg.Clock.Now()
-	isWanted := o.isMissing() && s.cfg.Upstream != nil && s.requestUpstream(now, r, v)
-	if o.why == onDisk || isWanted {
+	mayArrive := o.isMissing() && s.cfg.Upstream != nil && s.requestUpstream(now, r, v)
+	if o.why == onDisk || mayArrive {
 		why := s.reserve(r)
-		if why == NoReason {
+		if hasPlace := why == NoReason; hasPlace {
 			j := &job{server: s, request: r, view: v, outcome: o}
 			s.deferred.running.Go(func() { j.run(ctx) })
 			return
@@ -87,14 +87,16 @@ func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) 
 
 func (o outcome) isMissing() bool { return o.why == Missing || o.why == BelowFirst }
 
-// requestUpstream passes the missing start of r to Upstream, unless that range is pruned or the rate is exceeded. It
+// requestUpstream passes the missing start of r to Upstream, unless retention has deleted it or the rate is exceeded. It
 // reports whether Upstream has received the range now or within wantEvery, so that it is worth waiting for.
 func (s *Server) requestUpstream(now moldcast.Instant, r request, v View) bool {
 	d, missing := &s.deferred, r.Range()
 	if first, _ := v.Bounds(); r.First < first {
 		missing.Next = min(missing.Next, first)
 	}
-	_, _, err := v.Append(nil, r.First, 1, 0, false)
+	// This read only probes memory. If the request begins in a hole, which is a range that the recording lacks, the error
+	// says where the hole ends.
+	_, _, err := v.Append(nil, r.First, 1, 0, memoryOnly)
 	if h, ok := errors.AsType[*moldcast.HoleError](err); ok {
 		if h.Hole.Reason == moldcast.Pruned {
 			return false
@@ -148,7 +150,7 @@ func (j *job) attempt(cold bool) { j.outcome = j.server.answer(&j.out[0], j.requ
 func (j *job) run(ctx context.Context) {
 	s := j.server
 	wasMissing := j.isMissing()
-	if j.view == nil {
+	if isLoaded := j.view != nil; !isLoaded {
 		j.load()
 	}
 	for pause := 2 * time.Millisecond; j.isMissing() && pause < wantFor; pause *= 2 {
@@ -156,13 +158,13 @@ func (j *job) run(ctx context.Context) {
 			j.why = Stopped
 			break
 		}
-		j.attempt(false)
+		j.attempt(memoryOnly)
 	}
 	for j.why == onDisk {
 		j.readBlock(ctx)
 	}
 	sent := 0
-	if s.count(s.cfg.Clock.Now(), j.request, j.outcome) {
+	if hasAnswer := s.count(s.cfg.Clock.Now(), j.request, j.outcome); hasAnswer {
 		sent = s.send(j.out[:])
 	}
 	s.mu.Lock()
@@ -190,15 +192,16 @@ func (j *job) readBlock(ctx context.Context) {
 		return
 	}
 	d := &j.server.deferred
-	block := fmt.Sprint(j.Session, j.view.Block(j.First+moldcast.Seq(j.messages)))
+	firstOnDisk := j.First + moldcast.Seq(j.messages) // The last attempt has found j.messages in memory.
+	block := fmt.Sprint(j.Session, j.view.Block(firstOnDisk))
 	_, _, _ = d.blocks.Do(block, func() (any, error) {
 		if d.disk.Acquire(ctx, 1) == nil {
 			defer d.disk.Release(1)
-			j.attempt(true)
+			j.attempt(mayReadDisk)
 		}
 		return nil, nil // The other jobs find the block in the cache of the View.
 	})
-	if j.why == onDisk {
-		j.attempt(false)
+	if j.why == onDisk { // Another job may have done the read.
+		j.attempt(memoryOnly)
 	}
 }

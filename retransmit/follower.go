@@ -18,8 +18,8 @@ const refreshEvery = 100 * time.Millisecond
 type Follower struct {
 	archive   *store.Archive
 	log       *slog.Logger
-	loaded    chan struct{}
-	lastError atomic.Value // a string; empty after a successful refresh
+	loaded    chan struct{} // closed after the first refresh
+	lastError atomic.Value  // a string; empty after a successful refresh
 }
 
 // NewFollower returns a Follower that does nothing until Run.
@@ -41,7 +41,8 @@ func (f *Follower) refresh() {
 	if err := f.archive.Resident().Update(); err != nil {
 		problem = err.Error()
 	}
-	if f.lastError.Swap(problem) != problem && problem != "" {
+	hasChanged := f.lastError.Swap(problem) != problem // A lasting error is logged only once.
+	if hasChanged && problem != "" {
 		f.log.Error("archive cannot be read", "error", problem)
 	}
 }

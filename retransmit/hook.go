@@ -7,7 +7,7 @@ type Exchange struct {
 	Session  moldcast.Session
 	Wanted   moldcast.Range // empty if the request could not be read
 	Answered moldcast.Range // from the first message of the answer to its last
-	Why      Reason         // NoReason if there is an answer
+	Why      Reason         // why the request is refused, or NoReason if there is an answer
 	Err      error          // says more about Why; may be nil
 
 	// IsSnapshot marks a request for a snapshot, or for NYSE's symbol mapping. Its ranges are empty.

@@ -23,8 +23,8 @@ const (
 	lingerTime  = 2 * time.Second // A client has this long to read the last frames.
 	unsentBytes = 128 << 10       // bounds the kernel's memory for a client that does not read
 
-	// The time of a stall is measured as four shorter timeouts in a row. If this machine pauses, only one of them expires, and
-	// the client is not blamed for the pause.
+	// A client that reads nothing for StreamConfig.Stall is disconnected. That time is measured as four shorter timeouts in
+	// a row. If this machine pauses, only one of them expires, and the client is not blamed for the pause.
 	stallSlices = 4
 )
 
@@ -32,8 +32,9 @@ const (
 // what is sent.
 //
 // Several goroutines use a link: one sends messages, one sends heartbeats, and one receives. Any of them may find a reason
-// to end it, such as a hole, a timeout or a logout. The first ending becomes the cause of ctx, and later writes do nothing.
-// The method close then sends that ending's last frame, and gives the client time to read it.
+// to end it, such as missing messages, a timeout or a logout. It passes that reason to end as an ending, which may have a
+// last frame for the client. The first ending becomes the cause of ctx, and later writes do nothing. The method close then
+// sends the last frame, and gives the client time to read it.
 type link struct {
 	ctx      context.Context
 	end      func(*ending)
@@ -41,8 +42,8 @@ type link struct {
 	socket   *pacedConn
 	conn     net.Conn // socket, or TLS over it
 	tasks    sync.WaitGroup
-	closed   chan struct{}
-	idle     *time.Timer // fires when a heartbeat is due
+	closed   chan struct{} // closed when the method close has waited for the tasks
+	idle     *time.Timer   // fires when a heartbeat is due
 
 	writing chan struct{} // holds a token during a write, so that frames are not mixed
 	unsent  []byte        // the rest of a failed write, which close sends so that the last frame begins at a boundary
@@ -79,7 +80,8 @@ func (l *link) start() <-chan *soup.Login {
 // ends every read and write that is still blocked.
 func (l *link) linger() {
 	if why := l.ending().why; why == StreamComplete || why == StreamHole {
-		select { // A slow client still has messages to read.
+		// The stream has sent all that it can. A slow client may still have much of it to read, and so gets more time.
+		select {
 		case <-time.After(l.socket.stall):
 		case <-l.stopping:
 		case <-l.closed:
@@ -92,26 +94,27 @@ func (l *link) linger() {
 
 // receive reads the login and then the client's heartbeats, until the client leaves, falls silent or breaks the protocol.
 func (l *link) receive(logins chan<- *soup.Login) *ending {
+	const beforeLogin, afterLogin = false, true
 	var err error
 	_ = l.conn.SetReadDeadline(time.Now().Add(soup.LoginTimeout)) // It includes the TLS handshake.
-	timeout, logout := endNoLogin, false
+	timeoutEnding, logout := endNoLogin, false
 	var login *soup.Login
 	for err == nil && !logout && login == nil {
-		login, logout, err = soup.ReadFrame(l.conn, false)
+		login, logout, err = soup.ReadFrame(l.conn, beforeLogin)
 	}
 	if login != nil {
 		logins <- login
-		timeout = endSilent
+		timeoutEnding = endSilent
 	}
 	for err == nil && !logout {
 		_ = l.conn.SetReadDeadline(time.Now().Add(login.Silence()))
-		_, logout, err = soup.ReadFrame(l.conn, true)
+		_, logout, err = soup.ReadFrame(l.conn, afterLogin)
 	}
 	switch {
 	case logout:
 		return &ending{why: StreamLogout}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return timeout
+		return timeoutEnding
 	case errors.Is(err, soup.ErrProtocol), errors.As(err, new(tls.RecordHeaderError)):
 		return explainedEnding(StreamProtocol, slog.LevelWarn, err.Error())
 	}
@@ -156,6 +159,8 @@ func (l *link) close() *ending {
 		_, _ = l.conn.Write(last) // The client may have left already.
 	}
 	<-l.writing
+	// Only the sending direction is closed, so that the client can read the rest. If that is not possible, the whole socket
+	// is.
 	if half, ok := l.conn.(*tls.Conn); ok {
 		_ = half.CloseWrite()
 	}
@@ -168,7 +173,7 @@ func (l *link) close() *ending {
 	return l.ending()
 }
 
-// pacedConn limits how many readers copy data to the kernel at one time. It holds a
+// pacedConn limits how many links copy data to the kernel at one time. It holds a
 // turn during each copy, but not while it waits for the client. There are fewer
 // turns than processors, so a capture always finds a free processor.
 type pacedConn struct {
@@ -207,6 +212,7 @@ func (c *pacedConn) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
+// writeSome writes as much as the socket accepts. It waits if that is nothing.
 func (c *pacedConn) writeSome(b []byte) (n int, err error) {
 	if c.raw == nil {
 		return c.Conn.Write(b)
@@ -215,7 +221,7 @@ func (c *pacedConn) writeSome(b []byte) (n int, err error) {
 		c.turns <- struct{}{}
 		n, err = unix.Write(int(fd), b) // The socket does not block, so there is no EINTR.
 		<-c.turns
-		return err != unix.EAGAIN
+		return err != unix.EAGAIN // With false, Write waits for room and calls again.
 	})
 	return n, cmp.Or(waitErr, err)
 }

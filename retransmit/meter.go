@@ -21,11 +21,11 @@ import (
 type Meter struct {
 	addr  netip.AddrPort
 	clock mcast.Clock
-	log   rareLog
+	log   rareLog // limits the lines for each Reason
 
 	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
 	limits   admit.Config
-	admitter *admit.Admitter
+	admitter *admit.Admitter // holds the token buckets
 	clients  clientTable
 	stats    Stats
 }
@@ -99,7 +99,7 @@ func (m *Meter) countSent(client netip.Addr, messages, bytes int) {
 	m.clients.of(client).Bytes += uint64(bytes)
 }
 
-// Count counts a request, which was answered if why is NoReason. An invalid request is zero.
+// Count counts a request, which was answered if why is NoReason. For a request that could not be parsed, r is zero.
 func (m *Meter) Count(from netip.Addr, r moldcast.Request, why Reason) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -56,33 +56,36 @@ var (
 // an optional snapshot, the stored messages and then the live ones.
 //
 // Nothing is queued for a reader. It only has a position, info.Next, and each step sends the messages from there. A stream
-// never skips a message: the reader waits at a gap that a capture may still fill, and ends the stream at a permanent hole.
+// never skips a message: the reader waits at a gap that a capture may still fill, and ends the stream at a hole, which
+// is a gap that is permanent. The head is one past the highest stored message.
 //
 // The goroutine of run owns the reader.
 type reader struct {
-	*link
+	*link     // the connection; its method end finishes the stream
 	server    *StreamServer
-	since     time.Time
+	since     time.Time        // when the client connected
 	session   moldcast.Session // the client's name for the recording
-	chunk     *chunk
-	offset    int            // of the next message in chunk
-	unchecked moldcast.Range // the possible restarts that were last announced to the client
+	chunk     *chunk           // the cached frames from which it is sending
+	offset    int              // of the next message in chunk
+	unchecked moldcast.Range   // the possible restarts that were last announced to the client
 
 	// The owner changes these only under the mutex of the server.
 	info   ReaderInfo
-	shared *sharedRecording // nil before the login
+	shared *sharedRecording // the recording, with what its readers share; nil before the login
 	ticket int              // its number in the queue for the disk, or 0 if it is not waiting
 }
 
+// describe returns the reader's state for the status. Any goroutine may call it.
 func (r *reader) describe() (info ReaderInfo) {
 	s := r.server
 	s.locked(func() {
 		info = r.info
 		if r.ticket != 0 {
 			info.State = ReaderWaiting
-			info.Place = max(1, s.stats.Waiting-(s.tickets-r.ticket))
+			behind := s.tickets - r.ticket // readers that have joined the queue later
+			info.Place = max(1, s.stats.Waiting-behind)
 		}
-		if info.Next != 0 && info.Next < r.shared.head {
+		if isAccepted := info.Next != 0; isAccepted && info.Next < r.shared.head {
 			info.Lag = uint64(r.shared.head - info.Next)
 		}
 	})
@@ -111,7 +114,7 @@ func (r *reader) serve(l *soup.Login) {
 		r.end(endUnauthorised)
 		return
 	}
-	if l.List != "" {
+	if wantsList := l.List != ""; wantsList {
 		r.end(r.list(l.List))
 		return
 	}
@@ -125,7 +128,7 @@ func (r *reader) serve(l *soup.Login) {
 		r.info.Session = name
 	})
 	r.session = name
-	if l.WantsPackets() {
+	if l.WantsPackets() { // Such a client may know the recording by another name; see find.
 		r.session = l.Session
 	}
 	if l.WantsSnapshot() {
@@ -157,7 +160,9 @@ func (r *reader) list(query string) *ending {
 	return &ending{why: StreamComplete, frame: soup.AppendList(nil, text)}
 }
 
-// find returns the recording that a login means.
+// find returns the recording that a login means. A session has one take for each run of its sender between restarts. An
+// ordinary client gets the current take. A client that wants the original packets is usually another node, which describes
+// its own take and gets the best match.
 func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {
 	if l.WantsPackets() {
 		return s.cfg.Recordings.Match(l.Session, l.Take)
@@ -181,10 +186,11 @@ func (r *reader) firstAvailable(q moldcast.Seq) moldcast.Seq {
 	}
 	head = max(head, end, 1)
 	for q = max(q, first, 1); q < head; {
-		hole, lost := r.holeAt(q, r.fromArchive(func(cold bool) error {
+		err := r.fromArchive(func(cold bool) error { // Reading one message shows whether it is stored.
 			_, _, err := r.shared.rec.Append(nil, q, 1, 1, cold)
 			return err
-		}))
+		})
+		hole, lost := r.holeAt(q, err)
 		if !lost {
 			return q
 		}
@@ -200,7 +206,8 @@ func (r *reader) holeAt(q moldcast.Seq, err error) (missing moldcast.Range, lost
 	if !ok || h.Hole.Range.Next <= q {
 		return missing, false
 	}
-	return moldcast.Range{First: q, Next: h.Hole.Range.Next}, h.Hole.Reason != moldcast.NotCaptured || !r.shared.rec.Growing()
+	mayBeFilled := h.Hole.Reason == moldcast.NotCaptured && r.shared.rec.Growing()
+	return moldcast.Range{First: q, Next: h.Hole.Range.Next}, !mayBeFilled
 }
 
 // accept accepts the login and starts the heartbeats.
@@ -224,14 +231,14 @@ func (r *reader) accept(first moldcast.Seq) {
 // step sends the next messages, waits for them, or ends the stream.
 func (r *reader) step() {
 	s := r.server
-	var f sharedRecording
+	var f sharedRecording // a copy, with the result of the latest poll of the recording
 	s.locked(func() { f = *r.shared })
 	switch {
 	case r.info.Next < f.head:
 		r.sendMessages(f.moved)
 	case f.ended:
 		r.end(&ending{why: StreamComplete, frame: soup.AppendEnd(nil)})
-	case f.moved:
+	case f.moved: // The sender has restarted, and the session's name now means another take.
 		r.end(endMoved)
 	default:
 		s.locked(func() { r.info.State = ReaderLive })
@@ -266,7 +273,7 @@ func (r *reader) sendMessages(moved bool) {
 				r.info.Next = c.next
 			})
 		}
-	case missing.Empty():
+	case missing.Empty(): // The error is not about missing messages.
 		r.end(unreadableEnding("the archive cannot be read", err))
 	case moved: // After a hole, the client would continue in the other take.
 		r.end(endMoved)
@@ -281,8 +288,8 @@ func (r *reader) sendMessages(moved bool) {
 }
 
 // announceDiscontinuities tells the client where the sender may have restarted within messages. Otherwise the client would
-// take the unbroken stream as proof that there was no restart. It is called after the messages are read, because the
-// archive stores a discontinuity before its messages, and before they are sent.
+// take the unbroken stream as proof that there was no restart. It must be called between reading the messages and sending
+// them. The archive stores a discontinuity before its messages, so none is missed then.
 func (r *reader) announceDiscontinuities(messages moldcast.Range) {
 	if unchecked := r.shared.rec.DiscontinuitiesIn(messages); unchecked != r.unchecked {
 		r.unchecked = unchecked

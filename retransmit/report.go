@@ -14,9 +14,9 @@ import (
 // This file describes the servers and the served recordings for a node's /status. A process may have one server for each
 // channel, so the reports are sums. Scripts rely on the JSON names.
 
-const reportedClients = 100
+const reportedClients = 100 // the length of Report.Top
 
-// Servers are the request servers of one process.
+// Servers are the servers of one process that answer retransmission requests, in any protocol.
 type Servers []interface {
 	Stats() Stats
 	Clients(n int) (list []ClientStatus, forgotten uint64)
@@ -111,7 +111,7 @@ type ServedChannel struct {
 // ServedSession has the fields of store.Info that a client needs.
 type ServedSession struct {
 	Session    string        `json:"session"`
-	Take       int           `json:"take"`
+	Take       int           `json:"take"` // numbers the runs of the session; a restart of the sender begins the next
 	State      store.State   `json:"state"`
 	Verdict    store.Verdict `json:"verdict"`
 	FirstSeq   moldcast.Seq  `json:"first_seq"`
@@ -119,25 +119,26 @@ type ServedSession struct {
 	DurableSeq moldcast.Seq  `json:"durable_seq"`
 	HeadSeq    moldcast.Seq  `json:"head_seq"`
 	Messages   uint64        `json:"messages"`
-	Holes      int           `json:"holes"` // including open gaps
-	OpenGaps   int           `json:"open_gaps,omitempty"`
-	Lost       uint64        `json:"lost,omitempty"` // messages in holes that are not open gaps
+	Holes      int           `json:"holes"`               // missing ranges, including OpenGaps
+	OpenGaps   int           `json:"open_gaps,omitempty"` // missing ranges that a capture still requests
+	Lost       uint64        `json:"lost,omitempty"`      // messages in holes that are not open gaps
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
 	Fault      string        `json:"fault,omitempty"`  // why messages cannot be served
-	Pruned     bool          `json:"pruned,omitempty"` // see store.Info.IsPruned
+	Pruned     bool          `json:"pruned,omitempty"` // A user or retention has deleted all its messages.
 }
 
 // Report describes the served recordings by channel.
 func (c *Catalog) Report() []ServedChannel {
 	all := []ServedChannel{}
 	for _, v := range c.Views() {
-		i := v.Summary()
+		i := v.Summary() // The views are sorted by channel.
 		if len(all) == 0 || all[len(all)-1].Channel != i.Channel {
 			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
 		}
 		channel := &all[len(all)-1]
-		holes := max(i.Holes, len(i.HoleList)) // A live recording may change between the two counts.
+		// Holes includes the open gaps, and HoleList does not. A live recording may change between the two counts.
+		holes := max(i.Holes, len(i.HoleList))
 		fault := cmp.Or(describeDamage(i.HoleList), i.Fault)
 		if fault != "" {
 			channel.State = ServedDegraded

@@ -25,16 +25,23 @@ type MessageReader interface {
 	// Bounds returns the first sequence and one past the highest that may be served.
 	Bounds() (first, head moldcast.Seq)
 
-	// Append has the contract of store.View.Append. Unless cold is set, it must
-	// not wait: it returns store.ErrCold and the number of messages in memory.
+	// Append appends up to count messages from first on, as many as fit size bytes; see store.View.Append. It may read the
+	// disk only if cold is set. Otherwise it returns store.ErrCold if it would have to, with the number of messages in memory.
 	Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error)
 }
+
+// These are the values of the parameter cold.
+const (
+	memoryOnly  = false
+	mayReadDisk = true
+)
 
 // View is a take from which requests are answered.
 type View interface {
 	MessageReader
 
-	// UpToDiscontinuity has the contract of store.View.UpToDiscontinuity.
+	// UpToDiscontinuity shortens r, so that it does not cross a place where the sender may have restarted; see
+	// store.View.UpToDiscontinuity.
 	UpToDiscontinuity(r moldcast.Range) moldcast.Range
 
 	// Block names the disk read that message q needs. Requests share a read if
@@ -70,11 +77,11 @@ func Listen(host mcast.Host, addr netip.AddrPort, log *slog.Logger) (mcast.Socke
 type Config struct {
 	Conn        mcast.Socket // Run closes it
 	Sessions    Sessions
-	Admit       admit.Config
-	Upstream    Upstream
-	RequestHook RequestHook
-	MTU         int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
-	Cores       int // that may decode old messages at the same time; at least 4 reads always may
+	Admit       admit.Config // the allowed networks and the rates
+	Upstream    Upstream     // fetches requested messages that the archive lacks
+	RequestHook RequestHook  // observes the answers, and may drop them
+	MTU         int          // of an answer's IPv4 packet: 128..65535 bytes, default 1500
+	Cores       int          // that may decode old messages at the same time; at least 4 reads always may
 	Clock       mcast.Clock
 	Log         *slog.Logger
 }
@@ -85,7 +92,7 @@ type Config struct {
 // one goroutine answers from memory, without waiting or allocating. A request that needs the disk or an upstream server
 // gets a goroutine of its own (deferred.go), and delays no other.
 type Server struct {
-	*Meter
+	*Meter   // has the rate limits, the counters, the log and the mutex
 	cfg      Config
 	deferred deferred
 }
@@ -173,9 +180,9 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
 	if why == Malformed {
-		_, result.err = moldcast.ParseRequest(in.Data)
+		_, result.err = moldcast.ParseRequest(in.Data) // The RequestHook gets the details.
 	}
-	if why == NoReason {
+	if isAdmitted := why == NoReason; isAdmitted {
 		var v View
 		v, result = s.lookUp(out, r)
 		if result.why != NoReason {
@@ -199,9 +206,10 @@ func (s *Server) lookUpLoaded(out *mcast.Datagram, r request) (View, outcome) {
 	if !ok {
 		return nil, outcome{why: UnknownSession}
 	}
-	return v, s.answer(out, r, v, false)
+	return v, s.answer(out, r, v, memoryOnly)
 }
 
+// verdictReasons translates the verdict of the rate limiter.
 var verdictReasons = [...]Reason{
 	admit.Admitted: NoReason, admit.BadSender: BadSender, admit.NotAllowed: NotAllowed,
 	admit.ClientRate: ClientRate, admit.TotalRate: TotalRate,
@@ -230,10 +238,10 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 
 // outcome is the result of one attempt to answer a request.
 type outcome struct {
-	why      Reason
-	messages int   // in the answer; for onDisk, those in memory
-	bytes    int   // of the answer
-	err      error // of the View
+	why      Reason // NoReason if there is an answer, and onDisk if it needs a disk read
+	messages int    // in the answer; for onDisk, those in memory
+	bytes    int    // of the answer
+	err      error  // of the View
 }
 
 func (o outcome) exchange(r request) Exchange {
@@ -254,7 +262,7 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		return outcome{why: BelowFirst}
 	}
 	count := int(min(moldcast.Seq(r.Count), head-r.First, moldcast.MaxCount))
-	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
+	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0) // It is written again below, with the count.
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
 	packet, n, err := v.Append(header, r.First, count, room, cold)
 	switch {
@@ -294,14 +302,16 @@ func hidesDiscontinuity(v View, packet []byte, first moldcast.Seq, cold bool) bo
 	if v.UpToDiscontinuity(pair) == pair {
 		return false
 	}
+	// Try whether both fit the size that a receiver expects of every server. The room behind the packet is the buffer.
 	_, n, err := v.Append(packet[len(packet):], pair.First, 2, continuity.FullAnswer, cold)
-	return n == 1 || errors.Is(err, store.ErrCold)
+	onlyOneFits := n == 1
+	return onlyOneFits || errors.Is(err, store.ErrCold) // Without the disk the size is unknown, so the answer is refused.
 }
 
 // count records the final outcome of a request. It reports whether there is an answer to send.
 func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 	if !s.cfg.RequestHook.Permits(o.exchange(r)) && o.why == NoReason {
-		o.why = SendFailed
+		o.why = SendFailed // The hook has dropped the answer.
 	}
 	switch {
 	case o.why == NotAllowed && s.log.due(int(o.why)):

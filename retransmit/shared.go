@@ -21,7 +21,7 @@ const (
 // The mutex of the StreamServer guards the fields that change.
 type sharedRecording struct {
 	sharedKey
-	name    moldcast.Session
+	name    moldcast.Session // poll looks it up again, to notice that it means another recording
 	readers int
 	timer   *time.Timer
 	changed chan struct{} // closed and replaced when progress changes
@@ -32,15 +32,15 @@ type sharedRecording struct {
 // messages. They have their own sharedRecording, so that they never share a chunk with other readers.
 type sharedKey struct {
 	rec     Recording
-	packets bool
-	times   bool
+	packets bool // The readers get the boundaries and headers of the original packets.
+	times   bool // The readers get the arrival times.
 }
 
 // progress is the result of the latest poll.
 type progress struct {
 	head  moldcast.Seq // one past the highest stored message, or the End of Session if that is higher
 	ended bool         // the End of Session is stored
-	moved bool         // the sender has restarted, and the session's name now means another take
+	moved bool         // the sender has restarted, and the session's name now means another recording (take)
 }
 
 // join adds a reader to the sharedRecording of a key, and creates that for the first reader. The caller holds the mutex.
@@ -56,7 +56,7 @@ func (s *StreamServer) join(name moldcast.Session, key sharedKey) *sharedRecordi
 	return f
 }
 
-// leave removes a reader from f. After the last reader, it drops f and its cached chunks. The caller holds the mutex.
+// leave removes a reader from f. After the last reader, it drops f and its cached frames. The caller holds the mutex.
 func (s *StreamServer) leave(f *sharedRecording) {
 	f.readers--
 	if f.readers > 0 {
@@ -73,7 +73,7 @@ func (s *StreamServer) leave(f *sharedRecording) {
 // poll updates the progress of f, and schedules the next poll. The caller holds the mutex.
 func (s *StreamServer) poll(f *sharedRecording) {
 	moved := false
-	if !f.packets { // A reader of packets wants its own take, even if that is not current.
+	if !f.packets { // A reader of packets has chosen its take at the login, and keeps it even if another is current.
 		_, current, found := s.cfg.Recordings.Recording(f.name)
 		moved = found && current != f.rec
 	}

@@ -26,8 +26,8 @@ type Snapshot interface {
 	Close() error
 }
 
-// sendSnapshot accepts a login, and sends the newest snapshot at or below message q. If there is none, it says so, and the
-// stream begins with the first available message.
+// sendSnapshot accepts a login, and sends the newest snapshot at or below message q, or of all if q is 0. If there
+// is none, it tells the client, and the stream begins with the first available message.
 func (r *reader) sendSnapshot(q moldcast.Seq) {
 	var state Snapshot
 	var frame, piece []byte
@@ -47,12 +47,14 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		return
 	}
 	if err != nil {
-		r.end(&ending{StreamFailed, endRejected.frame, slog.LevelError, err.Error()})
+		// The login is not accepted yet, so the client gets a rejection.
+		r.end(&ending{why: StreamFailed, frame: endRejected.frame, level: slog.LevelError, detail: err.Error()})
 		return
 	}
 	defer state.Close()
 	r.accept(state.Seq())
 	send(soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: state.Seq(), Size: state.Size(), Sum: state.Sum()})
+	// The reader queues for the disk again for each piece, so that a large snapshot does not block the other readers.
 	for at := uint64(0); err == nil; at += uint64(len(piece)) {
 		err = r.fromDisk(func() (err error) {
 			piece, err = state.Next(piece[:0])
@@ -71,12 +73,12 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 
 // Snapshot implements Recording.
 func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
-	if err := r.Refresh(); err != nil { // Another process may just have pruned.
+	if err := r.Refresh(); err != nil { // Another process may just have deleted old messages.
 		return nil, err
 	}
 	first, head := r.Bounds()
 	end, _ := r.Ended()
-	head = max(head, end, 1)
+	head = max(head, end, 1) // one past the last message that is known to exist
 	if q == 0 || q > head {
 		q = head
 	}
@@ -84,7 +86,8 @@ func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	if file.Info().Seq < max(r.Joinable(), first) { // The stream could not continue from it.
+	// Joinable is the number after the highest deleted message. The stream could not continue from an earlier snapshot.
+	if file.Info().Seq < max(r.Joinable(), first) {
 		file.Close()
 		return nil, snapshot.ErrNone
 	}

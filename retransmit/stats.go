@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// This file has the counters and states of both servers. Their names appear in /status and in the metrics, so they must not
-// change.
+// This file has the counters and states of the Server, which answers single requests, and of the StreamServer, whose clients
+// are called readers. The names appear in /status and in the metrics, so they must not change.
 
 // Reason says why a request was not answered.
 type Reason uint8
@@ -26,9 +26,9 @@ const (
 	ClientRate                   // The client exceeds its rate.
 	TotalRate                    // All clients together exceed their rate.
 	UnknownSession               // No served channel has the session, or several do.
-	BelowFirst                   // The message precedes the recording, or was pruned.
+	BelowFirst                   // The message precedes the recording, or retention has deleted it.
 	BeyondHead                   // The message is newer than the last stored one.
-	Missing                      // The request begins in a hole, or crosses a possible restart.
+	Missing                      // The request begins with a message that the recording lacks, or crosses a possible restart.
 	ColdFull                     // Too many requests wait for the disk or for the capture's sources.
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
@@ -39,6 +39,7 @@ const (
 	Silent                       // A connection sent nothing in time.
 	Reasons                      // The number of reasons.
 
+	// These are no refusals, so they come after Reasons and have no counter.
 	NoReason // The request can be answered.
 	onDisk   // The answer needs a disk read.
 )
@@ -90,12 +91,12 @@ const (
 	StreamProtocol                      // The client violated the protocol.
 	StreamSilent                        // The client sent no heartbeat.
 	StreamStalled                       // The client stopped reading.
-	StreamHole                          // The stream reached a hole.
+	StreamHole                          // The stream reached messages that are lost for good.
 	StreamComplete                      // The stream reached the End of Session.
 	StreamLogout                        // The client logged out.
 	StreamLost                          // The connection broke, or the client closed it.
 	StreamFailed                        // The archive could not be read.
-	StreamMoved                         // Another take became the current one.
+	StreamMoved                         // The sender restarted, so the session's name now means another recording.
 	StreamStopped                       // The server stopped.
 	StreamUnauthorised                  // The user or the password is wrong.
 	StreamEnds                          // The number of ends.
@@ -112,16 +113,16 @@ func (e StreamEnd) String() string {
 // StreamStats holds the counters of a StreamServer. Connections is the sum of
 // Readers and Ends.
 type StreamStats struct {
-	Connections     uint64 `json:"connections"`    // connections of readers
-	Messages        uint64 `json:"messages"`       // messages sent to readers
-	Bytes           uint64 `json:"bytes"`          // bytes sent to readers, including framing and snapshots
-	Chunks          uint64 `json:"chunks"`         // chunks of messages sent to readers
-	ChunksEncoded   uint64 `json:"chunks_encoded"` // times that a shared chunk was begun or extended
-	MessagesEncoded uint64 `json:"messages_encoded"`
-	Reads           uint64 `json:"reads"`       // disk reads for recovery streams
-	Readers         int    `json:"readers"`     // open connections
-	Waiting         int    `json:"waiting"`     // readers that wait for the disk
-	CacheBytes      int64  `json:"cache_bytes"` // memory of the cache that the readers share
+	Connections     uint64 `json:"connections"`      // connections of readers
+	Messages        uint64 `json:"messages"`         // messages sent to readers
+	Bytes           uint64 `json:"bytes"`            // bytes sent to readers, including framing and snapshots
+	Chunks          uint64 `json:"chunks"`           // chunks of messages sent to readers
+	ChunksEncoded   uint64 `json:"chunks_encoded"`   // times that a shared chunk was begun or extended
+	MessagesEncoded uint64 `json:"messages_encoded"` // messages that were added to shared chunks
+	Reads           uint64 `json:"reads"`            // disk reads for recovery streams
+	Readers         int    `json:"readers"`          // open connections
+	Waiting         int    `json:"waiting"`          // readers that wait for the disk
+	CacheBytes      int64  `json:"cache_bytes"`      // memory of the cache that the readers share
 
 	Ends [StreamEnds]uint64 `json:"-"`
 }
@@ -153,7 +154,7 @@ type ReaderInfo struct {
 	State   ReaderState      `json:"state"`
 	Place   int              `json:"place,omitempty"` // in the queue for the disk, from 1; else 0
 	Next    moldcast.Seq     `json:"next_seq"`        // the first message that is not written to the connection
-	Lag     uint64           `json:"lag"`             // messages between Next and the head
+	Lag     uint64           `json:"lag"`             // messages between Next and the end of the recording
 	Queued  int              `json:"queued_bytes"`    // written bytes that the client has not acknowledged
 	Since   time.Time        `json:"since"`           // when it connected
 }

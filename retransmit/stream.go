@@ -21,15 +21,15 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// Recording is a take from which recovery streams are sent. Two values for the
-// same take must be equal.
+// Recording is what a recovery stream is sent from: one take, which is one run of a session's numbers between restarts of
+// the sender. Two values for the same take must be equal, because they are keys of a map.
 type Recording interface {
 	MessageReader
 
-	// DiscontinuitiesIn has the contract of store.View.DiscontinuitiesIn.
+	// DiscontinuitiesIn returns where in r the sender may have restarted; see store.View.DiscontinuitiesIn.
 	DiscontinuitiesIn(r moldcast.Range) moldcast.Range
 
-	// Pieces has the contract of store.View.Pieces.
+	// Pieces returns some stored packets, of which the first contains q. It may read the disk only if cold is set.
 	Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error)
 
 	// Ended returns one past the last message if there is an End of Session.
@@ -84,9 +84,9 @@ type StreamServer struct {
 
 	cfg    StreamConfig
 	log    rareLog
-	chunks *lru.Cache[chunkKey, *chunk]
-	disk   *semaphore.Weighted
-	turns  chan struct{} // holds a token for each reader that is copying to its socket
+	chunks *lru.Cache[chunkKey, *chunk] // runs of encoded messages, which the readers share
+	disk   *semaphore.Weighted          // limits the simultaneous disk reads
+	turns  chan struct{}                // holds a token for each reader that is copying to its socket
 
 	mu      sync.Mutex // never held during I/O
 	readers []*reader  // oldest first
@@ -147,6 +147,7 @@ func (s *StreamServer) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
+// serve runs one connection to its end. ctx is done when the server stops, and the stream then has stopTime to finish.
 func (s *StreamServer) serve(ctx context.Context, conn net.Conn, _ int) {
 	r := s.add(conn, ctx.Done())
 	defer context.AfterFunc(ctx, func() {
@@ -164,7 +165,7 @@ func (s *StreamServer) refuse(conn net.Conn, why Reason) {
 	if why == NotAllowed {
 		e = endNotAllowed
 	}
-	r := s.add(conn, nil)
+	r := s.add(conn, nil) // The reader never runs. It exists so that the connection is counted and logged like any other.
 	if s.cfg.TLS == nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
 		_, _ = conn.Write(e.frame) // The client may have left already.
@@ -189,6 +190,7 @@ func (s *StreamServer) add(conn net.Conn, stopping <-chan struct{}) *reader {
 
 // remove counts and logs the end of a connection.
 func (s *StreamServer) remove(r *reader, e *ending) {
+	// Warnings and errors are limited for each reason, so that clients cannot fill the log. The rest are debug lines.
 	level := slog.LevelDebug
 	if e.level > slog.LevelInfo && s.log.due(int(e.why)) {
 		level = e.level

@@ -38,12 +38,12 @@ type Users struct {
 	clock mcast.Clock
 
 	mu    sync.Mutex
-	tries *admit.Buckets
+	tries *admit.Buckets // a token bucket for each address; a failed login takes a token
 }
 
 type user struct {
 	name  string
-	subID string // only at Cboe
+	subID string // the session sub ID, which only the logins of Cboe have
 	salt  string
 	hash  [sha256.Size]byte // of the salt followed by the password
 }
@@ -99,7 +99,7 @@ func readHashes(file string) (list []user, err error) {
 			return fmt.Errorf("user %q is listed twice", name)
 		}
 		list = append(list, user{name: name, salt: salt, hash: [sha256.Size]byte(hash)})
-		return checkLogin(name, "")
+		return checkLogin(name, "") // The file has no password, so only the name is checked.
 	})
 	return list, err
 }
@@ -120,7 +120,7 @@ func (u *Users) Check(host netip.Addr, l recovery.Login) error {
 	list, err := u.read()
 	if err != nil {
 		u.log.Error("a login is refused, because the file of logins is wrong", "err", err)
-		list = nil
+		list = nil // The lines before the error do not count either.
 	}
 	err = match(list, l)
 	if err != nil {

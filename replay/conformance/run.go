@@ -12,22 +12,22 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// A run is one start of the handler under test for one scenario. It opens the lines and the servers, starts the handler,
-// plays the scenario, stops the handler, and has the result judged.
+// A run is one start of the handler under test for one scenario. It opens the lines (the multicast groups A and B) and the
+// recovery servers, starts the handler, plays the scenario, stops the handler, and has the result judged.
 //
 // One goroutine at a time uses a run and its parts: that of Run, or that of the replay.Player for which Run waits. The
 // servers share only the requestLog and the Tap.
 type run struct {
-	*history
-	plan
-	suite   *suite
-	handler *handler
-	sender  *sender
-	dir     string
-	closers []func() error // called in reverse order at the end
+	*history          // the events so far; its method abandon records an error of the test itself
+	plan              // the scenario and its tape, which holds the messages to send
+	suite    *suite   // what all runs share, including what they have learned about the handler
+	handler  *handler // observes the program under test
+	sender   *sender
+	dir      string         // for the handler's output and the pcap
+	closers  []func() error // called in reverse order at the end
 
 	result       Result
-	hasKeptFiles bool
+	hasKeptFiles bool // The files of this run were saved, because it has failed.
 }
 
 func (r *run) failed() bool { return r.result.Verdict == Fail }
@@ -40,7 +40,7 @@ func (s *suite) newRun(p plan) *run {
 	}
 	r.sender = &sender{history: r.history, suite: s, handler: r.handler}
 	r.sender.begin(p.tape)
-	r.sender.miss(p.missed)
+	r.sender.miss(p.missed) // The range is empty unless the handler is to join late.
 	return r
 }
 
@@ -61,13 +61,17 @@ func (s *suite) run(p plan) (*run, error) {
 	if r.err != nil {
 		return r, r.err
 	}
-	if r.handler.wasRestarted { // The new process may have replaced the output.
+	// The handler is a script that has started its receiver again after our SIGTERM, and the new process may have replaced
+	// the output. Later runs stop it in another way.
+	if r.handler.wasRestarted {
 		s.restartsReceiver = true
 		return s.run(p)
 	}
 	j := judge{history: r.history, plan: p, suite: s, handler: r.handler, sender: r.sender, result: &r.result}
 	j.decide()
-	if r.handler.wasWrong && !r.handler.output.isWrong { // It has corrected its output, so we have stopped it too early.
+	// A wrong output ends a run early, on the assumption that the handler only appends. If the handler has corrected the
+	// output while it stopped, that assumption was false.
+	if hasCorrected := r.handler.wasWrong && !r.handler.output.isWrong; hasCorrected {
 		s.appends = false
 		return s.run(p)
 	}
@@ -82,13 +86,13 @@ func (r *run) play() {
 	}
 	// Only from now on may a wrong output end the run early. A handler that is still starting could not correct it.
 	r.handler.output.isAppended = r.suite.appends
-	place := placesIn(r.tape, r.suite.Seed)
+	place := placesIn(r.tape, r.suite.Seed) // the messages at which faults go; most begin at place.short.First
 	// The sender waits for the end of the handler's start a little before the fault, because the handler may need a few
 	// more packets to finish starting.
 	r.sender.pauseAt = place.short.First - moldcast.Seq(min(gapDistance, place.long.Len()/2))
-	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0
+	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0 // An early run puts its fault into the start on purpose.
 	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
-	settle := settleTime
+	settle := settleTime // how long the handler is still watched after its output is complete
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.
 	}
@@ -124,7 +128,7 @@ func (r *run) start() (err error) {
 	}
 	first := r.tape.First
 	if s.framing.Properties().RollsOver {
-		first = feed.OnWire(first)
+		first = feed.OnWire(first) // The recording keeps counting where the feed's 32-bit numbers roll over.
 	}
 	args, variables := s.command.expand(map[parameter]string{
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),

@@ -14,7 +14,7 @@ const (
 	longFault   = 400                   // messages
 	gapDistance = 20                    // messages between two gaps
 	copyLag     = 20                    // packets between an original and its copy
-	oldCopies   = 600                   // packets; three times the default of --max-requests
+	oldCopies   = 600                   // packets; three times the default of --max-requests, so a request for each one fails
 	silentBeats = 5                     // heartbeat intervals
 	openGap     = 50 * time.Millisecond // how long a gap is kept open; on lo, it would otherwise close before the next packet
 	answerDelay = 200 * time.Millisecond
@@ -24,8 +24,8 @@ const (
 	cutBytes = 7
 )
 
-// A Scenario is one named test of a feed handler: one kind of fault, the script that sends it, and the needs without which
-// it is skipped.
+// A Scenario is one named test of a feed handler: one kind of fault, the script that sends it, and its needs. A need is a
+// precondition, such as that the handler can request repairs. If one is not met, the scenario is skipped.
 type Scenario struct {
 	Name  string `json:"name"`
 	Fault string `json:"fault"` // for people
@@ -69,9 +69,9 @@ func Scenarios() []*Scenario { return slices.Clone(scenarios) }
 // A script plays a scenario in one run. Each scenario is a method, which sets up its fault, notes it with addEvent for the
 // explanation of a failure, and sends the tape, which is the run of test messages.
 type script struct {
-	*sender
-	plan
-	place places
+	*sender        // lines[0] is line A, next is the next message to send, and tap delays or holds back the servers' answers
+	plan           // has the tape
+	place   places // the ranges of messages for the faults; most scenarios use place.short, which has shortFault messages
 }
 
 // session sends the whole tape, and pauses for the handler's recovery after the usual place of a fault.
@@ -83,16 +83,18 @@ func (s *script) session() {
 
 // pauseAfter sends some messages beyond a fault, and then waits until the handler has recovered what was lost.
 func (s *script) pauseAfter(fault moldcast.Seq) {
-	s.sendUpTo(s.tape.packetEnd(s.tape.shortenForRequests(rangeOf(fault, afterFault)).Next))
+	following := s.tape.shortenForRequests(rangeOf(fault, afterFault))
+	s.sendUpTo(s.tape.packetEnd(following.Next))
 	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.runTimeout))
-	if !hasRecovered && s.handler.requests.seen.hasContact { // It may wait longer before it repeats a request.
+	// A handler that has contacted a server gets the whole timeout, because it may be slow to repeat a request.
+	if !hasRecovered && s.handler.requests.seen.hasContact {
 		s.awaitRecovery(s.suite.runTimeout - recoveryPause)
 	}
 }
 
 // withhold drops messages on the only line.
 func (s *script) withhold(messages moldcast.Range) {
-	s.lines[0].script(impair.Drop, messages, 0)
+	s.lines[0].drop(messages)
 	s.addEvent(messages.First, "%v was not sent", messages)
 }
 
@@ -130,13 +132,13 @@ func (s *script) endGap() {
 }
 
 func (s *script) duplicate() {
-	s.lines[0].script(impair.Repeat, s.place.packet, 0)
+	s.lines[0].repeat(s.place.packet)
 	s.addEvent(s.place.packet.First, "%v was sent twice", s.place.packet)
 	s.session()
 }
 
 func (s *script) reorder() {
-	s.lines[0].script(impair.Hold, s.place.packet, 1)
+	s.lines[0].script(impair.Hold, s.place.packet, 1) // It waits for one later packet.
 	s.addEvent(s.place.packet.First, "%v was sent after the packet that follows it", s.place.packet)
 	s.session()
 }
@@ -165,9 +167,9 @@ func (s *script) doubleFeed() {
 	after := moldcast.Range{First: s.place.short.Next, Next: s.tape.Next}
 	s.withhold(s.place.short)
 	s.tap.delay.Store(int64(openGap))
-	s.lines[0].script(impair.Repeat, after, 0)
+	s.lines[0].repeat(after)
 	s.addEvent(s.place.short.First, "each packet from %d on was sent twice", after.First)
-	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(s.place.second.Next)) }) // A snapshot lacks these.
+	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(s.place.second.Next)) }) // A snapshot that answers the gap lacks these messages.
 	s.pauseAfter(after.First)
 	s.finish()
 }
@@ -178,7 +180,7 @@ func (s *script) duringRepair(send func()) {
 	s.sendUpTo(s.place.short.First)
 	s.holdAnswers()
 	s.sendUpTo(s.tape.packetEnd(s.place.short.Next))
-	s.await(s.hasRecovered, recoveryPause) // A spin server offers an image only once a second.
+	s.await(s.hasRecovered, recoveryPause) // This waits for the request. Cboe offers a snapshot only once a second.
 	s.holdUntil = time.Now().Add(s.longestHold())
 	send()
 	s.drain()
@@ -188,7 +190,7 @@ func (s *script) duringRepair(send func()) {
 func (s *script) secondGap() {
 	second := s.place.second
 	s.withhold(s.place.short)
-	s.lines[0].script(impair.Drop, second, 0)
+	s.lines[0].drop(second)
 	s.addEvent(second.First, "%v was lost too, before the answer for the first gap was sent", second)
 	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(second.Next)) })
 	s.pauseAfter(second.Next)
@@ -223,7 +225,7 @@ func (s *script) otherSession() {
 	p := s.tape.piece(s.place.packet)
 	for rest := p.Msgs; rest.Len() > 0; {
 		if message := rest.Next(); len(message) > 0 {
-			message[len(message)-1] ^= 1
+			message[len(message)-1] ^= 1 // The changed bit shows in the output if the handler delivers this message.
 			s.foreignMessages = append(s.foreignMessages, message)
 		}
 	}
@@ -244,20 +246,20 @@ func (s *script) failover() {
 	onA := s.place.short
 	onB := rangeOf(s.place.long.Next, moldcast.Seq(onA.Len()))
 	stop := onB.First + moldcast.Seq(s.place.long.Len())
-	s.lines[0].script(impair.Drop, onA, 0)
-	s.lines[1].script(impair.Drop, onB, 0)
+	s.lines[0].drop(onA)
+	s.lines[1].drop(onB)
 	s.addEvent(onA.First, "%v was sent only on line B", onA)
 	s.addEvent(onB.First, "%v was sent only on line A", onB)
 	s.addEvent(stop, "line A stopped before %d", stop)
 	s.heartbeat()
 	s.sendUpTo(stop)
-	s.lines = s.lines[1:]
+	s.lines = s.lines[1:] // Line A stops.
 	s.finish()
 }
 
 func (s *script) newSession() {
 	s.session()
-	s.await(never, settleTime) // It may exit, or open new sockets.
+	s.await(never, settleTime) // The handler may exit after End of Session, or open new sockets.
 	s.addEvent(s.next, "the session %v began at 1", s.successor.session())
 	s.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
 	s.begin(s.successor)
@@ -280,7 +282,7 @@ func (s *script) burst() {
 	leadIn := leading(s.tape.Range, min(longFault, s.busiest.Len()/10)) // The handler starts with these.
 	s.busiest.First = max(s.busiest.First, leadIn.Next)
 	s.busiest.Next = min(s.busiest.Next, s.tape.Next-1) // Without heartbeats, only a later message shows what the host drops.
-	s.pauseAt = s.busiest.First
+	s.pauseAt = s.busiest.First                         // The sender waits there until the handler has started.
 	s.heartbeat()
 	s.sendUpTo(s.busiest.First)
 	s.drain()
@@ -300,8 +302,8 @@ func (s *script) impaired() {
 	s.lines[0].faults = s.suite.Impair
 	s.addEvent(s.tape.First, "the line had the impairment %v", s.suite.Impair)
 	s.notef("This scenario sent the messages %v.", s.tape.Range)
-	s.excusesLosses = true
-	s.pauseAt = s.tape.First
+	s.excusesLosses = true   // Each impaired packet raises the limit of requests.
+	s.pauseAt = s.tape.First // Any packet may be impaired, so the wait for the handler's start comes at the first.
 	s.heartbeat()
 	s.finish()
 }

@@ -26,7 +26,8 @@ const (
 	// handler that sends a request for each packet, but overflow no usual buffer.
 	afterFault = 1000
 
-	recoveryPause = 1500 * time.Millisecond // is limited, because some handlers request only while packets arrive
+	// recoveryPause limits that pause, because some handlers request only while packets arrive.
+	recoveryPause = 1500 * time.Millisecond
 
 	// Answers are held back for at most a fifth of the timeout, and for a fifth of that if the handler makes no progress.
 	holdShare = 5
@@ -35,10 +36,17 @@ const (
 // A line is one multicast group with its faults.
 type line struct {
 	faults impair.Config
-	link   *impair.Line // applies the faults; it is created for the first packet
-	emit   func(packet []byte)
+	link   *impair.Line        // applies the faults; it is created for the first packet
+	emit   func(packet []byte) // sends a packet without any fault
 }
 
+// drop makes the line lose the packets with these messages.
+func (l *line) drop(messages moldcast.Range) { l.script(impair.Drop, messages, 0) }
+
+// repeat makes the line send the packets with these messages twice in a row.
+func (l *line) repeat(messages moldcast.Range) { l.script(impair.Repeat, messages, 0) }
+
+// script adds a fault for the packets with these messages. n is a distance in packets, or the bytes to truncate.
 func (l *line) script(a impair.Action, messages moldcast.Range, n int) {
 	l.faults.Script = append(l.faults.Script, impair.Fault{Action: a, Messages: messages, N: n})
 }
@@ -51,16 +59,16 @@ func (l *line) script(a impair.Action, messages moldcast.Range, n int) {
 type sender struct {
 	*history
 	suite   *suite
-	handler *handler
-	tap     *Tap
+	handler *handler // observes the program under test from outside
+	tap     *Tap     // records the traffic, and can hold back the answers of the recovery servers
 	lines   []*line
 
 	current        *tape                    // the messages of the session that is being sent
 	window         *replay.RetransmitWindow // what the servers may resend of current, and what the handler still lacks
 	next           moldcast.Seq             // the next message to send
 	pauseAt        moldcast.Seq             // the message at which pauseBeforeFault runs
-	isLaterSession bool
-	ended          bool // End of Session was sent
+	isLaterSession bool                     // current is the second session of the scenario new-session
+	ended          bool                     // End of Session was sent
 	lastSent       time.Time
 	holdUntil      time.Time // when held answers are released at the latest
 	parsed         feed.Packet
@@ -91,7 +99,7 @@ func (s *sender) addLine(socket mcast.Socket, group netip.AddrPort) {
 	}})
 }
 
-// begin starts the session of a tape.
+// begin starts the session of a tape, which holds the messages to send.
 func (s *sender) begin(t *tape) {
 	s.isLaterSession = s.current != nil
 	s.current = t
@@ -104,15 +112,15 @@ func (s *sender) begin(t *tape) {
 // miss treats the first messages as sent and lost, as they are for a handler that joins late.
 func (s *sender) miss(first moldcast.Range) {
 	s.moveTo(max(s.next, first.Next))
-	s.window.Publish(s.next)
-	s.window.Drop(first)
+	s.window.Publish(s.next) // The servers may now resend all messages below next.
+	s.window.Drop(first)     // The handler is expected to request these.
 }
 
 func (s *sender) moveTo(next moldcast.Seq) {
 	s.next = next
 	s.handler.position = next
 	if s.isLaterSession {
-		s.handler.position = math.MaxUint64
+		s.handler.position = math.MaxUint64 // The position counts in the first session, which is now complete.
 	}
 }
 
@@ -170,7 +178,7 @@ func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 		return report
 	}
 	for _, l := range s.lines {
-		stream.Cuts = append(stream.Cuts, l.faults.Script...)
+		stream.Cuts = append(stream.Cuts, l.faults.Script...) // Packets are split there, so that a fault hits no other message.
 	}
 	player, err := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: p, OnHole: replay.Stop, Spin: replay.SpinNever})
 	if err == nil {
@@ -203,7 +211,7 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 // copies on A and B, or a held packet from the one that releases it.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
-	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.runTimeout)
+	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.runTimeout) // So long, a growing output counts as progress.
 	s.moveTo(messages.Next)
 	s.window.Publish(s.next)
 	// The faults get a time that is derived from the sequence number. With the real time, jitter would give another order
@@ -217,13 +225,13 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 		l.link.Poll(now, l.emit)
 		fate := l.link.OfferMessages(now, messages, packet, l.emit)
 		passed = passed || fate.Lost == impair.NotLost
-		if s.excusesLosses && fate != (impair.Fate{}) {
+		if isImpaired := fate != (impair.Fate{}); isImpaired && s.excusesLosses {
 			s.handler.excusedPackets++
 		}
 	}
 	isLast := s.next == s.current.Next
 	switch {
-	case passed:
+	case passed: // Some line has delivered the packet, so there is nothing to recover.
 	case isLast && len(s.current.control(moldcast.Heartbeat, s.next)) == 0:
 		s.notef("The last packet was not dropped, because no heartbeat could show that.")
 		s.lines[0].emit(packet)
@@ -231,7 +239,7 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 		s.window.Drop(messages)
 	}
 	if s.next >= s.pauseAt {
-		s.pauseAt = math.MaxUint64
+		s.pauseAt = math.MaxUint64 // There is only one such pause.
 		s.pauseBeforeFault()
 	}
 }
@@ -344,11 +352,11 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	}
 	// A handler may have discarded the packets after a gap, and still be requesting them. So give its output time to catch
 	// up.
-	sent := h.output.sizeBelow(s.current, s.next)
-	hasCaughtUp := func() bool { return h.output.matched >= sent }
-	if h.sockets.dropped() > 0 {
+	wantedBytes := h.output.sizeBelow(s.current, s.next)
+	hasCaughtUp := func() bool { return h.output.matched >= wantedBytes }
+	if h.sockets.dropped() > 0 { // The kernel has dropped packets too, which the handler must also recover.
 		s.await(hasCaughtUp, min(limit, recoveryPause))
-	} else if h.requests.seen.hasContact || s.next < s.current.Next {
+	} else if hasMoreToSend := s.next < s.current.Next; hasMoreToSend || h.requests.seen.hasContact {
 		s.await(hasCaughtUp, settleTime+time.Duration(s.tap.delay.Load()))
 	}
 	return true
@@ -368,6 +376,7 @@ func (s *sender) awaitOutput(settle time.Duration) {
 		if s.suite.mayWrite || h.output.exists {
 			return h.output.isComplete()
 		}
+		// A handler without an output is judged only by its requests, and by whether it reads its sockets.
 		return s.hasRecovered() && !h.sockets.isStuck()
 	}
 	hasFinished := s.ended && s.await(isFinal, s.suite.runTimeout)

@@ -53,17 +53,18 @@ func (s *suite) imagesForServers() Images {
 	return images
 }
 
-// offerSnapshots selects the services that the messages allow and that the command may use.
+// offerSnapshots selects the snapshot services to offer: those that the feed has, for which books can be built, and whose
+// address the handler's command can receive. It fails if the command names any other.
 func (s *suite) offerSnapshots() error {
 	s.images = books.NewImages(nil, slog.New(slog.DiscardHandler))
-	noBooks := s.images.Prepare(s.ctx, s.View, 1)
+	noBooks := s.images.Prepare(s.ctx, s.View, 1) // why no books can be built from these messages, or nil
 	if s.hasLoop() {
 		noBooks = errors.New("this test needs single orders, which the books of CME lack")
 	}
 	if s.Book && noBooks != nil {
 		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)
 	}
-	if noBooks == nil || s.hasLoop() {
+	if noBooks == nil || s.hasLoop() { // The test's loop needs no books.
 		s.snapshotParameters = slices.DeleteFunc(slices.Clone(snapshotNames[s.snapshotService()]), func(p parameter) bool { return !s.command.mayUse(p) })
 	}
 	for _, p := range []parameter{snapshotName, snapshotGroupName, definitionGroupName} {
@@ -72,10 +73,11 @@ func (s *suite) offerSnapshots() error {
 			return fmt.Errorf("%w: remove %s from the command: %w", ErrConfig, p.placeholder(), why)
 		}
 	}
-	// A handler that reads variables and writes each message has little use for snapshots.
+	// A command without placeholders reads all addresses from environment variables, so it does not show whether it wants
+	// snapshots. Unless it has an output format of its own, it must write each message, and so has little use for them.
 	isLikely := s.anyFormat() || !s.command.readsVariables()
 	s.expectsSnapshots = noBooks == nil && len(s.snapshotParameters) > 0 && isLikely
-	s.startsWithSnapshot = s.expectsSnapshots
+	s.startsWithSnapshot = s.expectsSnapshots // This is assumed until a scenario shows otherwise.
 	return nil
 }
 
@@ -87,7 +89,7 @@ func (s *suite) hasLoop() bool { return s.snapshotService() == recovery.Snapshot
 
 // prepareBooks builds the books for a tape before the handler starts, so that the handler does not have to wait for them.
 func (s *suite) prepareBooks(t *tape) (err error) {
-	if s.Book && t.book == nil {
+	if s.Book && t.book == nil { // With --book, the output is compared with the books at the end of the tape.
 		t.book, err = s.finalBookOf(t)
 		if err != nil {
 			return err

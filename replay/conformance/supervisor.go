@@ -13,8 +13,9 @@ import (
 )
 
 // This file is the supervisor: a second moldtape process that stands between a conformance test and the handler under test,
-// so that no process of the handler can outlive the test. It adopts the handler's orphans, and kills them all when its
-// stdin closes, which also happens if the test is killed. startProcess starts it.
+// so that no process of the handler can outlive the test. It adopts the handler's orphans, which are the processes whose
+// parent has exited. It kills all descendants when its stdin closes, which also happens if the test is killed.
+// startProcess starts it.
 //
 // It takes over in init, so that it works in any program that links this package, including a test binary.
 
@@ -36,13 +37,13 @@ func runSupervisor(args []string) {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 	reports := json.NewEncoder(os.Stdout)
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Stdout = os.Stderr
+	cmd.Stdout = os.Stderr // The supervisor's own stdout carries the reports.
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL}
 	input, err := cmd.StdinPipe() // Many handlers run until their input ends.
 	if err == nil {
 		defer input.Close()
-		err = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+		err = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // Orphans become children of this process, not of init.
 	}
 	if err == nil {
 		err = cmd.Start()
@@ -56,7 +57,7 @@ func runSupervisor(args []string) {
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, unix.WALL, nil)
-		if err == unix.ECHILD {
+		if err == unix.ECHILD { // No child is left.
 			break
 		}
 		exit := &exitStatus{Status: status}
@@ -91,7 +92,7 @@ func signalOnCommand(group int) {
 func signalAll(firstGroup int, s syscall.Signal) {
 	groups := map[int]bool{firstGroup: true}
 	for _, pid := range descendantsOf(os.Getpid()) {
-		if group, err := unix.Getpgid(pid); err == nil && group > 1 {
+		if group, err := unix.Getpgid(pid); err == nil && group > 1 { // To Kill, -1 means all processes, and 0 our own group.
 			groups[group] = true
 		}
 	}

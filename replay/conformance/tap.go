@@ -24,10 +24,10 @@ import (
 // It is safe for concurrent use.
 type Tap struct {
 	delay   atomic.Int64 // ns by which each request is delayed
-	answers atomic.Int64 // counts what the servers send, without heartbeats
+	answers atomic.Int64 // counts what the servers send, without heartbeats; a rise shows progress
 
 	gate    sync.Mutex // It is locked from hold to release, which blocks awaitRelease.
-	isHeld  bool       // Only the run's goroutine uses it.
+	isHeld  bool       // Only the goroutine that plays the scenario uses it.
 	resumed time.Time  // when the last hold was released
 
 	mu    sync.Mutex
@@ -79,7 +79,7 @@ func (t *Tap) hasAnswered(p peer) bool {
 	return t.peers[p]
 }
 
-// hold makes awaitRelease wait.
+// hold holds back all answers until release, by making awaitRelease wait.
 func (t *Tap) hold() {
 	t.gate.Lock()
 	t.isHeld = true
@@ -94,8 +94,8 @@ func (t *Tap) release() {
 	}
 }
 
-// awaitRelease is called before each answer. It blocks during a hold, and a little longer, so that the handler can process
-// the packets that it has read meanwhile.
+// awaitRelease is called before each answer. It blocks during a hold, and for the time openGap after it, so that the
+// handler can process the packets that it has read meanwhile.
 func (t *Tap) awaitRelease() {
 	t.gate.Lock()
 	due := t.resumed.Add(openGap)
@@ -110,7 +110,7 @@ func (t *Tap) delayRequest(arrival time.Time) {
 	time.Sleep(delay - max(0, time.Since(arrival)))
 }
 
-// Socket wraps a UDP socket of a server. group is the destination of its Send, if it has one.
+// Socket wraps a UDP socket of a server. For a socket that multicasts with Send, group is its destination.
 func (t *Tap) Socket(s mcast.Socket, group netip.AddrPort) mcast.Socket {
 	return &tappedSocket{s, t, group}
 }

@@ -16,20 +16,20 @@ import (
 const (
 	sampleSize = 10_000        // of the tape that most scenarios use
 	fullSample = 5 * longFault // With a shorter tape, the faults become shorter too.
-	minSample  = 20
-	maxLeadIn  = 100_000   // the most that are sent only to reach a later part of the recording
-	maxTape    = 2_000_000 // bounds the memory, because a tape is held in it
+	minSample  = 20            // A recording with fewer is refused.
+	maxLeadIn  = 100_000       // the most that are sent only to reach a later part of the recording
+	maxTape    = 2_000_000     // bounds the memory, because a tape is held in it
 )
 
-// A tape holds the messages that a scenario sends to the handler under test. It is a copy of a part of the user's
-// recording, or of generated messages. It has no holes, heartbeats or unsequenced packets, so that the scenario's fault is
+// A tape holds the messages that a scenario sends to the handler under test. It is a copy of a part of the user's recording,
+// or of generated messages. It has no missing messages, heartbeats or unsequenced packets, so that the scenario's fault is
 // the only one.
 type tape struct {
 	moldcast.Range
 	view       *store.View      // the copy in the suite's temporary archive, which the replay and the servers read
 	pieces     []moldcast.Piece // the packets
 	binaryFile []byte           // each message after its length, which is the right output of a handler
-	book       *finalBook       // nil without Config.Book
+	book       *finalBook       // the order books after the last message; nil without Config.Book
 }
 
 func (t *tape) session() moldcast.Session { return t.view.Ref().Session }
@@ -52,8 +52,9 @@ func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldc
 	return t, w.Close()
 }
 
-// loadSample makes the tape that most scenarios use. It takes the first run of messages without a hole that is long enough,
-// or else the longest. Without a recording, it generates messages, which then stand in for s.View.
+// loadSample makes s.sample, the tape that most scenarios use. s.View is the user's recording, and s.Range its selected
+// messages. loadSample takes the first unbroken run of them that has fullSample messages, or else the longest run. Without a
+// recording, it generates messages, which then stand in for s.View.
 func (s *suite) loadSample() (err error) {
 	f := moldcast.Feed{Name: s.Feed}
 	if s.View != nil {
@@ -112,6 +113,7 @@ func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 		return nil, skipped(fmt.Sprintf("the messages %v have a hole, or are more than %d", wanted, maxTape))
 	}
 	stored := coverage[i].Intersect(s.Range)
+	// The tape has longFault messages before the wanted ones, and fullSample after them.
 	r := moldcast.Range{First: wanted.First - min(wanted.First, longFault), Next: wanted.Next + fullSample}.Intersect(stored)
 	isNear := stored.Contains(s.sample.First) && wanted.First-s.sample.First <= maxLeadIn
 	switch {
@@ -119,7 +121,7 @@ func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 		return s.sample, nil
 	case isNear:
 		r.First = s.sample.First
-	case !s.mayBeginAnywhere():
+	case !s.mayBeginAnywhere(): // The handler cannot learn that the tape begins later.
 		return nil, skipped(fmt.Sprintf("it begins at message %d, and the command has no {first}", r.First))
 	}
 	return s.copyOf(r)
@@ -132,7 +134,7 @@ func (s *suite) successor(t *tape) (*tape, error) {
 	for i := range pieces {
 		p := &pieces[i]
 		p.First -= t.First - 1
-		p.Header.Offset -= min(p.Header.Offset, t.pieces[0].Header.Offset)
+		p.Header.Offset -= min(p.Header.Offset, t.pieces[0].Header.Offset) // IEX also counts the bytes of a session, from 0.
 	}
 	return s.record(t.view.Feed(), s.otherName(t.session()), pieces)
 }
@@ -146,14 +148,15 @@ func (s *suite) otherName(name moldcast.Session) moldcast.Session {
 			last--
 		}
 	}
-	nextDigit := map[byte]byte{'9': 'a', 'f': '0'}
+	nextDigit := map[byte]byte{'9': 'a', 'f': '0'} // A hexadecimal name stays hexadecimal.
 	name[last] = cmp.Or(nextDigit[name[last]], name[last]+1)
 	return name
 }
 
 // pieceFrom returns the packet that has the message q, without its earlier messages. At the end of the tape it is empty.
 func (t *tape) pieceFrom(q moldcast.Seq) moldcast.Piece {
-	p := t.pieces[sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].First > q })-1]
+	following := sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].First > q })
+	p := t.pieces[following-1]
 	p.Cut(int(q - p.First))
 	return p
 }
@@ -203,11 +206,11 @@ func (t *tape) messagesFrom(q moldcast.Seq) moldcast.Messages {
 // shortenForRequests shortens a range that is to be lost if its messages are long. A MoldUDP64 answer is a single packet,
 // so the handler would need too many requests for the whole range.
 func (t *tape) shortenForRequests(messages moldcast.Range) moldcast.Range {
-	const bytes = 40 << 10
+	const maxBytes = 40 << 10 // about 30 answers
 	if t.view.Feed().Name != moldcast.DefaultFeed {
 		return messages
 	}
-	fitting := t.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
+	fitting := t.messagesFrom(messages.First).Fit(int(messages.Len()), maxBytes)
 	return leading(messages, uint64(max(2*shortFault, fitting)))
 }
 

@@ -37,9 +37,10 @@ const (
 type firstPass struct {
 	amendments map[amendmentKey]amendment // the last break and the last correction of each trade
 	earliest   []int64                    // the earliest time in each batch of trades
-	trades     int
+	trades     int                        // read so far, including amendments
 }
 
+// An amendmentKey names a trade, and the kind of its amendment: book.Broken or book.Corrected.
 type amendmentKey struct {
 	symbol string
 	id     uint64
@@ -48,8 +49,8 @@ type amendmentKey struct {
 
 // An amendment breaks or corrects the trades with its key that precede it.
 type amendment struct {
-	seq  moldcast.Seq
-	size uint64
+	seq  moldcast.Seq // of its message
+	size uint64       // the corrected shares
 }
 
 func (o *firstPass) add(t *trade) {
@@ -67,6 +68,8 @@ func (o *firstPass) add(t *trade) {
 
 // amendmentOf finds the later message that breaks or corrects a trade. It also tries the key without a symbol, because
 // Cboe's break names none, and the books cannot add it if the trade is in an earlier take.
+//
+// The key has the kind book.Broken if a later break has the ID of t, even if t is an amendment, for which exists is false.
 func (o *firstPass) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 	for _, symbol := range [...]string{t.Symbol, book.NoSymbol} {
 		if key := (amendmentKey{symbol, t.ID, book.Broken}); o.amendments[key].seq > t.Seq {
@@ -74,6 +77,7 @@ func (o *firstPass) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 		}
 	}
 	key := amendmentKey{t.Symbol, t.ID, book.Corrected}
+	// Only the trade of an auction can be corrected.
 	return key, t.Kind == book.Auction && o.amendments[key].seq > t.Seq
 }
 
@@ -88,8 +92,8 @@ func (o *firstPass) finalSize(t *trade) uint64 {
 	return t.Size
 }
 
-// earliestAfter returns a time such that no trade after the first so many is earlier. That holds even if the caller has
-// skipped some trades, because a lower count only makes the result earlier.
+// earliestAfter returns a lower bound for the times of the trades that remain when the given number have been read. The
+// bound holds even if the caller has skipped some trades, because a lower count only makes it earlier.
 func (o *firstPass) earliestAfter(trades int) int64 {
 	batch := min(trades/tradesPerBatch, len(o.earliest)-1)
 	return slices.Min(o.earliest[batch:])
@@ -108,7 +112,7 @@ type bar struct {
 	open, high, low, close book.Price
 	count                  int64
 	volume                 uint64 // It stops at the largest number of the column.
-	fault                  string // why the book of one of its trades was degraded, or ""
+	fault                  string // why the order book of one of its trades may be wrong, or ""
 
 	// These are for the vwap. They are doubles, so that they cannot overflow. At a stock exchange they hold whole numbers,
 	// and so are exact up to 2⁵³.
@@ -153,7 +157,7 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 	if err := x.readRange(ctx, rec); err != nil {
 		return err
 	}
-	if !x.table.isContinued {
+	if !x.table.isContinued { // Otherwise the channel's next recording may still add trades to the last bars.
 		w.writeBefore(math.MaxInt64)
 	}
 	return nil
@@ -180,10 +184,10 @@ func (x *tableExporter) runFirstPass(ctx context.Context, rec *books.Recording) 
 func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recording) (map[amendmentKey]amendment, error) {
 	_, last := rec.Span()
 	next, err := rec.NextTake(moldcast.StampOf(x.History.DayAt(last.Time()).End))
-	if next == nil {
+	if next == nil { // The day has no later take, or err says why it cannot be opened.
 		return map[amendmentKey]amendment{}, err
 	}
-	whole := *x
+	whole := *x // The later take is read from its beginning.
 	whole.Range.First = 1
 	whole.From = 0
 	if len(x.Symbols) > 0 {
@@ -199,7 +203,8 @@ func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recordin
 		}
 	})
 	for key, a := range o.amendments {
-		o.amendments[key] = amendment{math.MaxUint64, a.size} // Each take has its own numbers, but this follows every trade of rec.
+		// Each take has its own numbers. The highest number puts the amendment after every trade of rec.
+		o.amendments[key] = amendment{seq: math.MaxUint64, size: a.size}
 	}
 	return o.amendments, err
 }
@@ -209,7 +214,7 @@ func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use
 	cfg := x.TableConfig
 	cfg.Range.Next = math.MaxUint64
 	cfg.To = endOfTime
-	cfg.AllowHoles = true // The second pass fails at a hole within the range, unless that is allowed.
+	cfg.AllowHoles = true // Missing messages are left to the second pass, which reports those within the range.
 	pass := newTableExporter(rec, cfg, x.table)
 	pass.onTrade = use
 	return pass.readRange(ctx, rec)
@@ -217,7 +222,7 @@ func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use
 
 func (w *barWriter) add(t *trade) {
 	switch size := w.firstPass.finalSize(t); {
-	case size == 0:
+	case size == 0: // The trade is broken, or is itself an amendment.
 	case t.Price == book.NoPrice:
 		w.x.report.Unpriced++
 	default:
@@ -225,11 +230,12 @@ func (w *barWriter) add(t *trade) {
 	}
 	w.trades++
 	if w.trades%tradesPerBatch == 0 {
-		w.writeBefore(w.startOf(min(t.at, moldcast.Stamp(w.firstPass.earliestAfter(w.trades)))))
+		earliestToCome := min(t.at, moldcast.Stamp(w.firstPass.earliestAfter(w.trades)))
+		w.writeBefore(w.startOf(earliestToCome))
 	}
 }
 
-// startOf returns the start of the bar that contains a time. Bars count from From, or else from the beginning of the
+// startOf returns the start of the bar that contains a time. Bars count from TableConfig.From, or else from the beginning of the
 // trading day.
 func (w *barWriter) startOf(at moldcast.Stamp) int64 {
 	origin := int64(w.x.From)
@@ -238,7 +244,7 @@ func (w *barWriter) startOf(at moldcast.Stamp) int64 {
 			w.day = w.x.History.DayAt(at.Time())
 		}
 		origin = w.day.Begin.UnixNano()
-		if w.every == int64(24*time.Hour) { // A day may have 25 hours.
+		if w.every == int64(24*time.Hour) { // A daily bar covers the whole day, even if a change of the clocks gives that 25 hours.
 			return origin
 		}
 	}
@@ -271,7 +277,7 @@ func (w *barWriter) writeBefore(start int64) {
 	for _, k := range keys {
 		b := w.unfinished[k]
 		delete(w.unfinished, k)
-		w.x.table.add(row{
+		w.x.table.add(row{ // The order of the cells is that of columnsOf[Bars].
 			[]int64{k.start, priceCell(b.open), priceCell(b.high), priceCell(b.low), priceCell(b.close), int64(b.volume), doubleCell(b.vwap()), b.count},
 			[]string{k.symbol},
 		})

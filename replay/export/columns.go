@@ -6,6 +6,7 @@ import "math"
 // of millions of cells, so they are not boxed in interfaces. A row is just a slice of numbers and a slice of texts, and a
 // column says at which index its cell lies, and how to read it.
 
+// A cellType says how to read a cell. The last two types are texts, and the others are numbers.
 type cellType int
 
 const (
@@ -26,7 +27,7 @@ type column struct {
 	// An optional text is null if it is empty. An optional number is null if row.numbers[presence] equals null. Usually
 	// presence is the number's own index; a separate one is needed if every value is valid.
 	optional bool
-	presence int
+	presence int // an index in row.numbers
 	null     int64
 }
 
@@ -42,7 +43,7 @@ func optional(name string, cell cellType, index int) column {
 	return column{name: name, cell: cell, index: index, optional: true, presence: index}
 }
 
-func (c *column) isText() bool { return c.cell >= text }
+func (c *column) isText() bool { return c.cell == text || c.cell == word }
 
 func doubleCell(f float64) int64 { return int64(math.Float64bits(f)) }
 
@@ -78,7 +79,9 @@ func (rs *rows) newLike() rows {
 }
 
 func (rs *rows) number(i int, c *column) int64 { return rs.numbers[i*rs.numbersPerRow+c.index] }
-func (rs *rows) text(i int, c *column) string  { return rs.texts[i*rs.textsPerRow+1+c.index] }
+
+// text returns the cell of row i in a text column. The 1 skips the channel.
+func (rs *rows) text(i int, c *column) string { return rs.texts[i*rs.textsPerRow+1+c.index] }
 
 func (rs *rows) double(i int, c *column) float64 {
 	return math.Float64frombits(uint64(rs.number(i, c)))

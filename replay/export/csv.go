@@ -40,21 +40,21 @@ func (e *csvEncoder) encode(rs *rows) error {
 			switch c := &e.file.columns[j]; {
 			case c.cell == text:
 				out = appendQuoted(out, rs.text(i, c))
-			case c.cell == word:
+			case c.cell == word: // A word is a text of our own, which needs no quotes.
 				out = append(out, rs.text(i, c)...)
-			case c.optional && rs.isNull(i, c):
+			case c.optional && rs.isNull(i, c): // A null is an empty cell.
 			case c.cell == unsigned:
 				out = strconv.AppendUint(out, uint64(rs.number(i, c)), 10)
 			case c.cell == signed:
 				out = strconv.AppendInt(out, rs.number(i, c), 10)
 			case c.cell == double:
 				out = strconv.AppendFloat(out, rs.double(i, c), 'f', -1, 64)
-			default:
+			default: // The cell is a time, in ns since 1970.
 				out = seconds[j].appendTime(out, time.Unix(0, rs.number(i, c)))
 			}
 			out = append(out, ',')
 		}
-		out[len(out)-1] = '\n'
+		out[len(out)-1] = '\n' // It replaces the last comma.
 	}
 	e.text = out
 	return nil
@@ -95,7 +95,7 @@ func (s *secondText) appendTime(text []byte, t time.Time) []byte {
 	}
 	text = append(text, s.text...)
 	point := len(text)
-	text = strconv.AppendInt(text, 1e9+int64(t.Nanosecond()), 10) // The 1 keeps the leading zeros.
+	text = strconv.AppendInt(text, 1e9+int64(t.Nanosecond()), 10) // The leading 1 keeps the zeros, and the point then replaces it.
 	text[point] = '.'
 	return append(text, 'Z')
 }

@@ -1,5 +1,5 @@
 // Package export writes a range of a recording to a file, in any format of package capfile.
-// It also writes tables from the books, and of the fields of messages; see [WriteTable].
+// It also writes CSV and Parquet tables, from order books or from the fields of messages; see [WriteTable].
 package export
 
 import (
@@ -33,7 +33,7 @@ type Config struct {
 	Since, Until moldcast.Stamp // bound the heartbeats and the like before and after the range; see span.Span.Bounds
 
 	// Group is the destination of all packets in pcap and pcapng. The default is
-	// the group of the first line, or of a raw recording's own line, or else capfile.DefaultGroup.
+	// the group of the first line, or of its own line if the recording holds only one, or else capfile.DefaultGroup.
 	Group netip.AddrPort
 
 	Progress func(done, total uint64) // in sequence numbers; required
@@ -74,7 +74,7 @@ type exporter struct {
 	writer *capfile.MessageWriter
 	report Report
 
-	controls *feed.Controls // nil for a MoldUDP64 recording
+	controls *feed.Controls // the stored packets that use no sequence number, such as heartbeats; nil for MoldUDP64
 	encoder  *feed.Encoder  // nil unless the venue's own packets are written; see Config.Native
 	datagram []byte
 }
@@ -117,7 +117,8 @@ func (x *exporter) run(ctx context.Context, w *capfile.MessageWriter) error {
 	if err := x.write(ctx); err != nil {
 		return fmt.Errorf("%v: %w", ref, err)
 	}
-	// This is checked last, because damaged control packets are only found when they are read.
+	// Only an export of the venue's own packets needs the unsequenced ones. This is checked last, because their damage is only
+	// found when they are read.
 	if lost := x.view.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !x.AllowHoles {
 		return fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
 	}
@@ -146,7 +147,7 @@ func (x *exporter) write(ctx context.Context) error {
 	}
 	inside := x.Range.Intersect(held)
 	if x.Range.Empty() {
-		inside = x.Range
+		inside = x.Range // It keeps its position, so that before and after are empty too.
 	}
 	before := moldcast.Range{First: x.Range.First, Next: inside.First}
 	if err := x.skip(before, moldcast.NotCaptured, fmt.Sprintf("the recording begins at %d", held.First)); err != nil {
@@ -164,7 +165,7 @@ func (x *exporter) write(ctx context.Context) error {
 	}
 	end, ended := x.view.Ended()
 	reachesEnd := ended && end == x.Range.Next && x.report.Messages > 0
-	if reachesEnd && x.encoder == nil {
+	if reachesEnd && x.encoder == nil { // With an encoder, the venue's own End of Session is among the control packets.
 		if err := x.writer.WriteEnd(end); err != nil {
 			return err
 		}
@@ -208,7 +209,7 @@ func (x *exporter) writeBlock(ctx context.Context, block []moldcast.Piece) error
 		x.report.Messages += uint64(msgs.Len())
 		x.report.Bytes += msgs.PayloadBytes()
 	}
-	if x.controls == nil {
+	if isMoldUDP64 := x.controls == nil; isMoldUDP64 { // Nothing has to be merged in between the packets.
 		x.report.Packets += uint64(len(block))
 		return x.writer.WriteBlock(block)
 	}

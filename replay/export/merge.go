@@ -78,9 +78,9 @@ func assignGroups(sources []*source) {
 func interleave(w *capfile.Writer, sources []*source) error {
 	byTime := func(a, b *source) int { return cmp.Or(cmp.Compare(a.ready.stamp, b.ready.stamp), a.index-b.index) }
 	slices.SortFunc(sources, byTime)
-	for ; ; ordered.Reinsert(sources, byTime) {
+	for {
 		s := sources[0]
-		if s.ready.payload == nil {
+		if s.ready.payload == nil { // A finished source sorts last, so all have finished.
 			return w.Flush()
 		}
 		if err := w.Write(s.ready.stamp, s.Group, s.ready.payload...); err != nil {
@@ -89,14 +89,15 @@ func interleave(w *capfile.Writer, sources []*source) error {
 		if err := s.advance(); err != nil {
 			return err
 		}
+		ordered.Reinsert(sources, byTime)
 	}
 }
 
 // A source is an export that pauses after each datagram.
 type source struct {
 	*exporter
-	index int // breaks ties between equal times
-	next  func() (datagram, bool)
+	index int                     // breaks ties between equal times
+	next  func() (datagram, bool) // next and stop are those of iter.Pull
 	stop  func()
 	ready datagram // the next one to write; after the last, it has no payload and the latest possible time
 	err   error    // of the export, once it has ended
@@ -109,8 +110,9 @@ type datagram struct {
 	payload [][]byte
 }
 
-// channel returns the name that decides which sources may share a group. The units of a channel may, because their packets
-// name the unit. The raw recordings of its lines may not.
+// channel returns the name that decides which sources may share a group. The units of a channel, which are its parts with
+// their own numbers, may share one, because their packets name the unit. A raw recording, which has the unchanged datagrams
+// of a single line, needs its own.
 func (s *source) channel() string {
 	info := s.view.Info()
 	if info.IsRaw() {
@@ -123,6 +125,7 @@ func (s *source) datagrams(ctx context.Context) iter.Seq[datagram] {
 	return func(yield func(datagram) bool) { s.err = s.run(ctx, capfile.NewFramingWriter(yielder(yield))) }
 }
 
+// advance runs the export up to its next datagram, and puts that into s.ready.
 func (s *source) advance() error {
 	var ok bool
 	s.ready, ok = s.next()

@@ -22,8 +22,9 @@ import (
 // It ignores cfg.From and cfg.To. The error for a wrong type or symbol is an inspect.UsageError.
 func FromMessages(v *store.View, cfg TableConfig) (*TablePart, error) {
 	held := cfg.Range.Intersect(v.Extent())
+	// An export has one receiver for both the important notes and the lesser remarks.
 	selection := inspect.CatConfig{Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef, Remarkf: cfg.Notef}
-	if cfg.ReservesChannel {
+	if cfg.ReservesChannel { // Other channels are exported too, so some of the symbols may be meant for other feeds.
 		selection.Channel = v.Ref().Channel
 	}
 	messages, err := inspect.OpenRows(v, selection)
@@ -50,7 +51,7 @@ func (w *messageWriter) addColumns(s *schema) {
 	w.cells = &s.messages
 	for _, field := range w.messages.Columns {
 		if w.part.Config.ReservesChannel && strings.EqualFold(field.Name, channelColumn.name) {
-			field.Name += "_"
+			field.Name += "_" // The name channel is taken.
 		}
 		w.columns = append(w.columns, s.columnFor(escape.Plain(field.Name), cellTypes[field.Type]))
 	}
@@ -58,6 +59,8 @@ func (w *messageWriter) addColumns(s *schema) {
 
 func (w *messageWriter) write(ctx context.Context, t *table) error {
 	cfg, report := w.part.Config, &w.part.Report
+	// A hole is a range that the recording lacks. It fails the export unless AllowHoles is set. The requested messages
+	// before and after the recording are holes too.
 	noteHole := func(h moldcast.Hole) error { return report.noteHole(h, cfg.AllowHoles, "leaves it out") }
 	for _, outside := range []moldcast.Range{{First: cfg.Range.First, Next: w.held.First}, {First: w.held.Next, Next: cfg.Range.Next}} {
 		if err := noteHole(moldcast.Hole{Range: outside, Reason: moldcast.NotCaptured}); err != nil {
@@ -74,7 +77,7 @@ func (w *messageWriter) write(ctx context.Context, t *table) error {
 	if report.Rows == 0 && report.Undecoded > 0 {
 		return fmt.Errorf("none of the %d messages of this type can be decoded; `moldtape cat --type` prints their bytes", report.Undecoded)
 	}
-	if errors.Is(err, inspect.ErrIncomplete) { // The holes are allowed.
+	if errors.Is(err, inspect.ErrIncomplete) { // It only says that there were holes, which noteHole has allowed.
 		return nil
 	}
 	return err
@@ -110,6 +113,7 @@ func (s *schema) columnFor(name string, cell cellType) column {
 	return c
 }
 
+// set fills the row with the values of one message. The cells of absent fields, and of other feeds' columns, stay null.
 func (m *messageRow) set(columns []column, values []fields.Value) {
 	clear(m.row.numbers)
 	clear(m.row.texts)

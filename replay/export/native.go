@@ -15,7 +15,9 @@ import (
 //
 // A control packet belongs to the range that holds the message after it. Those after the last message belong to the range
 // that reaches the end. So the exports of adjacent ranges lose no control packet. If a range was selected by a date or by
-// times, the time of the control packet decides at its borders.
+// times, the time of the control packet decides at its borders: Config.Since and Config.Until bound it, unless they are 0.
+//
+// exporter.encoder is nil if the file does not get the venue's own packets. The control packets are then only counted.
 
 // Native reports whether the export of a feed has the venue's own packets, with its control packets.
 func (c *Config) Native(f moldcast.Feed) bool {
@@ -49,9 +51,10 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 			return x.writer.Write(p)
 		}
 		if x.encoder.IsRemainder(p.Msgs) {
-			return nil // These messages have no datagram of their own.
+			return nil // The range begins within a datagram that was stored whole, and its rest cannot be encoded alone.
 		}
 		x.report.Packets++
+		// A repaired packet may be too large for one datagram, or span a control packet. It is then written in parts.
 		part := p.Cut(min(x.encoder.Fit(&p), x.controls.Fit(&p)))
 		x.datagram = x.encoder.Append(x.datagram[:0], &part)
 		if err := x.writer.WriteDatagram(part.Time, x.datagram); err != nil {
@@ -61,11 +64,11 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 	return nil
 }
 
-// writeLastControls writes the control packets of the range that follow its last piece.
+// writeLastControls writes the control packets of the range that follow its last message. held is the whole recording.
 func (x *exporter) writeLastControls(ctx context.Context, held moldcast.Range) error {
 	last := x.Range.Next
 	if last >= held.Next {
-		last = math.MaxUint64
+		last = math.MaxUint64 // The range reaches the end, and so has all that remain.
 	} else if x.Until == 0 {
 		last-- // The control packets before the message Range.Next belong to the next range.
 	}
@@ -92,6 +95,7 @@ func (x *exporter) writeControls(ctx context.Context, first moldcast.Seq, at mol
 // writeControl writes one control packet, unless it is outside the time bounds. If the format cannot hold it, it is at most
 // counted.
 func (x *exporter) writeControl(m moldcast.ControlPacket) error {
+	// m.Next is the message after the control packet. The times matter only at the two ends of the range.
 	tooEarly := m.Next <= x.Range.First && m.Stamp < x.Since
 	tooLate := m.Next >= x.Range.Next && x.Until != 0 && m.Stamp >= x.Until
 	switch {
@@ -110,7 +114,7 @@ func (x *exporter) writeControl(m moldcast.ControlPacket) error {
 		return nil
 	}
 	x.datagram = x.encoder.AppendControl(x.datagram[:0], m)
-	if len(x.datagram) == 0 {
+	if len(x.datagram) == 0 { // The feed has no datagram of this kind.
 		return nil
 	}
 	x.report.Packets++

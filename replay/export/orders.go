@@ -17,7 +17,7 @@ type orderEvent struct {
 	message       books.Message
 	tradeID       uint64
 	status        book.Status // after the event
-	symbol, fault string      // fault says why the book is degraded, or is ""
+	symbol, fault string      // fault says why the book may be wrong, or is ""
 }
 
 func orderEventOf(b *book.Book, m books.Message, e book.OrderEvent) orderEvent {
@@ -27,13 +27,13 @@ func orderEventOf(b *book.Book, m books.Message, e book.OrderEvent) orderEvent {
 // writeOrderEvent writes the cells at the indexes that columnsOf[Orders] names.
 func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 	m := e.message
-	// The last number says whether the column remaining has a value. That is so if the order is known, and only then it has
-	// a side.
-	sideLength := int64(len(e.Side))
+	// The last number is no column. If it is 0, the column "remaining" is null. That is right for an unknown order, and only
+	// such an order has no side.
+	hasRemaining := int64(len(e.Side))
 	x.write(row{
 		[]int64{
 			int64(m.Seq), int64(m.Venue), int64(m.Arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
-			int64(e.ID), int64(e.NewID), int64(e.tradeID), sideLength,
+			int64(e.ID), int64(e.NewID), int64(e.tradeID), hasRemaining,
 		},
 		[]string{e.symbol, string(e.Action), string(e.Side), string(e.status)},
 	}, e.fault)
@@ -48,8 +48,9 @@ func (x *tableExporter) watchOrders() {
 		statuses[b.Index] = b.Status()
 	}
 	events := newResequencer(bs, x.writeOrderEvent)
+	// position is the index of the message in the batch that the books are applying.
 	bs.Watch = func(e *book.Event, position int) {
-		if e.Order.Action == "" {
+		if concernsOrder := e.Order.Action != ""; !concernsOrder {
 			return
 		}
 		m := e.Message
@@ -60,8 +61,8 @@ func (x *tableExporter) watchOrders() {
 		statuses[e.Book.Index] = event.status
 		events.add(position, event)
 	}
-	// A message or a hole that concerns all books gives a row for each book that it has cleared, or whose status it has
-	// changed.
+	// Some messages concern all books, and so do missing messages. They give a row for each book that they have cleared, or
+	// whose status they have changed.
 	x.onAll = func(m books.Message) {
 		action := book.SetStatus
 		if bs.Cleared() {

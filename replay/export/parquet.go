@@ -20,10 +20,11 @@ func newParquet(w io.Writer, s *schema) *parquetFile {
 	root := orderedGroup{Group: parquet.Group{}}
 	for _, c := range s.columns {
 		root.Group[c.name] = c.node()
+		// The library makes a Field only from a Group, so each column passes through a Group of its own.
 		root.fields = append(root.fields, parquet.Group{c.name: c.node()}.Fields()...)
 	}
 	compression := parquet.Compression(&zstd.Codec{Level: zstd.SpeedFastest})
-	clock := parquet.KeyValueMetadata("clock", string(s.clock))
+	clock := parquet.KeyValueMetadata("clock", string(s.clock)) // whether the table goes by the venue's times or by arrival
 	writer := parquet.NewGenericWriter[any](w, parquet.NewSchema("row", root), compression, clock, parquet.DataPageVersion(1))
 	return &parquetFile{writer, s.columns}
 }
@@ -44,7 +45,8 @@ func (c column) node() (n parquet.Node) {
 	case signed:
 		n = parquet.Int(64)
 	case instant: // Times are UTC, but name no zone, because DuckDB cuts times with a zone to microseconds.
-		n = parquet.TimestampAdjusted(parquet.Nanosecond, false)
+		const hasZone = false
+		n = parquet.TimestampAdjusted(parquet.Nanosecond, hasZone)
 	case double:
 		n = parquet.Leaf(parquet.DoubleType)
 	default:
@@ -86,9 +88,9 @@ func (g *rowGroup) encode(rs *rows) error {
 	return g.writer.Flush()
 }
 
-// setValues fills g.values with the cells of one column, from the row first on.
+// setValues fills g.values with the cells of the column with this index, from the row first on.
 func (g *rowGroup) setValues(rs *rows, first, index int) {
-	const defined = 1 // the level of an optional value that is not null
+	const notRepeated, defined = 0, 1 // Parquet's repetition and definition levels of an optional value that is not null
 	c := &g.columns[index]
 	g.text = g.text[:0]
 	for i := range g.values {
@@ -108,7 +110,7 @@ func (g *rowGroup) setValues(rs *rows, first, index int) {
 		if rs.isNull(first+i, c) {
 			g.values[i] = parquet.NullValue()
 		} else {
-			g.values[i] = g.values[i].Level(0, defined, index)
+			g.values[i] = g.values[i].Level(notRepeated, defined, index)
 		}
 	}
 }

@@ -38,7 +38,7 @@ var columnsOf = map[What][]column{
 	Orders: {
 		seqColumn, timeColumn, optional("arrival", instant, 2), symbolColumn,
 		required("event", word, 1), optional("side", word, 2), optional("price", double, 3), optional("size", signed, 4),
-		{name: "remaining", cell: signed, index: 5, optional: true, presence: 9},
+		{name: "remaining", cell: signed, index: 5, optional: true, presence: 9}, // 0 is valid, so number 9 marks a null
 		required("order", unsigned, 6), required("new_order", unsigned, 7), required("trade_id", unsigned, 8),
 		required("status", word, 3),
 	},
@@ -59,7 +59,8 @@ func priceColumn(name string, index int) column {
 func priceCell(p book.Price) int64 { return doubleCell(p.Dollars()) }
 func sizeCell(size uint64) int64   { return int64(min(size, math.MaxInt64)) }
 
-// write adds a row to the table. fault says why the row's book is degraded at that moment, or is "".
+// write adds a row to the table. fault says why the row's book may be wrong at that moment, such as after missing messages,
+// or is "". The report counts such rows as degraded.
 func (x *tableExporter) write(r row, fault string) {
 	x.table.add(r)
 	x.report.Rows++
@@ -86,11 +87,11 @@ func (x *tableExporter) watchBooks() {
 		x.watchOrders()
 	case x.What == Book:
 		x.sampler = x.newSampler(x.writeLevels)
-	case x.Every > 0:
+	case x.Every > 0: // The table is Quotes, sampled at intervals.
 		x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) {
 			x.writeQuote(new(quoteOf(b, books.Message{Seq: b.Seq, Venue: at})))
 		})
-	default:
+	default: // The table is Quotes, with every change.
 		x.watchQuotes()
 	}
 }
@@ -103,6 +104,7 @@ type resequencer[T any] struct {
 	values [book.MaxQueued]T
 }
 
+// newResequencer returns a resequencer that passes its values to use whenever bs has finished a batch.
 func newResequencer[T any](bs *book.Books, use func(*T)) *resequencer[T] {
 	m := new(resequencer[T])
 	bs.Flushed = func(messages int) {
@@ -125,13 +127,13 @@ func (m *resequencer[T]) add(position int, value T) {
 type trade struct {
 	book.Trade
 	arrival moldcast.Stamp
-	at      moldcast.Stamp // by the clock of the table
-	fault   string
+	at      moldcast.Stamp // the venue's time or the arrival, whichever the table goes by
+	fault   string         // why its book may be wrong, or ""
 }
 
 func (x *tableExporter) watchTrades(use func(*trade)) {
 	clock := x.report.Clock
-	// Few messages are trades. Pointers keep the merger small, and so it stays in the cache.
+	// Few messages are trades. Pointers keep the resequencer small, and so it stays in the cache.
 	trades := newResequencer(x.reader.Books, func(t **trade) { use(*t) })
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
@@ -167,7 +169,7 @@ func quoteOf(b *book.Book, m books.Message) quote {
 
 func (x *tableExporter) writeQuote(q *quote) {
 	bid, ask := q.sides.bid, q.sides.ask
-	bid.Price = x.reader.Books.PriceOf(bid)
+	bid.Price = x.reader.Books.PriceOf(bid) // An empty side gets NoPrice, which is written as null.
 	ask.Price = x.reader.Books.PriceOf(ask)
 	x.write(row{
 		[]int64{q.leading[0], q.leading[1], q.leading[2], priceCell(bid.Price), int64(bid.Size), priceCell(ask.Price), int64(ask.Size)},
@@ -180,12 +182,13 @@ func (x *tableExporter) watchQuotes() {
 	written := slices.Repeat([]sides{{status: book.OK}}, book.MaxBooks) // the last row of each book, by Book.Index
 	quotes := newResequencer(x.reader.Books, x.writeQuote)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
-		if m := e.Message; e.Quote {
+		if m := e.Message; e.Quote { // The best prices or the status have changed.
 			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival})
 			written[e.Book.Index] = q.sides
 			quotes.add(position, q)
 		}
 	}
+	// Some messages concern all books, and so do missing messages. They give a row for each book that now differs.
 	x.onAll = func(m books.Message) {
 		for _, b := range x.reader.Books.All() {
 			if q := quoteOf(b, m); q.sides != written[b.Index] {

@@ -34,7 +34,7 @@ type sampler struct {
 	late     uint64 // changes that came after a sample that should include them
 	atHole   bool   // The current message stands for a range that the recording lacks.
 
-	disputes books.Disputes // the periods in which the venue's times are unreliable
+	disputes books.Disputes // the periods in which the venue's times are unreliable; their samples get a fault
 }
 
 // sampled is the progress of one book.
@@ -59,7 +59,7 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 	s.books = bs
 	bs.Before = s.beforeChange
 	for _, b := range bs.All() {
-		s.beforeChange(b)
+		s.beforeChange(b) // It registers the book.
 	}
 }
 
@@ -67,7 +67,7 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message) error {
 	s.atHole = m.Hole != nil
 	if s.atHole {
-		m.Time = r.Earliest()
+		m.Time = r.Earliest() // The times of missing messages are unknown, so the earliest possible one is assumed.
 	}
 	s.now = min(m.Time, s.to)
 	if s.now-s.from > maxSampled {
@@ -86,11 +86,11 @@ func (s *sampler) finish(ctx context.Context, latest moldcast.Stamp) error {
 // message.
 func (s *sampler) beforeChange(b *book.Book) {
 	one := s.byBook[b]
-	if one == nil {
+	if one == nil { // A new book has no samples before its first message.
 		one = &sampled{book: b, next: max(s.next, s.roundUp(s.now))}
 		s.byBook[b] = one
 		s.all = append(s.all, one)
-	} else if one.last >= s.now && !s.atHole {
+	} else if isSampledAlready := one.last >= s.now; isSampledAlready && !s.atHole {
 		s.late++
 	}
 	s.writeBefore(one, s.now)
@@ -112,9 +112,11 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 	return nil
 }
 
+// writeBefore writes the samples of one book that lie before end.
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
 		s.books.Flush() // The books may still have queued messages.
+		// Book.Fault says why a book may be wrong, and s.write reports it. It is set here only for the time of that call.
 		fault := one.book.Fault
 		disputed := s.disputes.Fault(one.next)
 		one.book.Fault = cmp.Or(fault, disputed)

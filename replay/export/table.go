@@ -26,6 +26,9 @@ import (
 // books.Recording.Clock decides whether the range, the samples and the bars go by the venue's times or by arrival. The row
 // of a message has the same time columns either way. Only the rows of each symbol are in the order of the venue's times,
 // because that is all that IEX DEEP promises.
+//
+// A hole is a range of messages that the recording lacks. A message has a wrong time if its own time does not fit its
+// neighbours. The reader then counts it at the latest time before it, so that one bad time cannot end the range.
 
 // The formats.
 const (
@@ -101,6 +104,12 @@ type TableReport struct {
 	HoleList   []moldcast.Hole `json:"hole_list,omitempty"`
 }
 
+// The books report only the events of a watched message, so only such a message gives rows.
+const (
+	unwatched = false
+	watched   = true
+)
+
 // endOfTime stands for no limit. It leaves room for sums of times.
 const endOfTime = moldcast.Stamp(math.MaxInt64 / 2)
 
@@ -108,10 +117,10 @@ const endOfTime = moldcast.Stamp(math.MaxInt64 / 2)
 // writes nothing. Then callbacks are installed on the books, and writeRows applies the messages of the range.
 type tableExporter struct {
 	TableConfig
-	reader *books.Reader
-	began  moldcast.Seq // the first message that seek has not applied
+	reader *books.Reader // applies the messages to the books; its Clock is the latest time so far
+	began  moldcast.Seq  // the first message that seek has not applied
 	report TableReport
-	table  *table
+	table  *table // the file
 
 	onTrade func(*trade)        // receives the trades for Bars
 	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
@@ -183,9 +192,9 @@ func (x *tableExporter) readRange(ctx context.Context, rec *books.Recording) err
 func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 	start := books.Start{Seq: x.Range.First}
 	if x.From > 1 {
-		start = books.Start{Time: x.From - 1}
+		start = books.Start{Time: x.From - 1} // Start.Time is inclusive, and 0 would set no limit.
 	}
-	if start.Seq != 1 {
+	if start.Seq != 1 { // A checkpoint is a stored state of the books. Index builds those that are missing.
 		if err := rec.Index(ctx, start); err != nil {
 			return err
 		}
@@ -197,7 +206,7 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		if !r.HasWrongTime() {
 			r.WrongTimes = 0 // Only the wrong times just before the range may belong to it.
 		}
-		r.Queue(false)
+		r.Queue(unwatched)
 		m, err = r.PeekContext(ctx)
 	}
 	if err != nil && err != io.EOF {
@@ -212,7 +221,7 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		return nil
 	}
 	first, _ := rec.Span()
-	from := cmp.Or(x.From, max(r.Clock, m.Time))
+	from := cmp.Or(x.From, max(r.Clock, m.Time)) // Without From, the samples begin at the first message of the range.
 	x.sampler.begin(r.Books, max(first, from), x.To)
 	x.sampler.disputes, err = rec.Disputes(ctx, r.Seq())
 	return err
@@ -237,7 +246,7 @@ func (x *tableExporter) writeRows(ctx context.Context) error {
 		if endFollowsRange || holeFollowsRange {
 			break
 		}
-		if err == io.EOF {
+		if err == io.EOF { // The recording ends within the range, so the rest is a hole.
 			if err := x.noteHole(moldcast.Hole{Range: moldcast.Range{First: r.Seq(), Next: x.Range.Next}, Reason: moldcast.NotCaptured}); err != nil {
 				return err
 			}
@@ -249,8 +258,9 @@ func (x *tableExporter) writeRows(ctx context.Context) error {
 		if err := x.apply(ctx, m); err != nil {
 			return err
 		}
+		// This is a fast path for the ordinary messages that follow. A sampler must see each message, and so cannot use it.
 		if x.sampler == nil && r.Clock >= x.From {
-			r.QueueRun(x.Range.Next, x.To, true)
+			r.QueueRun(x.Range.Next, x.To, watched)
 		}
 	}
 	if x.sampler != nil {
@@ -290,8 +300,8 @@ func (x *tableExporter) apply(ctx context.Context, m books.Message) error {
 		}
 	}
 	x.noteMisplaced(m)
-	watched := x.sampler == nil && x.includes(m.Time)
-	if all := x.reader.Queue(watched); all && watched && x.onAll != nil {
+	isWatched := x.sampler == nil && x.includes(m.Time) // A sampler reads the books itself, and needs no events.
+	if concernsAll := x.reader.Queue(isWatched); concernsAll && isWatched && x.onAll != nil {
 		x.onAll(m)
 	}
 	if m.Hole == nil {

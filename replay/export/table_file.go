@@ -42,7 +42,7 @@ type table struct {
 
 	channel     string          // of the next rows
 	isContinued bool            // the next TablePart is of that channel too
-	bars        map[barKey]*bar // the unfinished bars, which are kept here because one may have trades of two TableParts
+	bars        map[barKey]*bar // the unfinished rows of the table Bars; a bar may have trades of two TableParts
 }
 
 // A chunk is a run of rows together with their encoder.
@@ -55,9 +55,9 @@ type chunk struct {
 // A schema is what a file says about its rows.
 type schema struct {
 	columns []column
-	clock   books.Clock // Only Parquet stores it, because CSV has no place for it.
+	clock   books.Clock // the venue's times or arrival; only Parquet has a place to store it
 
-	messages messageRow // only for the table Messages
+	messages messageRow // the buffer for a row of the table Messages, which grows with the columns
 }
 
 // A TablePart is what one recording contributes to a table. FromBooks and FromMessages prepare it, and WriteTable reads its
@@ -67,10 +67,10 @@ type TablePart struct {
 	Books  *books.Recording // nil for Messages
 	Report TableReport      // WriteTable completes it.
 
-	ref        store.Ref
-	workers    int
-	addColumns func(*schema)
-	write      func(context.Context, *table) error
+	ref        store.Ref                           // names the recording
+	workers    int                                 // cores that may encode
+	addColumns func(*schema)                       // is called for all parts before the first row
+	write      func(context.Context, *table) error // adds the rows
 }
 
 // WriteTable writes one or more parts into one file, one after the other. The file gets its name
@@ -93,7 +93,7 @@ func WriteTable(ctx context.Context, progress func(done, total uint64), parts ..
 		}
 	}
 	symbols := first.Config.Symbols
-	hasSymbol := func(p *TablePart) bool { return len(p.Report.Unknown) < len(symbols) }
+	hasSymbol := func(p *TablePart) bool { return len(p.Report.Unknown) < len(symbols) } // Unknown lists those that p lacks.
 	if len(symbols) > 0 && !slices.ContainsFunc(parts, hasSymbol) {
 		return fmt.Errorf("%w %q up to the end of the range", books.ErrNoSymbol, strings.Join(symbols, ","))
 	}
@@ -138,12 +138,12 @@ func (t *table) add(r row) {
 	if p.rows.count < t.chunkRows {
 		return
 	}
-	written := p.rows // It is copied first, because p then belongs to another core.
+	full := p.rows // newLike needs its sizes below, when p belongs to another core.
 	t.pending.Go(p.encode)
 	if t.pending.Full() || t.pending.Ready() {
 		t.current = t.commitOldest()
 	} else {
-		t.current = &chunk{rows: written.newLike(), encoder: t.format.newEncoder()}
+		t.current = &chunk{rows: full.newLike(), encoder: t.format.newEncoder()}
 	}
 }
 
@@ -153,6 +153,7 @@ func (p *chunk) encode() *chunk {
 	return p
 }
 
+// commitOldest waits until the oldest pending chunk is encoded, and writes it. It returns the chunk for reuse.
 func (t *table) commitOldest() *chunk {
 	p := t.pending.Next()
 	if t.err == nil {

@@ -11,15 +11,15 @@ const (
 	inPackets = iota
 	inMessages
 	inBytes
-	measures
+	measures // their number
 )
 
-var measureNames = [measures]string{"packets", "messages", "bits"}
+var measureNames = [measures]string{"packets", "messages", "bits"} // Bytes are shown as a bit rate.
 
 // A position lies between two packets, and has the totals of all packets before it. So the traffic of a run of packets is
 // the difference of two positions.
 type position struct {
-	seq      moldcast.Seq
+	seq      moldcast.Seq // the message after it
 	traffic  [measures]uint64
 	repaired uint64 // messages that were filled in later
 }
@@ -62,7 +62,7 @@ type burstWindow struct {
 
 // add moves the window over one packet, which arrived at a time and lies between the positions before and after.
 func (w *burstWindow) add(before, after *position, at moldcast.Stamp) {
-	if len(w.starts) == 0 || w.excludes(at) {
+	if len(w.starts) == 0 || w.excludes(at) { // This is the first packet, or the clock has stepped back.
 		w.starts = w.starts[:0]
 		w.oldest = 0
 		w.highest = at
@@ -102,7 +102,7 @@ func (w *burstWindow) addStart(p *position, at moldcast.Stamp) {
 		// together. Only the first of them matters, because it begins the longest run.
 		w.starts[n].time = at
 		w.starts = w.starts[:n+1]
-	case n-w.oldest > exactStarts && uint64(at-w.starts[n-1].time) < uint64(coarseStep):
+	case n-w.oldest > exactStarts && uint64(at-w.starts[n-1].time) < uint64(coarseStep): // The window is crowded; see exactStarts.
 		w.dropped++
 	default:
 		w.starts = append(w.starts, burstStart{*p, at})

@@ -17,7 +17,7 @@ import (
 // What a datagram takes on Ethernet, in bytes.
 const (
 	wireOverhead = 8 + 14 + 20 + 8 + 4 + 12 // preamble, Ethernet, IPv4, UDP, checksum, gap
-	wireMinimum  = 84
+	wireMinimum  = 84                       // the shortest frame of 64 bytes, with preamble and gap
 )
 
 // Bursts is the result of `show --bursts --json`.
@@ -52,10 +52,10 @@ type burstFinder struct {
 	encoder  *feed.Encoder // rebuilds the venue's datagrams to get their sizes; nil for MoldUDP64
 	datagram []byte
 
-	at        position // the totals after the last packet
-	lastTime  moldcast.Stamp
-	stepsBack uint64 // packets with an earlier time than their predecessor
-	missing   uint64
+	at        position       // the totals after the last packet
+	lastTime  moldcast.Stamp // of the last packet that was not repaired
+	stepsBack uint64         // packets with an earlier time than their predecessor
+	missing   uint64         // messages of the range that the recording lacks
 }
 
 // FindBursts reads a range, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
@@ -80,13 +80,14 @@ func Busiest(ctx context.Context, v *store.View, in moldcast.Range, width time.D
 	}
 	s := f.windows[0].busiest[inMessages]
 	if s.amount(inMessages) == 0 {
-		return Burst{}, ErrUntimed // All messages are repaired.
+		return Burst{}, ErrUntimed // The range is empty, or has only repaired messages, whose times are guesses.
 	}
 	return s.burst(width, inMessages), nil
 }
 
 func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (err error) {
 	info := v.Info()
+	// An import of a file without times may have given all messages the same time.
 	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
 		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use --itch", v.Ref(), ErrUntimed)
 	}
@@ -109,11 +110,13 @@ func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range
 	return nil
 }
 
+// add passes one stored packet to the windows.
 func (f *burstFinder) add(p *moldcast.Piece) {
 	before := f.at
-	before.seq = p.First
+	before.seq = p.First // Messages may be missing since the last packet.
 	f.count(p)
-	// The time of a repaired packet is a guess, so it counts only between two received ones.
+	// A repaired packet was lost and filled in later, so its time is a guess. It adds to the totals, but does not move the
+	// windows. So it counts only in a burst that has received packets on both sides of it.
 	if p.Flags&moldcast.Repaired != 0 {
 		f.at.repaired += uint64(p.Msgs.Len())
 		return

@@ -28,8 +28,8 @@ var ErrIncomplete = errors.New("the output is incomplete")
 type Cat struct {
 	Printed uint64 // messages so far
 
-	out      *output
-	readings []*reading
+	out      *output    // formats and writes the lines
+	readings []*reading // one for each recording
 }
 
 // NewCat returns a Cat for recordings of an archive.
@@ -54,6 +54,7 @@ func (m *Cat) Add(ctx context.Context, v *store.View, cfg CatConfig) error {
 }
 
 func (m *Cat) add(ctx context.Context, c *input) error {
+	// Most messages have only a code for their symbol, so the filter must first learn the codes from earlier messages.
 	if err := c.learnKeys(ctx, c.Range.First); err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func (m *Cat) finish(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return err
 	}
-	_ = m.out.flush() // Lines are left only after another error.
+	_ = m.out.flush() // Lines are left only if err is set, and that error is the one to return.
 	var missing uint64
 	for _, r := range m.readings {
 		r.noteLimits()
@@ -113,10 +114,10 @@ func (m *Cat) merge(ctx context.Context, upTo moldcast.Stamp, readings ...*readi
 
 // A reading is a cursor over the range of one recording, or over a part of it that was repaired later.
 type reading struct {
-	*input
+	*input   // decodes and filters the messages
 	part     moldcast.Range
 	cursor   *store.Cursor
-	follower *store.Follower // reads the cursor instead, unless it is nil
+	follower *store.Follower // reads the cursor during Follow, and stops at a gap that may still be filled; else nil
 	index    int             // breaks ties between equal times
 
 	block []moldcast.Piece // packets that are read, but not printed yet
@@ -125,19 +126,20 @@ type reading struct {
 	time moldcast.Stamp
 
 	gap      moldcast.Seq // the missing message at which Follow has last waited
-	gapPolls int          // how long it has waited there
+	gapPolls int          // for how many polls of the archive it has waited there
 }
 
 func byTime(a, b *reading) int { return cmp.Or(cmp.Compare(a.time, b.time), a.index-b.index) }
 
 func (c *input) read(part moldcast.Range) *reading {
 	r := &reading{input: c, part: part, cursor: c.view.Scan(part.First)}
-	if c.Channel != "" { // Hundreds of channels must not all read ahead.
+	if isOneOfMany := c.Channel != ""; isOneOfMany { // Hundreds of channels must not all read ahead.
 		r.cursor.SetWorkers(1)
 	}
 	return r
 }
 
+// isRead reports whether the cursor has reached the end. Follow may lower Range.Next while it reads.
 func (r *reading) isRead() bool { return r.cursor.Seq() >= min(r.part.Next, r.Range.Next) }
 
 // fill reads the next block if it is needed and stored, and sets r.time.
@@ -145,20 +147,22 @@ func (r *reading) fill(ctx context.Context) error {
 	r.time = store.Forever
 	for len(r.block) == 0 {
 		if err := r.readBlock(ctx); err != nil {
-			if r.holdsOthers() {
+			if r.holdsOthers() { // It waits at a gap whose messages may precede those of the others.
 				r.time = 0
 			}
 			return unlessEOF(err)
 		}
 	}
-	following := &r.block[min(1, len(r.block)-1)] // One wrong time must not hold back all later packets.
+	// The earlier of the next two times counts, so that one time in the far future cannot hold back all later packets.
+	// The result stays below Forever, which means that there is no packet.
+	following := &r.block[min(1, len(r.block)-1)]
 	r.time = min(r.block[0].Time, following.Time, store.Forever-1)
 	return nil
 }
 
 func (r *reading) readBlock(ctx context.Context) (err error) {
 	if time.Since(r.out.flushed) > flushEvery {
-		_ = r.out.flush() // The next line tests the error.
+		_ = r.out.flush() // The switch finds the error in r.out.err.
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -20,14 +20,14 @@ const directorySize = 200_000
 // Cat, because it reads only the directory of symbols at the start of the day, and skips the rest before its range. So it
 // may not know the symbol of an older order.
 type Describer struct {
-	input *input
-	texts []string
+	input *input   // decodes and filters the messages
+	texts []string // the result of Describe, which is reused
 }
 
 // NewDescriber prepares for the messages of cfg.Range. It ignores cfg.JSON and cfg.Remarkf.
 // The error for wrong types or symbols is a UsageError.
 func NewDescriber(ctx context.Context, v *store.View, cfg CatConfig) (*Describer, error) {
-	cfg.Remarkf = cfg.Notef
+	cfg.Remarkf = cfg.Notef // Remarks are separate only because many channels may repeat them. Here there is one recording.
 	cfg.JSON = false
 	c, err := newInput(v, cfg, &output{to: io.Discard})
 	if err != nil {
@@ -37,9 +37,12 @@ func NewDescriber(ctx context.Context, v *store.View, cfg CatConfig) (*Describer
 	return &Describer{input: c}, c.learnKeys(ctx, min(cfg.Range.First, first+directorySize))
 }
 
-// Describe returns the type and the fields of the message data from the packet p, if the filter selects it or wanted is
-// set. A packet of SBE gives a text for each of its messages. Call it for all messages of the range, in order. The result
-// is valid until the next call.
+// Describe returns the type and the fields of one message as text. data is the message, and p its packet. The result is
+// empty if the filter of types and symbols rejects the message, unless wanted is set. In a feed with Simple Binary Encoding,
+// such as CME's, data holds several messages, and each gives a text.
+//
+// Call it for all messages of the range, in order, because the filter learns from them. The result is valid until the next
+// call.
 func (d *Describer) Describe(p *moldcast.Piece, data []byte, wanted bool) []string {
 	d.texts = d.texts[:0]
 	m := &d.input.message

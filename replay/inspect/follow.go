@@ -33,10 +33,10 @@ const (
 func (m *Cat) Follow(ctx context.Context, more func() (continues bool, err error)) error {
 	err := m.follow(ctx, more)
 	if err == nil {
-		_, err = m.printNew(ctx, store.Forever)
+		_, err = m.printNew(ctx, store.Forever) // Nothing more will come, so no line needs to wait.
 	}
 	for _, r := range m.readings {
-		r.follower = nil // Nobody waits for an open gap any more, so Run reports it as a hole.
+		r.follower = nil // Nobody waits for an open gap any more, so Run reports it as a hole: a range that is missing.
 		NoteDoubts(r.view, r.Range, r.Notef)
 	}
 	if err != nil {
@@ -48,9 +48,9 @@ func (m *Cat) Follow(ctx context.Context, more func() (continues bool, err error
 func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 	var newest [mergeDelay]moldcast.Stamp // the time of the newest message at each of the last polls
 	for poll, continues := 0, true; ; poll++ {
-		settled := newest[poll%mergeDelay]
+		settled := newest[poll%mergeDelay] // The array is a ring, so this was the newest time mergeDelay polls ago.
 		followers, err := m.printNew(ctx, settled)
-		hasReachedLimits := len(followers) == 0 && len(m.readings) > 0
+		hasReachedLimits := len(followers) == 0 && len(m.readings) > 0 // Each recording is read to the end of its range.
 		if err != nil || hasReachedLimits {
 			return err
 		}
@@ -61,7 +61,7 @@ func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 		if err != nil {
 			return err
 		}
-		if continues && poll%pollsPerSecond != 0 {
+		if continues && poll%pollsPerSecond != 0 { // more is called once a second, and at the next poll if it has returned false.
 			continue
 		}
 		// more must return false twice in a row. When the sender restarts, one recording ends just before the next appears.
@@ -85,16 +85,18 @@ func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers [
 		}
 	}
 	upTo := settled
-	if len(m.readings) == 1 && m.readings[0].Channel == "" {
+	if len(m.readings) == 1 && m.readings[0].Channel == "" { // Channel is set only if other channels are followed too.
 		upTo = store.Forever // A single recording has no other to wait for.
 	}
 	if err := m.merge(ctx, upTo, m.readings...); err != nil {
 		return nil, err
 	}
-	passed := min(settled, moldcast.StampOf(time.Now())) // One wrong time must not end all channels.
+	// A recording is finished once the time has passed its limit Until, even if it is quiet and has no message that late.
+	// The clock bounds that time, because one message with a time in the future would otherwise end all channels.
+	passed := min(settled, moldcast.StampOf(time.Now()))
 	for _, r := range m.readings {
 		r.noteGap()
-		isPassed := r.Until != 0 && r.Until <= passed && !r.follower.IsAtGap() // A quiet channel must not hold up the end.
+		isPassed := r.Until != 0 && r.Until <= passed && !r.follower.IsAtGap()
 		if !r.isRead() && !isPassed {
 			followers = append(followers, r.follower)
 		}
@@ -122,7 +124,8 @@ func (r *reading) noteGap() {
 func (m *Cat) printRepaired(ctx context.Context, c *input) error {
 	held := moldcast.SetOf(c.view.Coverage())
 	for _, hole := range slices.Clone(c.missing.Ranges()) {
-		for part := range held.Parts(hole, true) {
+		const isHeld = true
+		for part := range held.Parts(hole, isHeld) {
 			c.missing.Remove(part)
 			c.notef("%v was repaired, and follows out of order", part)
 			if err := m.merge(ctx, store.Forever, c.read(part)); err != nil {

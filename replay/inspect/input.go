@@ -16,7 +16,7 @@ type CatConfig struct {
 	Range   moldcast.Range   // It may reach beyond the recording.
 	Symbols []string         // empty selects all
 	Types   []string         // names, letters or numbers; empty selects all
-	Schemas []*fields.Schema // for SBE; of equal ones, the earlier one wins
+	Schemas []*fields.Schema // describe messages in Simple Binary Encoding; of equal ones, the earlier wins
 
 	// Channel is set if other channels are read too. Each line then names its channel, and Types and Symbols may include
 	// names that only the other feeds have.
@@ -28,7 +28,7 @@ type CatConfig struct {
 
 	JSON    bool
 	Zone    *time.Location                   // of the times, except in JSON
-	Notef   func(format string, args ...any) // receives each range that is missing or in doubt
+	Notef   func(format string, args ...any) // receives a note for each range that is missing or may be wrong
 	Remarkf func(format string, args ...any) // receives lesser notes, which many channels may have in common
 }
 
@@ -46,15 +46,15 @@ func (UsageError) Is(target error) bool { return target == ErrUsage }
 type input struct {
 	CatConfig
 	view     *store.View
-	protocol *fields.Protocol
-	clock    venueClock
-	selector *fields.Selector
+	protocol *fields.Protocol      // nil if it is not recognized
+	clock    venueClock            // finds the time that the venue has put into a message
+	selector *fields.Selector      // the filter
 	message  fields.Message        // the current one; it is reused
 	visit    func(*fields.Message) // receives each selected message
 	atHole   func(moldcast.Hole)   // receives each range that the recording lacks
 	printer  fields.Printer
 	out      *output
-	missing  moldcast.Set // the holes that were reported; it needs no bound, because the View holds them in memory too
+	missing  moldcast.Set // what atHole has received; it needs no bound, because the View holds the same ranges
 }
 
 // newInput detects the protocol of a recording, and checks the types and symbols against it.
@@ -71,7 +71,7 @@ func newInput(v *store.View, cfg CatConfig, out *output) (*input, error) {
 	if protocol != nil && protocol.Problem != "" {
 		c.remarkf("%s", protocol.Problem)
 	}
-	if c.Channel != "" {
+	if c.Channel != "" { // Leave out the types and symbols that are meant for the feeds of other channels.
 		c.Types = c.keepFitting(c.Types, func(one []string) (*fields.Selector, error) { return fields.NewSelector(protocol, one, nil) })
 		c.Symbols = c.keepFitting(c.Symbols, func(one []string) (*fields.Selector, error) { return fields.NewSelector(protocol, nil, one) })
 	}
@@ -102,7 +102,7 @@ func (c *input) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	}
 	c.Since = 0 // The range has begun, even if a later time steps back.
 	if c.Until != 0 && p.Time >= c.Until {
-		c.Range.Next = min(c.Range.Next, p.First)
+		c.Range.Next = min(c.Range.Next, p.First) // The range ends before this packet.
 	}
 	m := &c.message
 	m.Time = p.Time
@@ -116,7 +116,7 @@ func (c *input) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	}
 }
 
-// skip reports a hole.
+// skip reports a hole, which is a range that the recording lacks.
 func (c *input) skip(r moldcast.Range, reason moldcast.HoleReason) {
 	if !r.Empty() {
 		c.missing.Add(r)
@@ -139,7 +139,7 @@ func (c *input) noteLimits() {
 	if n := c.selector.Undecided; n > 0 {
 		c.remarkf("messages that are left out because their symbol is unknown: %d", n)
 	}
-	if c.selector.Rekeyed {
+	if c.selector.Rekeyed { // Messages name their symbol by a code, such as ITCH's stock locate, and the venue has changed one.
 		c.remarkf("the %s of a selected symbol changes, so messages that have only a code may be missing or of another symbol", c.protocol.KeyName)
 	}
 }

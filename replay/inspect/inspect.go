@@ -25,6 +25,7 @@ func storedRange(v *store.View) moldcast.Range {
 	return moldcast.Range{First: first, Next: head}
 }
 
+// sampleOf reads about fields.SampleSize messages at each place. The last place lies that far before the end of the range.
 func sampleOf(v *store.View, in moldcast.Range) (s sample, err error) {
 	length := in.Len()
 	step := moldcast.Seq(length-min(length, fields.SampleSize)) / (samplePlaces - 1)
@@ -37,8 +38,10 @@ func sampleOf(v *store.View, in moldcast.Range) (s sample, err error) {
 	return s, nil
 }
 
+// detect recognizes the protocol of the sampled messages. The calendar gives the date to messages that have only a time of
+// day.
 func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Protocol, fields.Calendar) {
-	// The parts of a short recording overlap, but each message must count once.
+	// The three places of a short recording overlap, but each message must count once.
 	pieces := slices.Concat(s[:]...)
 	slices.SortStableFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
 	pieces = slices.CompactFunc(pieces, func(a, b moldcast.Piece) bool { return a.First == b.First })

@@ -37,6 +37,8 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 	for _, pieces := range s {
 		var offsets []float64
 		for _, p := range moldcast.Below(pieces, in.Next) {
+			// The last message of a packet has waited least for the packet to be sent. A repaired packet was filled in
+			// later, and has no real arrival time.
 			_, last := p.Msgs.Split(p.Msgs.Len() - 1)
 			if sent := clock.timeOf(&p, last.Next()); sent > 0 && p.Flags&moldcast.Repaired == 0 {
 				offsets = append(offsets, p.Time.Time().Sub(sent.Time()).Seconds())
@@ -56,7 +58,7 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 type venueClock struct {
 	feed     string
 	protocol *fields.Protocol // may be nil
-	calendar fields.Calendar
+	calendar fields.Calendar  // gives the date to a time of day
 }
 
 // timeOf returns the venue's time of a message, or 0 if there is none. If the protocol has times in its messages, it uses

@@ -23,8 +23,8 @@ const (
 // all cores, and writes their lines in the original order.
 type output struct {
 	to      io.Writer
-	flushed time.Time
-	err     error // of the first write that has failed
+	flushed time.Time // when flush was last called
+	err     error     // of the first write that has failed
 
 	current batch
 	pending ordered.Queue[batch] // the batches that are being formatted
@@ -49,6 +49,7 @@ func (o *output) add(printer *fields.Printer, m *fields.Message) {
 	b.messages = append(b.messages, *m)
 	b.printers = append(b.printers, printer)
 	copied := &b.messages[len(b.messages)-1]
+	// Data is the message, and Packet the header of its packet, which only SBE feeds have. Both now point to the copy.
 	copied.Data = b.data[start:][:len(m.Data)]
 	copied.Packet = b.data[start+len(m.Data):]
 	if len(b.messages) >= batchMessages || len(b.data) >= batchBytes {
@@ -85,6 +86,7 @@ func (o *output) writeOldest() {
 	spareBatches.Put(&batch{b.messages[:0], b.printers[:0], b.data[:0], b.lines[:0]})
 }
 
+// flush writes all queued messages. It returns syscall.EPIPE if nobody reads the output any more.
 func (o *output) flush() error {
 	o.flushed = time.Now()
 	o.submit()

@@ -27,13 +27,14 @@ const (
 )
 
 // NoteDisorder warns, through notef, if a message before or after Seqs has a selected time, or if one within Seqs is
-// clearly earlier than From.
+// earlier than From by more than steady.Tolerance, the disorder that is normal for two lines.
 func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ...any)) error {
 	before := cmp.Or(s.To, math.MaxInt64)
+	// Each row is one search for a message that is on the wrong side of a border.
 	for _, wrong := range []struct {
-		possible      bool
-		seqs          moldcast.Range
-		since, before moldcast.Stamp
+		possible      bool           // The period has that border.
+		seqs          moldcast.Range // the messages to search
+		since, before moldcast.Stamp // the times that none of them should have
 		problem       string
 	}{
 		{s.From != 0, moldcast.Range{First: s.Held.First, Next: s.Seqs.First}, s.From, before, LeftOut},
@@ -47,19 +48,19 @@ func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ..
 		if err != nil {
 			return err
 		}
-		if seq != 0 {
+		if isFound := seq != 0; isFound {
 			notef("%v: the arrival times are OUT OF ORDER: message %d %s, and more may follow; %s", v.Ref(), seq, wrong.problem, SelectBySeq)
 		}
 	}
 	return nil
 }
 
-// NoteMisplaced is NoteDisorder for a span. If that was selected by a date, it also warns if a step of the clock has moved
-// some messages of that date into a later one.
+// NoteMisplaced is NoteDisorder for a span, which is the part of a recording that the user has selected. If a date has
+// selected it, NoteMisplaced also warns if a step of the clock has moved some messages of that date into a later one.
 func NoteMisplaced(s span.Span, notef func(format string, args ...any)) error {
 	selected := Selection{Seqs: s.Seqs, Held: s.View.Extent(), From: s.From, To: s.To}
-	if s.HasDay() && s.To == 0 {
-		later := moldcast.Range{First: s.Whole.Next, Next: selected.Held.Next}
+	if s.HasDay() && s.To == 0 { // With an end time, NoteDisorder searches the later messages.
+		later := moldcast.Range{First: s.Whole.Next, Next: selected.Held.Next} // Whole has the messages of the date.
 		seq, err := span.FirstWithin(s.View, later, moldcast.StampOf(s.Day.Begin), moldcast.StampOf(s.Day.End.Add(-steady.Tolerance)))
 		if err != nil {
 			return err

@@ -12,10 +12,11 @@ import (
 
 // This file prepares the filter by symbol. Most messages do not name their symbol. They have a key, such as the stock
 // locate of ITCH, which a directory message has assigned, or they name only an earlier order. So before a range can be
-// filtered, the selector must learn from messages outside of it.
+// filtered, the selector, which is the filter, must learn from messages outside of it.
 
 // keepFitting returns those of the user's types or symbols that this feed can have, since the others may be meant for
-// another channel. If none fits, it returns all of them, so that the caller gets the selector's error.
+// another channel. If none fits, it returns all of them, so that the caller gets the selector's error. try fails for a name
+// that the feed cannot have.
 func (c *input) keepFitting(names []string, try func(one []string) (*fields.Selector, error)) []string {
 	fit := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		_, err := try([]string{name})
@@ -29,23 +30,23 @@ func (c *input) keepFitting(names []string, try func(one []string) (*fields.Sele
 }
 
 // learnKeys first reads until the keys of all selected symbols are known, which is usually within the directory in the
-// first block. If the protocol also needs the earlier orders, it then reads all messages below history.
-func (c *input) learnKeys(ctx context.Context, history moldcast.Seq) error {
-	isKeyless := func() bool { return len(c.selector.Keyless()) > 0 }
-	if err := c.learnWhile(ctx, isKeyless, math.MaxUint64); err != nil {
+// first block. If the protocol also needs the earlier orders, it then reads all messages below historyEnd.
+func (c *input) learnKeys(ctx context.Context, historyEnd moldcast.Seq) error {
+	lacksKeys := func() bool { return len(c.selector.Keyless()) > 0 } // Keyless lists the symbols whose key is unknown.
+	if err := c.learnWhile(ctx, lacksKeys, math.MaxUint64); err != nil {
 		return err
 	}
 	if names := c.selector.Keyless(); len(names) > 0 {
 		c.remarkf("no stored message gives the %s of %s, so messages that have only this code cannot be found",
 			c.protocol.KeyName, strings.Join(names, ", "))
 	}
-	return c.learnWhile(ctx, c.selector.NeedsHistory, history)
+	return c.learnWhile(ctx, c.selector.NeedsHistory, historyEnd)
 }
 
 // learnWhile shows the selector the messages from the beginning of the recording, while isNeeded is true and up to limit.
 func (c *input) learnWhile(ctx context.Context, isNeeded func() bool, limit moldcast.Seq) error {
 	for cursor := c.view.Scan(0); isNeeded() && cursor.Seq() < limit && ctx.Err() == nil; {
-		p, err := cursor.NextHeld()
+		p, err := cursor.NextHeld() // It skips missing messages.
 		if err != nil {
 			return unlessEOF(err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Commands are moldtape command lines that a user can paste in order to export or replay the messages of a moment's period.
-// They are empty if the period has no stored message.
+// Commands are moldtape command lines that a user can paste in order to export or replay the messages around a moment, which
+// `show --at` has described. They are empty if that period has no stored message.
 type Commands struct {
 	Pcap   string `json:"pcap"`
 	Replay string `json:"replay"`
@@ -26,6 +26,7 @@ const replayGroup = "239.255.0.99:26499"
 
 var wordsOfName = regexp.MustCompile(`\w+`)
 
+// addCommands completes the answer with the commands for the messages of its period.
 func (a *answer) addCommands() {
 	if a.Stored == 0 {
 		return

@@ -22,10 +22,10 @@ import (
 type walk struct {
 	*answer
 	describer *inspect.Describer
-	stepper   *books.Stepper // nil without a book
+	stepper   *books.Stepper // applies one message at a time to the book; nil without a book
 
 	last, next []Message // the listed messages below the anchor, and those from it on
-	priceStep  int       // the step of the period to which the last Point belongs
+	priceStep  int       // the step of the price chart to which its last Point belongs; see addPrices
 }
 
 // newWalk prepares for the messages of a range. Without symbols, it lists all.
@@ -71,16 +71,20 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
-	next := a.setAnchor(seqs[1])
-	upToMoment := moldcast.Range{First: min(seqs[0], next), Next: next}
-	rest := moldcast.Range{First: next, Next: max(seqs[2], next)}
+	// Each is the first message that the book lacks at that time.
+	atBegin := seqs[0]
+	atMoment := seqs[1]
+	atEnd := seqs[2]
+	next := a.setAnchor(atMoment)
+	upToMoment := moldcast.Range{First: min(atBegin, next), Next: next}
+	rest := moldcast.Range{First: next, Next: max(atEnd, next)}
 	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
 
 	stepper, err := rec.Stepper(ctx, a.Symbol, upToMoment.First)
 	if err != nil {
 		return err
 	}
-	key, err := stepper.Key(ctx, rest.Next)
+	key, err := stepper.Key(ctx, rest.Next) // the name by which messages refer to the book, such as a security ID
 	if err != nil {
 		return err
 	}
@@ -105,11 +109,13 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err := w.stepper.CheckSymbol(); err != nil && !mayLackMessages {
 		return err
 	}
-	if depth := found.After.AssumedDepth; depth > 0 {
+	if depth := found.After.AssumedDepth; depth > 0 { // The number of levels of a CME book was unknown.
 		a.notef(books.DepthNote, depth)
 	}
 	a.Books = found
 	a.Messages = w.listed()
+	// At.Seq is the last message that has changed the book. Earlier says that the list does not reach back to the beginning
+	// of the period.
 	if isQuiet := found.At.Seq < upToMoment.First; isQuiet && !a.Earlier {
 		return a.addLastChange(ctx)
 	}
@@ -137,7 +143,7 @@ func (w *walk) lookAfter(ctx context.Context, seqs moldcast.Range, at time.Time)
 	if err := w.read(ctx, seqs); err != nil {
 		return books.Look{}, err
 	}
-	err := w.stepper.Advance(ctx, seqs.Next) // The range may end with a hole.
+	err := w.stepper.Advance(ctx, seqs.Next) // The range may end with missing messages, which the book must learn of.
 	return w.stepper.Look(moldcast.StampOf(at), w.query.Depth), err
 }
 
@@ -166,7 +172,7 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 		}
 		data := msgs.Next()
 		for _, text := range w.describer.Describe(p, data, concernsBook) {
-			inMessage := w.describer.VenueTime(p, data)
+			inMessage := w.describer.VenueTime(p, data) // the fallback if the book has given no time
 			m := Message{
 				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
 				Repaired: p.Flags&moldcast.Repaired != 0, Text: text,
@@ -180,7 +186,8 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 	return nil
 }
 
-// step applies one message to the book, if there is one.
+// step applies one message to the book, if there is one. It returns the venue's time of the message, or 0, and whether the
+// message concerns this book.
 func (w *walk) step(ctx context.Context, seq moldcast.Seq, at moldcast.Stamp) (venue moldcast.Stamp, concernsBook bool, err error) {
 	if w.stepper == nil {
 		return 0, false, nil

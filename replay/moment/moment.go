@@ -64,11 +64,11 @@ type Moment struct {
 	Stored   uint64       `json:"stored"`  // messages of the period, of all symbols
 	Missing  uint64       `json:"missing"` // in addition to Stored
 
-	Events        []report.Event  `json:"events"` // holes, repairs and restarts
-	OmittedEvents int             `json:"omitted_events"`
-	Lines         report.Lines    `json:"lines"`        // of the seconds that the period touches
-	Burst         *inspect.Burst  `json:"burst"`        // the millisecond with the most messages, or nil
-	Offset        *inspect.Offset `json:"clock_offset"` // arrival minus the venue's time, or nil; it shows the latency even without send times
+	Events        []report.Event  `json:"events"`         // missing ranges, repairs, and restarts of the sender
+	OmittedEvents int             `json:"omitted_events"` // how many more there are
+	Lines         report.Lines    `json:"lines"`          // the traffic of lines A, B, … in the seconds that the period touches
+	Burst         *inspect.Burst  `json:"burst"`          // the millisecond with the most messages, or nil
+	Offset        *inspect.Offset `json:"clock_offset"`   // arrival minus the venue's time, or nil; it shows the latency
 
 	Books    *Books    `json:"books"`            // nil without a symbol, or if a note says why
 	Prices   []Point   `json:"prices,omitempty"` // of the symbol, if there are Books
@@ -103,13 +103,13 @@ type answer struct {
 	Moment
 	query   Query
 	view    *store.View
-	instant instant
+	instant instant // Query.At, resolved in this recording
 
 	anchor moldcast.Seq // the messages around it are listed; it is Query.Seq, or else the first message after At
 }
 
-// Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
-// an inspect.UsageError, or an error of Query.WithBooks.
+// Of describes a moment in s, the selected part of a recording. Errors wrap books.ErrOutside, ErrTooLarge,
+// books.ErrNoSymbol, an inspect.UsageError, or an error of Query.WithBooks.
 func Of(ctx context.Context, s span.Span, q Query) (Moment, error) {
 	instant, err := q.At.in(s)
 	if err != nil {
@@ -152,8 +152,8 @@ func (a *answer) findSeqs() error {
 	if err != nil {
 		return err
 	}
-	if _, head := a.view.Bounds(); s.Seqs.Next >= head {
-		s.Seqs.Next = s.Held.Next // The recording may end with a hole.
+	if _, head := a.view.Bounds(); s.Seqs.Next >= head { // The period reaches the last stored message.
+		s.Seqs.Next = s.Held.Next // The recording may know of missing messages after that one.
 		a.noteOpenEnd()
 	}
 	a.FirstSeq = s.Seqs.First
@@ -187,7 +187,7 @@ func (a *answer) addEvents() error {
 		return fmt.Errorf("%v: %w, which has no messages", a.Recording, books.ErrOutside)
 	}
 	isOutside := !a.To.After(*t.FirstTime) || a.From.After(*t.LastTime)
-	if isOutside && len(t.Events) == 0 {
+	if isOutside && len(t.Events) == 0 { // An event, such as a loss, is worth showing even without messages.
 		const layout = "2006-01-02 15:04:05.000 MST"
 		first := t.FirstTime.In(a.query.Zone).Format(layout)
 		last := t.LastTime.In(a.query.Zone).Format(layout)
@@ -196,13 +196,14 @@ func (a *answer) addEvents() error {
 	a.Events = t.Events
 	a.OmittedEvents = t.OmittedEvents
 	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
-	if t.Fault != "" {
+	if t.Fault != "" { // It says why the events could not all be read.
 		a.notef("the list of repairs may be incomplete: %s", t.Fault)
 	}
 	return nil
 }
 
-// addTraffic adds the offset and the burst, which do not show the content of a message.
+// addTraffic adds the offset of the venue's clock and the busiest millisecond. They do not show the content of a message,
+// so Query.NoContent does not hide them.
 func (a *answer) addTraffic(ctx context.Context) (err error) {
 	inspect.NoteUntimed(a.view, a.notef)
 	a.Offset, err = inspect.OffsetIn(a.view, a.seqs())

@@ -17,7 +17,7 @@ import (
 // before the moment.
 type Position struct {
 	time span.Time
-	seq  moldcast.Seq
+	seq  moldcast.Seq // 0 if a time was typed
 }
 
 // seqPattern matches a sequence number. It rejects a leading zero, because 0930 is more likely a mistyped time.
@@ -50,14 +50,16 @@ type instant struct {
 
 // in resolves p in a selected part of a recording. A message that the recording lacks gets the time of a stored neighbour.
 func (p Position) in(s span.Span) (instant, error) {
-	if p.seq == 0 {
+	if isTime := p.seq == 0; isTime {
+		// A time of day gets its date from the recording. It sets no bounds on the next message.
 		return instant{time: s.Instant(p.time, s.Frame()), maxNext: math.MaxUint64}, nil
 	}
-	if !s.Whole.Contains(p.seq) {
+	if !s.Whole.Contains(p.seq) { // Whole has the messages of the selected date, or else of the recording.
 		return instant{}, fmt.Errorf("%v: message %d: %w; want one of %v", s, p.seq, books.ErrOutside, s.Whole)
 	}
-	at, err := span.TimeOf(s.View, min(p.seq, s.Head-1))
-	return instant{at.Time(), p.seq + 1, p.seq + 1}, err
+	lastStored := s.Head - 1
+	at, err := span.TimeOf(s.View, min(p.seq, lastStored))
+	return instant{time: at.Time(), minNext: p.seq + 1, maxNext: p.seq + 1}, err
 }
 
 // setAnchor returns the first message after the moment, given the first one after its time. It also makes that message the

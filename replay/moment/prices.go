@@ -7,8 +7,8 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// priceSteps is the number of steps into which the period is divided for a chart of the prices. So the size of
-// Moment.Prices does not depend on the number of messages: it has at most one Point for each step, and one for the
+// priceSteps is the number of steps into which the period around a moment is divided for a chart of the prices. So the size
+// of Moment.Prices does not depend on the number of messages: it has at most one Point for each step, and one for the
 // beginning.
 const priceSteps = 500
 
@@ -19,7 +19,7 @@ type Point struct {
 	Ask      PriceRange `json:"ask"`
 	Trades   PriceRange `json:"trades"`
 	Volume   uint64     `json:"volume"`   // the shares of those trades; later corrections do not change it
-	Degraded bool       `json:"degraded"` // The prices may differ from the venue's.
+	Degraded bool       `json:"degraded"` // The prices may differ from the venue's, as after missing messages.
 }
 
 // A PriceRange keeps the extremes, so that a wrong price shows however brief it was. Each may be book.NoPrice.
@@ -30,6 +30,7 @@ type PriceRange struct {
 }
 
 func (r *PriceRange) add(p book.Price) {
+	// NoPrice is the lowest possible value, so max ignores it, but min would not.
 	if r.Low == book.NoPrice || p != book.NoPrice && p < r.Low {
 		r.Low = p
 	}
@@ -56,14 +57,15 @@ func (w *walk) beginPrices() {
 
 // addPrices adds the book as it is now, and a trade unless that is nil. A time that goes back counts for the last Point.
 func (w *walk) addPrices(at time.Time, trade *book.Trade) {
-	step := min(at.Sub(w.From)/(w.To.Sub(w.From)/priceSteps+1)+1, priceSteps)
+	stepLength := w.To.Sub(w.From)/priceSteps + 1        // The extra ns keeps it above 0.
+	step := min(at.Sub(w.From)/stepLength+1, priceSteps) // Step 0 is the Point of beginPrices.
 	if int(step) > w.priceStep {
 		w.priceStep = int(step)
 		w.Prices = append(w.Prices, newPoint(at))
 	}
 	p := &w.Prices[len(w.Prices)-1]
 	p.addBook(w.stepper)
-	if trade != nil && !trade.IsAmendment() {
+	if trade != nil && !trade.IsAmendment() { // An amendment only cancels or corrects an earlier trade.
 		p.Trades.add(trade.Price)
 		p.Volume += trade.Size
 	}

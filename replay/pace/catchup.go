@@ -10,11 +10,12 @@ const (
 	MaxCatchUp = 1000
 )
 
-// slack is the period whose late packets may be sent as one batch.
-const slack = Instant(100 * time.Microsecond)
+// baseSlack is the usual slack. The slack is how far the releases may lag behind the real time, so the late packets of such
+// a period may be sent as one batch.
+const baseSlack = Instant(100 * time.Microsecond)
 
-// Limiter lets a late replay catch up without a burst. Late packets keep their
-// distances, divided by a factor k:
+// Limiter lets a late replay catch up without a burst. A packet is due at its time in the schedule, and is released
+// when it may really be sent. Late packets keep their distances, divided by a factor k:
 //
 //	release = max(due, previous release + (due - previous due) / k)
 //
@@ -31,7 +32,7 @@ type Limiter struct {
 // NewLimiter returns a Limiter for k in MinCatchUp..MaxCatchUp, or +Inf for no
 // limit.
 func NewLimiter(k float64) Limiter {
-	return Limiter{inverseFactor: 1 / max(k, MinCatchUp), slack: slack}
+	return Limiter{inverseFactor: 1 / max(k, MinCatchUp), slack: baseSlack}
 }
 
 // Release returns the earliest time for the next packet.
@@ -40,7 +41,7 @@ func (l *Limiter) Release(due Instant) Instant {
 }
 
 // Forget resets the limiter, as after a seek.
-func (l *Limiter) Forget() { *l = Limiter{inverseFactor: l.inverseFactor, slack: slack} }
+func (l *Limiter) Forget() { *l = Limiter{inverseFactor: l.inverseFactor, slack: baseSlack} }
 
 // distanceTo returns the least time between the previous packet and one that is due at due.
 func (l *Limiter) distanceTo(due Instant) Instant {
@@ -54,12 +55,12 @@ func (l *Limiter) distanceTo(due Instant) Instant {
 func (l *Limiter) Sent(due, now Instant) {
 	at := l.Release(due)
 	switch late := now - due; {
-	case late <= slack:
-		l.slack = slack
+	case late <= baseSlack: // The replay is on time.
+		l.slack = baseSlack
 		l.worst = 0
-	case l.worst == 0:
+	case l.worst == 0: // It has just become late.
 		l.worst = late
-	case late > l.worst+l.slack:
+	case late > l.worst+l.slack: // It falls further behind, so its batches are too small to catch up.
 		l.worst = late
 		l.slack = min(4*l.slack, Instant(time.Minute))
 	}

@@ -150,7 +150,7 @@ func TestCatchUpEndsWithoutABurst(t *testing.T) {
 	a, away := Instant(sec), 900*Instant(1000)
 	b := a + Instant(ms)
 	l.Sent(a, a+away)
-	if got, want := l.Release(b), a+away-slack+Instant(ms)/2; got != want {
+	if got, want := l.Release(b), a+away-baseSlack+Instant(ms)/2; got != want {
 		t.Errorf("released %d ns after its due time, want %d", got-b, want-b)
 	}
 	l.Forget()
@@ -195,7 +195,7 @@ func TestCatchUpKeepsOrderAndRateForAnyStall(t *testing.T) {
 		}
 		for _, w := range []Instant{100_000, Instant(ms), 10 * Instant(ms)} {
 			// A call may begin 2 µs after its release, so a period may seem shorter.
-			span := Instant(k*float64(w+slack+4000)) + 1
+			span := Instant(k*float64(w+baseSlack+4000)) + 1
 			if got, most := busiest(times, w), busiest(dues, span); got > most {
 				t.Fatalf("%d packets in %d ns; the schedule has %d in %d", got, w, most, span)
 			}

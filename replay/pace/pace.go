@@ -2,6 +2,7 @@
 //
 //	due = anchor + (position of the packet - position at the anchor) / speed
 //
+// The anchor is the real time at which the pace was last set.
 // The position is recorded time without the periods that MaxIdle removes. It never
 // decreases, so a packet with an earlier time is due at once. Only a start,
 // pause, seek or change of speed moves the anchor. Each due time is computed from
@@ -54,7 +55,7 @@ func (r ratio) position(d uint64) uint64 { return mulDiv(d, r.num, r.den) }
 // mulDiv returns a*b/c, rounded down. It saturates on overflow.
 func mulDiv(a, b, c uint64) uint64 {
 	hi, lo := bits.Mul64(a, b)
-	if hi >= c {
+	if hi >= c { // The quotient needs more than 64 bits.
 		return math.MaxUint64
 	}
 	q, _ := bits.Div64(hi, lo, c)
@@ -89,7 +90,7 @@ func New(c Config) *Schedule {
 
 func (s *Schedule) rescale() {
 	if s.cfg.Rate != 0 {
-		// Messages to ns: den carries the 1e9 ns of a second.
+		// Rate messages take 1e9 ns. Both are multiplied by 1e6, to keep the fraction of Rate.
 		s.scale = ratio{num: uint64(math.Round(s.cfg.Rate * 1e6)), den: 1e15}
 		return
 	}
@@ -120,7 +121,7 @@ func (s *Schedule) at(now Instant) uint64 {
 		return s.base
 	}
 	p := s.base + s.scale.position(uint64(now-s.anchor))
-	if p < s.base {
+	if p < s.base { // The sum has overflowed.
 		return math.MaxUint64
 	}
 	return p
@@ -179,9 +180,9 @@ func (s *Schedule) Rewind(now Instant) {
 // before it.
 func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 	if !s.placed || s.cfg.Rate != 0 {
-		return s.msgs, 0
+		return s.msgs, 0 // With Rate, the position counts messages. Before the first packet, it is 0 either way.
 	}
-	// An unsigned difference cannot overflow.
+	// quiet is the recorded pause before the packet. An unsigned difference cannot overflow.
 	quiet := uint64(0)
 	if t > s.high {
 		quiet = uint64(t) - uint64(s.high)
@@ -191,8 +192,11 @@ func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 			cut = quiet - most
 		}
 	}
-	return uint64(s.high) - uint64(s.first) - s.cut + quiet - cut, cut
+	return s.sentPosition() + quiet - cut, cut
 }
+
+// sentPosition returns the position of the latest packet that was sent, in recorded ns.
+func (s *Schedule) sentPosition() uint64 { return uint64(s.high) - uint64(s.first) - s.cut }
 
 // Due returns when the next packet, whose recorded time is t, must be sent. It returns Never if the clock is stopped.
 func (s *Schedule) Due(t Stamp) Instant {
@@ -209,7 +213,7 @@ func (s *Schedule) Due(t Stamp) Instant {
 	}
 	d := s.scale.real(pos - s.base)
 	if d >= uint64(moldcast.Never)-uint64(max(s.anchor, 0)) {
-		return moldcast.Never - 1
+		return moldcast.Never - 1 // The sum would overflow, and Never itself means a stopped clock.
 	}
 	return s.anchor + Instant(d)
 }
@@ -242,10 +246,10 @@ func (s *Schedule) Position(now Instant) Stamp {
 		return s.high
 	}
 	pos := s.at(now)
-	sent := uint64(s.high) - uint64(s.first) - s.cut
+	sent := s.sentPosition()
 	if pos < sent {
 		return s.high
 	}
-	d := min(pos-sent, uint64(math.MaxInt64)-uint64(max(s.high, 0)))
+	d := min(pos-sent, uint64(math.MaxInt64)-uint64(max(s.high, 0))) // The limit keeps the sum from overflowing.
 	return s.high + Stamp(d)
 }

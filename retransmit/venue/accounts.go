@@ -40,9 +40,9 @@ func (t *periodCount) isSpent(now moldcast.Stamp, length time.Duration, limit in
 
 // An account is the state of one login.
 type account struct {
-	second, minute, day periodCount // of requests
-	refreshes           periodCount
-	allSymbols          map[uint16]*periodCount // by the type of NYSE's request
+	second, minute, day periodCount             // of requests
+	refreshes           periodCount             // of NYSE's requests for snapshots and symbol mappings, per day
+	allSymbols          map[uint16]*periodCount // of those refreshes that are for all symbols, by the type of request
 	holder              *conn                   // the connection that uses the login; it may have ended
 }
 
@@ -72,7 +72,7 @@ func (all *accounts) with(login recovery.Login, use func(*account)) {
 	use(a)
 }
 
-// spend counts a request, unless a quota is spent.
+// spend counts a request. If a quota is used up, it returns the refusal for that quota instead.
 func (all *accounts) spend(login recovery.Login) (err error) {
 	all.with(login, func(a *account) {
 		now := all.clock.Wall()
@@ -114,7 +114,8 @@ func (all *accounts) spendRefresh(login recovery.Login, r recovery.NYSERefreshRe
 // has ended. It waits up to a second, because a client may connect again before the server has noticed that it left.
 func (all *accounts) claim(login recovery.Login, c *conn) error {
 	timeout := time.After(time.Second)
-	for ended := (*conn)(nil); ; {
+	var ended *conn // the holder whose end this call has waited for
+	for {
 		var holder *conn
 		all.with(login, func(a *account) {
 			if a.holder == nil || a.holder == ended {
@@ -140,7 +141,7 @@ func (all *accounts) takeOver(login recovery.Login, c *conn) {
 		switch {
 		case a.holder == c:
 			return
-		case a.holder != nil && a.holder.number > c.number:
+		case a.holder != nil && a.holder.number > c.number: // The numbers rise, so the holder is the newer one.
 			c.socket.Close()
 			return
 		case a.holder != nil:

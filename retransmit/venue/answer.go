@@ -18,19 +18,19 @@ import (
 
 // Cboe, NYSE and CME have 32-bit numbers that roll over, while the archive keeps counting. So a requested number could mean
 // a message of any lap. It means the latest lap in which it is at most lapAhead above the head, the end of the stored
-// messages.
+// messages. A lap is one pass through all feed.Lap numbers.
 const lapAhead = 1 << 28
 
 // An answer holds the available messages of a range.
 type answer struct {
-	rec    Recording
+	rec    Recording // rec.View has the messages, and rec.Served says which may be sent, since a replay has not played all
 	wanted moldcast.Range
 	pieces []moldcast.Piece // the stored packets or parts of them, in order, within wanted
 
 	isWithheld bool // The RequestHook has dropped the answer, as if the network had lost it.
 }
 
-// request describes a for the statistics.
+// request describes the answer's request for the statistics.
 func (a *answer) request() moldcast.Request {
 	if a.wanted.Empty() {
 		return moldcast.Request{}
@@ -38,12 +38,12 @@ func (a *answer) request() moldcast.Request {
 	return moldcast.Request{Session: a.rec.View.Ref().Session, First: a.wanted.First, Count: uint16(min(a.wanted.Len(), math.MaxUint16))}
 }
 
-// held returns the range from the first message of a to its last. It must have one.
+// held returns the range from the first message of the answer to its last. The answer must not be empty.
 func (a *answer) held() moldcast.Range {
 	return a.pieces[0].Range().Span(a.pieces[len(a.pieces)-1].Range())
 }
 
-// missing returns the wanted ranges that a lacks.
+// missing returns the wanted ranges that the answer lacks.
 func (a *answer) missing() []moldcast.Range {
 	var set moldcast.Set
 	set.Add(a.wanted)
@@ -55,7 +55,7 @@ func (a *answer) missing() []moldcast.Range {
 
 // wireCount returns the length of a range of 32-bit numbers, which may cross the roll-over.
 func wireCount(first, last uint32) uint64 {
-	if last == 0 {
+	if last == 0 { // The numbers begin at 1, also after a roll-over.
 		return 0
 	}
 	return uint64((moldcast.Seq(last)+feed.Lap-moldcast.Seq(first))%feed.Lap) + 1
@@ -72,21 +72,21 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	q := moldcast.Seq(first)
 	_, head := rec.Served.Bounds()
 	if highest := head + lapAhead; q < highest {
-		q += (highest - q) / feed.Lap * feed.Lap
+		q += (highest - q) / feed.Lap * feed.Lap // Add as many whole laps as fit below highest.
 	}
 	a := answer{rec: rec, wanted: moldcast.Range{First: q, Next: q + moldcast.Seq(count)}}
 	switch {
 	case count > s.limits.MaxMessages:
 		return a, errTooMany
-	case s.limits.Window > 0 && q+moldcast.Seq(s.limits.Window) < head:
+	case s.limits.Window > 0 && q+moldcast.Seq(s.limits.Window) < head: // The venue keeps only its newest Window messages.
 		return a, errTooOld
 	}
-	rec.Served.Await(a.wanted.Next)
+	rec.Served.Await(a.wanted.Next) // A client can receive a packet before this server knows of it.
 	if err := s.read(&a); err != nil {
 		return a, err
 	}
 	// A range across a possible restart of the sender is refused, not shortened. A client could
-	// complete a shorter answer with the answers to other clients, and so join two different runs.
+	// complete a shorter answer with the answers to other clients, and so join two runs of the sender.
 	if rec.crossesDiscontinuity(a.held()) {
 		return a, errDiscontinuity
 	}
@@ -99,7 +99,7 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	return a, nil
 }
 
-// callHook passes an answer to the RequestHook. Refusals reach it through count.
+// callHook passes an answer to the RequestHook, which may withhold it. Refusals reach the hook through Server.count.
 func (s *Server) callHook(a *answer) {
 	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason}
 	if a.isWithheld {
@@ -110,8 +110,8 @@ func (s *Server) callHook(a *answer) {
 	}
 }
 
-// read appends the available messages of a.wanted to a.pieces, and skips holes. If a has no pieces afterwards, the error
-// says why.
+// read appends the available messages of a.wanted to a.pieces, and skips missing ones. If there are no pieces afterwards, the
+// error says why.
 func (s *Server) read(a *answer) error {
 	first, head := a.rec.Served.Bounds()
 	for rest := a.wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
@@ -135,6 +135,7 @@ func (s *Server) read(a *answer) error {
 	return errMissing
 }
 
+// readPart appends the stored packets of part to a.pieces.
 func (s *Server) readPart(a *answer, part moldcast.Range) error {
 	for q := part.First; q < part.Next; {
 		pieces, err := s.pieces(a.rec.View, q)
@@ -147,9 +148,9 @@ func (s *Server) readPart(a *answer, part moldcast.Range) error {
 		}
 		for _, p := range moldcast.Below(pieces, part.Next) {
 			if !p.Range().Contains(q) {
-				break // Another file may have the messages between.
+				break // This read has skipped q. Another file may have it, so the outer loop reads again.
 			}
-			p.Cut(int(q - p.First))
+			p.Cut(int(q - p.First)) // Drop its messages before q.
 			p.Msgs = p.Msgs.Clone() // Scattered ranges must not each keep a block in memory.
 			a.pieces = append(a.pieces, p)
 			q = p.Range().Next
@@ -160,12 +161,13 @@ func (s *Server) readPart(a *answer, part moldcast.Range) error {
 
 // pieces tries memory first, so that recent messages never wait for the disk.
 func (s *Server) pieces(v *store.View, q moldcast.Seq) ([]moldcast.Piece, error) {
-	if pieces, err := v.Pieces(q, false); !errors.Is(err, store.ErrCold) {
+	const memoryOnly, mayReadDisk = false, true
+	if pieces, err := v.Pieces(q, memoryOnly); !errors.Is(err, store.ErrCold) {
 		return pieces, err
 	}
-	s.disk <- struct{}{}
+	s.disk <- struct{}{} // It limits the simultaneous reads.
 	defer func() { <-s.disk }()
-	return v.Pieces(q, true)
+	return v.Pieces(q, mayReadDisk)
 }
 
 // packets encodes each piece as a packet of the feed. It halves a packet until it fits size or has a single message. A
