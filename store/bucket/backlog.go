@@ -39,7 +39,7 @@ func KeepLocal(a *store.Archive) time.Duration {
 func (u *uploader) backlog(a *store.Archive) *Backlog {
 	b := &Backlog{Bucket: u.client.opts.URL}
 	for f := range filesOf(a) {
-		if !u.awaits(f) {
+		if !u.awaitsUpload(f) {
 			continue
 		}
 		b.Segments++

@@ -28,7 +28,7 @@ func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
 	dir, _ := a.Disk()
 	due := map[string]bool{}
 	for f := range filesOf(a) {
-		if u.awaits(f) && dir.Missing(disk.JournalName(f.Number)) {
+		if u.awaitsUpload(f) && dir.Missing(disk.JournalName(f.Number)) {
 			due[f.Name] = true
 		}
 	}
@@ -87,7 +87,7 @@ func (u *uploader) confirm(a *store.Archive, sent []*transfer) (failure error) {
 	for _, t := range sent {
 		err := noteUpload(t.file, t.upload)
 		if err == nil {
-			u.lost.Delete(t.file.Name)
+			u.lostByBucket.Delete(t.file.Name)
 		}
 		if failure == nil {
 			failure = err

@@ -107,8 +107,8 @@ func (u *uploader) findLost(a *store.Archive, l listing) {
 		case f.State == store.Moved:
 			u.client.Forget(*f.Upload) // No local copy is left. The cache would hide that loss from an import.
 		default:
-			u.lost.Store(f.Name, true)
-			u.lost.Store(f.View.Ref(), true)
+			u.lostByBucket.Store(f.Name, true)
+			u.lostByBucket.Store(f.View.Ref(), true)
 		}
 	}
 }

@@ -41,15 +41,18 @@ const (
 //  4. the statements, which list the messages of these segments
 //
 // A local copy is removed only after its object was read back and compared.
+//
+// A node is one archive that uploads. It writes below its own ID in the bucket. A hold forbids the deletion of a recording, and a
+// statement is a signed list of hashes for an auditor.
 type uploader struct {
-	client      *client
-	running     sync.WaitGroup
-	started     bool // it runs in the background
-	lastFailure background.LastFailure
-	lost        sync.Map // a set of the uploaded segments that the bucket has lost: their names, and their store.Refs
+	client       *client
+	running      sync.WaitGroup
+	started      bool // it runs in the background
+	lastFailure  background.LastFailure
+	lostByBucket sync.Map // the uploaded segments that the bucket has lost, as a set of their names and their store.Refs
 
-	announcing  chan struct{} // a lock for announceErr, whose wait can be interrupted
-	announceErr error         // of the last attempt
+	announcing  chan struct{} // a lock for announceErr; it is a channel so that the wait for it can be interrupted
+	announceErr error         // the result of the last attempt to create the node's directory in the bucket
 
 	// mu guards the fields below, and allows one pass at a time in this process.
 	// The lock of disk.UploadDir does the same among processes.
@@ -65,9 +68,10 @@ type uploader struct {
 
 // hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
 func (u *uploader) hasWork(a *store.Archive, x *store.CachedInfo) bool {
-	_, hasLost := u.lost.Load(x.Ref())
-	awaits := slices.ContainsFunc(x.OnDisk.Targets, func(url string) bool { return url != u.client.opts.URL })
-	return hasLost || awaits || u.isOld(a, x.OnDisk.Oldest.Time())
+	_, hasLost := u.lostByBucket.Load(x.Ref())
+	// Targets has the URLs to which the local segments were uploaded, and "" for a segment without a copy.
+	lacksCopy := slices.ContainsFunc(x.OnDisk.Targets, func(url string) bool { return url != u.client.opts.URL })
+	return hasLost || lacksCopy || u.isOld(a, x.OnDisk.Oldest.Time())
 }
 
 // uploaderOf returns nil unless the archive was opened with Options.URL.
@@ -85,7 +89,8 @@ func (u *uploader) start(a *store.Archive) {
 	u.running.Go(func() {
 		background.Schedule{Every: uploadEvery, Longest: maxUploadDelay}.Run(ctx, func() (failed bool) {
 			err := u.uploadOnce(ctx, a, nil)
-			if err == nil || err == store.ErrLocked || ctx.Err() != nil || errors.Is(err, store.ErrClosed) {
+			isClosing := ctx.Err() != nil || errors.Is(err, store.ErrClosed)
+			if err == nil || err == store.ErrLocked || isClosing {
 				return false
 			}
 			u.client.opts.Log.Warn("an upload failed and is retried; the local copies are kept", "err", err)
@@ -164,6 +169,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
+	// Load the recordings that have work. The steps below see only the recordings that are in memory (resident).
 	if err := a.Resident().UpdateNeeded(func(x *store.CachedInfo) bool { return u.hasWork(a, x) }); err != nil {
 		return nil, err
 	}
@@ -173,6 +179,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	// The audit log comes first, because it has the holds, and the hashes of these segments.
 	due := u.dueSegments(a)
 	auditErr := u.uploadAudit(ctx, a)
+	// If the bucket's copy of the log has other lines than ours, nothing may be uploaded under this ID. The caller takes a new one.
 	if isOutage(auditErr) || u.hasOtherHistory(a, auditErr) {
 		return nil, auditErr
 	}
@@ -186,6 +193,7 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	if err != nil {
 		return cmp.Or(auditErr, fileErr), err
 	}
+	// The log has gained the lines that confirm these segments.
 	if auditErr == nil {
 		auditErr = u.uploadAudit(ctx, a)
 	}
@@ -199,8 +207,8 @@ func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress
 	return cmp.Or(auditErr, fileErr, holdErr, statementErr), err
 }
 
-// isOutage is false for a refused request. A missing permission for the audit log or for
-// holds must not stop the uploads of segments.
+// isOutage reports whether the bucket cannot be reached. It is false for a refused request. A missing permission
+// for the audit log or for holds must not stop the uploads of segments.
 func isOutage(err error) bool {
 	return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err)
 }
@@ -219,7 +227,7 @@ func eachFile(ctx context.Context, a *store.Archive, step func(store.File) (stop
 			return fileErr, ctx.Err()
 		case stop:
 			return fileErr, err
-		case err != nil && err != store.ErrStale:
+		case err != nil && err != store.ErrStale: // A stale file was sealed or pruned meanwhile, which is no failure.
 			if fileErr == nil {
 				fileErr = fmt.Errorf("%s: %w", f.Name, err)
 			}
@@ -248,7 +256,8 @@ func checkHoldIsLogged(v *store.View) error {
 	if !v.Protection().Unlogged {
 		return nil
 	}
-	return v.Change(func(c *store.Change) error { // Another process may be in the middle of a release.
+	// Check again under the lock of the recording, because another process may be in the middle of a release.
+	return v.Change(func(c *store.Change) error {
 		if !c.Protection().Unlogged {
 			return nil
 		}
@@ -256,19 +265,21 @@ func checkHoldIsLogged(v *store.View) error {
 	})
 }
 
-// awaits reports whether a segment has yet to be uploaded.
-func (u *uploader) awaits(f store.File) bool {
-	_, isLost := u.lost.Load(f.Name)
+// awaitsUpload reports whether a segment has yet to be uploaded.
+func (u *uploader) awaitsUpload(f store.File) bool {
+	_, isLost := u.lostByBucket.Load(f.Name)
 	return isLost || f.AwaitsUpload(u.client.opts.URL)
 }
 
+// noteUpload appends the state of a segment's copy to the manifest of its recording.
 func noteUpload(f store.File, upload history.Upload) error {
 	return f.View.Change(func(c *store.Change) error { return c.Append(history.Entry{Uploaded: &upload}) })
 }
 
 // isInTarget reports whether this directory has uploaded a segment to Options.URL.
 func (u *uploader) isInTarget(f store.File) bool {
-	return f.Upload != nil && f.Upload.URL == u.client.opts.URL && f.Rank == 0
+	isOfThisDirectory := f.Rank == 0 // Only files that were listed in a bucket have a rank.
+	return f.Upload != nil && f.Upload.URL == u.client.opts.URL && isOfThisDirectory
 }
 
 // updateLegalHold makes the object store's own legal hold on an uploaded segment follow the hold of its recording.
@@ -285,7 +296,8 @@ func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
 	return noteUpload(f, upload)
 }
 
-// isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment.
+// isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment. It spares a file that a user has
+// restored after a prune of the bucket, and a recording that is or may be on hold.
 func (u *uploader) isDueForRemoval(f store.File) bool {
 	if f.State != store.Uploaded || !u.isInTarget(f) || u.restored.isKept[f.Name] {
 		return false
@@ -293,6 +305,7 @@ func (u *uploader) isDueForRemoval(f store.File) bool {
 	return u.isOld(f.View.Archive(), f.Sealed) && f.View.Protection().Err() == nil
 }
 
+// isOld reports whether a segment that was sealed at this time has outlived Options.KeepLocal. The value 0 keeps all.
 func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
 	keep := u.client.tuned.Load().KeepLocal
 	return keep != 0 && a.Now().Sub(sealed) >= keep
@@ -306,6 +319,7 @@ func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 		return err
 	}
 	dir, _ := f.View.Archive().Disk()
+	// The bucket has deleted its copy on purpose. The local file is deleted too, unless a user has restored it.
 	if t.pruned {
 		if isKept, err := u.restored.keep(dir, f); isKept || err != nil {
 			return err
@@ -313,7 +327,7 @@ func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 	}
 	upload := t.upload
 	return f.View.Change(func(c *store.Change) error {
-		if c.Protection().Err() != nil {
+		if c.Protection().Err() != nil { // A hold has arrived, or may have.
 			return nil
 		}
 		// The file is deleted before the manifest says so, because only that order works on a full disk.
@@ -321,7 +335,7 @@ func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 		if err := dir.RemoveDurably(f.Name, disk.Copied(nil)); err != nil { // secure has read the copy back.
 			return err
 		}
-		upload.Moved = true
+		upload.Moved = true // Only the copy in the bucket is left.
 		return c.Append(history.Entry{Uploaded: &upload})
 	})
 }

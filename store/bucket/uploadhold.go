@@ -11,16 +11,17 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A hold on a node must also protect the copies in its bucket, which another machine may prune. Such a prune knows only the
-// holds in the uploaded audit logs. So the commands hold and release upload the log at once, and report success only if the
-// bucket then shows the change.
+// A hold forbids the deletion of a recording. It must also protect the copies in the bucket, which another machine may prune.
+// Such a prune knows only the holds in the uploaded audit logs. So `moldtape hold` and `moldtape release` upload the log at
+// once, and report success only if the bucket then shows the change.
 
 // UploadHold is Upload after a hold or a release of a local recording. It returns nil only if
 // each bucket with segments of the recording then shows the same state. To find that out, it
 // reads the buckets as a prune does.
 func UploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
-	// The directories are also collected before the upload. With a mistyped URL, it makes the manifest forget the right bucket.
+	// The directories are collected both before and after the upload, because an upload to a mistyped URL makes the manifest
+	// forget the right bucket.
 	dirs := map[string][]string{}
 	addUploadedDirs(dirs, v)
 	if err := UploadLog(ctx, a); err != nil {
@@ -29,7 +30,7 @@ func UploadHold(ctx context.Context, v *store.View) error {
 	addUploadedDirs(dirs, v)
 	isHeld := v.Protection().Hold != nil
 	o := clientOf(a).opts
-	o.Names = []string{v.Ref().String()}
+	o.Names = []string{v.Ref().String()} // Only this recording is needed from the bucket.
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
 		if err := checkHeld(url, o, dirs[url], isHeld); err != nil {
 			return err
@@ -50,29 +51,31 @@ func UploadLog(ctx context.Context, a *store.Archive) error {
 // addUploadedDirs adds the directories of the copies on which a recording relies, by the
 // URL of their bucket.
 func addUploadedDirs(dirs map[string][]string, v *store.View) {
-	uploads := v.Archive().Uploads()
+	reliesOnUploads := v.Archive().Uploads()
 	for f := range v.Files() {
-		if f.State == store.Moved || f.State == store.Uploaded && uploads {
+		isOnlyInBucket := f.State == store.Moved
+		if isOnlyInBucket || f.State == store.Uploaded && reliesOnUploads {
 			dirs[f.Upload.URL] = append(dirs[f.Upload.URL], path.Dir(f.Upload.Key))
 		}
 	}
 }
 
-// checkHeld checks the recordings of a bucket that have a part in one of dirs. They must be
-// on hold if want is true, and else released.
-func checkHeld(url string, o Options, dirs []string, want bool) error {
+// checkHeld checks the recordings of a bucket that have segments in one of dirs. They must be
+// on hold if wantsHold is true, and else released.
+func checkHeld(url string, o Options, dirs []string, wantsHold bool) error {
 	c, err := openBackend(url, o)
 	if err != nil {
 		return err
 	}
 	defer c.archive.Close()
 	for _, v := range c.views.Views() {
+		// A part is the directory into which one archive has uploaded its segments of the recording.
 		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
 		switch hold := v.Protection().Hold; {
 		case !isOurs:
-		case want && hold == nil:
+		case wantsHold && hold == nil:
 			return fmt.Errorf("%s has segments of it as %v, and shows no hold for them", url, v.Ref())
-		case !want && hold != nil:
+		case !wantsHold && hold != nil:
 			return fmt.Errorf("%s has segments of it as %v, and still shows the hold %q", url, v.Ref(), hold.Reason)
 		}
 	}

@@ -1,7 +1,7 @@
 // Package cache keeps results beside a recording that can be computed again from its
-// messages, such as checkpoints of order books. Unlike a snapshot, these files are not
+// messages, such as checkpoints of order books. Unlike an application's snapshot, these files are not
 // audited, verified, synced or uploaded. Only an archive in a directory has them.
-// Its writer deletes them when space is short.
+// The archive's writer deletes them when space is short.
 //
 // A result becomes wrong if its messages change, for example when a repair fills a hole. So the name of each file
 // has a hash of the files from which it was computed ([OriginOf]), and a file with another hash is never read.
@@ -49,6 +49,7 @@ type File struct {
 // of the journal in which it was first written. So the hash stays the same after a seal or a prune.
 func OriginOf(v *store.View, q moldcast.Seq) string {
 	var magics []record.Magic
+	// Segments includes the pruned files, and Files includes those that are not sealed yet. Compact removes the duplicates.
 	for _, f := range slices.Concat(v.Segments(), slices.Collect(v.Files())) {
 		if f.Messages > 0 && f.Bounds.First < q {
 			magics = append(magics, f.Journal)
@@ -59,11 +60,12 @@ func OriginOf(v *store.View, q moldcast.Seq) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// nameOf returns the name that a file must have to be valid now.
 func nameOf(v *store.View, f File) string {
 	return fmt.Sprintf("%d-%s.%s%s", f.Seq, f.Label, OriginOf(v, f.Seq), suffix)
 }
 
-// parseName also accepts the name of a temporary file.
+// parseName reads the sequence and the label from the name of a cache file. It also accepts the name of a temporary file.
 func parseName(name string) (f File, ok bool) {
 	stem, _, _ := strings.Cut(name, ".")
 	number, label, _ := strings.Cut(stem, "-")
@@ -93,14 +95,14 @@ func List(v *store.View) (files []File) {
 	dir, all, _ := namesUpTo(v, All) // Without the cache, a reader is only slower.
 	activity := v.Activity()
 	// If another process writes the recording, a name that looks outdated here may come from files that v lacks so far.
-	knowsAllFiles := activity.Writing == activity.Local
+	isWrittenElsewhere := activity.Writing != activity.Local // Writing means by any process, and Local means by this one.
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch f := all[name]; {
 		case name == v.Ref().File(nameOf(v, f)):
 			size, _ := dir.Size(name) // Read reports the error.
 			f.Bytes = max(0, size-crc32.Size)
 			files = append(files, f)
-		case strings.HasSuffix(name, suffix) && knowsAllFiles:
+		case strings.HasSuffix(name, suffix) && !isWrittenElsewhere: // It is outdated. A temporary file has another suffix.
 			_ = dir.Remove(name)
 		}
 	}

@@ -8,13 +8,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// The file "verdicts" in the root of an archive caches the last verdict on each day, so that other processes can show it
-// without verifying the day again. Package verify defines its content. This file only reads and replaces it.
+// The file "verdicts" in the root of an archive caches the last verdict on each day, such as "complete", so that other
+// processes can show it without verifying the day again. Package verify defines its content.
+// This file only reads and replaces it.
 
 // verdictsMu excludes the other goroutines of this process, while the lock of the file excludes other processes.
 var verdictsMu sync.Mutex
 
-// ReadVerdicts decodes the file into a pointer, if it is intact.
+// ReadVerdicts decodes the file into content, which must be a pointer. It fails if the file is missing or damaged.
 func ReadVerdicts(a *store.Archive, content any) error {
 	dir, err := a.Disk()
 	if err != nil {

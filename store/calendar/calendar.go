@@ -27,9 +27,11 @@ import (
 // A writer appends changes of the hours to the audit log, and applies them to its own Calendars, so that later decisions see
 // them. After its first error, it writes nothing, and the caller checks err once at the end.
 type writer struct {
+	// Calendars has the hours of the configuration (Given), and the changes in the audit log (Stored). Of(channel) combines both.
 	store.Calendars
+
 	archive *store.Archive
-	by      string
+	by      string // the person who corrects hours, or ""
 	err     error
 }
 
@@ -39,6 +41,7 @@ func newWriter(a *store.Archive) *writer {
 	return w
 }
 
+// write stores one change of a channel's hours.
 func (w *writer) write(channel string, c hours.Change) {
 	c.Stored = w.Now
 	w.Add(channel, c)
@@ -47,7 +50,7 @@ func (w *writer) write(channel string, c hours.Change) {
 	e.Calendar, _ = json.Marshal(c.Calendar) // All fields can be encoded.
 	e.Reason = fmt.Sprintf("%s: %s", channel, c.Describe(c.Last))
 	if c.IsCorrection() {
-		e.Event = history.AuditHoursCorrected // Version 1.1 would apply the other event to all dates.
+		e.Event = history.AuditHoursCorrected // Version 1.1 would apply an AuditHours entry to all dates.
 		e.Reason += "; " + c.Correction
 	}
 	if w.err == nil {
@@ -55,7 +58,7 @@ func (w *writer) write(channel string, c hours.Change) {
 	}
 }
 
-// newest returns at least the last recordings of a channel.
+// newest returns the recordings of a channel around the present time. They include its last one, however old that is.
 func (w *writer) newest(channel string) []store.Info {
 	now := moldcast.StampOf(w.Now)
 	near, err := w.archive.Load(store.Query{Channel: channel, From: now, To: now, WithNeighbours: true, Check: store.OwnLines})
@@ -65,8 +68,9 @@ func (w *writer) newest(channel string) []store.Info {
 	return slices.DeleteFunc(near.Infos(), func(i store.Info) bool { return i.BaseChannel() != channel })
 }
 
-// configured returns the configured calendar of a channel. Default hours may list units (the parts of a feed with their own
-// sequence numbers). They apply to a channel that the file does not list only if its recordings show that it has units.
+// configured returns the configured calendar of a channel. A channel that the configuration does not list gets the default
+// calendar, which may name units (the parts of a feed with their own sequence numbers). Those units are dropped unless the
+// channel's recordings show that its feed has units.
 func (w *writer) configured(channel string) hours.Calendar {
 	c := w.Given.Of(channel)
 	_, isListed := w.Given.Channels[channel]
@@ -83,7 +87,7 @@ func (w *writer) configured(channel string) hours.Calendar {
 func (w *writer) unlistedChannels(listed map[string]hours.Calendar, source string) []string {
 	command, _, _ := strings.Cut(source, " ")
 	// For an import, the same file name proves nothing, because a script may rewrite one file for many imports.
-	isOurs := map[string]bool{source: command == "capture"}
+	isOurs := map[string]bool{source: command == "capture"} // by source
 	// The file may have been renamed, so the earlier source of each listed channel is ours too.
 	for channel := range listed {
 		earlier := w.Of(channel).Newest().Source
@@ -113,10 +117,11 @@ func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, sourc
 	var kept []string // the days that have already opened with other hours
 	for _, channel := range slices.Sorted(maps.Keys(channels)) {
 		given, old := channels[channel], w.Of(channel).Newest()
-		hasMoved := old.IsSet() && old.Source != source
-		if hasMoved || !given.Equal(old.Calendar) {
+		hasOtherSource := old.IsSet() && old.Source != source // Another file or command has stored the old hours.
+		if hasOtherSource || !given.Equal(old.Calendar) {
 			w.write(channel, hours.Change{Calendar: given, Source: source})
 		}
+		// New hours apply only to days that have not opened yet, so today's may still differ from the configured ones.
 		h := w.Of(channel)
 		if today := h.DayAt(w.Now).Date; h.Stored(today).Describe(today) != given.Describe(today) {
 			kept = append(kept, channel+"/"+today)
@@ -144,8 +149,8 @@ type Corrected struct {
 	After   string `json:"after"`
 }
 
-// Correct applies the calendars of Options.Hours to some dates, and returns what has changed. A part that these calendars do
-// not set keeps its stored value; see hours.Calendar.With.
+// Correct applies the calendars of Options.Hours to some dates, and returns what has changed. What these calendars do
+// not set (the hours, holidays or units) keeps its stored value.
 func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, err error) {
 	w := newWriter(a)
 	for _, c := range corrections {
@@ -154,11 +159,12 @@ func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, e
 	return changed, w.err
 }
 
+// correct applies one correction to each channel that it selects. It stores nothing for a channel whose hours stay the same.
 func (w *writer) correct(c Correction) (changed []Corrected) {
 	w.by = c.By
 	channels := w.Channels(c.Channel)
 	if c.Ends && len(channels) == 0 && len(w.newest(c.Channel)) > 0 {
-		channels = []string{c.Channel} // It has never had hours.
+		channels = []string{c.Channel} // The channel has recordings, but has never had hours.
 	}
 	for _, channel := range channels {
 		old := w.Of(channel).Stored(c.Date)
@@ -168,7 +174,8 @@ func (w *writer) correct(c Correction) (changed []Corrected) {
 			change.Last = c.Date
 		}
 		result := Corrected{c.Date, channel, old.Describe(c.Date), change.Describe(c.Date)}
-		if c.Ends && !old.IsSet() && !old.IsCorrection() {
+		wasEndedBefore := !old.IsSet() && old.IsCorrection()
+		if c.Ends && !old.IsSet() && !wasEndedBefore {
 			result.After = "ended" // A channel without hours is still expected to record, so ending it is a change.
 		}
 		if result.Before != result.After {

@@ -42,7 +42,7 @@ func BeforeImport(a *store.Archive, source string) (*Import, error) {
 	return im, err
 }
 
-// hadRecording reports whether a channel had a recording from one time on, and before another.
+// hadRecording reports whether a channel had a recording from one time on, and before another. The channel "" means any.
 func (im *Import) hadRecording(channel string, from, to time.Time) bool {
 	reaches := func(i store.Info) bool { return i.In(channel) && i.Overlaps(from, to) }
 	times := ledger.Times{From: moldcast.StampOf(from), To: moldcast.StampOf(to) - 1}
@@ -52,8 +52,9 @@ func (im *Import) hadRecording(channel string, from, to time.Time) bool {
 // Store stores Options.Hours for the days that these imported recordings have added to the archive.
 func (im *Import) Store(refs []store.Ref) error {
 	w := newWriter(im.archive)
+	// w.Given has the configured hours. A channel is removed if an earlier import has listed it, and this one does not.
 	removed := w.unlistedChannels(w.Given.Channels, im.source)
-	imported := map[string][]hours.Day{}
+	imported := map[string][]hours.Day{} // the days of the imported recordings, by channel
 	for _, ref := range refs {
 		v, err := im.archive.LoadOne(ref, store.FilesOnly)
 		if err != nil {
@@ -75,7 +76,7 @@ func (im *Import) Store(refs []store.Ref) error {
 	for _, channel := range w.Channels("") {
 		i := slices.IndexFunc(added, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) })
 		switch given := w.Given.Channels[channel]; {
-		case i < 0:
+		case i < 0: // No new day is later than what the archive knows about this channel.
 		case slices.Contains(removed, channel):
 			w.end(channel, added[i].Date)
 		case given.IsSet():
@@ -86,6 +87,7 @@ func (im *Import) Store(refs []store.Ref) error {
 	return w.err
 }
 
+// inOrder sorts days, and removes duplicates.
 func inOrder(days []hours.Day) []hours.Day {
 	slices.SortFunc(days, func(a, b hours.Day) int { return a.Begin.Compare(b.Begin) })
 	return slices.Compact(days)
@@ -102,7 +104,7 @@ func (im *Import) isNewest(w *writer, channel, date string) bool {
 // only if the day is new.
 func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (added []hours.Day) {
 	given := w.configured(channel)
-	var kept []string
+	var kept []string // the dates whose stored hours stay, although the configured ones differ
 	for _, d := range days {
 		h := w.Of(channel)
 		old := h.Stored(d.Date)
@@ -118,11 +120,11 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 		case given.Equal(old.Calendar): // These hours are stored already.
 		case wasExpected && !hasSameHours:
 			kept = append(kept, d.Date)
-		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date):
+		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date): // These are the first or the newest hours, so they have no end.
 			im.addHolidaysBefore(w, channel, d.Date)
 			w.write(channel, change)
 		case hasSameHours: // The calendars differ only on other dates.
-		case isNew:
+		case isNew: // An older day gets its hours for that date alone.
 			change.Last = d.Date
 			w.write(channel, change)
 		default:
@@ -140,11 +142,12 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 // verdict of these dates changes.
 func (im *Import) addHolidaysBefore(w *writer, channel, date string) {
 	given := w.configured(channel)
+	// The holidays are the days since the last trading day on which the calendar without holidays (Usual) would trade.
 	usual := hours.History{Given: given.Usual()}
-	traded := hours.History{Given: given}.TradingDayBefore(date)
-	for holiday := usual.TradingDayBefore(date); holiday > traded; holiday = usual.TradingDayBefore(holiday) {
-		_, _, isRequired := w.Of(channel).Stored(holiday).Period(holiday)
-		if !isRequired || !im.isNewest(w, channel, holiday) {
+	lastTraded := hours.History{Given: given}.TradingDayBefore(date)
+	for holiday := usual.TradingDayBefore(date); holiday > lastTraded; holiday = usual.TradingDayBefore(holiday) {
+		_, _, isStoredAsTradingDay := w.Of(channel).Stored(holiday).Period(holiday)
+		if !isStoredAsTradingDay || !im.isNewest(w, channel, holiday) {
 			return
 		}
 		w.write(channel, hours.Change{Calendar: given, First: holiday, Last: holiday, Correction: "the next import lists this holiday"})

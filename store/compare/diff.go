@@ -15,7 +15,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// This file is the core of `moldtape diff`. It compares two sites' recordings of one take, message by message.
+// This file is the core of `moldtape diff`. It compares two sites' recordings of one take (a session up to a restart of its
+// sender), message by message.
 //
 // The sites may have packed the same messages into different packets, and each has its own holes. So a walk reads both sides in
 // step, and cuts the sequence numbers at each edge of a packet or a hole. Within a step, each side has either all messages or
@@ -42,6 +43,7 @@ func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Rep
 			return Report{}, err
 		}
 		report.Recordings = append(report.Recordings, r)
+		// The report gets the worst outcome of its pairs: Differs is worse than Unknown, which is worse than Same.
 		if i == 0 || r.Outcome == Differs || report.Outcome == Same {
 			report.Outcome = r.Outcome
 		}
@@ -49,6 +51,7 @@ func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Rep
 	return report, nil
 }
 
+// everything is the range of all sequence numbers.
 var everything = ledger.Onward(1)
 
 func diffPair(ctx context.Context, p Pair, m *background.Meter) Result {
@@ -57,6 +60,7 @@ func diffPair(ctx context.Context, p Pair, m *background.Meter) Result {
 	}
 	within := cmp.Or(p.Within, everything)
 	w := walk{here: newSide("here", p.Here, within), there: newSide("there", p.There, within), meter: m}
+	// A segment that one site has copied from the other has the same times at both, so it cannot show which is earlier.
 	for _, r := range SharedSegments(p.Here, p.There) {
 		w.result.SharedSegments++
 		w.untimed.Add(r)
@@ -78,11 +82,11 @@ func summaryOf(v *store.View) *store.Summary {
 // message earlier.
 func addUntimed(untimed *moldcast.Set, v *store.View) {
 	for f := range v.Files() {
-		for _, fill := range f.Fills {
+		for _, fill := range f.Fills { // what repairs have added
 			untimed.Add(fill.Seqs())
 		}
 		for _, fill := range f.Imports {
-			if fill.Untimed {
+			if fill.Untimed { // The imported file had no times.
 				untimed.Add(fill.Seqs())
 			}
 		}
@@ -101,16 +105,16 @@ type side struct {
 }
 
 func newSide(name string, v *store.View, within moldcast.Range) *side {
-	origin := moldcast.Seq(v.Info().NeverRecorded + 1)
-	late := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
-	return &side{name: name, view: v, within: within, cursor: v.Scan(max(origin, within.First)), absent: late}
+	origin := moldcast.Seq(v.Info().NeverRecorded + 1) // above 1 if the capture has joined the session late
+	beforeJoin := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
+	return &side{name: name, view: v, within: within, cursor: v.Scan(max(origin, within.First)), absent: beforeJoin}
 }
 
-func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }
+func (s *side) hasMessages() bool { return s.piece.Msgs.Len() > 0 }
 
 // advanceTo makes the packet or the hole at a sequence number the current one, and returns its end.
 func (s *side) advanceTo(at moldcast.Seq) (moldcast.Seq, error) {
-	if !s.holds() && at >= s.absent.Range.Next {
+	if !s.hasMessages() && at >= s.absent.Range.Next {
 		p, err := s.cursor.Next()
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole:
@@ -126,7 +130,7 @@ func (s *side) advanceTo(at moldcast.Seq) (moldcast.Seq, error) {
 		}
 		s.piece = p
 	}
-	if s.holds() {
+	if s.hasMessages() {
 		return s.piece.Range().Next, nil
 	}
 	return s.absent.Range.Next, nil
@@ -138,7 +142,7 @@ func (s *side) errChanged() error {
 
 // consume removes the messages of r from the current packet, and returns them. Within a hole, it returns none.
 func (s *side) consume(r moldcast.Range) (messages moldcast.Messages) {
-	if s.holds() {
+	if s.hasMessages() {
 		messages, s.piece.Msgs = s.piece.Msgs.Split(int(r.Len()))
 		s.piece.First = r.Next
 		s.read += r.Len()
@@ -169,9 +173,9 @@ func (s *side) checkWhole(summary *store.Summary) error {
 // A walk compares two sides. Each step ends at the next edge of a packet or a hole.
 type walk struct {
 	here, there *side
-	untimed     moldcast.Set
-	awaited     uint64 // messages of one side that the other may yet receive
-	leads       leads
+	untimed     moldcast.Set // messages that are left out of leads
+	awaited     uint64       // messages of one side that the other may yet receive
+	leads       leads        // by how much each message arrived earlier here than there
 	meter       *background.Meter
 	result      Result
 }
@@ -200,6 +204,7 @@ func (w *walk) run(ctx context.Context, seqs moldcast.Range) error {
 	return nil
 }
 
+// step compares a range in which each side has either all messages or none.
 func (w *walk) step(r moldcast.Range) {
 	x := w.here.consume(r)
 	y := w.there.consume(r)
@@ -216,7 +221,7 @@ func (w *walk) step(r moldcast.Range) {
 	case bytes.Equal(x.Framed(), y.Framed()):
 		w.addEqual(r)
 	default:
-		for q := r.First; q < r.Next; q++ {
+		for q := r.First; q < r.Next; q++ { // Some message differs, so find out which.
 			w.compareOne(q, x.Next(), y.Next())
 		}
 	}
@@ -243,7 +248,7 @@ func (w *walk) addEqual(r moldcast.Range) {
 	if isRepaired || x.Time == 0 || y.Time == 0 {
 		return
 	}
-	for timed := range w.untimed.Parts(r, false) {
+	for timed := range w.untimed.Parts(r, false) { // the parts of r that are not in the set
 		w.leads.add(int64(y.Time-x.Time), timed.Len())
 	}
 }
@@ -273,7 +278,7 @@ func (w *walk) judge(err error) Result {
 		r.Doubts = append(r.Doubts, "neither side holds a numbered message")
 	}
 	switch {
-	case unequal > w.awaited:
+	case unequal > w.awaited: // Messages that a live side may yet receive prove no difference.
 		r.Outcome = Differs
 	case len(r.Doubts) > 0:
 		r.Outcome = Unknown

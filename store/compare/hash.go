@@ -21,8 +21,8 @@ type RangeHash struct {
 	Hash  [sha256.Size]byte
 }
 
-// Hashes returns a hash for each range that is held within r. It calls read, unless that is
-// nil, with the number of messages of each block.
+// Hashes returns a hash for each range of consecutive messages that the recording has within r.
+// It calls read, unless that is nil, with the number of messages of each block.
 func Hashes(ctx context.Context, v *store.View, r moldcast.Range, read func(messages uint64)) (hashes []RangeHash, err error) {
 	var framed []byte
 	for {
@@ -53,7 +53,8 @@ type Digest struct {
 // Copies receive the bytes that a Digest covers.
 type Copies struct{ Messages, Times io.Writer }
 
-// DigestOf reads the first range that is held within r. That range is empty if there is none.
+// DigestOf hashes the first consecutive messages that the recording has within r, up to the next hole. The range of the result
+// is empty if it has none.
 func DigestOf(ctx context.Context, v *store.View, r moldcast.Range) (Digest, error) {
 	return Copy(ctx, v, r, Copies{io.Discard, io.Discard})
 }
@@ -86,7 +87,7 @@ func appendFramed(b []byte, block []moldcast.Piece) []byte {
 	return b
 }
 
-// appendTimes appends one line for each message.
+// appendTimes appends one line for each message, with the arrival time of its packet.
 func appendTimes(b []byte, block []moldcast.Piece) []byte {
 	for i := range block {
 		start := len(b)
@@ -103,7 +104,8 @@ func rangeOf(block []moldcast.Piece) moldcast.Range {
 	return moldcast.Range{First: block[0].First, Next: block[len(block)-1].Range().Next}
 }
 
-// eachConsecutive visits the packets of the first range that is held within r, and returns that range.
+// eachConsecutive visits the packets of the first consecutive messages that the recording has within r, a block of
+// packets at a time. It returns the range of those messages.
 func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit func([]moldcast.Piece) error) (seen moldcast.Range, _ error) {
 	for block, err := range v.Scan(r.First).HeldBelow(ctx, r.Next) {
 		if err != nil {

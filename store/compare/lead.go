@@ -21,17 +21,18 @@ type Lead struct {
 	P99          float64 `json:"p99_seconds"`
 }
 
-// maxLeads bounds the table of leads. It has room for the 9 leading bits of any values.
+// maxLeads bounds the table of leads. It has room for all int64 values that are rounded to 9 significant bits, so the rounding
+// never gets coarser than that.
 const maxLeads = 1 << 15
 
 // leads counts messages by their lead in ns. It is exact until the table is full. Then it rounds all values to fewer
 // significant bits, until they fit again.
 //
 // measure.Histogram is not used, because it has no negative values and a fixed precision. If one clock is wrong by 10 minutes,
-// its result would be wrong by 17 s.
+// the histogram's result would be wrong by 17 s.
 type leads struct {
 	counts  map[int64]uint64
-	dropped int // A value keeps its 64-dropped leading bits.
+	dropped int // the precision that was given up: each value keeps (64 - dropped) significant bits
 }
 
 func (l *leads) add(lead int64, messages uint64) {

@@ -31,8 +31,8 @@ type Pair struct {
 type Site struct {
 	Archive  *store.Archive
 	All      []*store.View // the recordings of the archive, among which the partners are searched
-	Selected []*store.View
-	Spans    []span.Span // may limit the selected recordings to the messages of a day
+	Selected []*store.View // those that the user wants to compare
+	Spans    []span.Span   // may limit the selected recordings to the messages of a day
 
 	// IsNamed says that the user has chosen the partners, so only selected recordings are paired.
 	IsNamed bool
@@ -50,7 +50,8 @@ func bySession(views []*store.View) map[moldcast.Session][]*store.View {
 
 func (s Site) selects(v *store.View) bool { return v != nil && slices.Contains(s.Selected, v) }
 
-// candidates returns the recordings of a session that may be paired.
+// candidates returns the recordings of a session that may be paired. A redundant recording, whose messages a repair has stored
+// in other takes, is a candidate only if the user has selected it.
 func (s Site) candidates(session moldcast.Session) []*store.View {
 	views := slices.Clone(s.named[session])
 	return slices.DeleteFunc(views, func(v *store.View) bool { return (s.IsNamed || v.Activity().Redundant) && !s.selects(v) })
@@ -69,8 +70,8 @@ func Pairs(ctx context.Context, here, there Site) (pairs []Pair, err error) {
 		isOfOtherPair := func(s span.Span) bool { return s.View != p.Here && s.View != p.There }
 		pairs[i].Within = span.Union(slices.DeleteFunc(slices.Concat(here.Spans, there.Spans), isOfOtherPair))
 	}
-	hasOneName := func(p Pair) bool { return p.Here != nil && p.There != nil && p.Here.Ref() == p.There.Ref() }
-	if isSameArchive(here.Archive, there.Archive) && slices.ContainsFunc(pairs, hasOneName) {
+	hasEqualRefs := func(p Pair) bool { return p.Here != nil && p.There != nil && p.Here.Ref() == p.There.Ref() }
+	if isSameArchive(here.Archive, there.Archive) && slices.ContainsFunc(pairs, hasEqualRefs) {
 		return nil, ErrItself
 	}
 	return pairs, ctx.Err()
@@ -83,7 +84,8 @@ func isSameArchive(a, b *store.Archive) bool {
 }
 
 func pairBySession(ctx context.Context, here, there Site) (pairs []Pair) {
-	// A sender may use one session name on each day, so most pairs need not be read.
+	// A sender may use the same session name every day, so a name may have many recordings. Only the pairs with a selected
+	// recording are read.
 	isWanted := func(x, y *store.View) bool { return here.selects(x) || there.selects(y) }
 	isDone := map[moldcast.Session]bool{}
 	here.named, there.named = bySession(here.All), bySession(there.All)

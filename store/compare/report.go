@@ -20,7 +20,7 @@ const (
 	Differs Outcome = "different" // A message differs, or only one side has it.
 )
 
-// These reasons explain why a side lacks a range that is no hole.
+// These reasons explain why a side lacks a range outside of its recording. A range within it is a hole, with its own reason.
 const (
 	BeforeJoin moldcast.HoleReason = "before_late_join" // The recording begins later.
 	AfterEnd   moldcast.HoleReason = "after_end"        // The recording ends earlier.
@@ -60,10 +60,10 @@ type Spans struct {
 	Messages uint64 `json:"messages"`
 	Ranges   uint64 `json:"ranges"`
 	List     []Span `json:"list,omitempty"`
-	last     Span
+	last     Span   // the latest range, even if List has no room for it
 }
 
-// A Span is a range with both ends inclusive. A side that lacks it has a reason.
+// A Span is a range with both ends inclusive. Here and There say why that side lacks it, and are empty if the side has it.
 type Span struct {
 	FirstSeq moldcast.Seq        `json:"first_seq"`
 	LastSeq  moldcast.Seq        `json:"last_seq"`
@@ -81,7 +81,7 @@ func (s *Spans) add(r moldcast.Range, here, there moldcast.HoleReason) {
 	s.last.LastSeq = r.Next - 1
 	s.Messages += r.Len()
 	if s.Ranges <= MaxSpans {
-		s.List = append(s.List[:s.Ranges-1], s.last)
+		s.List = append(s.List[:s.Ranges-1], s.last) // This appends a new span, or replaces the one that has grown.
 	}
 }
 

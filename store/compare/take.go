@@ -10,21 +10,22 @@ import (
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file decides whether two recordings are the same take, for a repair, a bucket and a diff. A take is one run of a
-// sender's sequence numbers; after a restart, the same numbers mean other messages. A wrong answer would mix two takes in one
+// This file decides whether two recordings are the same take, for a repair, a bucket and a diff. A take lasts until
+// the sender restarts; after that, the same numbers mean other messages. A wrong answer would mix two takes in one
 // recording.
 //
 // Take numbers are local to an archive, and so are channel names and dates as session names. So only the messages decide. The
 // other recording may be remote, so only samples are compared.
 //
 // Two takes may begin alike, and a recording may have continued in another take at each of its doubts, which are the places
-// where the sender may have restarted. So the samples are the highest common messages of each run between the doubts, and also
-// the lowest ones:
+// where the sender may have restarted. The messages between two doubts are called a run. The samples are the highest
+// common messages of each run, and also the lowest common messages of all:
 //
 //	ours      [==========?=====      =========]      ? is a doubt
 //	theirs        [==============================]
 //	compared      ##   ##                  ####
 
+// sampleMessages is the length of each sample.
 const sampleMessages = 256
 
 // An Agreement says how far two recordings are known to be one take. A higher value is a
@@ -40,7 +41,8 @@ const (
 // IsSameTake reports whether common messages show one take.
 func (a Agreement) IsSameTake() bool { return a > Incomparable }
 
-// IsBeyondBeginning reports whether common messages show one take even if the times lie on different days; see moldcast.LongestAlike.
+// IsBeyondBeginning reports whether common messages show one take even if the times lie on different days. The first
+// LongestAlike messages cannot show that, because the sessions of two days may begin with equal messages.
 func (a Agreement) IsBeyondBeginning() bool { return a > Agreement(moldcast.LongestAlike+1) }
 
 // A Match is the result of Takes.
@@ -51,7 +53,7 @@ type Match struct {
 	equal, unequal moldcast.Set
 }
 
-// IsEqualIn reports whether the two have a common message in a run of either, and none that differs. See listing.Recording.Runs.
+// IsEqualIn reports whether a run of either recording has a compared message that is equal, and none that differs.
 func (m Match) IsEqualIn(run moldcast.Range) bool {
 	return m.equal.Overlaps(run) && !m.unequal.Overlaps(run)
 }
@@ -63,14 +65,14 @@ type Reader func(ctx context.Context, want []moldcast.Range, use func(moldcast.P
 // Errors are those of read, and of our disk.
 func Takes(ctx context.Context, ours, theirs *listing.Recording, read Reader) (m Match, err error) {
 	if ours.Feed != theirs.Feed {
-		return m, nil
+		return Match{Agreement: Different}, nil
 	}
 	samples := samplesOf(ours, theirs)
 	if samples.Len() == 0 {
 		return Match{Agreement: Incomparable}, nil
 	}
 	err = read(ctx, samples.Ranges(), func(p moldcast.Piece) error {
-		c, err := Messages(ours.View, p.First, p.Msgs, true)
+		c, err := Messages(ours.View, p.First, p.Msgs, mayReadDisk)
 		if c.Different > 0 {
 			m.unequal.Add(p.Range())
 		} else if c.Same > 0 {
@@ -80,6 +82,7 @@ func Takes(ctx context.Context, ours, theirs *listing.Recording, read Reader) (m
 	})
 	m.Equal = m.equal.Bounds()
 	m.Unequal = m.unequal.Bounds()
+	// Otherwise the Agreement stays Different. The Reader may have added neighbours of the samples, which do not raise it.
 	if err == nil && m.Unequal.Empty() {
 		m.Agreement = max(Incomparable, Agreement(min(m.Equal.Next, samples.Bounds().Next)))
 	}
@@ -98,7 +101,7 @@ func samplesOf(x, y *listing.Recording) (samples moldcast.Set) {
 	}
 	for _, end := range ends {
 		var last moldcast.Range
-		for r := range common.Parts(moldcast.Range{First: 1, Next: end}, true) {
+		for r := range common.Parts(moldcast.Range{First: 1, Next: end}, true) { // the common ranges below end
 			last = r
 		}
 		last.First = last.Next - moldcast.Seq(min(last.Len(), sampleMessages))
@@ -113,7 +116,8 @@ func Window(next moldcast.Seq) moldcast.Range {
 	return moldcast.Range{First: max(next, size+1) - size, Next: next}
 }
 
-// WindowDecides reports whether an equal last Window shows one take, so that a caller with its hashes need not read any message.
+// WindowDecides reports whether an equal last Window shows one take, so that a caller with its hashes need not read any
+// message. That is so if neither recording has a doubt, and so consists of one run.
 func WindowDecides(x, y *store.View) bool {
 	return x.Feed() == y.Feed() && len(x.Info().Doubts)+len(y.Info().Doubts) == 0
 }
@@ -127,7 +131,7 @@ func Agree(ctx context.Context, x, y *store.View) (Agreement, error) {
 	}
 	for {
 		ofX, ofY := listing.Describe(x), listing.Describe(y)
-		ofX.Held = x.Coverage() // Unlike a list, this has even the smallest holes.
+		ofX.Held = x.Coverage() // A listing may leave out the smallest holes, and Coverage does not.
 		ofY.Held = y.Coverage()
 		m, err := Takes(ctx, ofX, ofY, read)
 		// A damaged message leaves the coverage when it is read, so the next try compares others.
@@ -166,7 +170,8 @@ func readBlocks(ctx context.Context, v *store.View, want []moldcast.Range, use f
 // One that cannot be read is Incomparable, so that it does not hide the others. The caller checks ctx.
 func Best(ctx context.Context, v *store.View, candidates []*store.View) (best []*store.View, furthest Agreement) {
 	for _, other := range candidates {
-		if len(SharedSegments(v, other)) > 0 { // That also works if nothing of v can be read, not even its feed.
+		// A common file proves one take, even if nothing of v can be read, not even its feed.
+		if len(SharedSegments(v, other)) > 0 {
 			return []*store.View{other}, Agreement(ledger.MaxSeq)
 		}
 		if v.Feed() != other.Feed() {

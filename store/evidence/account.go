@@ -15,24 +15,26 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file writes the main part of a statement: one account for each recording that has changed since the earlier statements.
+// This file writes the main part of a statement, the signed text for an auditor. It has one account for each recording that
+// has changed since the earlier statements.
+//
 // An account lists the new ranges of sealed messages with their hashes, and gives the recording's current state, such as its
 // verdict and its holes.
 //
-// Each message is listed once in the whole chain. So a daily statement reads only the new segments, however large the archive
-// is.
+// A message is called listed once a statement has its hash. That happens once in the whole chain of statements. So a daily
+// statement reads only the new segments, however large the archive is.
 
 // A subject is a recording that the next statement may have to describe. It is in the archive, in the earlier statements, or in
 // both.
 type subject struct {
-	ref    store.Ref
-	view   *store.View         // nil if it has vanished without a trace
-	stated statement.Recording // what the earlier statements say about it
-	parts  []part              // the ranges that no statement lists yet
+	ref      store.Ref
+	view     *store.View         // nil if it has vanished without a trace
+	stated   statement.Recording // what the earlier statements say about it
+	unlisted []unlistedRange     // the ranges that no statement lists yet
 }
 
-// A part is a range that is to be listed, with the segment from which it is read.
-type part struct {
+// An unlistedRange is a range that is to be listed, with the segment from which it is read.
+type unlistedRange struct {
 	seqs moldcast.Range
 	file *store.File
 }
@@ -42,7 +44,7 @@ type part struct {
 func (s *signer) addAccounts(ctx context.Context) error {
 	subjects := s.subjects()
 	for _, x := range subjects {
-		for _, p := range x.parts {
+		for _, p := range x.unlisted {
 			s.meter.Total += p.seqs.Len()
 		}
 	}
@@ -58,6 +60,7 @@ func (s *signer) addAccounts(ctx context.Context) error {
 	return nil
 }
 
+// subjects returns the recordings of the earlier statements and of the archive, in order.
 func (s *signer) subjects() []*subject {
 	all := map[store.Ref]*subject{}
 	for ref, stated := range s.chain.Recordings {
@@ -69,39 +72,40 @@ func (s *signer) subjects() []*subject {
 			x = &subject{ref: v.Ref()}
 		}
 		x.view = v
-		x.parts = unlistedParts(v, &x.stated.Listed)
+		x.unlisted = unlistedRanges(v, &x.stated.Listed)
 		all[x.ref] = x
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *subject) int { return a.ref.Compare(b.ref) })
 }
 
-// unlistedParts returns the sealed ranges that are held and not listed, in order. It cuts them at the edges of all segments.
+// unlistedRanges returns the sealed ranges that are stored and not listed, in order. It cuts them at the edges of all segments.
 // Retention deletes whole segments, so it then never removes only a part of a listed range, whose rest could no longer be
 // checked.
-func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
-	open := moldcast.SetOf(v.Coverage())
+func unlistedRanges(v *store.View, listed *moldcast.Set) (parts []unlistedRange) {
+	remaining := moldcast.SetOf(v.Coverage())
 	for _, r := range listed.Ranges() {
-		open.Remove(r)
+		remaining.Remove(r)
 	}
 	segments := slices.DeleteFunc(v.Segments(), func(f store.File) bool { return f.State == store.Pruned })
 	edges := edgesOf(segments)
 	for i := range slices.Backward(segments) { // If two segments have a message, readers use the later segment.
 		for _, r := range segments[i].Ranges {
-			for rest := range open.Parts(r.Seqs(), true) {
-				open.Remove(rest)
+			for rest := range remaining.Parts(r.Seqs(), true) { // the remaining messages of this range
+				remaining.Remove(rest)
 				for !rest.Empty() {
-					edge, _ := slices.BinarySearch(edges, rest.First+1)
+					edge, _ := slices.BinarySearch(edges, rest.First+1) // the first edge above rest.First
 					seqs := moldcast.Range{First: rest.First, Next: min(rest.Next, edges[edge])}
-					parts = append(parts, part{seqs, &segments[i]})
+					parts = append(parts, unlistedRange{seqs, &segments[i]})
 					rest.First = seqs.Next
 				}
 			}
 		}
 	}
-	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.seqs.First, b.seqs.First) })
+	slices.SortFunc(parts, func(a, b unlistedRange) int { return cmp.Compare(a.seqs.First, b.seqs.First) })
 	return parts
 }
 
+// edgesOf returns the sorted sequences at which a range of any segment begins or ends.
 func edgesOf(segments []store.File) (edges []moldcast.Seq) {
 	for _, f := range segments {
 		for _, r := range f.Ranges {
@@ -114,7 +118,7 @@ func edgesOf(segments []store.File) (edges []moldcast.Seq) {
 
 // addAccount hashes the new ranges of a recording, and adds its account to the next statement if anything has changed.
 func (s *signer) addAccount(ctx context.Context, x *subject) error {
-	stored, files, err := s.hashParts(ctx, x)
+	stored, files, err := s.hashUnlisted(ctx, x)
 	if err != nil {
 		return err
 	}
@@ -144,12 +148,12 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 }
 
 // reportLosses tells the user about the messages that no auditor can get. A listed range that has vanished is reported by each
-// run. Messages that were never listed are reported only once, because not even a prune would end that report.
+// call of Sign. Messages that were never listed are reported only once, because not even a prune could end a repeated report.
 func (s *signer) reportLosses(x *subject, now recordingState) {
 	var vanished, pruned moldcast.Set
 	for _, line := range now.lines {
 		wasListed := x.stated.Listed.Contains(line.Range.First)
-		isNew := !x.stated.Has(line.Kind, line.Range)
+		isNew := !x.stated.Has(line.Kind, line.Range) // No earlier statement has this line.
 		switch {
 		case line.Kind == statement.Vanished && (wasListed || isNew):
 			vanished.Add(line.Range)
@@ -165,10 +169,10 @@ func (s *signer) reportLosses(x *subject, now recordingState) {
 	}
 }
 
-// hashParts returns the new ranges with their hashes, and the segment of each. If it finds damage within a part, it lists the
+// hashUnlisted returns the new ranges with their hashes, and the segment of each. If it finds damage within a range, it lists the
 // intact ranges on both sides.
-func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.Stored, files []*store.File, _ error) {
-	for _, p := range x.parts {
+func (s *signer) hashUnlisted(ctx context.Context, x *subject) (stored []statement.Stored, files []*store.File, _ error) {
+	for _, p := range x.unlisted {
 		for rest := p.seqs; !rest.Empty(); {
 			d, err := compare.DigestOf(ctx, x.view, rest)
 			if err != nil {
@@ -188,6 +192,7 @@ func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.
 
 // checkFiles keeps a changed file from getting a good verdict. It always checks the segments that were read for this statement.
 // If the verdict has improved, it also reads the seals of the others, because an edited manifest could hide an earlier doubt.
+// A seal is the description inside a segment, of which the manifest has a copy.
 func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.Verdict) error {
 	isRead := map[string]bool{}
 	for _, f := range read {
@@ -207,14 +212,15 @@ func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.
 
 // originOf says which command has written a segment.
 func originOf(f *store.File) string {
+	isRepaired := len(f.Fills) > 0
 	switch {
-	case f.IsCaptured() && len(f.Fills) > 0:
+	case f.IsCaptured() && isRepaired:
 		return "captured and repaired"
 	case f.IsCaptured():
 		return "captured"
 	case len(f.Imports) > 0:
 		return "imported"
-	case len(f.Fills) > 0:
+	case isRepaired:
 		return "repaired"
 	}
 	return "of unknown origin"

@@ -25,6 +25,7 @@ import (
 
 // This file writes the folder that an auditor gets. It has the whole chain of signed statements, two plain files for each
 // listed range (the messages, and their arrival times), and the script check.sh, which checks all that without moldtape.
+// A range is listed if a statement has its hashes. Only such ranges can be exported, because nothing proves the others.
 //
 // The operator should learn of a failing check before the auditor does. So the export compares each file with its hash, and
 // reports as a problem whatever will make check.sh fail.
@@ -46,11 +47,11 @@ type Exported struct {
 	IsStamped  bool     `json:"stamped"`
 	Recordings []Stated `json:"recordings"` // Messages counts those in the folder
 
-	// Problems say why check.sh fails, or why it shows less than the archive knows. Notes do not.
+	// Problems say why check.sh fails, or why it shows less than the archive knows. Notes are only for information.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
 
-	Report []*verify.Day     `json:"report,omitempty"` // see CompareHours
+	Report []*verify.Day     `json:"report,omitempty"` // the days as they are judged now; CompareHours sets it
 	hours  map[string]string // the verdicts on trading hours that the statements have, by hoursKey
 }
 
@@ -76,7 +77,8 @@ func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder stri
 }
 
 // Required returns the recordings of an archive that check.sh requires for the days that begin
-// at these times. The archive may assign one to fewer days, once a repair has filled a loss.
+// at these times. It takes the days of a recording from the statements, as check.sh does. The archive itself may assign
+// the recording to fewer days, once a repair has filled a loss.
 func Required(ctx context.Context, a *store.Archive, days []time.Time) ([]store.Ref, error) {
 	if len(days) == 0 {
 		return nil, nil
@@ -85,7 +87,8 @@ func Required(ctx context.Context, a *store.Archive, days []time.Time) ([]store.
 	if err != nil {
 		return nil, err
 	}
-	chain, err := statement.Read(ctx, files, func(store.Ref) bool { return false })
+	needsDetails := func(store.Ref) bool { return false }
+	chain, err := statement.Read(ctx, files, needsDetails)
 	if err != nil {
 		return nil, err
 	}
@@ -128,14 +131,14 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 	if err != nil {
 		return nil, err
 	}
-	differs, err := x.chain.CompareWithLog(x.files)
+	changedPart, err := x.chain.CompareWithLog(x.files)
 	if err != nil {
 		return nil, err
 	}
 	if len(x.chain.Faults) > 0 {
 		return nil, brokenError(x.chain)
 	}
-	if differs != 0 {
+	if changedPart != 0 { // It is the number of the first statement whose part of the audit log has changed.
 		x.problemf("the audit log was changed, and no statement records that; %s", signFirst)
 	}
 	x.recordings, err = x.archive.Load(store.Query{Refs: refs})
@@ -146,7 +149,7 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 		if r := x.chain.Recordings[ref]; r != nil {
 			stated = append(stated, ref)
 			x.meter.Total += r.Listed.Count()
-		} else if s := stateOf(x.recordings.View(ref), statement.Recording{}); !s.isIdle {
+		} else if s := stateOf(x.recordings.View(ref), statement.Recording{}); !s.isIdle { // An idle one never had a message.
 			x.problemf("%v is left out, because no statement has it; %s", ref, signFirst)
 		}
 	}
@@ -200,7 +203,8 @@ func (x *exporter) writeAll(ctx context.Context, refs []store.Ref) error {
 	return unix.Syncfs(int(folder.Fd())) // A lossy recording has too many files for a sync of each.
 }
 
-// path returns the place of a file that statements call name. The script check.sh reverses the escapes.
+// path returns the place of a file that statements call name. It escapes each element of the name, so that the folder can be
+// copied to Windows. The script check.sh reverses the escapes.
 func (x *exporter) path(name string) string {
 	path := x.result.Folder
 	for part := range strings.SplitSeq(name, "/") {
@@ -212,6 +216,7 @@ func (x *exporter) path(name string) string {
 	return path
 }
 
+// copyStatements copies all files of each statement (a link of the chain), and reports missing timestamps and changed keys.
 func (x *exporter) copyStatements(ctx context.Context) error {
 	links := x.chain.Links
 	x.result.Statements = len(links)
@@ -243,7 +248,7 @@ func (x *exporter) copyStatements(ctx context.Context) error {
 // findDays sets the days that the auditor can pass to check.sh. The script fails on a gap, which is a too long pause between
 // two timestamps. So these are the days without a gap around the last statement that mentions the recordings.
 func (x *exporter) findDays(refs []store.Ref) {
-	var needed uint64
+	var needed uint64 // the number of the last statement that mentions one of the recordings
 	for _, ref := range refs {
 		needed = max(needed, x.chain.Recordings[ref].Mentioned)
 	}
@@ -258,6 +263,7 @@ func (x *exporter) findDays(refs []store.Ref) {
 	}
 	for _, gap := range slices.Backward(x.chain.Gaps()) {
 		x.notef("%v", gap)
+		// A gap after the needed statement ends the days, and a gap before it moves their beginning.
 		if gap.After.Number > needed {
 			last = gap.Before.Stamped.AddDate(0, 0, -1) // No gap may begin within the last day.
 		} else if gap.After.Stamped.After(first) {
@@ -315,6 +321,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		}
 		x.meter.Add(want.Range.Len())
 	}
+	// The result shows the verdict that was signed. The current one is needed to tell whether that is outdated.
 	current := *stated
 	current.State = nil // Ignore the prunes that statements record; only messages that are absent now count as pruned.
 	now := stateOf(v, current)
@@ -329,15 +336,15 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 // reportOutdated says if the archive knows more about a recording than the folder shows.
 func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict) {
 	ref := v.Ref()
-	// A later prune makes a verdict intact too, but writeRange has reported that.
+	// A verdict that is worse but still sound may be due to a later prune, which writeRange has reported already.
 	if isBetter(shown.Verdict, now) && !now.Sound() {
 		x.problemf("%v is %s now, but its statement says %s; %s", ref, now, shown.Verdict, signFirst)
 	}
 	switch {
-	case shown.Unlisted == 0:
-	case len(unlistedParts(v, &x.chain.Recordings[ref].Listed)) > 0:
+	case shown.Unlisted == 0: // The statements list all stored messages.
+	case len(unlistedRanges(v, &x.chain.Recordings[ref].Listed)) > 0: // Some unlisted messages are sealed, so Sign could list them.
 		x.result.Problems = append(x.result.Problems, unlistedProblem(ref))
-	case v.Info().State == store.Live: // No further run could list all of them.
+	case v.Info().State == store.Live: // Messages keep arriving, so no further statement could list all of them.
 		x.notef("%v is live, and its newest messages are left out", ref)
 	default:
 		x.problemf("%v has messages that are not sealed yet, and they are left out; after their seal, %s", ref, signFirst)
@@ -348,7 +355,8 @@ func unlistedProblem(ref store.Ref) string {
 	return fmt.Sprintf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)
 }
 
-// writeRange writes the two files of a listed range, unless some of its messages are missing.
+// writeRange writes the two files of a listed range, unless some of its messages are missing. The fate says what has become of
+// the range since it was listed: Pruned, Vanished, Replaced, or "" if nothing.
 func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement.Stored, fate statement.Kind) (isWritten bool, err error) {
 	ref, stated := v.Ref(), x.chain.Recordings[v.Ref()]
 	if fate == statement.Pruned {
@@ -366,13 +374,13 @@ func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement
 	})
 	switch {
 	case err != nil:
-	case got.Range != want.Range:
+	case got.Range != want.Range: // Some messages are missing.
 		now := verify.AvailabilityOf(v) // Only the reading may have shown a prune.
 		x.reportAbsent(v, want, now.FateOf(want))
 		return false, errors.Join(os.Remove(x.path(messages)), os.Remove(x.path(times)))
 	case got.Hash != want.Messages:
 		x.problemf("%s differs from its hash in statement %d: the messages were changed", messages, want.Statement)
-	case got.Times == want.Times:
+	case got.Times == want.Times: // Both files match their hashes.
 	case stated.Has(statement.Replaced, want.Range):
 		x.notef("%s is left out, because a repair has replaced some of those times", times)
 		err = os.Remove(x.path(times))
@@ -390,7 +398,7 @@ func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate state
 		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and `moldtape repair` with a backup", ref, want.Range)
 	case !x.chain.Recordings[ref].Has(statement.Pruned, want.Range):
 		x.problemf("%v %v was pruned, and no statement records that; unless another copy holds them, %s", ref, want.Range, signFirst)
-	case slices.ContainsFunc(v.Coverage(), want.Range.Overlaps):
+	case slices.ContainsFunc(v.Coverage(), want.Range.Overlaps): // Some of its messages are still stored.
 		x.notef("%v %v was pruned except for the messages of a repair; they have no hash of their own, and are left out", ref, want.Range)
 	}
 }

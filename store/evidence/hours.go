@@ -29,12 +29,14 @@ func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 	for _, r := range day.Recordings[:min(len(day.Recordings), maxNamed)] {
 		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
 	}
-	isOver := day.Hours != "" && day.Absence != verify.Closed && !now.Before(day.To)
+	isTradingDay := day.Hours != "" && day.Absence != verify.Closed // Closed means a weekend or a holiday.
+	isOver := isTradingDay && !now.Before(day.To)
 	return statement.Hours{Key: hoursKey(day.Date, day.Channel), Text: text}, isOver
 }
 
 func hoursKey(date, channel string) string { return "hours " + date + " " + channel }
 
+// judgedRange returns the messages of a recording on which the verdict of a day rests.
 func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
 }
@@ -42,7 +44,7 @@ func judgedRange(r verify.Recording) moldcast.Range {
 // addHours judges the recent trading days and those whose facts have changed. It adds each verdict that the chain does not have
 // yet to the next statement.
 func (s *signer) addHours(ctx context.Context) error {
-	var accounted []store.Info
+	var accounted []store.Info // the recordings that the next statement describes, because they have changed
 	for _, account := range s.next.Accounts {
 		if v := s.recordings.View(account.Ref); v != nil { // A recording that has vanished gets an account too.
 			accounted = append(accounted, v.Info())
@@ -53,9 +55,9 @@ func (s *signer) addHours(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	names := slices.Concat(verify.TradingDays(calendars, accounted), s.addCorrections(calendars), s.witnessedDates(calendars))
-	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, OnlyHours: true})
+	dates := slices.Concat(verify.TradingDays(calendars, accounted), s.addCorrections(calendars), s.witnessedDates(calendars))
+	dates = slices.Compact(slices.Sorted(slices.Values(dates)))
+	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: dates, Now: now, NeedsProof: true, OnlyHours: true})
 	if err != nil {
 		return err
 	}
@@ -64,14 +66,16 @@ func (s *signer) addHours(ctx context.Context) error {
 		isRecorded[day.Date] = isRecorded[day.Date] || len(day.Recordings) > 0
 	}
 	for _, day := range judged.Days {
-		if slices.ContainsFunc(day.Recordings, s.lacksHashes) { // An auditor can check only listed messages.
+		// An auditor can check only messages whose hashes a statement has. Without all of them, a day is not complete.
+		if slices.ContainsFunc(day.Recordings, s.lacksHashes) {
 			day.Verdict = verdict.Worst(day.Verdict, store.Intact)
 		}
-		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded && !isRecorded[day.Date] // The archive may not have existed.
+		// The first statement leaves out a date without any recording, because the archive may not have existed then.
+		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded && !isRecorded[day.Date]
 		hours, isOver := hoursOf(day, now)
 		stated, wasStated := s.chain.Hours[hours.Key]
 		hasBecomeHoliday := wasStated && day.Absence == verify.Closed
-		if hasBecomeHoliday { // An empty period replaces the verdict.
+		if hasBecomeHoliday { // A signed line cannot be withdrawn, so a line with an empty period replaces it.
 			hours.Text = fmt.Sprintf("%s, %sT00:00:00Z to %[2]sT00:00:00Z", store.Intact, day.Date)
 		}
 		if (isOver || hasBecomeHoliday) && !precedesChain && stated != hours.Text {
@@ -83,13 +87,14 @@ func (s *signer) addHours(ctx context.Context) error {
 }
 
 // witnessedDates returns the dates that must be judged again, because another site's observations have been added to their
-// recordings since the last statement. Its heartbeats or its clock can change a verdict without adding a message, so the
+// recordings since the last statement. That site's heartbeats or clock can change a verdict without adding a message, so the
 // recording does not count as changed. Only dates that a statement has judged are returned.
 func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 	since := s.chain.Newest().Signed.Add(-time.Hour) // The signing may have taken that long.
 	hasNews := func(f store.File) bool {
-		isEvidence := len(f.Witnesses) > 0 || f.Messages == 0 && f.Controls.Last != 0
-		return isEvidence && (f.State == store.InJournal || f.Sealed.After(since))
+		hasOtherSite := len(f.Witnesses) > 0
+		hasOnlyControlPackets := f.Messages == 0 && f.Controls.Last != 0 // such as heartbeats
+		return (hasOtherSite || hasOnlyControlPackets) && (f.State == store.InJournal || f.Sealed.After(since))
 	}
 	for _, v := range s.recordings.Views {
 		if !slices.ContainsFunc(slices.Collect(v.Files()), hasNews) {
@@ -109,7 +114,7 @@ func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 // which must be judged again.
 func (s *signer) addCorrections(calendars store.Calendars) (dates []string) {
 	for _, channel := range calendars.Channels("") {
-		seen := map[string]bool{}
+		seen := map[string]bool{} // by date; only the newest correction of a date counts
 		for _, c := range slices.Backward(calendars.Stored[channel]) {
 			if !c.IsCorrection() || seen[c.First] {
 				continue
@@ -160,18 +165,19 @@ func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 // excuseOutsideHours turns the problem of unlisted messages into a note, if the statements call all exported days of that
 // recording complete. A session of a week continues after each statement, so it nearly always has such messages.
 func (x *Exported) excuseOutsideHours(now time.Time) {
-	isStated, isOpen := map[string]bool{}, map[string]bool{} // by the problem of a recording
+	// The key is the text of a recording's problem. A recording with several days may be in both sets.
+	hasProvenDay, hasOtherDay := map[string]bool{}, map[string]bool{}
 	for _, day := range x.Report {
-		marks := isOpen
+		marks := hasOtherDay
 		if hours, _ := hoursOf(day, now); day.Verdict == store.Complete && x.hours[hours.Key] == hours.Text {
-			marks = isStated
+			marks = hasProvenDay
 		}
 		for _, r := range day.Recordings {
 			marks[unlistedProblem(r.Ref())] = true
 		}
 	}
 	before := len(x.Problems)
-	x.Problems = slices.DeleteFunc(x.Problems, func(p string) bool { return isStated[p] && !isOpen[p] })
+	x.Problems = slices.DeleteFunc(x.Problems, func(p string) bool { return hasProvenDay[p] && !hasOtherDay[p] })
 	if len(x.Problems) < before {
 		x.Notes = append(x.Notes, "messages outside the trading hours are left out, because no statement lists them yet")
 	}

@@ -38,7 +38,7 @@ type SignOptions struct {
 	TSA *TSA
 	By  string // the user, for the audit log
 
-	// NewChain is a reason to give up the earlier statements, and to list everything again.
+	// NewChain, unless it is "", gives up the earlier statements, so that everything is listed again. It is the user's reason.
 	NewChain string
 
 	Progress func(store.Progress) // in messages
@@ -56,7 +56,7 @@ type Signed struct {
 
 	Days []*verify.Day `json:"days,omitempty"` // the trading hours whose verdict is new
 
-	// Problems need a person, although the statement was written. Notes do not.
+	// Problems need a person, although the statement was written. Notes are only for information.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
 }
@@ -109,8 +109,8 @@ type signer struct {
 	dir        disk.Dir
 	meter      background.Meter
 
-	chain  *statement.Chain
-	next   statement.Statement
+	chain  *statement.Chain    // the earlier statements; each is one of its Links
+	next   statement.Statement // the statement that is being written
 	result Signed
 }
 
@@ -133,7 +133,7 @@ func (s *signer) prepare(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	if err := s.findPlace(ctx); err != nil {
+	if err := s.continueChain(ctx); err != nil {
 		return err
 	}
 	s.next.ID = hex.EncodeToString(id.ID)
@@ -155,14 +155,16 @@ func (s *signer) prepare(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// findPlace reads the chain, and gives the next statement its number, the hash of its predecessor, and the offset at which its
+// continueChain reads the chain, and gives the next statement its number, the hash of its predecessor, and the offset at which its
 // part of the audit log begins.
-func (s *signer) findPlace(ctx context.Context) (err error) {
-	s.chain, err = statement.Read(ctx, s.dir, func(store.Ref) bool { return true })
+func (s *signer) continueChain(ctx context.Context) (err error) {
+	needsDetails := func(store.Ref) bool { return true }
+	s.chain, err = statement.Read(ctx, s.dir, needsDetails)
 	if err != nil {
 		return err
 	}
-	differs, err := s.chain.CompareWithLog(s.dir)
+	// changedPart is the number of the first statement whose part of the audit log has changed, or 0.
+	changedPart, err := s.chain.CompareWithLog(s.dir)
 	if err != nil {
 		return err
 	}
@@ -171,7 +173,7 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 		s.chain.Restart()
 		return s.archive.Audit(store.AuditEntry{Event: history.AuditNewChain, By: s.By, Reason: s.NewChain})
 	}
-	if s.chain.IsBroken {
+	if s.chain.IsBroken { // Nobody knows what is listed already. Lesser faults are only reported.
 		return brokenError(s.chain)
 	}
 	for _, f := range s.chain.Faults {
@@ -180,9 +182,9 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 	newest := s.chain.Newest()
 	s.next.Previous = newest.Hash
 	s.next.Log.From = newest.Log.To
-	if differs != 0 {
+	if changedPart != 0 { // The new statement declares that, and covers the log from its beginning.
 		s.next.Log = statement.LogPart{IsRewritten: true}
-		s.problemf("%s differs from its lines in %s; the new statement records that", disk.AuditFile, statement.Path(differs, statement.AuditSuffix))
+		s.problemf("%s differs from its lines in %s; the new statement records that", disk.AuditFile, statement.Path(changedPart, statement.AuditSuffix))
 	}
 	if newest.Key != "" && newest.Key != s.result.Key {
 		s.notef("statement %d has another key, %s; an auditor needs both public keys", newest.Number, newest.Key)
@@ -250,7 +252,7 @@ func (s *signer) stampAll(ctx context.Context) {
 		s.notef("the statement has no timestamp, so whoever has the key can write it again; name a timestamp authority with --tsa")
 		return
 	}
-	knownGaps := len(s.chain.Gaps())
+	knownGaps := len(s.chain.Gaps()) // A gap is a pause between two timestamps that is too long for an auditor.
 	for i, link := range s.chain.Links {
 		if !link.AwaitsStamp {
 			continue

@@ -15,10 +15,10 @@ import (
 
 // A recordingState is what a statement says about a recording besides the hashes of its new ranges: its verdict, its holes and
 // doubts, and the messages that are unlisted, pruned, replaced or have vanished. A range is listed once a statement has its
-// hash.
+// hash. A hole is a range of missing messages, and a doubt is a sign of a possible loss or restart of the sender.
 //
-// Each run computes the state of each recording anew, and states it only if it differs from the last stated one. So the lines
-// must be deterministic, and have exactly the form in which they are read back.
+// Each call of Sign computes the state of each recording anew, and writes it only if it differs from the last one in a
+// statement. So the lines must be deterministic, and have exactly the form in which they are read back.
 type recordingState struct {
 	verdict store.Verdict
 	lines   []statement.Line // the first one has the verdict
@@ -28,25 +28,26 @@ type recordingState struct {
 // stateOf returns the current state of a recording, given what the statements list of it. The View is nil if the archive has no
 // trace of the recording.
 //
-// An auditor sees only the listed messages. So the verdict is that of the View, but it is not complete unless they are the
-// whole recording.
+// An auditor sees only the listed messages. So the verdict is that of the View, but it is not complete unless the listed
+// messages are the whole recording.
 func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
 	info := store.Info{Assessment: store.Assessment{Verdict: store.Incomplete}}
 	var listed moldcast.Set
 	for _, r := range stated.Stored {
 		listed.Add(r.Range)
 	}
-	whole := listed.Bounds()
+	whole := listed.Bounds() // the range of the recording; without a View, only the statements show it
 	if v != nil {
 		info = v.Info()
 		whole = moldcast.Range{First: moldcast.Seq(info.NeverRecorded) + 1, Next: v.Extent().Next}
 		s.addDoubts(v.Holes(), info)
-		s.addOutside(statement.Unlisted, v.Coverage(), &listed)
-		s.addOutside(statement.Pruned, v.Pruned(), &listed)
+		s.addUnlisted(statement.Unlisted, v.Coverage(), &listed)
+		s.addUnlisted(statement.Pruned, v.Pruned(), &listed)
 	}
 	s.addFates(v, stated)
 	vanished, pruned := s.rangesOf(statement.Vanished), s.rangesOf(statement.Pruned)
 	isAllListed := len(listed.Missing(whole)) == 0 && listed.Count() == whole.Len()
+	// This verdict judges only the listing. The View's verdict covers the start, the end and the numbering, so they are set here.
 	ofListing := verdict.Of(verdict.Evidence{
 		HasStart: true, HasEnd: true, Numbered: true,
 		Pruned: pruned.Len() > 0, Pending: !isAllListed, Missing: vanished.Count(),
@@ -72,17 +73,18 @@ func (s *recordingState) add(k statement.Kind, r moldcast.Range, text string) {
 // the View then does not know of a prune there.
 func (s *recordingState) addFates(v *store.View, stated statement.Recording) {
 	available := verify.AvailabilityOf(v)
-	pruned := (&recordingState{lines: stated.State}).rangesOf(statement.Pruned)
+	statedAsPruned := (&recordingState{lines: stated.State}).rangesOf(statement.Pruned)
 	isLocal := localSegments(v)
 	for _, r := range stated.Stored {
 		fate := available.FateOf(r)
-		if fate != statement.Vanished && pruned.Contains(r.Range.First) && !isLocal[r.Segment] {
+		if fate != statement.Vanished && statedAsPruned.Contains(r.Range.First) && !isLocal[r.Segment] {
 			fate = statement.Pruned
 		}
-		if fate != "" {
+		if fate != "" { // An unchanged range needs no line.
 			s.add(fate, r.Range, "")
 		}
 	}
+	// An earlier statement has named these messages without a hash. Now they are neither stored, nor pruned, nor in a hole.
 	for _, lost := range available.Forgotten(stated.Unhashed()) {
 		s.add(statement.Vanished, lost, "before they were listed")
 	}
@@ -95,7 +97,7 @@ func localSegments(v *store.View) map[uint64]bool {
 	}
 	isLocal := map[uint64]bool{}
 	for f := range v.Files() {
-		isLocal[f.Number] = f.State != store.Moved
+		isLocal[f.Number] = f.State != store.Moved // A moved segment is only in the bucket.
 	}
 	return isLocal
 }
@@ -111,7 +113,7 @@ func (s *recordingState) addDoubts(holes []moldcast.Hole, info store.Info) {
 	}
 	for _, d := range info.Doubts {
 		kind, text := statement.Doubt, d.Describe()
-		if d.IsDiscontinuity() {
+		if d.IsDiscontinuity() { // The sender may have restarted here.
 			kind, text = statement.Unchecked, string(d.Reason)
 		}
 		if d.State != moldcast.Open {
@@ -127,8 +129,8 @@ func (s *recordingState) addDoubts(holes []moldcast.Hole, info store.Info) {
 	}
 }
 
-// addOutside adds a line for each part of some ranges that is not listed.
-func (s *recordingState) addOutside(k statement.Kind, ranges []moldcast.Range, listed *moldcast.Set) {
+// addUnlisted adds a line for each part of some ranges that is not listed.
+func (s *recordingState) addUnlisted(k statement.Kind, ranges []moldcast.Range, listed *moldcast.Set) {
 	for _, r := range ranges {
 		for _, outside := range listed.Missing(r) {
 			s.add(k, outside, "")
@@ -187,7 +189,7 @@ func (s *recordingState) rangesOf(k statement.Kind) (ranges moldcast.Set) {
 	return ranges
 }
 
-// summary returns the state without the count of its messages.
+// summary returns the state as a Stated. The caller sets its field Messages.
 func (s *recordingState) summary(ref store.Ref) Stated {
 	unlisted := s.rangesOf(statement.Unlisted)
 	pruned := s.rangesOf(statement.Pruned)

@@ -24,7 +24,7 @@ type TSA struct{ url *url.URL }
 func ParseTSA(address string) (*TSA, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return nil, errors.New("want the http:// or https:// URL of a timestamp authority") // The text may have a password.
+		return nil, errors.New("want the http:// or https:// URL of a timestamp authority") // The address may have a password.
 	}
 	return &TSA{u}, nil
 }
@@ -32,7 +32,8 @@ func ParseTSA(address string) (*TSA, error) {
 // String returns the URL without the parts that may hold a secret.
 func (t *TSA) String() string { return t.url.Scheme + "://" + t.url.Host }
 
-// stamp returns the timestamp of a text, and its description.
+// stamp requests a timestamp for the hash of a statement. It returns the authority's answer, which the caller stores, and the
+// time and the issuer that it has read from it.
 func (t *TSA) stamp(ctx context.Context, text statement.Hash) ([]byte, statement.Stamp, error) {
 	query, err := statement.NewQuery(text)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/statement"
 )
 
-// Status describes the chain of statements, for monitoring.
+// Status describes the chain of statements, for monitoring. A statement is a signed text that lists the hashes of new messages.
 type Status struct {
 	Statements int
 	Signed     time.Time // of the newest statement, or zero
@@ -56,7 +56,7 @@ func (w *Watcher) Status(a *store.Archive) Status {
 
 func (w *Watcher) update(a *store.Archive) error {
 	files, err := a.Backend().Statements()
-	if err != nil {
+	if err != nil { // The archive cannot offer its statements. That is no fault of the chain, so it is not a Problem.
 		w.names = nil
 		w.read = time.Time{}
 		w.status = Status{Unchecked: err.Error()}
@@ -68,10 +68,12 @@ func (w *Watcher) update(a *store.Archive) error {
 	if err != nil || isCurrent {
 		return err
 	}
-	chain, err := statement.Read(context.Background(), files, func(store.Ref) bool { return false })
+	needsDetails := func(store.Ref) bool { return false }
+	chain, err := statement.Read(context.Background(), files, needsDetails)
 	if err != nil {
 		return err
 	}
+	// This adds a fault to the chain if the audit log names statements that were deleted.
 	if _, err := chain.CompareWithLog(files); err != nil {
 		return err
 	}
@@ -86,12 +88,12 @@ func statusOf(c *statement.Chain) Status {
 	if len(c.Faults) > 0 {
 		s.Problem = c.Faults[0].String()
 	}
-	links := map[uint64]statement.Link{}
+	statements := map[uint64]statement.Link{} // by number
 	for _, link := range c.Links {
-		links[link.Number] = link
+		statements[link.Number] = link
 	}
 	for ref, r := range c.Recordings {
-		if link, isListed := links[r.Statement]; isListed {
+		if link, isListed := statements[r.Statement]; isListed { // r.Statement is the last one that lists its messages, or 0.
 			s.Recordings[ref] = Listing{link.Number, link.Signed, link.Stamped, r.Listed.Count()}
 		}
 	}

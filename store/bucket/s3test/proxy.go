@@ -29,7 +29,7 @@ func (r Request) Is(method, suffix string) bool {
 // Fate is what the proxy does with a request.
 type Fate int
 
-// A stalled request is cut when its client disconnects, or by the next Intercept.
+// The fates. A stalled request is cut when its client disconnects, or by the next Intercept.
 const (
 	Pass        Fate = iota
 	Cut              // The proxy closes the connection, and the server receives nothing.
@@ -38,7 +38,8 @@ const (
 	StallAnswer      // The server executes the request, but the client receives no answer.
 )
 
-// Proxy stands between the clients and the server.
+// Proxy stands between the clients and the S3 server of a test. It records each request, so that the test can count them, and
+// it can disturb requests and answers as a network or a bucket would.
 type Proxy struct {
 	URL       string
 	transport http.RoundTripper
@@ -61,6 +62,8 @@ func newProxy(t testing.TB, transport http.RoundTripper) *Proxy {
 	return p
 }
 
+// newFront returns an HTTP server for the clients, which passes each request to RoundTrip. The caller starts it.
+// After an error of RoundTrip, it closes the client's connection without an answer.
 func (p *Proxy) newFront(t testing.TB) *httptest.Server {
 	front := httptest.NewUnstartedServer(&httputil.ReverseProxy{
 		// The Host header stays, because it is signed.
@@ -71,7 +74,7 @@ func (p *Proxy) newFront(t testing.TB) *httptest.Server {
 	})
 	front.Config.ErrorLog = silent
 	t.Cleanup(func() {
-		p.Intercept(nil)
+		p.Intercept(nil) // This ends the stalled requests, for which Close would wait.
 		front.Close()
 	})
 	return front
@@ -167,9 +170,10 @@ func (s stallReader) Read([]byte) (int, error) {
 	return 0, s.wait()
 }
 
+// wait counts the request as stalled, and blocks until its client disconnects or the rule is replaced.
 func (s stallReader) wait() error {
 	s.proxy.mu.Lock()
-	if s.proxy.replaced == s.replaced {
+	if s.proxy.replaced == s.replaced { // The rule that has stalled the request is still the current one.
 		s.proxy.stalled++
 	}
 	s.proxy.mu.Unlock()

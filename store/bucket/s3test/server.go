@@ -58,6 +58,7 @@ type Server struct {
 	t      testing.TB
 }
 
+// program returns the path of versitygw, and builds it if necessary.
 var program = sync.OnceValues(func() (string, error) {
 	if name := os.Getenv("MOLDTAPE_VERSITYGW"); name != "" {
 		return name, nil
@@ -121,11 +122,12 @@ func serveFromMemory(t testing.TB, socket string) {
 	t.Cleanup(func() { server.Close() })
 }
 
+// refuse answers with an error in the XML of S3.
 func refuse(w http.ResponseWriter, status int, code string) {
 	http.Error(w, "<Error><Code>"+code+"</Code></Error>", status)
 }
 
-// launch starts the program and waits until it listens.
+// launch starts versitygw and waits until it listens.
 func launch(t testing.TB, socket string) {
 	t.Helper()
 	name, err := program()
@@ -141,7 +143,7 @@ func launch(t testing.TB, socket string) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started, ended := make(chan error), make(chan struct{})
 	go func() {
-		// Linux sends Pdeathsig when the starting thread ends, so no other goroutine may get it.
+		// Linux kills the program (Pdeathsig) when the thread that has started it ends. So this goroutine keeps that thread.
 		runtime.LockOSThread()
 		defer close(ended)
 		started <- cmd.Start()

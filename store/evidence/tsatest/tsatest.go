@@ -25,7 +25,8 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// An Authority stamps on the loopback interface until its test ends.
+// An Authority is a timestamp authority of RFC 3161, which signs a hash together with its time. It listens on the loopback
+// interface until its test ends.
 type Authority struct {
 	URL  string
 	Root string // the file with its root certificate
@@ -67,10 +68,10 @@ func (a *Authority) SetAge(age time.Duration) { a.locked(func() { a.age = age })
 // SetDown makes further requests fail with HTTP status 503, or ends that.
 func (a *Authority) SetDown(isDown bool) { a.locked(func() { a.isDown = isDown }) }
 
-// SetStatus gives further answers over HTTP this status. They keep their token.
+// SetStatus gives further answers over HTTP this status. They still have their signed timestamp (the token).
 func (a *Authority) SetStatus(status timestamp.Status) { a.locked(func() { a.status = status }) }
 
-// Misread makes the authority answer a changed request. With nil, it ends that.
+// Misread makes the authority change each request before it answers, such as to stamp another hash. Nil ends that.
 func (a *Authority) Misread(change func(*timestamp.Request)) { a.locked(func() { a.change = change }) }
 
 func (a *Authority) locked(fn func()) {
@@ -90,6 +91,7 @@ func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
+	// The answer is decoded and encoded again, in order to give it the status of SetStatus.
 	var response struct {
 		Info  struct{ Status timestamp.Status }
 		Token asn1.RawValue
@@ -148,17 +150,18 @@ func (a *Authority) answerWithOpenSSL(request *timestamp.Request, now time.Time)
 	return c.Output()
 }
 
+// createCertificates makes the chain root, issuer and signer, and writes them and the signer's key as PEM files.
 func (a *Authority) createCertificates() {
 	const longAgo = 400 * 24 * time.Hour
 	expiry := time.Now().Add(-time.Hour)
-	if !a.usesOpenSSL { // The library adds the true time to its answer, and that must be valid too.
+	if !a.usesOpenSSL { // The library adds the true time to its answer, so the certificates must still be valid now.
 		expiry = time.Now().Add(longAgo)
 	}
 	root := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "test root"}, NotBefore: time.Now().Add(-longAgo), NotAfter: expiry,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	// RFC 3161, section 2.3, requires this extension to be critical.
+	// RFC 3161, section 2.3, requires the extended key usage (2.5.29.37) to be timeStamping, and to be critical.
 	timeStamping := must(asn1.Marshal([]asn1.ObjectIdentifier{{1, 3, 6, 1, 5, 5, 7, 3, 8}}))
 	signer := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "test authority"}, NotBefore: root.NotBefore, NotAfter: expiry,

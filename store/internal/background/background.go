@@ -10,7 +10,7 @@ import (
 
 // Schedule says when a job runs.
 type Schedule struct {
-	Every   time.Duration   // after a success
+	Every   time.Duration   // the pause after a success
 	Longest time.Duration   // after each failure the pause doubles, up to this
 	Wake    <-chan struct{} // ends a pause; may be nil
 }
@@ -57,7 +57,7 @@ func (l *LastFailure) Set(err error, now time.Time) {
 // Load returns the current failure, or nil.
 func (l *LastFailure) Load() *Failure { return l.current.Load() }
 
-// Progress says how many bytes of a long job are done.
+// Progress says how much of a long job is done. Its unit is bytes, unless the job says otherwise.
 type Progress struct{ Done, Total uint64 }
 
 // A Meter reports the progress of a job.
@@ -66,7 +66,7 @@ type Meter struct {
 	Report func(Progress) // may be nil
 }
 
-// Add counts more bytes as done.
+// Add counts more work as done, and reports the progress.
 func (m *Meter) Add(done uint64) {
 	m.Done = min(m.Done+done, m.Total)
 	if m.Report != nil {

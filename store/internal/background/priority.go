@@ -17,7 +17,8 @@ func WithLowPriority(fn func()) {
 		defer close(done)
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// The main thread cannot end. While it is locked here, the second call gets another thread.
+			// This is the main thread, which cannot end and would keep the low priority. While it is locked here, the nested
+			// call gets another thread.
 			defer runtime.UnlockOSThread()
 			WithLowPriority(fn)
 			return
@@ -28,8 +29,8 @@ func WithLowPriority(fn func()) {
 	<-done
 }
 
-// nice is the priority of a job beside a capture. The garbage collector stops all threads
-// until this one has stopped. On a busy machine that took up to 220 ms at nice 19, and
+// nice is the priority of a job beside a capture. It is not the lowest, because each pause of the garbage collector
+// waits for the job's thread, and so stops the capture too. On a busy machine that took up to 220 ms at nice 19, and
 // 26 ms at nice 5.
 const nice = 5
 

@@ -37,7 +37,7 @@ func (w *Worker) Run(s Schedule, pass Pass) {
 	defer close(w.done)
 	s.Wake = w.wake
 	s.Run(w.ctx, func() (failed bool) {
-		var result chan error
+		var result chan error // nil unless a caller of Await waits for this pass
 		select {
 		case result = <-w.requests:
 		default:
@@ -65,10 +65,11 @@ func (w *Worker) Wake() { Signal(w.wake) }
 
 // Await returns the outcome of a pass that begins after the call. The function progress may be nil.
 func (w *Worker) Await(ctx context.Context, progress func(Progress)) error {
-	for requests, result := w.requests, make(chan error, 1); ; {
+	requests, result := w.requests, make(chan error, 1)
+	for {
 		select {
 		case requests <- result:
-			requests = nil // The request is sent once.
+			requests = nil // A nil channel blocks, so the request is sent only once.
 			w.Wake()
 		case p := <-w.progress:
 			if progress != nil {

@@ -12,11 +12,13 @@ const (
 	// MaxSize is the largest [Builder.Size] of a block, in bytes.
 	MaxSize = 1 << 20
 
-	// packetSize is the least that a packet counts in the size of a block. It
+	// minPacketSize is the least that a packet counts in the size of a block. It
 	// bounds the memory of a block of tiny packets.
-	packetSize = 32
+	minPacketSize = 32
 
-	format = 2 // the first byte of a block, unless it is formatParts
+	// formatWhole is the first byte of a block that stores whole messages. A block of CME's packets, which are cut into
+	// parts, begins with formatParts.
+	formatWhole = 2
 )
 
 // ErrInvalid is wrapped by every error of [Decoder.Decode].
@@ -28,14 +30,16 @@ var ErrInvalid = errors.New("invalid block")
 // feeds. Rows are the plain messages in zstd. The Builder always tries columns, sometimes tries rows too, and keeps the
 // smaller result.
 type Builder struct {
-	plan    Plan
-	tape    tape
-	packets packetWriter
-	cutter  cutter
-	sorter  sorter
-	matrix  matrix
-	keys    []uint64
-	out     columnWriter
+	plan     Plan
+	messages messageBuffer // of the block so far
+	packets  packetWriter  // the boundaries, times and headers of their packets
+
+	// These are the steps of the compression, in order. They keep their memory between blocks.
+	cutter cutter // cuts CME's packets into parts
+	sorter sorter // groups similar messages
+	matrix matrix // turns the messages of a group into columns
+	keys   []uint64
+	out    columnWriter
 
 	lastComparison    *codecComparison // shared with the siblings
 	asColumns, asRows []byte           // the compressed block; empty until it is known
@@ -59,14 +63,15 @@ func (b *Builder) Sibling() *Builder {
 // added in sequence order. There may be gaps between them.
 func (b *Builder) Add(p *moldcast.Piece) {
 	b.packets.add(p)
-	b.tape.add(p.Msgs)
+	b.messages.add(p.Msgs)
 }
 
 // Size is the uncompressed size in bytes: the messages with their lengths, but
 // at least 32 for each packet and 24 for each header. The caller keeps it at or
 // below MaxSize.
 func (b *Builder) Size() int {
-	return max(b.tape.size, packetSize*b.packets.len()+moldcast.EncodedHeaderSize*len(b.packets.headers.steps))
+	headers := len(b.packets.headers.steps)
+	return max(b.messages.size, minPacketSize*b.packets.len()+moldcast.EncodedHeaderSize*headers)
 }
 
 // Prepare returns a function that does the slow part of Finish in advance. Any goroutine may
@@ -90,7 +95,7 @@ func (b *Builder) Finish(dst []byte) []byte {
 	}
 	b.asColumns = b.asColumns[:0]
 	b.asRows = b.asRows[:0]
-	b.tape.reset()
+	b.messages.reset()
 	b.packets.reset()
 	return dst
 }
@@ -100,6 +105,7 @@ func (b *Builder) compress(last codecComparison) (triesRows bool) {
 	if len(b.asColumns) == 0 {
 		b.asColumns = b.encode(b.asColumns, b.plan.shapes)
 	}
+	// A plan without shapes (the kinds of messages that get columns) has stored all messages as rows already.
 	triesRows = len(b.plan.shapes) > 0 && last.outdated(b.ratio(b.asColumns))
 	if triesRows && len(b.asRows) == 0 {
 		b.asRows = b.encode(b.asRows, nil)
@@ -121,23 +127,26 @@ type codecComparison struct {
 // outdated reports whether rows should be tried for a block with this result in
 // columns: if rows might win, if the feed has changed, and from time to time.
 func (t codecComparison) outdated(columns float64) bool {
-	return columns > 0.8*t.rows || columns < 0.75*t.columns || t.age >= 64
+	rowsMightWin := columns > 0.8*t.rows
+	feedHasChanged := columns < 0.75*t.columns
+	return rowsMightWin || feedHasChanged || t.age >= 64
 }
 
 // encode appends the block, with the messages of the given shapes in columns and all
 // others as rows.
 func (b *Builder) encode(dst []byte, shapes []shapePlan) []byte {
-	messages := &b.tape
+	messages := &b.messages
+	// A packet of CME suits columns only after it is cut into parts, which then take the place of the messages.
 	if b.plan.inParts && len(shapes) > 0 && b.cutter.cut(messages) {
 		messages = &b.cutter.parts
 		b.out.number(uint64(messages.size))
 		b.out.number(uint64(messages.count))
 		dst = append(dst, formatParts)
 	} else {
-		dst = append(dst, format)
+		dst = append(dst, formatWhole)
 	}
-	dst = binary.AppendUvarint(dst, uint64(b.tape.size))
-	dst = binary.AppendUvarint(dst, uint64(b.tape.count))
+	dst = binary.AppendUvarint(dst, uint64(b.messages.size))
+	dst = binary.AppendUvarint(dst, uint64(b.messages.count))
 	dst = binary.AppendUvarint(dst, uint64(b.packets.len()))
 	b.writeMessages(messages, shapes)
 	b.packets.write(&b.out)
@@ -159,14 +168,14 @@ type Decoder struct {
 	differences []byte   // of all groups
 	numbers     [packetFields][]uint64
 	headers     headerReader
-	parts       []byte // has the layout of tape.buf
+	parts       []byte // has the layout of messageBuffer.buf
 }
 
 // A Buffer holds a decoded block. A reader that needs only one block at a time can
 // use it again, and saves the work of the garbage collector.
 type Buffer struct {
 	pieces []moldcast.Piece
-	tape   []byte
+	framed []byte
 }
 
 // Decode returns the packets of a block in sequence order. They lie in buf, or in
@@ -183,19 +192,20 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	readMessages := d.readMessages
 	if f := in.byte(); f == formatParts {
 		readMessages = d.readParts
-	} else if f != format {
-		return nil, fmt.Errorf("%w: its format is %d, want %d or %d", ErrInvalid, f, format, formatParts)
+	} else if f != formatWhole {
+		return nil, fmt.Errorf("%w: its format is %d, want %d or %d", ErrInvalid, f, formatWhole, formatParts)
 	}
 	var h header
 	h.size = in.number("the size", limit)
 	h.messages = in.number("the number of messages", h.size/moldcast.LengthSize)
-	h.packets = in.number("the number of packets", min(h.messages, limit/packetSize))
+	h.packets = in.number("the number of packets", min(h.messages, limit/minPacketSize))
 	d.in.open(in, h)
 	if d.in.err != nil {
 		return nil, d.in.err
 	}
-	buf.tape, buf.pieces = resized(buf.tape, padding+h.size+padding), resized(buf.pieces, h.packets)
-	framed := readMessages(h, buf.tape)
+	// The decoder reads and writes whole words, so the messages need padding on both sides.
+	buf.framed, buf.pieces = resized(buf.framed, padding+h.size+padding), resized(buf.pieces, h.packets)
+	framed := readMessages(h, buf.framed)
 	if d.in.err != nil {
 		return nil, d.in.err
 	}

@@ -209,7 +209,7 @@ func TestExtremeBlocksSurvive(t *testing.T) {
 	for name, pieces := range map[string][]moldcast.Piece{
 		"no packets":       nil,
 		"empty messages":   packetsOf(MaxSize/2, 512, func(int) []byte { return nil }),
-		"most packets":     packetsOf(MaxSize/packetSize, 1, func(int) []byte { return noise(random, 1) }),
+		"most packets":     packetsOf(MaxSize/minPacketSize, 1, func(int) []byte { return noise(random, 1) }),
 		"tallest columns":  packetsOf(MaxSize/8, 64, func(i int) []byte { return be.AppendUint32([]byte{'A', byte(random.IntN(9))}, uint32(i)) }),
 		"longest messages": packetsOf(8, 1, func(int) []byte { return noise(random, 65485) }),
 		"too many shapes":  packetsOf(9000, 3, func(i int) []byte { return be.AppendUint64([]byte{byte(i)}, uint64(i)) }),
@@ -295,7 +295,7 @@ func TestDecodeKeepsEarlierResults(t *testing.T) {
 }
 
 func TestDecodeKeepsTheLimit(t *testing.T) {
-	for length, size := range map[int]int{98: 10 * 100, 1: 10 * packetSize} {
+	for length, size := range map[int]int{98: 10 * 100, 1: 10 * minPacketSize} {
 		data := encode(NewBuilder(Plan{}), packetsOf(10, 1, func(int) []byte { return bytes.Repeat([]byte{1}, length) }))
 		must(usedDecoder.Decode(nil, data, size))
 		if _, err := usedDecoder.Decode(nil, data, size-1); !errors.Is(err, ErrInvalid) {

@@ -18,10 +18,11 @@ type clock struct {
 	bigEndian bool
 }
 
+// clockSize is the number of bytes that are read of a timestamp.
 const clockSize = 4
 
-// advance returns the ns from the reading *last to that in the last message of a
-// packet, and updates *last. It returns 0 if that message is too short.
+// advance reads the timestamp in a message, which is the last one of its packet. It returns the ns since the previous
+// reading, *last, and updates *last. It returns 0 if the message is too short.
 func (c clock) advance(last *uint32, message []byte) int64 {
 	if int(c.offset)+clockSize > len(message) {
 		return 0
@@ -30,7 +31,7 @@ func (c clock) advance(last *uint32, message []byte) int64 {
 	if c.bigEndian {
 		reading = bits.ReverseBytes32(reading)
 	}
-	counts := int32(reading - *last)
+	counts := int32(reading - *last) // This is right even if the four bytes have wrapped around.
 	*last = reading
 	return int64(counts) * int64(c.tick)
 }
@@ -54,7 +55,7 @@ type interval struct {
 // findClock returns the clock that best predicts the times of a sample, or the
 // zero clock.
 func findClock(sample [][]moldcast.Piece) (best clock) {
-	const enough = 256
+	const enough = 256 // about this many intervals are examined
 	var intervals []interval
 	for _, packets := range sample {
 		for i := 1; i < len(packets); i += 1 + len(packets)*len(sample)/enough {
@@ -64,10 +65,10 @@ func findClock(sample [][]moldcast.Piece) (best clock) {
 			intervals = append(intervals, interval{int64(b.Time - a.Time), before, after})
 		}
 	}
-	least := best.errorBits(intervals) - len(intervals) // A clock must save a bit per packet.
+	least := clock{}.errorBits(intervals) - len(intervals) // A clock must save a bit per packet, compared with none.
 	for offset := range uint8(searchWidth) {
-		for _, tick := range []uint64{1, 1e3, 1e6} {
-			for _, c := range []clock{{tick, offset, true}, {tick, offset, false}} {
+		for _, tick := range []uint64{1, 1e3, 1e6} { // ns, µs and ms
+			for _, c := range []clock{{tick: tick, offset: offset, bigEndian: true}, {tick: tick, offset: offset}} {
 				if size := c.errorBits(intervals); size < least {
 					best, least = c, size
 				}
@@ -77,8 +78,8 @@ func findClock(sample [][]moldcast.Piece) (best clock) {
 	return best
 }
 
-// errorBits estimates the size of what c fails to predict: the digits of each
-// error, and their number.
+// errorBits estimates the size of what c fails to predict: the binary digits of each
+// error, plus the bits that say how many digits it has.
 func (c clock) errorBits(intervals []interval) (total int) {
 	var lengths histogram
 	for _, i := range intervals {

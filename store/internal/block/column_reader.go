@@ -13,7 +13,11 @@ import (
 var decompressor, _ = zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(8*MaxSize))
 
 // A columnReader decodes the columns of a block, in the order in which a columnWriter wrote them. A column has one byte for
-// each message or packet. Its mode comes from the script, and its bytes from the script, the pool or the coded section.
+// each message or packet. A block has three sections:
+//
+//   - The script has the mode of each column, and the content of those that are constant or nearly all 0.
+//   - The pool has the short columns and the whole messages (rows), which zstd has compressed together.
+//   - The coded section has the other columns, each compressed on its own or raw.
 //
 // The input is untrusted, so each size is checked before memory is allocated. After an error, the columns have any content,
 // and the Decoder discards them.
@@ -23,15 +27,15 @@ type columnReader struct {
 
 	huffman  huff0.Scratch
 	fse      fse.Scratch
-	sections [2][]byte
-	digits   []byte // two columns of numbers
+	sections [2][]byte // the decompressed script and pool
+	digits   []byte    // for numbers: the current column, and that of the next higher byte
 	scratch  []byte
 }
 
 // open decompresses the script and the pool.
 func (r *columnReader) open(in input, h header) {
 	// A byte of a message needs at most 4 in the script: a rule, a mode and a value.
-	limit := 4*h.size + packetSize*h.packets + 1024
+	limit := 4*h.size + minPacketSize*h.packets + 1024
 	for i := range r.sections {
 		size, frame := in.number("the size of a section", limit), in.counted()
 		const spare = 16 // lets zstd use its fastest loop
@@ -63,7 +67,7 @@ func (r *columnReader) numbers(values []uint64) {
 		if i == 0 {
 			r.column(column)
 		} else {
-			r.splitColumn(column, higher)
+			r.splitColumn(column, higher) // A byte is usually small if the higher one is 0, so these rows were stored apart.
 		}
 		for row, b := range column {
 			values[row] = values[row]<<8 | uint64(b)
@@ -78,7 +82,7 @@ func (r *columnReader) splitColumn(column, by []byte) {
 	sorted, zeros := r.scratch, bytes.Count(by, []byte{0})
 	r.column(sorted[:zeros])
 	r.column(sorted[zeros:])
-	s := splitter{0, zeros}
+	s := splitter{zero: 0, other: zeros}
 	for i, b := range by {
 		var at int
 		at, s = s.next(b)
@@ -96,10 +100,10 @@ func (r *columnReader) column(column []byte) {
 		clear(column)
 	case modeConstant:
 		column[0] = r.script.byte()
-		for n := 1; n < len(column); n *= 2 {
+		for n := 1; n < len(column); n *= 2 { // Each copy doubles the filled part.
 			copy(column[n:], column[:n])
 		}
-	case modeSparse:
+	case modeSparse: // The script has the bytes that are not 0, each with its distance from the previous one.
 		clear(column)
 		at := 0
 		for range r.script.number("the count of a sparse column", len(column)) {
@@ -127,7 +131,8 @@ func (r *columnReader) column(column []byte) {
 	}
 }
 
-// An FSE table has 2^accuracy entries (RFC 8878, 4.1.1).
+// maxAccuracy bounds the table of FSE (finite state entropy), which has 2^accuracy entries. The first byte of the table gives
+// its accuracy (RFC 8878, 4.1.1).
 const maxAccuracy = 11
 
 func accuracyOf(table []byte) int { return 5 + int(table[0]&0x0F) }

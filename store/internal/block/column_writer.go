@@ -11,7 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// This file is the last stage of compression. It gets columns: one byte for each message or packet, usually the difference to
+// This file is the last step of compression. It gets columns: one byte for each message or packet, usually the difference to
 // a prediction. Most columns are constant or nearly all 0, and a few are random, so each gets the cheapest of several modes.
 
 // The ways to store a column.
@@ -28,23 +28,23 @@ const (
 // The limits between the modes were measured on real feeds.
 const (
 	shortColumn  = 64 // bytes; the format requires this minimum for a code table
-	sparseCount  = 12 // bytes that are not 0, and one more for each sparseShare
+	sparseCount  = 12 // a column is sparse if fewer than sparseCount + length/sparseShare bytes are not 0
 	sparseShare  = 32
-	minSaving    = 64 // an entropy coder must save at least 1/minSaving of the bytes
-	fseTableLog  = 9  // a larger table takes longer to build than to use
-	largeSection = 16 << 10
+	minSaving    = 64       // an entropy coder must save at least 1/minSaving of the bytes
+	fseTableLog  = 9        // a larger table takes longer to build than to use
+	largeSection = 16 << 10 // bytes; a larger section is worth the slower level of zstd
 )
 
 // A columnWriter compresses columns into the three sections of a block.
 type columnWriter struct {
-	script []byte // describes everything else
-	pool   []byte // rows and short columns, which zstd compresses together
+	script []byte // the mode of each column, small numbers, and the content of constant and sparse columns
+	pool   []byte // whole messages (rows) and short columns, which zstd compresses together
 	coded  []byte // columns that are compressed one by one
 
 	fast, thorough *zstd.Encoder // for sections below and above largeSection
 	huffman        huff0.Scratch
 	fse            fse.Scratch
-	digits         []byte // two columns of numbers
+	digits         []byte // for numbers: the current column, and that of the next higher byte
 	scratch        []byte
 }
 
@@ -95,7 +95,7 @@ func (w *columnWriter) numbers(values []uint64) {
 	w.digits = resized(w.digits, 2*len(values))
 	column, higher := w.digits[:len(values)], w.digits[len(values):]
 	for i := range width {
-		shift := uint(8*(width-1-i)) % 64
+		shift := uint(8*(width-1-i)) % 64 // The remainder changes nothing, but shows the compiler that the shift is in range.
 		for row, v := range values {
 			column[row] = byte(v >> shift)
 		}
@@ -113,7 +113,7 @@ func (w *columnWriter) numbers(values []uint64) {
 func (w *columnWriter) splitColumn(column, by []byte) {
 	w.scratch = resized(w.scratch, len(column))
 	sorted, zeros := w.scratch, bytes.Count(by, []byte{0})
-	s := splitter{0, zeros}
+	s := splitter{zero: 0, other: zeros}
 	for i, b := range by {
 		var at int
 		at, s = s.next(b)
@@ -136,7 +136,7 @@ func (s splitter) next(by byte) (int, splitter) {
 // column writes a column in the mode that suits it.
 func (w *columnWriter) column(column []byte) {
 	switch nonzero := len(column) - bytes.Count(column, []byte{0}); {
-	case len(column) == 0:
+	case len(column) == 0: // The reader knows the length, so nothing is written.
 	case nonzero == 0:
 		w.script = append(w.script, modeZero)
 	case bytes.Count(column, column[:1]) == len(column):
@@ -156,7 +156,7 @@ func (w *columnWriter) sparse(column []byte, count int) {
 	w.script = append(w.script, modeSparse)
 	w.number(uint64(count))
 	for at, last := 0, 0; count > 0; at++ {
-		for at+wordSize <= len(column) && word(column, at) == 0 {
+		for at+wordSize <= len(column) && word(column, at) == 0 { // Skip eight zeros at once.
 			at += wordSize
 		}
 		if column[at] != 0 {
@@ -184,6 +184,7 @@ func (w *columnWriter) compress(column []byte) {
 	w.coded = append(w.coded, column...)
 }
 
+// entropyCode compresses a column with Huffman codes or with FSE (finite state entropy). h has the counts of its bytes.
 func (w *columnWriter) entropyCode(column []byte, h *histogram) (mode byte, coded []byte, err error) {
 	// Huffman codes waste space if one value fills most of the column. Up to this share,
 	// real feeds are as small as with FSE, and decode faster.
@@ -192,6 +193,7 @@ func (w *columnWriter) entropyCode(column []byte, h *histogram) (mode byte, code
 		coded, _, err = huff0.Compress4X(column, &w.huffman)
 		return modeHuffman, coded, err
 	}
+	// The FSE coder gets our histogram, so that it need not count the bytes again.
 	highest := len(h) - 1
 	for h[highest] == 0 {
 		highest--

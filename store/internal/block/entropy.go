@@ -18,7 +18,7 @@ func (h *histogram) add(column []byte) {
 // bits estimates the size of the counted bytes after entropy coding, and the size
 // of the coder's table. Both are 0 if all bytes are equal.
 func (h *histogram) bits() (content, table int) {
-	const bitsPerTable, bitsPerValue = 48, 4
+	const bitsPerTable, bitsPerValue = 48, 4 // A table has a fixed part, and an entry for each value that occurs.
 	var total, values, sum uint32
 	for _, count := range h {
 		if count == 0 { // Most values do not occur.

@@ -14,14 +14,16 @@ const (
 	headerFields
 )
 
-// hasHeader is set in the origin of a packet whose header is not zero.
+// hasHeader is a bit in the origin of a packet, the number that also has its line and its flags (fieldOrigin). It is set if the
+// packet's header is not zero.
 const hasHeader = 1 << 16
 
 // headerWriter collects the headers that are not zero.
 type headerWriter struct {
-	first, last moldcast.Header
-	steps       []step // of the send time
-	fields      [headerFields][]uint64
+	first  moldcast.Header
+	last   moldcast.Header // the previous header, with the offset that it predicts for the next one
+	steps  []step          // for each header, the ns since the previous send time: actual, and as the messages predict them
+	fields [headerFields][]uint64
 }
 
 // predictNextHeader predicts the header after that of p. A feed that has no offsets stays at 0.
@@ -79,8 +81,8 @@ func (w *headerWriter) write(out *columnWriter, useClock bool) {
 
 // headerReader reads what a headerWriter wrote.
 type headerReader struct {
-	last   moldcast.Header
-	row    int
+	last   moldcast.Header // as in headerWriter
+	row    int             // the index of the next header in fields
 	fields [headerFields][]uint64
 }
 
@@ -88,7 +90,7 @@ type headerReader struct {
 func (r *headerReader) open(in *columnReader, origins []uint64) {
 	count := 0
 	for _, origin := range origins {
-		count += int(origin / hasHeader % 2)
+		count += int(bit(origin&hasHeader != 0))
 	}
 	if count == 0 {
 		return
@@ -101,7 +103,8 @@ func (r *headerReader) open(in *columnReader, origins []uint64) {
 	}
 }
 
-// next sets the header of p, and returns the ns since the previous send time.
+// next sets the header of p, and returns the ns since the previous send time. The argument byClock is the prediction of those
+// ns from the timestamps in the messages, or 0 if the block uses none.
 func (r *headerReader) next(p *moldcast.Piece, byClock int64) int64 {
 	f, i := &r.fields, r.row
 	elapsed := byClock + unzigzag(f[fieldSent][i])

@@ -133,7 +133,7 @@ func TestHostileSizes(t *testing.T) {
 	w := must(zstd.NewWriter(&bomb, zstd.WithWindowSize(1<<17)))
 	must(w.Write(make([]byte, 64<<20)))
 	must(0, w.Close())
-	if survive(t, new(Decoder), appendCounted([]byte{format, 100, 1, 1, 100}, bomb.Bytes()), 100) {
+	if survive(t, new(Decoder), appendCounted([]byte{formatWhole, 100, 1, 1, 100}, bomb.Bytes()), 100) {
 		t.Error("a frame that exceeds its section is valid")
 	}
 	// The shortest messages with columns need the most memory for their size.

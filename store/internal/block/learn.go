@@ -15,6 +15,7 @@ import (
 //  1. which shapes are frequent enough to get columns;
 //  2. which bytes of each shape are its key, usually the instrument (learn_keys.go);
 //  3. for each column, the reference (the earlier message that predicts it best), and whether another column should split it.
+//     A split stores two parts: the messages whose byte in that other column is 0, and the rest. Both choices form a rule.
 //
 // The choices differ for each group: the messages of a shape whose key is new, known, or the same as before.
 
@@ -22,7 +23,7 @@ import (
 const SampleBlocks = 16
 
 // A shape gets columns if the average block has minMessages of it. The rules for
-// fewer would be larger than their gain.
+// fewer would be larger than their gain. The messages of other shapes are stored whole, as rows.
 const minMessages = 16
 
 // These limits bound the time that Learn takes for any sample.
@@ -40,14 +41,14 @@ const (
 // Learn takes under 0.1 s for a real feed, and much longer for a hostile one. It
 // calls interrupted between its steps, and returns its first error.
 func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
-	clock := findClock(sample)
-	parts := sampleOfParts(sample)
+	clock := findClock(sample)     // the timestamp within the messages, which predicts the times of the packets
+	parts := sampleOfParts(sample) // nil unless the feed is CME's, whose packets are cut into parts that act as messages
 	if parts != nil {
 		sample = parts
 	}
 	shapes := frequentShapes(sample)
 	if len(shapes) > 0 {
-		blocks, s := tapesOf(sample), new(sorter)
+		blocks, s := buffersOf(sample), new(sorter)
 		if err := chooseKeys(shapes, blocks, s, interrupted); err != nil {
 			return Plan{}, err
 		}
@@ -58,8 +59,9 @@ func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
 	return Plan{shapes: shapes, clock: clock, inParts: parts != nil}, nil
 }
 
-func tapesOf(sample [][]moldcast.Piece) []tape {
-	blocks := make([]tape, len(sample))
+// buffersOf joins the messages of each block of a sample.
+func buffersOf(sample [][]moldcast.Piece) []messageBuffer {
+	blocks := make([]messageBuffer, len(sample))
 	for b, packets := range sample {
 		for i := range packets {
 			blocks[b].add(packets[i].Msgs)
@@ -95,7 +97,7 @@ func frequentShapes(sample [][]moldcast.Piece) (plans []shapePlan) {
 }
 
 // chooseRules sets the rules of shapes that have their keys.
-func chooseRules(shapes []shapePlan, blocks []tape, s *sorter, interrupted func() error) error {
+func chooseRules(shapes []shapePlan, blocks []messageBuffer, s *sorter, interrupted func() error) error {
 	groups := make([][keyStates][]excerpt, len(shapes))
 	for b := range blocks {
 		s.sort(&blocks[b], shapes)
@@ -121,11 +123,11 @@ func chooseRules(shapes []shapePlan, blocks []tape, s *sorter, interrupted func(
 // representative selects some excerpts of a group. It leaves out blocks that have
 // only a few of its messages, because they matter little.
 func representative(excerpts []excerpt) []excerpt {
-	tallest := 0
+	largest := 0
 	for _, e := range excerpts {
-		tallest = max(tallest, e.height)
+		largest = max(largest, e.groupSize)
 	}
-	return spread(slices.DeleteFunc(excerpts, func(e excerpt) bool { return e.height < tallest/8 }), ruleBlocks)
+	return spread(slices.DeleteFunc(excerpts, func(e excerpt) bool { return e.groupSize < largest/8 }), ruleBlocks)
 }
 
 // spread returns up to limit elements at equal distances.
@@ -140,18 +142,18 @@ func spread[T any](all []T, limit int) []T {
 // rulesFor chooses the rules of one group: for each byte the best reference, and
 // then the best split.
 func rulesFor(excerpts []excerpt, width int) []rule {
-	height := 0
+	messages := 0
 	for _, e := range excerpts {
-		height += e.height
+		messages += e.groupSize
 	}
 	// A split takes time, so it must save a tenth of a bit per message.
-	minGain := height / 10
+	minGain := messages / 10
 	rules, sizes := make([]rule, width), make([]int, width)
 	for i := range rules {
 		rules[i].reference, sizes[i] = bestReference(excerpts, i)
 		least := sizes[i] - minGain
 		for by := max(0, i-maxSplit); by < i && least > 0; by++ {
-			if sizes[by] <= minGain {
+			if sizes[by] <= minGain { // That column is nearly constant, so it separates nothing.
 				continue
 			}
 			size := 0
@@ -184,18 +186,19 @@ func bestReference(excerpts []excerpt, offset int) (best reference, least int) {
 
 // An excerpt is a sample of the messages of one group in one block. Its estimates are scaled to the whole group.
 type excerpt struct {
-	buf     []byte
-	members []member
-	height  int // the number of messages in the whole group
+	buf       []byte   // the messages of the block
+	members   []member // the sampled messages, as positions in buf
+	groupSize int      // the number of messages in the whole group
 }
 
-func newExcerpt(block *tape, members []member, limit int) excerpt {
+func newExcerpt(block *messageBuffer, members []member, limit int) excerpt {
 	return excerpt{block.buf, spread(members, limit), len(members)}
 }
 
+// difference returns what a column stores for one sampled message: its byte at an offset, minus that of its reference r.
 func (e *excerpt) difference(row, offset int, r reference) byte {
 	m := &e.members[row]
-	return e.buf[int(m.body)+offset] - e.buf[int(m.links[r])+offset]
+	return e.buf[int(m.body)+offset] - e.buf[int(m.referenceAt[r])+offset]
 }
 
 // columnBits estimates the size of the column at an offset, if r predicts it.
@@ -207,7 +210,7 @@ func (e *excerpt) columnBits(offset int, r reference) int {
 	if int(h[e.difference(0, offset, r)]) == len(e.members) {
 		return 0 // Most columns are constant.
 	}
-	return min(e.bits(&h), 8*e.height)
+	return min(e.bits(&h), 8*e.groupSize) // A random column is stored raw.
 }
 
 // splitBits estimates the size of the column at an offset, if it is stored in two parts: the rows in which the column by is 0,
@@ -221,10 +224,11 @@ func (e *excerpt) splitBits(rules []rule, offset, by int) int {
 	return e.bits(&parts[0]) + e.bits(&parts[1])
 }
 
+// bits estimates the size of a column of the whole group, with its code table, from the histogram of the sample.
 func (e *excerpt) bits(h *histogram) int {
 	content, table := h.bits()
 	// A sample underestimates the entropy by about 0.7 bits for each distinct value
 	// (the Miller-Madow correction). That is a fifth of the table.
 	bias := table / 5
-	return (content+bias)*e.height/len(e.members) - bias + table
+	return (content+bias)*e.groupSize/len(e.members) - bias + table
 }

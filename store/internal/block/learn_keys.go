@@ -8,15 +8,18 @@ import "slices"
 //
 // The codec knows no message types, and cannot afford a full estimate for each offset. So a cheap score selects a few
 // candidates, and only their compressed sizes are estimated.
+//
+// A key divides the messages of a shape into three groups: those whose key is new in the block (keyNew), has occurred before
+// (keyKnown), or is that of the previous message (keySame). The members of a group are its messages.
 
 const (
 	// Keys and clocks are searched in the first searchWidth bytes of a message.
 	searchWidth = 48
 
-	keyShapes   = 6    // shapes that take part in the search; the others get the common key
-	keyBlocks   = 4    // blocks on which each key is tried
-	keyMessages = 4096 // messages at the beginning of each of them
-	keyMembers  = 128  // messages of a group that an estimate reads
+	keyShapes     = 6    // shapes that take part in the search; the others get the common key
+	keyBlocks     = 4    // blocks on which each key is tried
+	keyMessages   = 4096 // messages at the beginning of each of them
+	keySampleSize = 128  // messages of a group that an estimate reads
 )
 
 // candidatesPerShape is the number of keys of each width that a shape proposes. The first shape has the most bytes.
@@ -24,8 +27,8 @@ var candidatesPerShape = [keyShapes]int{5, 1, 1, 1, 1, 1}
 
 // keySearch estimates the size of some blocks with different keys.
 type keySearch struct {
-	shapes []shapePlan // the first ones of the plan, not a copy
-	blocks []tape
+	shapes []shapePlan // the first keyShapes of the plan; they share its array, so setKeys changes the plan
+	blocks []messageBuffer
 	sorter *sorter
 }
 
@@ -39,7 +42,7 @@ type keyEstimate struct {
 // chooseKeys sets the key of each shape. It first finds the best common key,
 // because shapes predict each other only if their keys agree. Then each shape may
 // change to the key that was best for itself.
-func chooseKeys(shapes []shapePlan, sample []tape, sorter *sorter, interrupted func() error) error {
+func chooseKeys(shapes []shapePlan, sample []messageBuffer, sorter *sorter, interrupted func() error) error {
 	s := keySearch{shapes: shapes[:min(len(shapes), keyShapes)], blocks: spread(sample, keyBlocks), sorter: sorter}
 	for b := range s.blocks {
 		s.blocks[b].count = min(s.blocks[b].count, keyMessages)
@@ -86,7 +89,7 @@ func (s *keySearch) candidates() []key {
 			}
 		}
 	}
-	keys := []key{{}}
+	keys := []key{{}} // the empty key
 	for i := range s.shapes {
 		for w, byOffset := range scores[i] {
 			// Keys with equal scores usually differ only in constant bytes.
@@ -94,6 +97,7 @@ func (s *keySearch) candidates() []key {
 			slices.Reverse(ranking)
 			for _, score := range ranking[:min(len(ranking), candidatesPerShape[i])] {
 				k := key{slices.Index(byOffset[:], score), widths[w]}
+				// A candidate must gain something, and more than half as much as the best one.
 				if score > ranking[0]/2 && score > 0 && !slices.Contains(keys, k) {
 					keys = append(keys, k)
 				}
@@ -107,16 +111,17 @@ func (s *keySearch) candidates() []key {
 // with that key, minus those that match the previous member. It reads only the
 // first end bytes of some members.
 func (e *excerpt) estimateGain(k key, end int) (score int) {
-	const slotBits, every = 12, 8
-	var lastOf [1 << slotBits]uint32
-	var gains [searchWidth]int
+	const slotBits, every = 12, 8    // Only every eighth member is compared.
+	var lastOf [1 << slotBits]uint32 // by the hash of a key: the position of the last member with it
+	var gains [searchWidth]int       // by offset
 	for row := range e.members {
 		m := &e.members[row]
 		value := k.value(e.buf, int(m.body))
 		last := &lastOf[hash(value, slotBits)]
-		if row%every == 0 && *last != m.links[lastOfShape] && k.value(e.buf, int(*last)) == value {
+		// The key matters only if its last member is not the previous one anyway. The last test rules out a collision of hashes.
+		if row%every == 0 && *last != m.referenceAt[lastOfShape] && k.value(e.buf, int(*last)) == value {
 			score-- // The number of the key takes about a byte.
-			withKey, without := e.buf[*last:], e.buf[m.links[lastOfShape]:]
+			withKey, without := e.buf[*last:], e.buf[m.referenceAt[lastOfShape]:]
 			for i, b := range e.buf[m.body:][:end] {
 				gains[i] += int(bit(b == withKey[i])) - int(bit(b == without[i]))
 			}
@@ -153,8 +158,9 @@ func setKeys(shapes []shapePlan, k key) {
 	}
 }
 
-// markRarelySame finds the shapes whose group keySame would be small.
-func markRarelySame(shapes []shapePlan, blocks []tape, s *sorter) {
+// markRarelySame marks the shapes whose group keySame would be too small to pay for its rules. The sorter puts those messages
+// into keyKnown.
+func markRarelySame(shapes []shapePlan, blocks []messageBuffer, s *sorter) {
 	var same, known [maxShapes]int
 	for b := range blocks {
 		s.sort(&blocks[b], shapes)
@@ -186,7 +192,7 @@ func (s *keySearch) estimateBlock(b int) (sizes [keyShapes]int) {
 		var states histogram
 		for state, members := range s.sorter.groups[i] {
 			states[state] = uint32(len(members))
-			e := newExcerpt(&s.blocks[b], members, keyMembers)
+			e := newExcerpt(&s.blocks[b], members, keySampleSize)
 			sizes[i] += groupBits(e, keyState(state), min(p.width(), searchWidth))
 		}
 		stateBits, _ := states.bits()
@@ -195,13 +201,14 @@ func (s *keySearch) estimateBlock(b int) (sizes [keyShapes]int) {
 	return sizes
 }
 
-// groupBits estimates the size of a group with the best references and no splits.
+// groupBits estimates the size of a group if each column is predicted by the earlier message that suits it best. It ignores
+// the further gain from splitting columns.
 func groupBits(e excerpt, state keyState, width int) (total int) {
-	if e.height < minMessages {
+	if e.groupSize < minMessages { // The group is too small for an estimate.
 		const typicalBitsPerByte = 3
-		return e.height * width * typicalBitsPerByte
+		return e.groupSize * width * typicalBitsPerByte
 	}
-	if state == keyKnown {
+	if state == keyKnown { // These messages also store the number of their key.
 		var high, low histogram
 		for _, m := range e.members {
 			high[byte(m.key>>8)]++

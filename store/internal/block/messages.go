@@ -13,11 +13,14 @@ import (
 //  2. From each byte, the byte of an earlier message is subtracted, as the rules of the Plan say.
 //  3. The differences of a group are transposed, and stored as one column for each offset.
 //
+// A key is the field that says what a message is about, usually the instrument. The output has a script, for small numbers that
+// describe the columns, and a pool, for bytes that zstd compresses together.
+//
 // The block includes the shapes and the rules, so the Decoder reverses these steps without the Plan.
 
 // writeMessages writes the shapes, the group of each message, the rows,
 // and the columns of each group.
-func (b *Builder) writeMessages(t *tape, shapes []shapePlan) {
+func (b *Builder) writeMessages(t *messageBuffer, shapes []shapePlan) {
 	s, w := &b.sorter, &b.out
 	s.sort(t, shapes)
 	w.number(uint64(len(shapes)))
@@ -40,6 +43,7 @@ func (b *Builder) writeMessages(t *tape, shapes []shapePlan) {
 	}
 }
 
+// writeKeys writes for each message of a group which of the earlier keys it has, by number.
 func (b *Builder) writeKeys(members []member) {
 	b.keys = resized(b.keys, len(members))
 	for i := range members {
@@ -49,7 +53,7 @@ func (b *Builder) writeKeys(members []member) {
 }
 
 // writeBodies writes the rules of one group, and then a column of differences for each byte of its shape.
-func (b *Builder) writeBodies(t *tape, members []member, rules []rule) {
+func (b *Builder) writeBodies(t *messageBuffer, members []member, rules []rule) {
 	w, m := &b.out, &b.matrix
 	predictors := appendPredictors(nil, rules)
 	m.reset(len(members), len(predictors))
@@ -58,6 +62,8 @@ func (b *Builder) writeBodies(t *tape, members []member, rules []rule) {
 	}
 	m.rowsToColumns()
 	for _, r := range rules {
+		// A rule is stored as one number. Its reference says which earlier message is subtracted. Its splitBy is 0, or the distance
+		// to an earlier column, whose zeros divide this column into two parts that compress better.
 		w.number(uint64(r.splitBy)*uint64(references) + uint64(r.reference))
 	}
 	for i, r := range rules {
@@ -82,7 +88,7 @@ type groupReader struct {
 }
 
 // readMessages returns the messages of the block, framed as on the wire. They lie
-// in buf, which has the layout of tape.buf.
+// in buf, which has the layout of messageBuffer.buf.
 func (d *Decoder) readMessages(h header, buf []byte) []byte {
 	r := &d.in
 	d.history.reset(d.readShapes(), h.messages)
@@ -99,7 +105,7 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 	}
 	for i := range d.groups {
 		g := &d.groups[i]
-		g.height = bytes.Count(d.groupOf, []byte{byte(i + 1)})
+		g.height = bytes.Count(d.groupOf, []byte{byte(i + 1)}) // Groups are numbered from 1, because 0 is asRow.
 		size += g.height * (bodyOffset + g.width())
 		messages += g.height
 		words += wholeWords(g.height) * g.words()
@@ -148,7 +154,7 @@ func (d *Decoder) readGroup(g *groupReader) {
 	}
 	rules := make([]rule, g.width(), maxLength)
 	for i := range rules {
-		n := r.script.number("a rule", (i+1)*int(references)-1)
+		n := r.script.number("a rule", (i+1)*int(references)-1) // The limit keeps splitBy at or below i.
 		rules[i] = rule{reference: reference(n % int(references)), splitBy: uint8(n / int(references))}
 	}
 	m.reset(g.height, g.words())
@@ -165,7 +171,7 @@ func (d *Decoder) readGroup(g *groupReader) {
 
 // restore rebuilds the messages in order, because each may predict the next.
 func (d *Decoder) restore(buf, rows []byte) []byte {
-	clear(buf[:padding])
+	clear(buf[:padding]) // A reference that does not exist points here, and predicts zeros.
 	h, at := &d.history, padding
 	var m member
 	for _, number := range d.groupOf {
@@ -175,7 +181,7 @@ func (d *Decoder) restore(buf, rows []byte) []byte {
 			continue
 		}
 		g := &d.groups[number-1]
-		switch g.state {
+		switch g.state { // With keySame, the current key stays.
 		case keyNew:
 			h.newKey()
 		case keyKnown:
@@ -185,11 +191,11 @@ func (d *Decoder) restore(buf, rows []byte) []byte {
 			d.in.fail("a message has a key that has not occurred")
 			return nil
 		}
-		buf[at] = 0
+		buf[at] = 0 // the high byte of the length, since a shape has at most 255 bytes
 		buf[at+1] = g.length
 		buf[at+2] = g.kind
 		m.body = uint32(at + bodyOffset)
-		h.link(&m.links, g.index, m.body)
+		h.addMessage(&m.referenceAt, g.index, m.body)
 		add(g.differences[g.row*len(g.predictors)*wordSize:], buf, &m, g.predictors)
 		g.row++
 		at += bodyOffset + g.width()

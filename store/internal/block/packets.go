@@ -85,6 +85,7 @@ const (
 func (w *packetWriter) write(out *columnWriter) {
 	coarse := !slices.ContainsFunc(w.steps, func(s step) bool { return s.actual%microsecond != 0 })
 	// The clock of the plan does not suit times that were interpolated during a long repair.
+	// It is then dropped for this block, unless it still predicts the send times.
 	c, byClock := w.clock, savedBits(w.steps)
 	if byClock <= 0 && savedBits(w.headers.steps) <= 0 {
 		c = clock{}
@@ -94,7 +95,7 @@ func (w *packetWriter) write(out *columnWriter) {
 	for i, s := range w.steps {
 		if useSent && w.fields[fieldOrigin][i]&hasHeader != 0 {
 			s, bySent = bySent[0], bySent[1:]
-		} else if c.tick == 0 {
+		} else if c.tick == 0 { // No clock is used, so the whole step is stored.
 			s.predicted = 0
 		}
 		if coarse {
@@ -116,7 +117,7 @@ func (w *packetWriter) write(out *columnWriter) {
 
 // savedBits estimates how many bits the predictions save for each step.
 func savedBits(steps []step) float64 {
-	const enough = 128
+	const enough = 128 // steps that are examined
 	saved, sample := 0, spread(steps, enough)
 	for _, s := range sample {
 		saved += bits.Len64(zigzag(s.actual)) - bits.Len64(zigzag(s.actual-s.predicted))
@@ -126,7 +127,7 @@ func savedBits(steps []step) float64 {
 
 // readPackets divides the messages of the block into packets.
 func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
-	script, f := &d.in.script, &d.numbers
+	script, f := &d.in.script, &d.numbers // The script has the single numbers, in the order of packetWriter.write.
 	next, time := moldcast.Seq(script.uvarint()), moldcast.Stamp(script.uvarint())
 	c := clock{tick: script.uvarint(), offset: script.byte(), bigEndian: script.byte() != 0}
 	options := script.byte()
@@ -140,7 +141,8 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 	for i := range pieces {
 		p, count := &pieces[i], f[fieldCount][i]
 		p.First = next + moldcast.Seq(f[fieldGap][i])
-		if p.First < max(next, 1) || count > left || p.First+moldcast.Seq(count) <= p.First {
+		isEmptyOrOverflows := p.First+moldcast.Seq(count) <= p.First
+		if p.First < max(next, 1) || count > left || isEmptyOrOverflows {
 			d.in.fail("packet %d has no valid sequence range", i)
 			return
 		}
@@ -151,16 +153,16 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 		if i == 0 {
 			c.advance(&reading, last) // No time has elapsed in the first packet.
 		}
-		predicted, rest := c.advance(&reading, last), unzigzag(f[fieldError][i])
+		predicted, timeError := c.advance(&reading, last), unzigzag(f[fieldError][i])
 		if f[fieldOrigin][i]&hasHeader == 0 {
 			p.Header = moldcast.Header{}
 		} else if bySent := d.headers.next(p, predicted); options&optionBySent != 0 {
 			predicted = bySent
 		}
 		if options&optionCoarse != 0 {
-			time += moldcast.Stamp((predicted/microsecond + rest) * microsecond)
+			time += moldcast.Stamp((predicted/microsecond + timeError) * microsecond)
 		} else {
-			time += moldcast.Stamp(predicted + rest)
+			time += moldcast.Stamp(predicted + timeError)
 		}
 		p.Time, p.Arrival = time, time+moldcast.Stamp(unzigzag(f[fieldDelay][i]))
 		p.Line, p.Flags = uint8(f[fieldOrigin][i]), moldcast.PieceFlags(f[fieldOrigin][i]>>8)

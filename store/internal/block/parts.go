@@ -8,8 +8,9 @@ import (
 
 // This file makes the messages of CME fit the codec, which gains only on messages of the same length and type (a shape).
 //
-// A stored message of CME is a whole packet. It begins with a counter and has any number of SBE messages, each with any number
-// of entries. So it has no useful shape, but its parts have, and they are compressed in its place:
+// A stored message of CME is a whole packet. It begins with a counter and has any number of SBE (Simple Binary
+// Encoding) messages, each with any number of entries. So it has no useful shape, but its parts have, and they are
+// compressed in its place:
 //
 //	| packet header | SBE header, time, root block | entry | entry | SBE header, time, root block | entry |
 //	  rolePacket      roleTimed                      roleEntry       roleTimed                      roleEntry
@@ -21,21 +22,22 @@ var le = binary.LittleEndian
 // formatParts marks a block whose messages are stored in parts.
 const formatParts = 3
 
-// A part begins with a tag, which is 4·template + role, modulo 256. The template only separates shapes.
+// A part begins with a tag, which is 4·template + role, modulo 256. The template is the type of the SBE message. It only
+// gives parts of different types different shapes, and the decoder ignores it.
 const (
 	rolePacket = iota // the header of a packet, which begins the next message
 	roleTimed         // the beginning of an SBE message, with its time
-	roleEntry
-	roleOther
+	roleEntry         // one entry of a repeating group
+	roleOther         // any other bytes
 	roles
 )
 
 // The layout of MDP 3.0. Integers are little-endian.
 const (
-	packetHeader = 12 // u32 sequence, u64 send time
-	sbeHeader    = 10 // u16 each: size, length of the root block, template, schema, version
-	timedSize    = sbeHeader + 8
-	minEntry     = 8 // A smaller entry is not worth a part.
+	packetHeader = 12            // u32 sequence, u64 send time
+	sbeHeader    = 10            // u16 each: size, length of the root block, template, schema, version
+	timedSize    = sbeHeader + 8 // the header, and the u64 time with which the root block usually begins
+	minEntry     = 8             // A smaller entry is not worth a part.
 )
 
 // groupHeaders are the sizes of the headers of the first two repeating groups. Each begins
@@ -57,6 +59,7 @@ func sbeSize(b []byte) int {
 	return size
 }
 
+// isCME reports whether a message looks like a packet of CME: a header, followed by nothing but whole SBE messages.
 func isCME(message []byte) bool {
 	if len(message) <= packetHeader {
 		return false
@@ -80,7 +83,7 @@ func sampleOfParts(sample [][]moldcast.Piece) (parts [][]moldcast.Piece) {
 	if fitting <= all*9/10 {
 		return nil
 	}
-	for _, whole := range tapesOf(sample) {
+	for _, whole := range buffersOf(sample) {
 		var c cutter
 		if c.cut(&whole) {
 			parts = append(parts, []moldcast.Piece{{Msgs: c.parts.messages()}})
@@ -89,18 +92,18 @@ func sampleOfParts(sample [][]moldcast.Piece) (parts [][]moldcast.Piece) {
 	return parts
 }
 
-// A cutter divides messages into parts. It stores sequences and times as differences, with the highest byte first, because a
-// column can be split only by an earlier one.
+// A cutter divides messages into parts. It stores sequences and times as differences, with the highest byte first. The codec
+// can then use a high byte to compress the lower ones, which works only for a byte that comes earlier.
 type cutter struct {
-	parts    tape
+	parts    messageBuffer
 	framed   []byte // the parts of one message
 	count    int    // in framed
-	sequence uint32
-	sent     uint64
+	sequence uint32 // of the latest packet
+	sent     uint64 // its send time
 }
 
 // cut fills c.parts, and reports whether the format allows them.
-func (c *cutter) cut(whole *tape) bool {
+func (c *cutter) cut(whole *messageBuffer) bool {
 	c.parts.reset()
 	c.sequence = 0
 	c.sent = 0
@@ -135,10 +138,10 @@ func (c *cutter) cutPacket(packet []byte) {
 
 // cutSBE makes a part of each entry, and of the bytes around the entries.
 func (c *cutter) cutSBE(m []byte) {
-	template := m[4] * roles
-	done := 0
+	template := m[4] * roles // the low byte of the template, in its place in a tag
+	done := 0                // the bytes of m that are in parts
 	cutAt := func(end int, role byte) {
-		if done == 0 && end >= timedSize {
+		if done == 0 && end >= timedSize { // The first part has the time, which is stored relative to the send time.
 			time := c.add(template+roleTimed, m[:end])[sbeHeader:]
 			binary.BigEndian.PutUint64(time, c.sent-le.Uint64(time))
 		} else {
@@ -146,7 +149,7 @@ func (c *cutter) cutSBE(m []byte) {
 		}
 		done = end
 	}
-	group := sbeHeader + int(le.Uint16(m[2:]))
+	group := sbeHeader + int(le.Uint16(m[2:])) // The first repeating group follows the root block.
 	for _, headerSize := range groupHeaders {
 		entries := group + headerSize
 		if entries > len(m) {
@@ -176,7 +179,7 @@ func (c *cutter) add(tag byte, content []byte) []byte {
 	return c.framed[len(c.framed)-len(content):]
 }
 
-func (t *tape) messages() moldcast.Messages {
+func (t *messageBuffer) messages() moldcast.Messages {
 	if t.count == 0 {
 		return moldcast.Messages{}
 	}

@@ -10,7 +10,7 @@ import (
 // This file decodes a block of CME packets. The encoder has cut each packet into parts, such as its header and its entries,
 // because only those resemble each other (parts.go). Here they are decoded like messages, and then joined again.
 
-// readParts is readMessages for a block of formatParts.
+// readParts returns the messages of a block of formatParts, framed as on the wire. They lie in buf.
 func (d *Decoder) readParts(h header, buf []byte) []byte {
 	var parts header
 	parts.size = d.in.script.number("the size of the parts", maxPartsSize(h.size))
@@ -22,6 +22,7 @@ func (d *Decoder) readParts(h header, buf []byte) []byte {
 	}
 	j := joiner{framed: buf[:0]}
 	for all := moldcast.MessagesOf(framed, parts.messages); all.Len() > 0; {
+		// The first byte of a part is a tag. Its remainder is the role, which says what kind of part it is.
 		if part := all.Next(); len(part) == 0 || !j.add(part[0]%roles, part[1:]) {
 			d.in.fail("message %d has an invalid part", j.count)
 			return nil
@@ -36,27 +37,28 @@ func (d *Decoder) readParts(h header, buf []byte) []byte {
 // A joiner is the inverse of a cutter. It appends the parts to each other, and turns the stored differences back into
 // sequences and times.
 type joiner struct {
-	framed   []byte
-	count    int
-	start    int // of the last message in framed
-	sequence uint32
-	sent     uint64
+	framed   []byte // the messages so far, each after its length
+	count    int    // of those messages
+	start    int    // of the last message in framed
+	sequence uint32 // of the last packet
+	sent     uint64 // its send time
 }
 
 // add appends a part, and reports whether it is valid.
 func (j *joiner) add(role byte, content []byte) bool {
 	switch {
-	case role == rolePacket && len(content) == packetHeader:
+	case role == rolePacket && len(content) == packetHeader: // The header of a packet begins the next message.
 		j.count++
 		j.start = len(j.framed)
 		j.sequence += binary.BigEndian.Uint32(content)
 		j.sent += binary.BigEndian.Uint64(content[4:])
-		j.framed = append(j.framed, 0, 0) // the length
+		j.framed = append(j.framed, 0, 0) // room for the length, which is set below
 		j.framed = le.AppendUint32(j.framed, j.sequence)
 		j.framed = le.AppendUint64(j.framed, j.sent)
 	case j.count == 0, role == rolePacket, role == roleTimed && len(content) < timedSize:
+		// The part precedes the first header, or has the wrong size for its role.
 		return false
-	case role == roleTimed:
+	case role == roleTimed: // The time after the SBE header was stored as its distance to the send time.
 		j.framed = append(j.framed, content[:sbeHeader]...)
 		j.framed = le.AppendUint64(j.framed, j.sent-binary.BigEndian.Uint64(content[sbeHeader:]))
 		j.framed = append(j.framed, content[timedSize:]...)

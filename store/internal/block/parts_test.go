@@ -86,7 +86,7 @@ func TestOnlyCMEIsStoredInParts(t *testing.T) {
 		t.Error("a block depends on the earlier use of its Builder")
 	}
 	other := market(envtest.Rand(2, 3), 500, 8)
-	if encode(builderFor(other), other)[0] != format {
+	if encode(builderFor(other), other)[0] != formatWhole {
 		t.Error("another feed is stored in parts")
 	}
 	roundTrip(t, cmeBuilder(), other)

@@ -9,14 +9,14 @@ import "github.com/moldtape/moldtape/moldcast"
 // The messages of other shapes are stored whole, as rows. The zero Plan stores all messages as rows.
 type Plan struct {
 	shapes  []shapePlan
-	clock   clock
-	inParts bool // the shapes are those of the parts of messages; see parts.go
+	clock   clock // the timestamp within the messages, which predicts the times of the packets
+	inParts bool  // the messages are CME's packets, which are cut into parts; the shapes are those of the parts
 }
 
 const (
 	maxShapes = 48
 
-	// The decoder restores a message word by word. With minLength, a word of an
+	// The decoder restores a message in words of 8 bytes. With minLength, a word of an
 	// earlier message never reaches into the word that it predicts.
 	minLength = wordSize - moldcast.LengthSize
 	maxLength = 255
@@ -36,6 +36,7 @@ func (s shape) width() int { return int(s.length) - 1 }
 // words is the number of words that cover the body.
 func (s shape) words() int { return (s.width() + wordSize - 1) / wordSize }
 
+// A shapePlan says how the messages of one shape are stored.
 type shapePlan struct {
 	shape
 	key        key
@@ -47,6 +48,7 @@ type shapePlan struct {
 // instrument. Its width is at most wordSize.
 type key struct{ offset, width int }
 
+// value returns the key of the message whose body begins at buf[body].
 func (k key) value(buf []byte, body int) uint64 {
 	return word(buf, body+k.offset) & (1<<uint(8*k.width) - 1)
 }
@@ -65,7 +67,10 @@ const (
 // A rule says how one byte of the body is stored for the messages of a group.
 type rule struct {
 	reference reference
-	splitBy   uint8 // the distance to the column that splits this one, or 0
+
+	// splitBy is the distance to an earlier column, or 0. This column is then stored in two parts, which compress better: the
+	// messages whose byte in that column is 0, and the others.
+	splitBy uint8
 }
 
 // A reference is an earlier message. A byte is stored as the difference to the

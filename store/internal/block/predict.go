@@ -13,22 +13,23 @@ import (
 //
 // This is the inner loop of the codec, so it handles eight bytes at once, and has no branch for each byte.
 
-// padding is the room before and after the messages of a tape. It lets a whole window be read at any body.
+// padding is the room before and after the messages of a messageBuffer. With it, the longest body (a message without its
+// length and type) can be read at any position without passing the end.
 const padding = maxLength + wordSize
 
-// A tape holds the messages of a block, framed as on the wire:
+// A messageBuffer holds the messages of a block, framed as on the wire:
 //
 //	| padding: zeros | length type body | length type body | … | padding: any bytes |
 //
 // A reference that does not exist has the position 0, so it predicts zeros. Bodies
 // are read and written in whole words, so the last one needs room after it.
-type tape struct {
+type messageBuffer struct {
 	buf   []byte
 	size  int // bytes of the messages
 	count int
 }
 
-func (t *tape) add(m moldcast.Messages) {
+func (t *messageBuffer) add(m moldcast.Messages) {
 	if t.buf == nil {
 		t.buf = make([]byte, padding)
 	}
@@ -38,7 +39,7 @@ func (t *tape) add(m moldcast.Messages) {
 	t.count += m.Len()
 }
 
-func (t *tape) reset() { t.size, t.count = 0, 0 }
+func (t *messageBuffer) reset() { t.size, t.count = 0, 0 }
 
 // framedSize returns the size of the message that begins b, with its length field.
 func framedSize(b []byte) int { return moldcast.LengthSize + int(binary.BigEndian.Uint16(b)) }
@@ -47,15 +48,17 @@ func framedSize(b []byte) int { return moldcast.LengthSize + int(binary.BigEndia
 // maxKeys.
 const maxKeys = 1 << 13
 
-// links says where the body of each reference of a message begins in tape.buf.
-type links [references]uint32
+// referencePositions says where the body of each reference of a message begins in messageBuffer.buf.
+type referencePositions [references]uint32
 
 // history finds the references of each message. The encoder and the decoder feed
 // it the same messages, so they agree on every prediction.
 type history struct {
-	shapes        int
-	keys          int // new keys so far
-	key           int // the number of the current key
+	shapes int // their number
+	keys   int // new keys so far
+	key    int // the number of the current key
+
+	// These are the positions of the last bodies: of any message, and by shape, by key number, and by both.
 	previous      uint32
 	ofShape       [maxShapes]uint32
 	ofKey         []uint32
@@ -78,8 +81,9 @@ func (h *history) newKey() {
 	h.keys++
 }
 
-// link sets l for a message with the current key, and enters that message.
-func (h *history) link(l *links, shape int, body uint32) {
+// addMessage sets l to the references of a message with the current key. That message then becomes the reference of
+// later ones.
+func (h *history) addMessage(l *referencePositions, shape int, body uint32) {
 	both := &h.ofKeyAndShape[h.key*h.shapes+shape]
 	l[previous], h.previous = h.previous, body
 	l[lastOfShape], h.ofShape[shape] = h.ofShape[shape], body
@@ -112,7 +116,7 @@ func (w *window) word(offset uint8) uint64 { return binary.LittleEndian.Uint64(w
 // windows are the references of a message.
 type windows struct{ previous, ofShape, ofKey, ofKeyAndShape *window }
 
-func (l *links) windows(buf []byte) windows {
+func (l *referencePositions) windows(buf []byte) windows {
 	return windows{windowAt(buf, l[previous]), windowAt(buf, l[lastOfShape]), windowAt(buf, l[lastOfKey]), windowAt(buf, l[lastOfKeyAndShape])}
 }
 
@@ -126,7 +130,7 @@ func (p *predictor) predict(w windows, offset uint8) uint64 {
 
 // subtract stores the differences between the body of m and its prediction.
 func subtract(differences, buf []byte, m *member, predictors []predictor) {
-	body, references := windowAt(buf, m.body), m.links.windows(buf)
+	body, references := windowAt(buf, m.body), m.referenceAt.windows(buf)
 	for i := range predictors {
 		offset := uint8(i * wordSize)
 		expected := predictors[i].predict(references, offset)
@@ -137,7 +141,7 @@ func subtract(differences, buf []byte, m *member, predictors []predictor) {
 // add is the inverse of subtract: it writes the body of m. The last word may reach
 // beyond the message, and the next message overwrites that.
 func add(differences, buf []byte, m *member, predictors []predictor) {
-	body, references := windowAt(buf, m.body), m.links.windows(buf)
+	body, references := windowAt(buf, m.body), m.referenceAt.windows(buf)
 	for i := range predictors {
 		offset := uint8(i * wordSize)
 		expected := predictors[i].predict(references, offset)

@@ -27,7 +27,7 @@ func subtractBytes(a, b uint64) uint64 { return ((a | topBits) - b&^topBits) ^ (
 
 // A matrix holds the same bytes in two ways: row after row, and column after column.
 type matrix struct {
-	height        int
+	height        int // the number of rows, one for each message
 	stride        int // the height, rounded up to whole words
 	width         int // the bytes of a row, also whole words
 	rows, columns []byte
@@ -60,6 +60,7 @@ func transpose(dst, src []byte, height, width int) {
 	}
 }
 
+// transposeSquare mirrors the 8 by 8 bytes at the beginning of src. The words a to h are their rows.
 func transposeSquare(dst, src []byte, height, width int) {
 	const fours, twos, ones = 0x00000000FFFFFFFF, 0x0000FFFF0000FFFF, 0x00FF00FF00FF00FF
 	a, e := exchange(word(src, 0), word(src, 4*width), 32, fours)

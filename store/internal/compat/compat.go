@@ -24,7 +24,8 @@ const (
 // ErrNewer means that only a later version can read a file. That is never damage.
 var ErrNewer = errors.New("upgrade moldtape")
 
-// releasePattern matches a version number. Any other text of a file is not printed, because it could control the terminal.
+// releasePattern matches a version number. A member "needs" with any other text is not printed, because it could
+// control the terminal.
 var releasePattern = regexp.MustCompile(`^[0-9][0-9A-Za-z.+~-]{0,31}$`)
 
 // Check returns an error that wraps ErrNewer if a JSON object declares a newer format. It
@@ -54,7 +55,7 @@ func Rewrite(old []byte, value any) []byte {
 	object, _ := json.Marshal(value) // Its fields are numbers, texts and bytes.
 	var unknown map[string]json.RawMessage
 	_ = json.Unmarshal(old, &unknown) // An invalid object leaves it empty.
-	delete(unknown, "crc")
+	delete(unknown, "crc")            // The old checksum does not fit the new content.
 	for field := range reflect.TypeOf(value).Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		delete(unknown, name)
@@ -62,6 +63,6 @@ func Rewrite(old []byte, value any) []byte {
 	if len(unknown) == 0 {
 		return object
 	}
-	more, _ := json.Marshal(unknown) // It was read from JSON.
-	return fmt.Appendf(nil, "%s,%s", object[:len(object)-1], more[1:])
+	more, _ := json.Marshal(unknown)                                   // It was read from JSON.
+	return fmt.Appendf(nil, "%s,%s", object[:len(object)-1], more[1:]) // This joins {A} and {B} to {A,B}.
 }

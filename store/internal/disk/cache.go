@@ -13,11 +13,11 @@ import (
 // CacheSuffix ends the name of a file that can be computed again from the messages beside it.
 const CacheSuffix = ".books"
 
-// IsCache reports whether a name is that of a cache file, also while it is written.
+// IsCache reports whether a name is that of a cache file (SEQUENCE-….books), or of its temporary file.
 var IsCache = regexp.MustCompile(`^\d+-.*\.books(\..*\.tmp)?$`).MatchString
 
-// RemoveCaches deletes the cache files of all recordings, the oldest first, until enough reports true.
-// It ignores errors, because the caller measures the disk.
+// RemoveCaches deletes the cache files of all recordings, the oldest first, until enough reports true. It reports
+// whether it has come to the end of the files. It ignores errors, because the caller measures the disk.
 func (d Dir) RemoveCaches(enough func() bool) (noneLeft bool) {
 	files := map[string]Status{}
 	refs, _ := d.Recordings(Selection{})

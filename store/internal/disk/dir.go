@@ -35,7 +35,7 @@ type Dir struct {
 // Path returns the full path of a file.
 func (d Dir) Path(name string) string { return d.FS.PathJoin(d.Root, name) }
 
-// isOfHost is false for the file systems of tests, which have no locks or owners.
+// isOfHost reports whether FS is the real file system. It is false for those of tests, which have no locks or owners.
 func (d Dir) isOfHost() bool { return vfs.Root(d.FS) == vfs.Default }
 
 // Open opens a file or a directory for reading.
@@ -83,8 +83,8 @@ func (d Dir) Numbers(name, suffix string) ([]uint64, error) {
 // NumbersIn returns the sorted numbers of the names NUMBER+suffix in a list.
 func NumbersIn(names []string, suffix string) (numbers []uint64) {
 	for _, name := range names {
-		n, bad := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
-		if bad == nil && name == padded(n)+suffix {
+		n, err := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
+		if err == nil && name == padded(n)+suffix { // Only our own spelling counts, such as 000007 but not 7.
 			numbers = append(numbers, n)
 		}
 	}
@@ -119,7 +119,7 @@ func (d Dir) IsFolder(name string) bool {
 // Replaced reports whether name no longer refers to the open file f.
 func (d Dir) Replaced(name string, f vfs.File) bool {
 	var opened, named unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &opened) != nil || unix.Stat(d.Path(name), &named) != nil {
+	if unix.Fstat(int(f.Fd()), &opened) != nil || unix.Stat(d.Path(name), &named) != nil { // A simulated file system has no inodes.
 		return d.Missing(name)
 	}
 	return opened.Dev != named.Dev || opened.Ino != named.Ino
@@ -143,7 +143,7 @@ func (d Dir) unlink(name string) error {
 // Mkdir creates a directory with its parents, but never in the place of an
 // archive that was removed or unmounted.
 func (d Dir) Mkdir(name string) error {
-	if d.Missing(RecordingsDir) {
+	if d.Missing(RecordingsDir) { // Each archive has this directory.
 		return d.RemovedError(".")
 	}
 	return d.FS.MkdirAll(d.Path(name), 0o755)
@@ -216,8 +216,8 @@ func (d Dir) Rename(from, to string) error {
 // A Status says how large a file is, and when it was last altered. It is zero for a missing file.
 type Status struct {
 	Size     int64
-	Modified moldcast.Stamp // a copy may keep this time
-	Placed   moldcast.Stamp // when the file was last written, copied or moved
+	Modified moldcast.Stamp // the mtime, which a copy of the file may keep
+	Placed   moldcast.Stamp // the ctime: when the file was last written, copied or moved
 }
 
 // Status describes a file or a directory. It ignores errors, because the use of the file reports them.
@@ -233,8 +233,9 @@ func (d Dir) Status(name string) Status {
 	return s
 }
 
-// WriteCache replaces a file at once. It does not sync, because a cache can be computed again, so the content needs a
-// checksum. Several processes may write the same name at the same time, because each uses its own temporary file.
+// WriteCache replaces a file at once. It does not sync, because a cache can be computed again. So a crash may tear the file,
+// and the content needs a checksum. Several processes may write the same name at the same time, because each uses its own
+// temporary file.
 func (d Dir) WriteCache(name string, content []byte) error {
 	temp := name + "." + rand.Text()[:8] + TempSuffix
 	f, err := d.Create(temp)

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file sorts the errors of a file system. The important difference is between damage, which makes messages a hole and
-// fails a verdict, and a failure to reach the data, which must not be recorded as a loss.
+// This file sorts the errors of a file system. The important difference is between damage, after which messages count as
+// lost, and a failure to reach the data, which must not be recorded as a loss.
 
 var (
 	// ErrLocked means that another writer holds a lock.
@@ -26,7 +26,7 @@ var (
 // NotExist reports whether err says that a file does not exist.
 func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-// isAbsent also covers a path that has a file in the place of a directory.
+// isAbsent is like NotExist, but also covers a path that has a file in the place of a directory.
 func isAbsent(err error) bool { return NotExist(err) || errors.Is(err, unix.ENOTDIR) }
 
 // LostForGood reports whether a failed read of a segment means damage. Other

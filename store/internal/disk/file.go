@@ -52,7 +52,7 @@ func Uncached(open Opener) Opener {
 		if err != nil {
 			return nil, err
 		}
-		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // This drops the file from the page cache.
 		return f, nil
 	}
 }
@@ -74,7 +74,7 @@ const (
 // file alone if anybody else can still read it.
 func Shrink(ctx context.Context, f vfs.File) {
 	var stat unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {
+	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 { // The file still has a name.
 		return
 	}
 	for size := stat.Size - ShrinkStep; size > 0 && ctx.Err() == nil; size -= ShrinkStep {
@@ -83,7 +83,7 @@ func Shrink(ctx context.Context, f vfs.File) {
 		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 			return
 		}
-		// After an error, closing the file frees its space.
+		// The lease was only a test. Errors are ignored, because closing the file frees its space anyway.
 		_, _ = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
 		_ = unix.Ftruncate(int(f.Fd()), size)
 	}

@@ -14,7 +14,7 @@ import (
 // moves the rest.
 func (d Dir) MergeIncoming() error {
 	if _, err := d.FS.Stat(d.Path(IncomingDir)); err != nil {
-		return nil // The caller reports a root that cannot be read.
+		return nil // Nothing is to be merged, or the root cannot be read, which the caller reports.
 	}
 	if err := d.mergeIncoming(); err != nil {
 		return fmt.Errorf("the last backup into %s is not finished: %w; run `moldtape verify` there as its owner", d.Root, err)
@@ -50,11 +50,13 @@ func (d Dir) mergeFolder(folder string) error {
 	return d.Sync(folder)
 }
 
+// mergeEntry moves one file or folder to its place. It descends into a folder that exists there already.
 func (d Dir) mergeEntry(name string) error {
 	if d.IsFolder(name) {
 		return d.mergeFolder(name)
 	}
 	incoming := path.Join(IncomingDir, name)
+	// Drop renames incoming to name, unless the check finds that this would destroy a segment.
 	return d.Drop(name, incoming, Copied(d.checkSupersedes(incoming, name)))
 }
 

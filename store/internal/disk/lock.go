@@ -22,7 +22,7 @@ type Lock struct {
 
 // A Locker is a file system in memory that several simulated processes share.
 type Locker interface {
-	// LockName takes the lock of a path. Unless it waits, it returns a nil release if another caller has that lock.
+	// LockName takes the lock of a path. If another caller has it and waits is false, it returns a nil release.
 	LockName(path string, waits bool) (release func(), err error)
 
 	// IsLocked reports whether any caller has the lock of a path.
@@ -45,6 +45,8 @@ func (d Dir) Lock(name string) (*Lock, error) {
 	return d.lock(name, unix.F_OFD_SETLKW)
 }
 
+// lock takes a lock with the command F_OFD_SETLKW, which waits, or F_OFD_SETLK, which does not. Such a lock belongs to the open
+// file and not to the process. Each call opens the file anew, so two goroutines exclude each other too.
 func (d Dir) lock(name string, command int) (*Lock, error) {
 	if !d.isOfHost() {
 		return d.lockInMemory(name, command == unix.F_OFD_SETLKW)
@@ -58,7 +60,7 @@ func (d Dir) lock(name string, command int) (*Lock, error) {
 		return &Lock{sync.OnceFunc(func() { unlock(f) })}, nil
 	}
 	f.Close()
-	if err == unix.EAGAIN || err == unix.EACCES {
+	if err == unix.EAGAIN || err == unix.EACCES { // POSIX allows both errors for a lock that is taken.
 		return nil, ErrLocked
 	}
 	return nil, fmt.Errorf("lock %s: %s: %w; the file system must support the locks of fcntl", d.Path(name), f.Name(), err)
@@ -92,7 +94,7 @@ func (d Dir) openLockFile() (*os.File, error) {
 	return os.OpenFile(d.Path(LockFile), os.O_WRONLY|os.O_CREATE, 0o666)
 }
 
-// byteOf describes a lock on the byte that stands for a name.
+// byteOf describes a lock on the byte that stands for a name. The offset has 62 bits, because it must not be negative.
 func byteOf(name string, kind int16) *unix.Flock_t {
 	sum := sha256.Sum256([]byte(name))
 	return &unix.Flock_t{Type: kind, Start: int64(binary.BigEndian.Uint64(sum[:]) >> 2), Len: 1}
@@ -137,6 +139,7 @@ func (d Dir) Claimed(name string) bool {
 		return false
 	}
 	defer f.Close()
+	// F_OFD_GETLK takes no lock. It overwrites the probe with the lock that would be in its way, if there is one.
 	probe := byteOf(name, unix.F_RDLCK)
 	_ = fcntl(f.Fd(), unix.F_OFD_GETLK, probe) // An error leaves the probe unchanged.
 	return probe.Type == unix.F_WRLCK

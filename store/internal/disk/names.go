@@ -1,6 +1,6 @@
 // Package disk names, syncs and locks the files of an archive, which lie below one root directory. It knows nothing about
-// their content. All access goes through a [Dir], so tests can put an archive on a simulated disk, and one guard keeps
-// recorded messages from being deleted by mistake.
+// their content. All access goes through a [Dir], so tests can put an archive on a simulated disk, and a single check
+// (stored.go) keeps recorded messages from being deleted by mistake.
 //
 //	archive.json
 //	audit.log
@@ -20,9 +20,9 @@ import (
 const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
-	IndexFile     = "index"    // a cache; see package index
+	IndexFile     = "index"    // a cache that describes the sealed recordings
 	OldInfosFile  = "outlines" // a cache of version 1.2, which is now a part of the index
-	VerdictsFile  = "verdicts" // a cache; see verify.Grid
+	VerdictsFile  = "verdicts" // a cache of the last verdict on each day
 	IncomingDir   = "incoming" // the files of a backup that are committed, and not yet moved into place
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
@@ -30,7 +30,7 @@ const (
 	LockFile      = LocksDir + "/all" // empty; each lock is on one of its bytes
 	RecordingsDir = "recordings"
 	EvidenceDir   = "evidence" // the signed statements; it is locked while one is written
-	UploadDir     = "upload"   // empty; it marks an archive that uploads, and it is locked meanwhile
+	UploadDir     = "upload"   // empty; it marks an archive that uploads, and it is locked during an upload
 	ManifestFile  = "manifest.jsonl"
 	SnapshotsDir  = "snapshots"
 	SegmentSuffix = ".sst"

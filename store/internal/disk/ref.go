@@ -16,9 +16,9 @@ import (
 
 // A Ref names a recording: one take of a session on a channel.
 //
-// A channel is the user's name for a feed, and a session is the venue's name for one run of numbers. If the sender restarts
-// under the same session name, each run is a take, counted from 1. So "itch/DAY1@2" is the second take of DAY1, and its files
-// lie in recordings/itch/DAY1@2.
+// A channel is the user's name for a feed, and a session is the venue's name for one series of sequence numbers. If the
+// sender restarts under the same session name, a new take begins. Takes are counted from 1. So "itch/DAY1@2" is the second
+// take of DAY1, and its files lie in recordings/itch/DAY1@2.
 type Ref struct {
 	Channel string
 	Session moldcast.Session
@@ -41,7 +41,7 @@ func (r Ref) Exact() string { return r.Channel + "/" + r.base() }
 var timePattern = regexp.MustCompile(`^(latest|yesterday|\d{4}-\d\d-\d\d)$`)
 
 func isTime(name string) bool {
-	// The first test is much faster, and it decides for the usual names.
+	// Each match has one of these characters. That test is much faster, and it rules out the usual names.
 	return strings.ContainsAny(name, "ly-") && timePattern.MatchString(name)
 }
 
@@ -54,8 +54,9 @@ func (r Ref) Dir() string { return RecordingsDir + "/" + r.Channel + "/" + r.bas
 // File returns the name below the root of a file of the recording.
 func (r Ref) File(name string) string { return r.Dir() + "/" + name }
 
-// MayBeIn reports whether the recording is of a channel, or may be of one of its units or lines, whose names have the form
-// CHANNEL.SUFFIX. The channel "" matches each recording.
+// MayBeIn reports whether the recording is of a channel, or may be of one of its units (parts of a feed with their own
+// numbers) or lines (its redundant copies), whose names have the form CHANNEL.SUFFIX.
+// The channel "" matches each recording.
 func (r Ref) MayBeIn(channel string) bool {
 	suffix, hasPrefix := strings.CutPrefix(r.Channel, channel)
 	return channel == "" || hasPrefix && (suffix == "" || suffix[0] == '.')
@@ -126,7 +127,7 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 		}
 	}
 	for _, channel := range channels {
-		if s.Take != 0 {
+		if s.Take != 0 { // The name is known, so the directory need not be listed.
 			named := []Ref{{channel, *s.Session, s.Take}}
 			refs = append(refs, slices.DeleteFunc(named, func(r Ref) bool { return !r.Valid() || d.Missing(r.Dir()) })...)
 			continue
@@ -139,7 +140,7 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 			if !strings.HasPrefix(name, prefix) {
 				continue
 			}
-			if r, ok := ParseSession(channel, name); ok && r.base() == name {
+			if r, ok := ParseSession(channel, name); ok && r.base() == name { // Only our own spelling counts.
 				refs = append(refs, r)
 			}
 		}

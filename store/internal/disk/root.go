@@ -30,6 +30,7 @@ func (d Dir) CreateRoot(mode fs.FileMode) error {
 		return err
 	}
 	var changed []string // directories above the root that get a new entry
+	// Walk up to the first directory that exists. The length of the path bounds the steps, in case none does.
 	for dir := "."; d.Missing(dir) && len(changed) < len(d.Root); dir += "/.." {
 		changed = append(changed, dir+"/..")
 	}
@@ -59,6 +60,7 @@ func (d Dir) CheckOwner() error {
 	}
 	for _, name := range []string{IdentityFile, RecordingsDir, "."} {
 		var st unix.Stat_t
+		// All is well if the name is missing, belongs to root, or belongs to the user who gets the files that root creates.
 		if unix.Stat(d.Path(name), &st) != nil || st.Uid == 0 || d.createsFilesOf(st.Uid) {
 			continue
 		}
@@ -71,6 +73,7 @@ func (d Dir) CheckOwner() error {
 	return nil
 }
 
+// ownerProbe is the file that createsFilesOf creates and deletes.
 const ownerProbe = "owner" + TempSuffix
 
 // createsFilesOf reports whether our new files belong to a user. NFS with root_squash gives those of root to another one.

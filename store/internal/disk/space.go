@@ -47,7 +47,8 @@ func (d Dir) SharesDisk(other Dir) bool {
 	return a != nil && b != nil && a.FreeBytes == b.FreeBytes
 }
 
-// Lack says why nothing may be stored, or returns "". With margin, it requires a quarter more than the reserve.
+// Lack says why nothing may be stored, or returns "". With margin, it requires a quarter more than the reserve, as
+// a writer that has stopped does before it resumes.
 func (s Space) Lack(margin bool) string {
 	need := s.ReserveBytes
 	if margin {
@@ -59,8 +60,9 @@ func (s Space) Lack(margin bool) string {
 	return fmt.Sprintf("has %s free, and storing needs %s", humanize.IBytes(s.FreeBytes), humanize.IBytes(need))
 }
 
-// Headroom returns the free space above the reserve and its margin, after some more bytes are taken. Work that can wait, such
-// as a repair or a cache, checks it first. Its unit is the default reserve, so that one threshold suits disks of any size.
+// Headroom returns the free space above the reserve and its margin, if taken more bytes were written. Work that can wait,
+// such as a repair or a cache, checks it first. The result is in multiples of the default reserve, so that one threshold suits
+// disks of any size.
 func (s Space) Headroom(taken int) float64 {
 	spare := float64(s.FreeBytes) - float64(taken) - float64(s.withMargin())
 	return spare / float64(defaultReserve(s.SizeBytes))

@@ -20,15 +20,16 @@ var ErrNoReason = errors.New("it is neither deleted on purpose nor copied; pleas
 
 // A Reason allows the loss of a stored file. Deleted and Copied make the only two. The zero value allows nothing.
 type Reason struct {
-	isGiven   bool
-	objection error
+	isGiven   bool  // false only in the zero value
+	objection error // the result of the caller's check; unless it is nil, the file is kept
 }
 
-// Deleted is the reason that retention or a user deletes a file. The argument is nil, or says what protects the recording,
-// such as a legal hold. The caller keeps new holds away until the file is dropped.
+// Deleted returns the Reason for a file that retention or a user deletes.
+// The argument is nil, or says what protects the recording, such as a legal hold.
+// The caller keeps new holds away until the file is dropped.
 func Deleted(protection error) Reason { return Reason{true, protection} }
 
-// Copied is the reason that all that is readable in a file has a verified, durable copy below the same
+// Copied returns the Reason for a file whose readable content has a verified, durable copy below the same
 // root or in its object store. A peer or a backup does not count. The argument is the result of that check.
 func Copied(check error) Reason { return Reason{true, check} }
 
@@ -43,7 +44,7 @@ func (r Reason) Allows(name string) error {
 	return nil
 }
 
-// Drop removes a stored file if it exists. With a replacement, it gives that synced file its name instead.
+// Drop removes a stored file if it exists. If replacement is not "", it renames that synced file to name instead.
 // It does not sync the directory.
 func (d Dir) Drop(name, replacement string, why Reason) error {
 	if err := why.Allows(d.Path(name)); err != nil {
@@ -63,7 +64,7 @@ func (d Dir) RemoveDurably(name string, why Reason) error {
 	return d.Sync(path.Dir(name))
 }
 
-// Replace is Publish for a name that a stored file may have.
+// Replace renames the synced file temp to name, durably. Unlike Publish, it may overwrite a stored file.
 func (d Dir) Replace(temp, name string, why Reason) error {
 	if err := d.Drop(name, temp, why); err != nil {
 		return err
@@ -89,5 +90,5 @@ func (d Dir) checkNotStored(name string) error {
 	if err != nil {
 		return err
 	}
-	return Reason{}.Allows(d.Path(name))
+	return Reason{}.Allows(d.Path(name)) // This always fails, with ErrNoReason.
 }

@@ -19,7 +19,7 @@ func (d Dir) WriteValue(name string, value any) error {
 
 // ReadValue decodes a file of WriteValue into a pointer. It decodes nothing unless the file is intact.
 func (d Dir) ReadValue(name string, value any) error {
-	content, _ := d.ReadFile(name, MaxCache) // The checksum shows an error.
+	content, _ := d.ReadFile(name, MaxCache) // After a failed read, DecodeValue fails too.
 	return DecodeValue(content, value)
 }
 

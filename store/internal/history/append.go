@@ -22,7 +22,7 @@ func Line(prev string, entry any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	members := padded(object[1 : len(object)-1])
+	members := paddedForOldReaders(object[1 : len(object)-1]) // without the braces
 	line := WithChecksum(fmt.Appendf(nil, prevFormat+"%s}", prev, members))
 	if len(line) >= MaxLine {
 		return nil, fmt.Errorf("an entry of %d bytes is too long for a log", len(line))
@@ -57,9 +57,9 @@ func appendTo(f vfs.File, d disk.Dir, name string, entry any) error {
 	last, err := readLastLine(f)
 	switch {
 	case err != nil:
-	case last.end == 0: // The file may be new, so its name must become durable too.
+	case last.end == 0: // The file has no line and may be new, so its name must become durable too.
 		err = d.SyncParents(name)
-	case last.hasLostNewline:
+	case last.hasLostNewline: // The line is intact, but its newline is damaged.
 		_, err = f.WriteAt([]byte{'\n'}, last.end-1)
 	}
 	if err != nil {
@@ -107,7 +107,7 @@ func End(d disk.Dir, name string) (int64, error) {
 type lastLine struct {
 	hash           string
 	end            int64 // the offset after its newline
-	hasLostNewline bool
+	hasLostNewline bool  // another byte has taken the place of its newline
 }
 
 // readLastLine reads ever longer ends of the file, until it has a whole line. It fails if one of the lines that it has read
@@ -119,8 +119,9 @@ func readLastLine(f vfs.File) (lastLine, error) {
 	}
 	var tail []byte
 	start := info.Size()
+	// Two newlines enclose a whole line. Each round reads about twice as much as the one before.
 	for start > 0 && bytes.Count(tail, []byte{'\n'}) < 2 {
-		if len(tail) > 2*MaxLine { // An unfinished append may follow the last line.
+		if len(tail) > 2*MaxLine { // The tail needs room for the last line, and for an unfinished append after it.
 			return lastLine{}, errLongLine
 		}
 		start = max(0, start-int64(len(tail))-4096)
@@ -133,12 +134,12 @@ func readLastLine(f vfs.File) (lastLine, error) {
 	var last lastLine
 	for withNewline := range bytes.Lines(tail) {
 		line, isWhole := wholeLine(withNewline)
-		if err := CheckLine(line); err != nil {
+		if err := CheckLine(line); err != nil { // The line declares a newer format.
 			return lastLine{}, err
 		}
 		start += int64(len(withNewline))
 		if isWhole {
-			last = lastLine{HashOf(line), start, withNewline[len(line)] != '\n'}
+			last = lastLine{hash: HashOf(line), end: start, hasLostNewline: withNewline[len(line)] != '\n'}
 		}
 	}
 	return last, nil

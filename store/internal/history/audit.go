@@ -19,6 +19,8 @@ import (
 // This file has the entries of the audit log, the one file in which an archive records all that was done to it. The log is
 // also the inventory: it has the hash of each segment, so that a deleted or replaced file is noticed. Entries are never
 // changed. A later entry ends the effect of an earlier one, as a release ends a hold.
+//
+// Each line has the hash of the line before it. A Break is a line at which that chain is damaged.
 
 // MaxReason is the longest reason in an audit entry, in bytes.
 const MaxReason = 4096
@@ -56,13 +58,13 @@ const (
 	AuditLimitsWait  AuditEvent = "limits_wait" // a node delays these Limits, because they would delete much
 )
 
-// Limits are those of a node's retention. Zero means no limit.
+// Limits say when the retention of a node deletes recordings: by their age, or by the size of all. Zero means no limit.
 type Limits struct {
 	Keep     time.Duration `json:"keep_ns,omitempty"`
 	MaxBytes int64         `json:"max_bytes,omitempty"`
 }
 
-// String names the limits by their keys.
+// String names the limits by their keys in the configuration.
 func (l Limits) String() string {
 	var keys []string
 	if l.Keep > 0 {
@@ -79,7 +81,7 @@ const (
 	AuditCreated AuditEvent = "created" // the first line of a log; it has no file
 	AuditOpened  AuditEvent = "opened"  // the journal exists, and holds something of these recordings
 	AuditSealed  AuditEvent = "sealed"  // it has become these segments
-	AuditSkipped AuditEvent = "skipped" // the numbers up to this one were not used here, unless the log names them
+	AuditSkipped AuditEvent = "skipped" // the journal numbers up to this one are unused, except those that other lines name
 )
 
 // These events say which segments have a copy in another place.
@@ -96,7 +98,7 @@ func (e AuditEvent) IsRoutine() bool {
 // ChangesHours reports whether an event has a calendar.
 func (e AuditEvent) ChangesHours() bool { return e == AuditHours || e == AuditHoursCorrected }
 
-// IsDecision reports whether an event has an effect on what must be kept.
+// IsDecision reports whether an event has an effect on what must be kept: trading hours, holds and the limits of retention.
 func (e AuditEvent) IsDecision() bool {
 	return e.ChangesHours() || slices.Contains([]AuditEvent{AuditHold, AuditRelease, AuditHoldDate, AuditReleaseDate, AuditLimits, AuditLimitsWait}, e)
 }
@@ -118,12 +120,12 @@ type AuditEntry struct {
 	Messages uint64       `json:"messages,omitempty"`
 	Bytes    uint64       `json:"bytes,omitempty"`
 
-	Channel   string          `json:"channel,omitempty"` // without a unit
+	Channel   string          `json:"channel,omitempty"` // without the suffix of a unit (a part of a feed with its own numbers)
 	Calendar  json.RawMessage `json:"calendar,omitempty"`
-	FirstDate string          `json:"first_date,omitempty"` // of the calendar; see hours.Change
+	FirstDate string          `json:"first_date,omitempty"` // the first and the last date to which the calendar applies
 	LastDate  string          `json:"last_date,omitempty"`
 	Feed      string          `json:"feed,omitempty"`   // the name of the channel's framing
-	Name      string          `json:"name,omitempty"`   // of the file with a schema, or hours.Change.Source
+	Name      string          `json:"name,omitempty"`   // of the file with a schema, or of the command and file that gave the hours
 	Schema    []byte          `json:"schema,omitempty"` // that file in gzip
 
 	From   moldcast.Stamp `json:"from,omitempty"`  // the beginning of a held date, for channels without hours
@@ -189,7 +191,7 @@ func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int6
 	}
 	defer f.Close()
 	for _, offset := range offsets {
-		line, _ := bufio.NewReader(io.NewSectionReader(f, offset, MaxLine)).ReadBytes('\n') // The checksum shows an error.
+		line, _ := bufio.NewReader(io.NewSectionReader(f, offset, MaxLine)).ReadBytes('\n') // A failed read fails the checksum.
 		entries := Parse[AuditEntry](line, new(Chain))
 		if len(entries) == 0 {
 			return fmt.Errorf("%s has no intact line at byte %d", d.Path(disk.AuditFile), offset)
@@ -202,7 +204,7 @@ func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int6
 // A Follower reads the lines that are appended to the audit log, so that a process reads a long log only once. The zero value
 // has read none.
 type Follower struct {
-	Shorten func(line []byte) []byte // as Chain.Shorten
+	Shorten func(line []byte) []byte // if set, it returns the part of a line that is decoded
 	chain   Chain
 }
 
@@ -225,7 +227,7 @@ func (f *Follower) Read(d disk.Dir, restart func(), visit func(e AuditEntry, off
 		visit(e, f.chain.Start)
 		wasRestored = wasRestored || e.RestoresLog()
 	})
-	if continues && wasRestored {
+	if continues && wasRestored { // The lines that earlier calls have read may have changed, so all are read again.
 		f.chain = Chain{}
 		return f.Read(d, restart, visit)
 	}
@@ -240,7 +242,8 @@ func (f *Follower) hasLastLine(d disk.Dir) bool {
 	}
 	defer file.Close()
 	c := &f.chain
-	line, _ := io.ReadAll(io.NewSectionReader(file, c.Start, min(max(c.Offset-c.Start-1, 0), MaxLine))) // The hash shows an error.
+	length := min(max(c.Offset-c.Start-1, 0), MaxLine)                // without the newline
+	line, _ := io.ReadAll(io.NewSectionReader(file, c.Start, length)) // After a failed read, the hash differs.
 	return HashOf(line) == c.prev
 }
 

@@ -79,7 +79,7 @@ type Chain struct {
 	// Shorten, if set, returns the part of an intact line that is decoded. A reader uses it to skip long members.
 	Shorten func(line []byte) []byte
 
-	lines     int
+	lines     int    // read so far
 	prev      string // hash of the last line
 	isDamaged bool   // the last line is damaged, so the hash that the next line should have is unknown
 
@@ -94,7 +94,7 @@ type Position struct {
 	IsDamaged     bool
 }
 
-// Position returns what NewFollower needs.
+// Position returns the place of c in its log, from which NewFollower can continue.
 func (c *Chain) Position() Position { return Position{c.Start, c.Offset, c.prev, c.lines, c.isDamaged} }
 
 // Read returns the intact entries that were appended since the last call.
@@ -132,6 +132,7 @@ func Parse[E any](data []byte, c *Chain) (entries []E) {
 	return entries
 }
 
+// visitLines moves c over all whole lines of log, and visits the intact entries. It stops at a line of a newer format.
 func visitLines[E any](log *io.SectionReader, c *Chain, visit func(E)) error {
 	c.Breaks = slices.Clip(c.Breaks) // A copy of the chain may share the array.
 	lines := Lines(log)
@@ -203,7 +204,8 @@ func (c *Chain) addBreak(line []byte, problem string) {
 	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, ID: c.breakID(line), At: c.Start})
 }
 
-// breakID must not change, because audit logs store its results.
+// breakID identifies a damaged line by its content and its predecessor. The formula must not change, because audit logs store
+// its results.
 func (c *Chain) breakID(line []byte) string { return HashOf(append([]byte(c.prev), line...)) }
 
 // Acknowledge notes that a repair has dealt with some damage.

@@ -22,10 +22,10 @@ var (
 	errManyBreaks = errors.New("too many lines are damaged; rebuild the archive from a backup with `moldtape restore`")
 )
 
-// padded returns the members of a line in a form that version 1.0 can read. That version refuses the beginning or the end of a
-// line if it has 4 MiB and fewer than one quote in 100 bytes. So a long line gets lists of empty strings at both ends, which
-// mean nothing and add 3 percent.
-func padded(members []byte) []byte {
+// paddedForOldReaders returns the members of a line in a form that version 1.0 can read. That version refuses a line
+// whose beginning or end has 4 MiB with fewer than one quote in 100 bytes. So a long line gets lists of empty strings
+// at both ends, which mean nothing and add 3 percent.
+func paddedForOldReaders(members []byte) []byte {
 	const longLine, bytesPerString = 4<<20 - 1024, 190
 	if len(members) < longLine {
 		return members
@@ -43,6 +43,7 @@ func Lines(log *io.SectionReader) *bufio.Scanner {
 	return lines
 }
 
+// splitLine is like bufio.ScanLines, but keeps the newline, and fails for a line that is too long.
 func splitLine(data []byte, atEOF bool) (advance int, line []byte, err error) {
 	if end := bytes.IndexByte(data, '\n') + 1; end > 0 {
 		return end, data[:end], nil

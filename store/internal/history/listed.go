@@ -12,8 +12,9 @@ import (
 // Listed is one recording in an entry of the audit log. One journal holds many recordings, so the entries about its opening,
 // its seal and the upload of its segments each have a list.
 //
-// From the seal on, it sums up the recording's segment. The hash shows whether that file was replaced. The bounds still show
-// which messages are missing if both the file and its line in the manifest are lost.
+// A seal turns the recording's messages in the journal into a segment. From then on, a Listed sums up that segment.
+// The hash shows whether that file was replaced. The bounds still show which messages are missing if both the file and its
+// line in the manifest are lost.
 type Listed struct {
 	Session     string            `json:"session"`          // the name of the recording
 	Number      uint64            `json:"number,omitempty"` // of the segment; only for AuditUploaded
@@ -27,7 +28,8 @@ func ListedOf(s *segment.Info) Listed {
 	return Listed{Session: s.Recording, SHA256: s.SHA256, Bounds: s.Bounds, Unsequenced: s.Controls.Unsequenced}
 }
 
-// Lost returns a stand-in for the description of a segment whose own description is lost.
+// Lost describes a segment from the audit log alone, for the case that its file and its line in the manifest are both lost.
+// Its holes are unknown, so it counts as having all messages within its bounds.
 func (l Listed) Lost(number uint64, sealed time.Time) *segment.Info {
 	s := &segment.Info{SHA256: l.SHA256}
 	s.Recording = l.Session

@@ -19,7 +19,7 @@ import (
 // This file has the manifest of a recording: the log in its folder that lists its segments, with their uploads and removals,
 // and its hold and snapshots. A reader learns all about a recording from it without opening a segment.
 
-// Entry is one line of a manifest. One member besides Time is set.
+// Entry is one line of a manifest. Exactly one member besides Time is set.
 type Entry struct {
 	Time            time.Time     `json:"time"`
 	Sealed          *segment.Info `json:"sealed,omitempty"`
@@ -36,12 +36,12 @@ type Entry struct {
 // MaxFound bounds the faults in one Found.
 const MaxFound = 1000
 
-// Found lists the faults that were found by reading a recording. The last list counts.
+// Found lists the faults that were found by reading a recording. A later Found replaces an earlier one.
 type Found struct {
 	Faults []verdict.Fault `json:"faults"`
 }
 
-// Upload says where a copy of a segment lies. The last one of a segment counts.
+// Upload says where a copy of a segment lies. A later Upload of the segment replaces an earlier one.
 type Upload struct {
 	Number  uint64 `json:"number"`
 	URL     string `json:"bucket"`
@@ -84,10 +84,10 @@ func ManifestBreaks(d disk.Dir, name string) ([]Break, error) {
 // A Manifest is the state that results from the lines of a manifest file. It is never changed, so readers share it without a
 // lock, and Continue returns a new one. The zero value has no lines.
 type Manifest struct {
-	Segments  map[uint64]*segment.Info // also the removed ones; a later line about a segment has another pointer
+	Segments  map[uint64]*segment.Info // by number, also the removed ones; a new line replaces the pointer
 	Removed   map[uint64]bool
 	Uploads   map[uint64]*Upload         // also of segments whose line is lost
-	Snapshots map[moldcast.Seq]*Snapshot // nil: it was removed
+	Snapshots map[moldcast.Seq]*Snapshot // the value is nil for a removed snapshot
 	Hold      *Hold
 	Found     []verdict.Fault
 	FoundAt   time.Time
@@ -107,6 +107,7 @@ func (m *Manifest) Continue(d disk.Dir, name string) (*Manifest, error) {
 	next.Uploads = copyOf(m.Uploads)
 	next.Snapshots = copyOf(m.Snapshots)
 	// A lossy feed has huge lists of holes. They are cut out of each line, and decoded afterwards as far as they are needed.
+	// A hole is a range of missing messages. Shorten runs just before the visit of the same line, and passes its list in cut.
 	var cut []byte
 	holes := map[*segment.Info][]byte{}
 	next.chain.Shorten = func(line []byte) (rest []byte) {
@@ -122,14 +123,16 @@ func (m *Manifest) Continue(d disk.Dir, name string) (*Manifest, error) {
 	return &next, err
 }
 
+// copyOf is like maps.Clone, but never returns nil.
 func copyOf[K comparable, V any](m map[K]V) map[K]V { return maps.Collect(maps.All(m)) }
 
+// apply changes m by one line. Continue calls it before it shares m.
 func (m *Manifest) apply(e Entry) {
 	switch {
 	case e.Sealed != nil:
 		m.Segments[e.Sealed.Number] = e.Sealed
 	case e.Removed != nil:
-		if m.Segments[e.Removed.Number] == nil {
+		if m.Segments[e.Removed.Number] == nil { // The line of its seal is lost, but this line describes the segment too.
 			m.Segments[e.Removed.Number] = e.Removed
 		}
 		m.Removed[e.Removed.Number] = true
@@ -152,7 +155,7 @@ func (m *Manifest) apply(e Entry) {
 // manyHoles is the size in bytes from which a list of holes is decoded only as far as it is needed.
 const manyHoles = 64 << 10
 
-// cutHoles takes a long list of holes out of a line. The list has no opening bracket.
+// cutHoles takes a long list of holes out of a line. It returns the list without its opening bracket, or nil for a short one.
 func cutHoles(line []byte) (rest, list []byte) {
 	before, after, _ := bytes.Cut(line, []byte(`,"holes":[`))
 	end := bytes.IndexByte(after, ']') + 1
@@ -170,7 +173,8 @@ func (m *Manifest) decodeHoles(lists map[*segment.Info][]byte) {
 		if list == nil {
 			continue
 		}
-		if len(m.Removed) == len(m.Segments) {
+		if isWhollyPruned := len(m.Removed) == len(m.Segments); isWhollyPruned {
+			// Keep the last manyHoles bytes, from the beginning of a hole on.
 			list = list[max(0, bytes.LastIndex(list[:len(list)-manyHoles], []byte(`{"first":`))):]
 		}
 		_ = json.Unmarshal(append([]byte{'['}, list...), &s.Holes) // After an error, Chain has decoded the whole line.
@@ -198,7 +202,7 @@ func (m *Manifest) MayHaveLostLines(earlier *Manifest) bool {
 func (m *Manifest) ChangesTo(wanted *Manifest) (lines []Entry) {
 	for _, number := range slices.Sorted(maps.Keys(wanted.Segments)) {
 		s, upload := wanted.Segments[number], wanted.Uploads[number]
-		if old := m.Segments[number]; old == nil || old.Magic != s.Magic {
+		if old := m.Segments[number]; old == nil || old.Magic != s.Magic { // Magic is random, so it identifies the file.
 			lines = append(lines, Entry{Sealed: s})
 		}
 		if upload != nil && !reflect.DeepEqual(upload, m.Uploads[number]) {
@@ -212,7 +216,7 @@ func (m *Manifest) ChangesTo(wanted *Manifest) (lines []Entry) {
 	maps.Copy(snapshots, wanted.Snapshots)
 	for _, seq := range slices.Sorted(maps.Keys(snapshots)) {
 		switch s := wanted.Snapshots[seq]; {
-		case reflect.DeepEqual(s, m.Snapshots[seq]):
+		case reflect.DeepEqual(s, m.Snapshots[seq]): // Both agree.
 		case s == nil:
 			lines = append(lines, Entry{SnapshotRemoved: seq})
 		default:
