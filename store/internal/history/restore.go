@@ -18,7 +18,7 @@ import (
 //	log     | line 7 | damaged bytes   | line 10 |
 //	copy    | line 7 | line 8 | line 9 |
 //
-// Line 8 must have the hash of line 7, and line 10 that of line 9.
+// Line 8 must have the hash of line 7, and line 10 that of line 9. A line that lacks the hash of its predecessor is a break.
 
 // A Copy is a file that may hold the bytes of a log from Offset up to End.
 type Copy struct {
@@ -32,8 +32,8 @@ type Restored struct {
 	At, Size int64
 	Source   string
 
-	// BreakID is set if the next line was appended after the damage. That line has the hash
-	// of the damaged one, so it is now a break, which hides nothing.
+	// BreakID is set if the next line was appended after the damage. That line has the hash of the damaged one, so it is now a
+	// break. No line is missing there, so Entries acknowledges the break under this ID.
 	BreakID string
 }
 
@@ -66,12 +66,12 @@ func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err
 		return nil, err
 	}
 	for _, c := range copies() {
-		var open []damagedLines
+		var unmended []damagedLines // are left for the next copy
 		for _, s := range parts {
 			s.readFrom(c)
 			breakID, fits := s.check()
 			if !fits {
-				open = append(open, s)
+				unmended = append(unmended, s)
 				continue
 			}
 			if err := edit(d, name, s.write); err != nil {
@@ -79,7 +79,7 @@ func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err
 			}
 			all = append(all, Restored{s.at, int64(len(s.mended)), c.Name, breakID})
 		}
-		parts = open
+		parts = unmended
 	}
 	return all, nil
 }
@@ -98,7 +98,7 @@ func findDamage(d disk.Dir, name string) (parts []damagedLines, err error) {
 	defer f.Close()
 	var s damagedLines
 	var intact []byte // the line before s
-	room := MaxLine
+	room := MaxLine   // The damaged bytes stay in memory, so the search ends after this many.
 	lines := Lines(io.NewSectionReader(f, 0, size))
 	for room > 0 && lines.Scan() {
 		line, _ := wholeLine(lines.Bytes())
@@ -147,12 +147,12 @@ func (s damagedLines) readFrom(c Copy) {
 // check reports whether the mended bytes are whole lines that link the neighbours. The next line may instead have the hash of
 // the damaged one, because it was appended later. check then returns the ID of the break that this leaves.
 func (s damagedLines) check() (breakID string, fits bool) {
-	c := Chain{prev: s.before}
+	c := Chain{prev: s.before} // Parsing follows the hashes from there. It notes each break, and how far whole lines reach.
 	Parse[struct{}](s.mended, &c)
 	if len(c.Breaks) > 0 || c.Offset != int64(len(s.mended)) {
 		return "", false
 	}
-	if s.next == nil || follows(s.next, c.prev) {
+	if s.next == nil || follows(s.next, c.prev) { // c.prev is now the hash of the last mended line.
 		return "", true
 	}
 	return c.breakID(s.next), follows(s.next, s.last)

@@ -7,13 +7,13 @@ import (
 )
 
 // A Fingerprint tells a reader cheaply whether another process may have changed any recording, so that it need not look at
-// thousands of manifests on each refresh.
+// thousands of manifests (the lists of each recording's segments) on each refresh.
 //
 // It changes whenever a process has changed a manifest, because such a process also removes a journal or appends to the audit
 // log. Fingerprints are compared with ==.
 type Fingerprint struct {
-	lastJournal uint64
-	journals    string
+	lastJournal uint64 // the highest number that a journal has had
+	journals    string // the names of the existing journals
 	auditSize   int64
 }
 

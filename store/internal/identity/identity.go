@@ -20,16 +20,16 @@ const MaxSize = 1 << 20
 // IDSize is the length of an ID in bytes.
 const IDSize = 16
 
-// ErrDamaged means that archive.json is damaged or missing. That does not stop readers, because they need nothing from the
+// ErrDamagedOrMissing means that archive.json cannot be used. That does not stop readers, because they need nothing from the
 // file.
-var ErrDamaged = errors.New("the file is damaged or missing")
+var ErrDamagedOrMissing = errors.New("the file is damaged or missing")
 
 // Identity is the content of the file. It is one line of JSON with a checksum.
 type Identity struct {
 	Format      int    `json:"format"`
 	Needs       string `json:"needs"`        // the first release that reads Format
 	ID          []byte `json:"id"`           // random; it names the folder of this archive in a bucket
-	Starts      uint64 `json:"starts"`       // only grows; a publisher ignores the acknowledgements of an earlier start
+	Starts      uint64 `json:"starts"`       // only grows, so that a publisher can ignore acknowledgements from before a restart
 	LastJournal uint64 `json:"last_journal"` // the highest number that was used, so that a deleted journal is noticed
 }
 
@@ -40,18 +40,18 @@ func New() Identity {
 	return id
 }
 
-// Read reads the file. It returns ErrDamaged, or an error for another format.
+// Read reads the file. It returns ErrDamagedOrMissing, or an error for another format.
 func Read(d disk.Dir) (id Identity, err error) {
 	line, err := readLine(d)
 	if err != nil {
 		return id, err
 	}
-	// A writer replaces a damaged file, which it must not do to that of a newer format.
+	// Check for a newer format first. Such a file must not pass for a damaged one, which a writer would replace.
 	if err := history.CheckLine(line); err != nil {
 		return id, fmt.Errorf("archive %s: %w", d.Root, err)
 	}
 	if !history.Intact(line) || json.Unmarshal(line, &id) != nil {
-		return Identity{}, ErrDamaged
+		return Identity{}, ErrDamagedOrMissing
 	}
 	if id.Format != compat.Format {
 		return id, fmt.Errorf("archive %s has format %d, which no release has written; export it with the program that wrote it", d.Root, id.Format)
@@ -62,7 +62,7 @@ func Read(d disk.Dir) (id Identity, err error) {
 func readLine(d disk.Dir) ([]byte, error) {
 	data, err := d.ReadFile(disk.IdentityFile, MaxSize)
 	if disk.NotExist(err) {
-		return nil, ErrDamaged
+		return nil, ErrDamagedOrMissing
 	}
 	return bytes.TrimSuffix(data, []byte{'\n'}), err
 }
@@ -76,11 +76,12 @@ func CheckFormat(d disk.Dir) error {
 	return history.CheckFormat(d, disk.AuditFile)
 }
 
-// Write replaces the file durably, and keeps its unknown members. The caller must keep other writers away.
+// Write replaces the file durably, and keeps the JSON members that a later version has added. The caller must keep other
+// writers away.
 func Write(d disk.Dir, id Identity) error {
 	id.Needs = compat.Needs
 	old, err := readLine(d)
-	if err != nil && err != ErrDamaged {
+	if err != nil && err != ErrDamagedOrMissing {
 		return err
 	}
 	if !history.Intact(old) { // Damage must not pass for an unknown member.

@@ -26,11 +26,11 @@ func TestFormat(t *testing.T) {
 func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
 	d := NewDir()
 	_, err := identity.Read(d)
-	WantError(t, err, identity.ErrDamaged)
+	WantError(t, err, identity.ErrDamagedOrMissing)
 	for bit := range 8 * len(golden) {
 		WriteFile(d, disk.IdentityFile, Flipped([]byte(golden), bit))
 		_, err := identity.Read(d)
-		WantError(t, err, identity.ErrDamaged)
+		WantError(t, err, identity.ErrDamagedOrMissing)
 	}
 }
 

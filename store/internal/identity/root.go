@@ -10,15 +10,15 @@ import (
 // This file decides whether a directory is an archive, and makes it one. A mistyped --archive must give an error, and not an
 // empty result or a new archive among other files. But the loss of archive.json alone must not lock anybody out.
 
-// CheckRoot fails unless d can be read as an archive. It accepts a damaged file, because
-// readers need only the format, and the audit log has that too.
+// CheckRoot fails unless d can be read as an archive. It accepts a damaged or missing archive.json if the folder of the
+// recordings exists, because readers need only the format, and the audit log has that too.
 func CheckRoot(d disk.Dir) error {
 	if err := CheckFormat(d); err != nil {
 		return err
 	}
 	_, err := Read(d)
 	switch {
-	case err != ErrDamaged:
+	case err != ErrDamagedOrMissing: // This includes success.
 		return err
 	case d.Missing("."):
 		return fmt.Errorf("%w: %s does not exist; check --archive", disk.ErrWrongRoot, d.Root)
@@ -43,7 +43,7 @@ func (k *Keeper) Initialize() error {
 		return err
 	}
 	_, err := Read(k.Dir)
-	if err == ErrDamaged {
+	if err == ErrDamagedOrMissing {
 		err = k.checkNoForeignFiles()
 	}
 	if err != nil {
@@ -60,6 +60,7 @@ func (k *Keeper) Initialize() error {
 	return nil
 }
 
+// checkNoForeignFiles fails if the directory has files, and does not look like an archive.
 func (k *Keeper) checkNoForeignFiles() error {
 	isForeign, err := k.Dir.IsForeign()
 	if isForeign {
@@ -95,7 +96,7 @@ func (k *Keeper) CountJournal(number uint64) error {
 func (k *Keeper) With(fn func(Identity) error) error {
 	return k.Dir.Locked(disk.JournalDir, &k.mu, func() error {
 		id, err := Read(k.Dir)
-		if err == ErrDamaged {
+		if err == ErrDamagedOrMissing {
 			id, err = k.Renew()
 		}
 		if err != nil {

@@ -13,7 +13,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// The file "index" has two parts. Each has its own checksum, so a command reads only the first part.
+// This file stores an Index in the file "index", which is only a cache. That has two parts: the locations say where each
+// recording and its lines in the audit log are, and the infos describe each recording. Each part has its own checksum, so a
+// command that needs only the locations reads only those.
 //
 //	size       8 bytes: the length of the locations
 //	locations  a line of JSON, the entries as they lie in memory, the offsets of their lines, and a CRC-32C
@@ -42,17 +44,18 @@ type fileHeader struct {
 func Open(d disk.Dir) (*Index, error) {
 	stored := read(d)
 	x, err := stored.Update(d)
-	if err == nil && x != stored && x.Position.Offset >= smallLog {
+	wasOutdated := x != stored // Update returns its receiver if nothing has happened.
+	if err == nil && wasOutdated && x.Position.Offset >= smallLog {
 		_ = x.write(d, readInfos(d)) // Without the file, the next command is only slower.
 	}
 	return x, err
 }
 
-// Distrust deletes the file, unless the index knows already that the audit log has a gap. Otherwise a command
-// that reads only the lines of its own recordings would not notice that gap.
+// Distrust is called when a gap (unreadable or missing lines) was found in the audit log. It deletes the file, unless the
+// index knows of a gap already. Otherwise a command that reads only the lines of its own recordings would not notice it.
 func Distrust(d disk.Dir) {
 	if !read(d).HasGaps {
-		_ = d.Remove(disk.IndexFile) // A user who may not do that may not store findings either.
+		_ = d.Remove(disk.IndexFile) // A user who lacks the permission cannot store the findings of a verification either.
 	}
 }
 
@@ -76,7 +79,7 @@ func WriteInfos(d disk.Dir, infos any) error {
 	if err != nil {
 		return err
 	}
-	_ = d.Remove(disk.OldInfosFile) // It is only a cache, and usually it does not exist.
+	_ = d.Remove(disk.OldInfosFile) // Version 1.2 has kept the infos in this cache. Usually it does not exist.
 	return x.write(d, append([]byte(program+"\n"), encoded...))
 }
 
@@ -126,12 +129,13 @@ func read(d disk.Dir) *Index {
 	}
 	line, rest, _ := bytes.Cut(data[:size], []byte{'\n'})
 	var h fileHeader
-	_ = json.Unmarshal(line, &h) // The layout is then wrong.
+	_ = json.Unmarshal(line, &h) // After an error, the check of the layout fails.
 	if h.Layout != layout || h.Count < 1 || h.Count > len(rest)/entrySize {
 		return &Index{}
 	}
 	x := &Index{header: h.header, lines: rest[h.Count*entrySize:]}
 	x.entries = unsafe.Slice((*entry)(unsafe.Pointer(unsafe.SliceData(rest))), h.Count)
+	// Each entry must name an existing channel, and its place in x.lines must not lie behind that of the next entry.
 	end := uint32(len(x.lines))
 	for _, e := range slices.Backward(x.entries) {
 		if int(e.channel) >= len(x.Channels) || e.linesAt > end {

@@ -38,8 +38,8 @@ type header struct {
 	Modified moldcast.Stamp   // when that log was last written
 	HasGaps  bool             // that log has unreadable or missing lines, so single lines prove nothing
 
-	Hours   []int64 // the offsets of the lines with a calendar
-	Schemas []int64 // the offsets of the lines with a schema
+	Hours   []int64 // the offsets of the lines that change trading hours
+	Schemas []int64 // the offsets of the lines that store a venue's description of its messages
 
 	Channels []string // by their number in the keys
 
@@ -47,7 +47,7 @@ type header struct {
 	Listed map[string]moldcast.Stamp
 }
 
-// A key names a recording.
+// A key names a recording. The take counts the recordings of one session from 1, and channel is an index into Channels.
 type key struct {
 	session       moldcast.Session
 	channel, take uint32
@@ -59,8 +59,9 @@ type entry struct {
 	linesAt uint32       // where its offsets begin in Index.lines; they end at those of the next entry
 	times   ledger.Times // of its messages and unsequenced packets, or else of its control packets
 
-	// These are the highest numbers of its segments: of all, of those with messages, of those with
-	// unsequenced packets, and of the pruned ones. Each is 0 if there is no such segment.
+	// These are the highest numbers of its segments: of all, of those with messages, of those with unsequenced packets (data
+	// without sequence numbers), and of the pruned ones. Each is 0 if there is no such segment. A number above lastPruned thus
+	// means that such a segment is still there.
 	lastSealed, lastMessages, lastUnsequenced, lastPruned uint32
 }
 
@@ -148,7 +149,7 @@ func (x *Index) During(channel string, t ledger.Times) []disk.Ref {
 // overlap it. A recording with only heartbeats or pruned segments counts as the last one only if
 // the channel has no better one.
 func (x *Index) Newest(channel string, upTo moldcast.Stamp) []disk.Ref {
-	last := make([]entry, len(x.Channels))
+	last := make([]entry, len(x.Channels)) // the best entry so far, by the number of its channel
 	for _, e := range x.entries {
 		other := &last[e.channel]
 		isBetter := cmp.Or(e.weight()-other.weight(), cmp.Compare(e.times.From, other.times.From)) > 0
@@ -159,21 +160,21 @@ func (x *Index) Newest(channel string, upTo moldcast.Stamp) []disk.Ref {
 	return x.find(channel, func(number uint32) ledger.Times { return ledger.Times{From: last[number].times.From, To: upTo} })
 }
 
-// weight ranks the candidates for the newest recording of a channel: 2 if it still has messages or unsequenced packets, 1 if
-// it has only heartbeats, and 0 if its messages are pruned or nothing is sealed. Otherwise the heartbeats of a night would
-// hide the session of the day before.
+// weight ranks the candidates for the newest recording of a channel by what they still hold. Otherwise the heartbeats of a
+// night would hide the session of the day before.
 func (e *entry) weight() int {
+	const hasNothing, hasOnlyHeartbeats, hasData = 0, 1, 2
 	switch {
 	case e.lastMessages > e.lastPruned:
-		return 2
-	case e.hasMessages():
-		return 0
+		return hasData
+	case e.hasMessages(): // All of them are pruned.
+		return hasNothing
 	case e.lastUnsequenced > e.lastPruned:
-		return 2
-	case e.lastSealed > e.lastPruned: // It has only heartbeats.
-		return 1
+		return hasData
+	case e.lastSealed > e.lastPruned:
+		return hasOnlyHeartbeats
 	}
-	return 0
+	return hasNothing
 }
 
 // LogOf reads the lines of the audit log that name some recordings. The result is not ok if
@@ -186,7 +187,7 @@ func (x *Index) LogOf(d disk.Dir, refs []disk.Ref) (log *inventory.Log, ok bool)
 	}
 	slices.Sort(all)
 	log = inventory.NewLog()
-	log.MayLackJournals = true
+	log.MayLackJournals = true // This Log sees only some lines, so it does not know all journals.
 	err := history.ReadLines(d, slices.Compact(all), log.Apply)
 	return log, err == nil && !x.HasGaps
 }

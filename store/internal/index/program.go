@@ -10,20 +10,21 @@ import (
 
 const module = "github.com/moldtape/moldtape"
 
-// program identifies the code that computes verdicts in this process. Nobody has to remember to raise
-// a number when a rule changes. It is set at the start, because an upgrade replaces the executable.
+// program identifies the code that computes verdicts in this process. The index caches verdicts, and uses only those that the
+// same code has stored, so nobody has to remember to raise a number when a rule changes. It is set at the start, because an
+// upgrade replaces the executable.
 var program = identifyProgram()
 
 // identifyProgram returns the version of this module, such as "v1.3.0". So another Go program that imports
-// the same version shares the infos. A build from changed sources has no version, and its executable stands for it.
+// the same version shares the cache. A build from changed sources has no version, and its executable stands for it.
 func identifyProgram() string {
 	if version := moduleVersion(); strings.HasPrefix(version, "v") && !strings.HasSuffix(version, "+dirty") {
 		return version
 	}
-	name, _ := os.Executable() // Stat then fails too.
+	name, _ := os.Executable() // After an error, Stat fails too.
 	file, err := os.Stat(name)
 	if err != nil {
-		return rand.Text()
+		return rand.Text() // This matches no other process, so nothing is shared.
 	}
 	return fmt.Sprint(file.Size(), file.ModTime().UnixNano())
 }

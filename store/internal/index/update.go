@@ -46,7 +46,7 @@ type update struct {
 type draft struct {
 	entry
 	ref     disk.Ref
-	offsets []int64
+	offsets []int64 // of the lines of the audit log that name the recording
 }
 
 // draftOf returns the one draft of a recording.
@@ -68,11 +68,11 @@ func (u *update) readLog() error {
 	status := u.disk.Status(disk.AuditFile)
 	wasEdited := status.Size == u.Size && status.Modified != u.Modified
 	if wasEdited {
-		u.Position = history.Position{}
+		u.Position = history.Position{} // The follower then begins with the first line, and calls restart.
 	}
 	follower := history.NewFollower(u.Position)
 	log := inventory.NewLog()
-	isWhole := false
+	isWhole := false // whether log has all lines, and not only the new ones
 	restart := func() {
 		u.Index = Index{}
 		log = inventory.NewLog()
@@ -87,7 +87,9 @@ func (u *update) readLog() error {
 			u.Schemas = append(slices.Clip(u.Schemas), offset) // The old index shares its list.
 		}
 	})
-	u.HasGaps = u.HasGaps || len(follower.Breaks()) > 0 || isWhole && len(log.Gaps(nil)) > 0
+	hasBrokenLines := len(follower.Breaks()) > 0
+	lacksBeginning := isWhole && len(log.Gaps(nil)) > 0 // Without the broken lines, that is the only gap that Gaps reports.
+	u.HasGaps = u.HasGaps || hasBrokenLines || lacksBeginning
 	u.Position = follower.Position()
 	u.Size = status.Size
 	u.Modified = status.Modified
@@ -102,6 +104,7 @@ func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 	for number, s := range r.Segments {
 		e.addSegment(number, s.Listed)
 	}
+	// The log has only the times of messages. The manifest, which lists the segments, also has those of other packets.
 	if !e.hasMessages() || e.lastUnsequenced > 0 {
 		e.readManifest(d)
 	}
@@ -111,8 +114,8 @@ func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 	e.offsets = append(e.offsets, r.Positions...)
 }
 
-// readManifest adds the times that the log lacks: those of control packets, and of a copied recording.
-// After an error, only its name finds the recording.
+// readManifest adds the times that the log lacks: those of control packets, and of a recording that was copied by hand.
+// After an error, the recording can still be found by its name, but not by those times.
 func (e *draft) readManifest(d disk.Dir) {
 	m, _ := new(history.Manifest).Continue(d, e.ref.File(disk.ManifestFile))
 	var unsequenced ledger.Times
@@ -131,7 +134,7 @@ func (e *entry) addSegment(number uint64, s history.Listed) {
 	if s.Unsequenced > 0 {
 		e.lastUnsequenced = max(e.lastUnsequenced, uint32(number))
 	}
-	if s.Bounds.Next == 0 {
+	if hasNoMessage := s.Bounds.Next == 0; hasNoMessage {
 		return
 	}
 	if !e.hasMessages() { // A day begins with its messages, and not with the heartbeats before them.
@@ -151,9 +154,9 @@ func (u *update) listChannels() error {
 	listed := u.Listed
 	u.Listed = map[string]moldcast.Stamp{}
 	for _, channel := range channels {
-		changed := u.disk.Status(disk.RecordingsDir + "/" + channel).Placed
+		changed := u.disk.Status(disk.RecordingsDir + "/" + channel).Placed // when the folder was last changed
 		if time.Since(changed.Time()) < CoarseClock {
-			changed = 0
+			changed = 0 // The time proves nothing yet, so the next update lists the folder again.
 		}
 		u.Listed[channel] = changed
 		if changed != 0 && changed == listed[channel] {
@@ -201,6 +204,7 @@ func (x *Index) add(e entry, lines []byte) {
 	x.lines = append(x.lines, lines...)
 }
 
+// encodedLines returns the distances between the offsets as uvarints, which is how an Index keeps them.
 func (e *draft) encodedLines() (lines []byte) {
 	var previous int64
 	for _, offset := range e.offsets {

@@ -14,6 +14,9 @@ import (
 //
 // The sources are written and read one after another, so they also differ briefly during a seal, an upload or a prune. A new
 // difference is therefore only a suspect. It becomes a fault if the caller reads everything again, and it is still there.
+//
+// The seal is a segment's own description, which is written into its file when it is made from a journal. The description that
+// readers use is a copy of it: a line of the manifest in a directory, and a seal object in a bucket.
 
 // A State says what readers make of a segment.
 type State int
@@ -33,11 +36,12 @@ type Evidence struct {
 	Number uint64
 	File   string
 
-	Description *segment.Info // nil if there is none; without a SHA256 if it is the seal inside the file
+	Description *segment.Info // nil if there is none; lacks the SHA256 if only the seal inside the file is left
 	SealFile    string        // the object with the description, if the place has one
 	Tag         string        // makes the IDs of faults differ from those of an earlier file of this name
 
-	// IsLossKnown says that the description is lost, and that a repair has dealt with that without adding another one.
+	// IsLossKnown says that the description is lost, and that a repair has already dealt with this loss without writing a new
+	// description.
 	IsLossKnown bool
 
 	HasFile       bool
@@ -49,9 +53,9 @@ type Evidence struct {
 // Input is all that is known about one recording in one place.
 type Input struct {
 	Ref      disk.Ref
-	Terms    Terms    // Files or Objects
-	Recorded Recorded // what the audit log says about the recording
-	Settled  Settled
+	Terms    Terms      // how the place words each kind of fault: Files for a directory, Objects for a bucket
+	Recorded Recorded   // what the audit log says about the recording
+	Settled  Settled    // the faults that a repair or a person has ended
 	Evidence []Evidence // by number, for each segment that is logged, described or present
 
 	// Suspects are those of the previous comparison. Seals, uploads and prunes take several steps,
@@ -94,8 +98,10 @@ func Compare(in Input) Comparison {
 	for _, e := range in.Evidence {
 		s := in.segmentOf(e)
 		state, kind := classify(e, in.Recorded.Segments[e.Number].SHA256)
-		if _, isFault := in.Terms[kind]; isFault && !c.report(in, in.faultOf(kind, e, s.Info)) {
-			state = whileUnsure(e)
+		if _, isFault := in.Terms[kind]; isFault { // The terms list only the kinds that are faults in this place.
+			if isCertain := c.report(in, in.faultOf(kind, e, s.Info)); !isCertain {
+				state = whileUnsure(e)
+			}
 		}
 		s.State = state
 		switch {
@@ -122,7 +128,7 @@ func classify(e Evidence, logged string) (State, verdict.Kind) {
 		return Unrecorded, NotLogged
 	case e.Description.SHA256 == "" && e.IsLossKnown:
 		return Present, ""
-	case e.Description.SHA256 == "":
+	case e.Description.SHA256 == "": // Only the seal inside the file is left.
 		return Present, NotDescribed
 	case logged != "" && logged != e.Description.SHA256:
 		return Unrecorded, OtherHash
@@ -171,11 +177,12 @@ func (in Input) segmentOf(e Evidence) Segment {
 
 func (in Input) faultOf(kind verdict.Kind, e Evidence, info *segment.Info) verdict.Fault {
 	file := e.File
-	if in.Terms[kind].isOfSeal {
+	if in.Terms[kind].isOfSeal { // The fault lies in the description, and not in the segment.
 		file = e.SealFile
 	}
-	f := in.Terms.fault(kind, file, "", e.Tag)
-	if f.Remedy == byContent {
+	const noSubject = "" // The sentences about a segment name nothing else.
+	f := in.Terms.fault(kind, file, noSubject, e.Tag)
+	if f.Remedy == byContent { // The way to end the fault depends on what the segment held.
 		return WithRemedyFor(info, f)
 	}
 	return f
@@ -185,7 +192,7 @@ func (in Input) faultOf(kind verdict.Kind, e Evidence, info *segment.Info) verdi
 // for a new one.
 func (c *Comparison) report(in Input, f verdict.Fault) (isCertain bool) {
 	f.Session = in.Ref.String()
-	if f.ID != "" && in.Settled.Has(f.ID) {
+	if f.ID != "" && in.Settled.Has(f.ID) { // A fault without an ID cannot be settled.
 		c.Notes = append(c.Notes, f)
 		return true
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 // This file has the part of a comparison that only a directory needs, because a bucket has no journals and no manifests. It
-// finds journals that were deleted before their seal, and recordings whose whole folder was deleted.
+// finds journals that were deleted before their seal (which rewrites them as segments), and recordings whose whole folder was
+// deleted. A segment has the number of the journal from which it was made.
 
 // A Folder is what a directory knows about a recording, besides its segments. Log.FolderOf sets the private fields, and the
 // caller sets the others.
@@ -20,7 +21,7 @@ type Folder struct {
 	HasRuns    bool // a journal has a part of it
 	HasActions bool // its manifest shows a hold or a snapshot
 
-	Captures []ledger.CaptureInfo // of its parts in journals
+	Captures []ledger.CaptureInfo // the capture processes that have written its parts in journals
 
 	isHeld         bool                      // the audit log has a legal hold of it
 	mayLackJournal bool                      // any journal may be missing, whichever recordings it held
@@ -70,7 +71,7 @@ func (c *Comparison) AddFolder(in Input, f Folder) {
 	name := in.Ref.String()
 	for _, number := range slices.Sorted(maps.Keys(f.lostJournals)) {
 		earlier, isSealed := slices.BinarySearchFunc(c.Segments, number, func(s Segment, n uint64) int { return cmp.Compare(s.Info.Number, n) })
-		if !isSealed {
+		if !isSealed { // No segment has its number. Those before the index earlier come from earlier journals.
 			c.LostTimes.Add(f.lostJournals[number])
 			fault := Files.faultAbout(DeletedJournal, disk.JournalName(number), name)
 			// Bound the time of the loss, so that it does not fail the other dates of the recording.
@@ -79,20 +80,21 @@ func (c *Comparison) AddFolder(in Input, f Folder) {
 			c.report(in, fault)
 		}
 	}
-	if f.HasActions && !in.Recorded.HasActions {
+	if f.HasActions && !in.Recorded.HasActions { // The audit log has lost the line of a hold or a snapshot.
 		c.report(in, Files.faultAbout(ActionsNotLogged, disk.AuditFile, name))
 	}
 	hasDifferences := len(c.Suspects) > 0
 	switch {
 	case !f.IsDeleted:
-		// After a full disk, the log may not name the recordings of a journal.
+		// After a full disk, the log may not name the recordings of a journal. So a folder without any segment or part of a
+		// journal may be all that shows the loss.
 		isEmpty := len(in.Evidence) == 0 && !f.HasRuns
 		if isEmpty && f.mayLackJournal && !hasDifferences {
 			c.report(in, Files.Fault(NoFiles, in.Ref.Dir()))
 		}
 	case f.isHeld:
 		c.report(in, Files.Fault(DeletedOnHold, in.Ref.Dir()))
-	case hasDifferences:
+	case hasDifferences: // Without a difference, nothing that the log expects is missing.
 		c.report(in, Files.Fault(Deleted, in.Ref.Dir()))
 	}
 }

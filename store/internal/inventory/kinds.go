@@ -10,6 +10,10 @@ import (
 
 // This file lists the differences that can be found between the audit log and the files of an archive. For each kind, it has
 // the sentence that users read, the remedy that a repair may apply, and the text from which the ID of the fault is hashed.
+//
+// A segment is described by the seal inside its file, and by a copy of that in the manifest or in a bucket's seal object. A
+// remedy says what ends a fault: Harmless needs no source, CompareRange and CompareAll need a source with the same messages in
+// the range or in the whole recording, and AcceptOnly needs a person.
 
 // The kinds of faults that Compare finds in a segment.
 const (
@@ -24,11 +28,11 @@ const (
 
 // The kinds of faults that concern a whole recording.
 const (
-	DeletedJournal   verdict.Kind = "deleted journal"
-	NoFiles          verdict.Kind = "no files"
-	Deleted          verdict.Kind = "deleted"
-	DeletedOnHold    verdict.Kind = "deleted on hold"
-	ActionsNotLogged verdict.Kind = "actions not logged"
+	DeletedJournal   verdict.Kind = "deleted journal"    // a journal with a part of it was deleted before it became segments
+	NoFiles          verdict.Kind = "no files"           // its folder is empty, and a journal may be missing
+	Deleted          verdict.Kind = "deleted"            // its folder was deleted
+	DeletedOnHold    verdict.Kind = "deleted on hold"    // its folder was deleted despite a legal hold
+	ActionsNotLogged verdict.Kind = "actions not logged" // the audit log lacks a hold or a snapshot that its manifest shows
 )
 
 // The kinds of faults that concern the audit log itself.
@@ -40,7 +44,7 @@ const (
 )
 
 // ShowsLostEntries reports whether a fault means that the audit log may lack entries about a
-// recording. One of them may have been a hold.
+// recording. One of them may have been a legal hold.
 func ShowsLostEntries(f verdict.Fault) bool {
 	switch f.Kind {
 	case BrokenLine, LostBeginning, NotLogged, ActionsNotLogged:
@@ -55,7 +59,7 @@ type Terms map[verdict.Kind]term
 type term struct {
 	problem  string // for people; it may be reworded at any time
 	remedy   verdict.Remedy
-	isOfSeal bool // the fault names Evidence.SealFile
+	isOfSeal bool // the fault names the seal object, and not the segment
 
 	// label is hashed into the ID of the fault. Audit logs store the IDs of settled faults, so a label must never change.
 	// Version 1.0 has hashed its sentences, which is why the labels repeat them.
@@ -166,9 +170,9 @@ func ChangeID(want, found string) string { return history.HashOf([]byte(want + f
 // WithRemedyFor returns f with the remedy that can prove that a lost or changed segment has cost no message.
 func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
 	switch {
-	case s.Controls.Unsequenced > 0: // No source has these packets under a number.
+	case s.Controls.Unsequenced > 0: // These packets have no sequence numbers, so no source can be compared with them.
 		f.Remedy = verdict.AcceptOnly
-	case s.IsLost(): // Its seal may have held a doubt about any message.
+	case s.IsLost(): // Its seal is lost too, and may have noted a possible restart at any message.
 		f.Remedy = verdict.CompareAll
 	default:
 		f.Remedy = verdict.CompareRange

@@ -42,7 +42,7 @@ type Log struct {
 	// MayLackJournals says that journals may have existed of which the log does not know.
 	MayLackJournals bool
 
-	mentioned  map[disk.Ref]bool // the names since the last DrainMentioned; false for an invalid one
+	mentioned  map[disk.Ref]bool // the recordings named since the last DrainMentioned; false for an invalid name
 	prev       string            // AuditEntry.Prev of the last entry; that hash stands for all lines before it
 	lastHashOf map[string]string // for each recording, prev of the last entry that names it
 
@@ -51,7 +51,7 @@ type Log struct {
 	lastSeal      int64               // the position of the last seal, or of the creation
 	knownJournals moldcast.Set        // the numbers of the journals that were opened, sealed or skipped
 	unsealed      map[uint64][]opened // the recordings of each journal that is not sealed
-	isDamaged     map[string]bool     // the files of the AuditDamage entries
+	isDamaged     map[string]bool     // the files that were logged as damaged
 }
 
 // opened says since when a journal has a part of a recording.
@@ -67,7 +67,8 @@ type Recorded struct {
 	HasActions bool    // the log has a hold or a snapshot
 	Positions  []int64 // of the entries that name it
 
-	// Times are those of its messages. A segment without any extends them to its seal, because its heartbeats may show a loss.
+	// Times are those of its messages. A segment without messages extends them to the time of its seal, because its heartbeats
+	// may show a loss.
 	Times ledger.Times
 
 	// Since is the position of the first entry that lists the recording in a journal, or 0.
@@ -104,11 +105,14 @@ func (s Settled) HasFor(id, name string) bool {
 	return slices.Contains(s[id], name) || slices.Contains(s[id], "")
 }
 
+// noEntryYet is the firstPosition of an empty Log. It lies after all entries, so a lost beginning concerns everything.
+const noEntryYet = math.MaxInt64
+
 // NewLog returns the sum of no entries.
 func NewLog() *Log {
 	return &Log{
 		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
-		firstPosition: math.MaxInt64, unsealed: map[uint64][]opened{}, lastHashOf: map[string]string{}, mentioned: map[disk.Ref]bool{},
+		firstPosition: noEntryYet, unsealed: map[uint64][]opened{}, lastHashOf: map[string]string{}, mentioned: map[disk.Ref]bool{},
 		isDamaged: map[string]bool{},
 	}
 }
@@ -116,7 +120,7 @@ func NewLog() *Log {
 // Apply adds the next entry. Its position is a number that does not shrink along the log,
 // such as an offset or a time.
 func (l *Log) Apply(e history.AuditEntry, position int64) {
-	if l.firstPosition == math.MaxInt64 {
+	if l.firstPosition == noEntryYet {
 		l.firstPosition = position
 		l.hasBeginning = e.BeginsLog()
 	}
@@ -130,14 +134,14 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		l.isDamaged[e.File] = true
 	case history.AuditOpened:
 		l.addKnownJournals(number, number)
-		l.unsealed[number] = slices.Clip(l.unsealed[number]) // An entry without recordings counts, too.
+		l.unsealed[number] = slices.Clip(l.unsealed[number]) // This creates the key even if the entry lists no recording.
 	case history.AuditSealed:
 		l.addKnownJournals(number, number)
 		delete(l.unsealed, number)
-	case history.AuditSkipped:
+	case history.AuditSkipped: // The numbers up to this one were not used here, so their journals are not lost.
 		l.addKnownJournals(1, number)
 	case history.AuditUploaded:
-		l.Targets[e.File] = true
+		l.Targets[e.File] = true // Here File is a URL.
 	case history.AuditPatch:
 		l.IsPatch = true
 	case history.AuditPrune:
@@ -146,7 +150,7 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		delete(r.Pruned, number)
 	case history.AuditHold, history.AuditRelease, history.AuditSnapshot:
 		r.HasActions = true
-	case history.AuditAcknowledged, history.AuditAccepted:
+	case history.AuditAcknowledged, history.AuditAccepted: // Here SHA256 is the ID of the fault that has ended.
 		l.Settled[e.SHA256] = append(slices.Clip(l.Settled[e.SHA256]), e.Session)
 	}
 	for _, listed := range e.Recordings {
@@ -172,7 +176,7 @@ func (l *Log) applyListed(e *history.AuditEntry, number uint64, listed history.L
 		sealed := moldcast.StampOf(e.Time)
 		r.Times.To = max(r.Times.To, cmp.Or(listed.Bounds.To, sealed))
 	}
-	if r.Since == 0 && strings.HasPrefix(e.File, disk.JournalDir) {
+	if isFirstJournal := r.Since == 0 && strings.HasPrefix(e.File, disk.JournalDir); isFirstJournal {
 		r.Since = position
 		r.firstJournal = number
 		r.newAfter = l.lastSeal
@@ -248,7 +252,8 @@ type Gap struct {
 	Position int64 // as in Log.Apply; the lost entries lie at or before it
 }
 
-// Gaps returns the breaks of a log, and a lost beginning. Break.At is the position of each break.
+// Gaps returns the breaks of a log (lines at which its hash chain does not continue), and a lost beginning. Break.At is the
+// position of each break.
 func (l *Log) Gaps(breaks []history.Break) (gaps []Gap) {
 	if !l.hasBeginning {
 		gaps = append(gaps, Gap{Files.Fault(LostBeginning, disk.AuditFile), l.firstPosition})
@@ -263,7 +268,7 @@ func (l *Log) Gaps(breaks []history.Break) (gaps []Gap) {
 // Concerns reports whether the lost entries may have named a recording. They cannot if a seal
 // follows them, and the recording began after that seal.
 func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
-	hasEarlierSegment := len(segments) > 0 && segments[0].Info.Number < r.firstJournal
+	hasEarlierSegment := len(segments) > 0 && segments[0].Info.Number < r.firstJournal // The recording is older than the log shows.
 	return r.newAfter <= g.Position || hasEarlierSegment
 }
 
@@ -272,7 +277,8 @@ func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
 func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
 	known := l.knownJournals.Clone()
 	for number, recordings := range l.unsealed {
-		if len(recordings) == 0 && l.isDamaged[disk.JournalName(number)] { // A crash may have come before the entry with its recordings.
+		// A damaged journal without logged recordings counts as unknown. A crash may have come before the entry that lists them.
+		if len(recordings) == 0 && l.isDamaged[disk.JournalName(number)] {
 			known.Remove(moldcast.Only(moldcast.Seq(number)))
 		}
 	}

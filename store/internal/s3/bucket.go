@@ -38,7 +38,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 		return nil, b.explain("list", prefix, err)
 	}
 	if hasCode(err, minio.AccessDenied) {
-		b.HidesVersions()
+		b.HidesVersions() // This callback lets the owner know that only the newest versions are listed.
 	}
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
@@ -47,6 +47,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 			return nil, b.explain("list", prefix, o.Err)
 		}
 		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
+			// The store lists the newest version first.
 			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
 		}
 	}
@@ -59,8 +60,8 @@ type Status struct {
 	Locked string // why the store refuses to delete it, or ""
 }
 
-// Stat describes a version of an object, or the newest one if o has no version.
-// The error wraps fs.ErrNotExist if a listing lacks the object too.
+// Stat describes a version of an object, or the newest one if o has no version. After a refusal, withStored lists the key and
+// tries the closest version. So the error wraps fs.ErrNotExist only if that listing lacks the object too.
 func (b *Bucket) Stat(ctx context.Context, o Object) (s Status, err error) {
 	err = b.withStored(ctx, o, func(o Object) (err error) {
 		s, err = b.stat(ctx, o)
@@ -93,7 +94,7 @@ func (b *Bucket) putOptions() minio.PutObjectOptions {
 func (b *Bucket) put(ctx context.Context, o Object, content io.Reader, options minio.PutObjectOptions) (Object, error) {
 	info, err := b.client.PutObject(ctx, b.name, b.prefix+o.Key, content, o.Size, options)
 	o.ETag, o.Version = info.ETag, info.VersionID
-	if err == nil && o.ETag == "" {
+	if err == nil && o.ETag == "" { // Each real store answers an upload with an ETag.
 		err = errNotS3
 	}
 	return o, err
@@ -119,7 +120,7 @@ func (b *Bucket) Create(ctx context.Context, key string, content []byte) error {
 func (b *Bucket) CreateFrom(ctx context.Context, key string, content *io.SectionReader) error {
 	options := b.putOptions()
 	options.DisableMultipart = true
-	options.SetMatchETagExcept("*")
+	options.SetMatchETagExcept("*") // This makes the store refuse the write if the key exists.
 	_, err := b.put(ctx, Object{Key: key, Size: content.Size()}, content, options)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
 		return nil
@@ -137,9 +138,11 @@ func (b *Bucket) Remove(ctx context.Context, o Object) error {
 // bucket has no object lock, and it skips objects that do not exist.
 func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) error {
 	enabled, _, _, _, err := b.client.GetObjectLockConfig(ctx, b.name)
-	if err == nil && enabled == "" || hasCode(err, "ObjectLockConfigurationNotFoundError", minio.NotImplemented) {
+	hasNoLock := err == nil && enabled == "" || hasCode(err, "ObjectLockConfigurationNotFoundError", minio.NotImplemented)
+	if hasNoLock {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return b.explain("read the object lock of", "", err)
 	}
 	status := minio.LegalHoldDisabled
@@ -160,10 +163,12 @@ func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) e
 // AbortUploads removes unfinished multipart uploads, whose parts are invisible but
 // take space. It selects those that have a key with the prefix and are abandoned.
 func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func(key string, began time.Time) bool) (err error) {
-	for u := range b.client.ListIncompleteUploads(ctx, b.name, b.prefix+prefix, true) {
+	const recursive = true
+	for u := range b.client.ListIncompleteUploads(ctx, b.name, b.prefix+prefix, recursive) {
 		if u.Err == nil && abandoned(strings.TrimPrefix(u.Key, b.prefix), u.Initiated) {
 			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
 		}
+		// Keep the first error, and go on. An upload that no longer exists is no failure.
 		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
 			err = b.explain("remove the unfinished uploads of", prefix, u.Err)
 		}

@@ -34,11 +34,11 @@ type Cache struct {
 	warn   sync.Once
 
 	mu   sync.Mutex // held while a file is written
-	room int64      // bytes that may be written before the next trim
+	room int64      // bytes that may be written before the next trim removes old files
 }
 
-// NewCache returns a cache of at most size bytes below dir. Each further process
-// that shares it can add an eighth. Without a dir or a size, it uses only memory.
+// NewCache returns a cache of at most size bytes below dir. Each further process that shares the directory can exceed that by
+// an eighth, which is what it writes between two trims. Without a dir or a size, the cache uses only memory.
 func NewCache(dir string, size int64, log *slog.Logger) *Cache {
 	c := &Cache{log: log}
 	if dir != "" {
@@ -102,7 +102,7 @@ func (c *Cache) load(into *cachedChunk, name string, fetch func() ([]byte, error
 	}
 	into.data, into.err = fetch()
 	if into.err != nil {
-		c.memory.Remove(name)
+		c.memory.Remove(name) // The next reader tries again.
 	} else if err := c.write(name, into.data); err != nil {
 		c.warn.Do(func() { c.log.Warn("the cache on disk cannot be written; reading continues without it", "err", err) })
 	}
@@ -125,7 +125,8 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 		return nil, false
 	}
 	defer f.Close()
-	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size)) // The checksum shows an error.
+	// No chunk is larger than tailSize. A read error makes the checksum fail.
+	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size))
 	n := len(data) - crc32.Size
 	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {
 		return nil, false

@@ -43,12 +43,12 @@ func IsForbidden(err error) bool {
 	return ok && request.Forbidden
 }
 
-// explain adds the place and some advice to an error of the client.
+// explain adds the URL of the object and some advice to an error of the client.
 func (b *Bucket) explain(action, key string, err error) error {
 	if _, isExplained := err.(*Error); isExplained || err == nil {
 		return err
 	}
-	if err == errAbsent {
+	if err == errAbsent { // A listing has confirmed that the object does not exist.
 		return fmt.Errorf("%s: %w", b.URL(key), fs.ErrNotExist)
 	}
 	response := minio.ToErrorResponse(err)

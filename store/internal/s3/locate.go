@@ -20,7 +20,8 @@ var (
 // isRefusal reports whether a server has answered that it will not serve this very request.
 func isRefusal(err error) bool {
 	status := minio.ToErrorResponse(err).StatusCode
-	return status/100 == 4 || status == http.StatusNotImplemented || err == errOtherBytes
+	isClientError := status/100 == 4
+	return isClientError || status == http.StatusNotImplemented || err == errOtherBytes
 }
 
 // withStored makes a request for an object. After a refusal, a listing decides whether the object exists, because only a real

@@ -40,7 +40,7 @@ type Bucket struct {
 	name, prefix    string // the prefix is empty or ends with a slash
 	protection      atomic.Pointer[protection]
 	cache           *Cache
-	lastReadFailure atomic.Pointer[failure]
+	lastReadFailure atomic.Pointer[failure] // makes reads fail at once for a short time after the store was unreachable
 }
 
 // IsURL reports whether the name of an archive means a bucket.
@@ -68,7 +68,7 @@ func Endpoint() string {
 
 // Protection says how the store must keep each new object.
 type Protection struct {
-	Lock       time.Duration // the retention in compliance mode, or 0
+	Lock       time.Duration // for how long object lock (in compliance mode) forbids deleting it, or 0
 	Encryption string        // see ParseEncryption
 }
 
@@ -133,10 +133,10 @@ func newClient(dial Dial) (*minio.Client, error) {
 	if !ok {
 		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
 	}
-	transport, _ := minio.DefaultTransport(false) // It cannot fail.
-	transport.DialContext = dial.watched
-	transport.ResponseHeaderTimeout = 0 // It would count the time in which the kernel still sends.
-	transport.IdleConnTimeout = stallTimeout / 2
+	transport, _ := minio.DefaultTransport(false) // Without its own TLS settings (false), it cannot fail.
+	transport.DialContext = dial.watched          // These connections fail if no byte moves for stallTimeout.
+	transport.ResponseHeaderTimeout = 0           // Such a timeout would run while the kernel still sends an upload.
+	transport.IdleConnTimeout = stallTimeout / 2  // An idle connection is closed before it counts as stalled.
 	transport.MaxIdleConnsPerHost = 64
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
@@ -146,7 +146,7 @@ func newClient(dial Dial) (*minio.Client, error) {
 	return minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(requiredCredentials{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
 		Region: cmp.Or(region, defaultRegion), BucketLookup: style,
-		Transport: &lazyCATransport{transport: transport, unread: os.Getenv("AWS_CA_BUNDLE")}, MaxRetries: attempts,
+		Transport: &lazyCATransport{transport: transport, bundle: os.Getenv("AWS_CA_BUNDLE")}, MaxRetries: attempts,
 	})
 }
 
@@ -156,7 +156,7 @@ type lazyCATransport struct {
 	transport *http.Transport
 
 	mu     sync.Mutex
-	unread string // the name of the file, until it has been read
+	bundle string // the name of the file with the certificates; "" if there is none, or once it has been read
 }
 
 func (t *lazyCATransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -169,15 +169,15 @@ func (t *lazyCATransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *lazyCATransport) readBundle() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unread == "" {
+	if t.bundle == "" {
 		return nil
 	}
 	roots := x509.NewCertPool()
-	if pem, _ := os.ReadFile(t.unread); !roots.AppendCertsFromPEM(pem) {
-		return fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", t.unread)
+	if pem, _ := os.ReadFile(t.bundle); !roots.AppendCertsFromPEM(pem) {
+		return fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", t.bundle)
 	}
 	t.transport.TLSClientConfig = &tls.Config{RootCAs: roots}
-	t.unread = ""
+	t.bundle = ""
 	return nil
 }
 

@@ -16,9 +16,9 @@ import (
 // be too slow. So the reader fetches whole chunks through the Cache, and fetches ahead once it sees sequential reads.
 
 // An object is fetched in chunks. The last one is larger, so that one request
-// yields the footer, the index and the seal of a table.
+// yields all that describes a segment, which lies at its end.
 const (
-	chunkSize = 320 << 10 // more than a block, which therefore touches at most two chunks
+	chunkSize = 320 << 10 // more than a compressed block of a segment, which therefore touches at most two chunks
 	tailSize  = 512 << 10
 	readAhead = 8 // chunks; at 20 ms for a request, that is over 100 MB/s
 
@@ -31,6 +31,7 @@ const (
 // ReadNow return only so many bytes.
 const MaxSmall = 256 << 20
 
+// A failure is the last read that could not reach the store; see pauseAfterFailure.
 type failure struct {
 	err error
 	at  time.Time
@@ -45,11 +46,11 @@ type reader struct {
 	tail int64  // the offset of the last chunk
 	last int64  // its number
 
-	stored atomic.Pointer[Object] // the version that was read last; it differs from Object in a copied bucket
+	stored atomic.Pointer[Object] // the version that was read last; a copied bucket has other version IDs than Object
 }
 
 func (b *Bucket) reader(ctx context.Context, o Object) *reader {
-	o.Stored = 0 // The cache must not depend on how the object was found.
+	o.Stored = 0 // Only a listing sets this time, and the key in the cache must not depend on that.
 	r := &reader{ctx: ctx, bucket: b, Object: o, tail: max(0, o.Size-tailSize)}
 	r.stored.Store(&o)
 	r.id = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, b.client.EndpointURL(), b.URL(""), o)))
@@ -87,6 +88,7 @@ func (b *Bucket) Forget(o Object) {
 
 func (r *reader) cacheKey(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
 
+// start returns the offset of a chunk. The one before the last may be short.
 func (r *reader) start(chunk int64) int64 { return min(chunk*chunkSize, r.tail) }
 
 func (r *reader) ReadAt(p []byte, at int64) (n int, err error) {
@@ -130,14 +132,16 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 		data, err := r.fetch(start, end)
 		isOfObject := err == errAbsent || isRefusal(err) // Such an error says nothing about the other objects.
 		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
-		if err = b.explain("read", r.Key, err); unreachable {
+		err = b.explain("read", r.Key, err)
+		if unreachable {
 			b.lastReadFailure.Store(&failure{err, time.Now()})
 		}
 		return data, err
 	}
 }
 
-// fetch returns a range of the object. It is short only if a listing shows a shorter object.
+// fetch returns a range of the object. If the store refuses the request, withStored lists the key and repeats it for the
+// closest version. The result is short only if that listing shows a shorter object.
 func (r *reader) fetch(start, end int64) (data []byte, err error) {
 	err = r.bucket.withStored(r.ctx, *r.stored.Load(), func(o Object) (err error) {
 		data, err = r.bucket.getRange(r.ctx, o, start, min(end, o.Size))
@@ -156,11 +160,11 @@ func (b *Bucket) getRange(ctx context.Context, o Object, start, end int64) (_ []
 	}
 	options := minio.GetObjectOptions{VersionID: o.Version}
 	_ = options.SetRange(start, end-1) // It fails only for an empty range.
-	// A client of ours may wait for this read, so all attempts share one limit.
+	// A client of moldtape may be waiting for this read, so all attempts share one timeout, which each received byte restarts.
 	ctx, progress, stop := whileProgressing(ctx)
 	defer stop()
 	data := make([]byte, end-start)
-	// The client repeats a request that fails, but not one whose body breaks off.
+	// The S3 client repeats a request that fails, but not one whose body breaks off.
 	for range attempts {
 		body, info, header, failed := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+o.Key, options)
 		if failed != nil {

@@ -32,7 +32,7 @@ func whileProgressing(parent context.Context) (ctx context.Context, progress, st
 	return ctx, progress, stop
 }
 
-// progressWriter calls itself for each write.
+// A progressWriter is a function that is called for each write. It discards the bytes.
 type progressWriter func()
 
 func (progress progressWriter) Write(p []byte) (int, error) {
@@ -74,7 +74,7 @@ func (c *watchedConn) Write(p []byte) (int, error) {
 func (c *watchedConn) Read(p []byte) (int, error) {
 	delivered := c.delivered()
 	for movedAt := time.Now(); time.Since(movedAt) < stallTimeout; {
-		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // The read reports a closed connection.
+		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // If the connection is closed, the read fails too.
 		if n, err := c.Conn.Read(p); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}

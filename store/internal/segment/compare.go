@@ -10,20 +10,20 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// A Comparer proves that a new segment holds what its journal holds. The journal is deleted after the seal, so a fault of the
+// A Comparer proves that a new segment holds what its journal holds. The journal is deleted afterwards, so a fault of the
 // codec or of the disk would otherwise lose messages for good.
 //
 // The sealer passes the packets and control packets of the journal once more, in the order in which the Writer got them. The
 // Comparer reads the segment back alongside.
 type Comparer struct {
-	table    *Table
+	table    *Table // the new segment
 	reader   Reader
 	pieces   []moldcast.Piece         // read from the segment, and not compared yet
 	controls []moldcast.ControlPacket // read from the segment, and not compared yet
 	extents  []record.Extent          // of the control packets that are not read yet
 }
 
-// NewComparer fails if the structure of the table is damaged.
+// NewComparer fails if the structure of the segment is damaged, which Open has noted in t.Fault.
 func NewComparer(t *Table, workers int) (*Comparer, error) {
 	// The comparison should see the disk, not the page cache. This is only advice.
 	_ = t.Use(func(f vfs.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })

@@ -19,9 +19,9 @@ import (
 
 // A ControlFile is a segment or a journal whose control packets are read.
 type ControlFile struct {
-	Rank   int // of the node that has recorded it; 0 is preferred
-	Number uint64
-	Seal   *Summary       // nil for a journal
+	Rank   int            // of the node that has recorded it; 0 is preferred
+	Number uint64         // a node numbers its files in the order in which it writes them
+	Seal   *Summary       // the description of a segment; nil for a journal
 	Until  moldcast.Stamp // if it is set, only the control packets before this time are read
 }
 
@@ -33,16 +33,18 @@ func InOrderOfControls(files []ControlFile) []ControlFile {
 		byNumber := cmp.Compare(a.Number, b.Number)
 		return cmp.Or(a.Rank-b.Rank, byNumber)
 	})
-	// A later import may have added earlier control packets.
+	// A later import may have added earlier control packets, so move each file before those whose control packets all came
+	// later. This is no total order, so it takes an insertion sort.
 	precedes := func(a, b ControlFile) bool { return a.Rank == b.Rank && a.Seal.ControlsPrecede(b.Seal) }
 	for i := range files {
 		for ; i > 0 && precedes(files[i], files[i-1]); i-- {
 			files[i], files[i-1] = files[i-1], files[i]
 		}
 	}
-	var earlier []ControlFile // the second entries, which come first in the result
-	var began, lowerRanksBegan moldcast.Stamp
-	at := 0 // where the next one is inserted; each rank precedes the lower ones there
+	var earlier []ControlFile          // the additional entries with Until, which come first in the result
+	var began moldcast.Stamp           // the earliest time of the files so far
+	var lowerRanksBegan moldcast.Stamp // the earliest time of the nodes that are preferred to that of f
+	at := 0                            // where the next entry is inserted into earlier; each new rank begins at the front, because its packets are older
 	for i, f := range files {
 		if i > 0 && f.Rank != files[i-1].Rank {
 			lowerRanksBegan = began

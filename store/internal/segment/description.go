@@ -13,7 +13,7 @@ import (
 
 // The Summary of a segment is stored twice: in the seal inside the file, and as a copy in the manifest or in the seal object
 // of a bucket. Readers use the copy, but the SHA-256 in the audit log covers only the file. Whoever edits the copy and corrects
-// its checksum could therefore hide a doubt. This file lets a verification compare the two.
+// its checksum could therefore hide a loss. This file lets a verification compare the two.
 
 // ReadSummary is ReadSeal without the traffic counts, which take most of the time to decode.
 func ReadSummary(open disk.Opener) (s Summary, err error) {
@@ -33,7 +33,7 @@ func ReadSummary(open disk.Opener) (s Summary, err error) {
 		}
 		return json.NewDecoder(unzipped).Decode(&s)
 	})
-	s.LineSeconds = nil // In a seal, this member belongs to the counts.
+	s.LineSeconds = nil // In a seal, this JSON member is a part of the traffic counts, and not of the Summary.
 	return s, err
 }
 
@@ -53,14 +53,14 @@ func (s *Summary) IsCopyOf(sealed *Summary) bool {
 
 // Encode returns the summary as JSON.
 func (s *Summary) Encode() []byte {
-	encoded, _ := json.Marshal(s) // It was read from JSON.
+	encoded, _ := json.Marshal(s) // The summary was decoded from JSON, so it can be encoded.
 	return encoded
 }
 
 func decodeAny(encoded []byte) (value any) {
 	d := json.NewDecoder(bytes.NewReader(encoded))
 	d.UseNumber()        // A float64 would round times and sequence numbers.
-	_ = d.Decode(&value) // Encode has written it.
+	_ = d.Decode(&value) // The result of Encode is always valid.
 	return value
 }
 
@@ -77,6 +77,7 @@ func isCopy(copied, original any) bool {
 	return copied == original
 }
 
+// isCopyOfObject accepts a copy that adds no member, changes none, and lacks none of the required ones.
 func isCopyOfObject(copied, original map[string]any) bool {
 	for name := range copied {
 		if _, exists := original[name]; !exists {
@@ -85,7 +86,7 @@ func isCopyOfObject(copied, original map[string]any) bool {
 	}
 	for name, value := range original {
 		_, isCopied := copied[name]
-		_, isObject := value.(map[string]any) // It may contain required members.
+		_, isObject := value.(map[string]any) // An object may contain required members, so it is compared even if the copy lacks it.
 		mustMatch := isCopied || isObject || slices.Contains(requiredMembers, name)
 		if mustMatch && !isCopy(copied[name], value) {
 			return false

@@ -12,16 +12,17 @@ import (
 // Reading ahead has no effect but speed. A block that fails is read again when the caller wants it, so faults show in the same
 // order with any number of workers.
 type Reader struct {
-	Workers int  // how many blocks may be decoded at once, as in ordered.Queue
+	Workers int  // how many cores may decode blocks; below 2, the caller decodes them itself
 	Reuse   bool // the caller needs a block only until it reads another
 
 	current decoded
 	ahead   ordered.Queue[decoded] // the blocks that follow current
 	planned moldcast.Seq           // the end of the last block in ahead
 	depth   int                    // how many blocks to read ahead
-	spare   []*record.Scratch
+	spare   []*record.Scratch      // the memory of finished blocks, if Reuse is set
 }
 
+// A decoded is one block with its packets. Its extent says where it lies in the table (the open segment).
 type decoded struct {
 	table  *Table
 	extent *record.Extent
@@ -32,13 +33,13 @@ type decoded struct {
 // Pieces returns the packets of a block, or none if it is damaged. The extent comes from t.Seek.
 func (r *Reader) Pieces(t *Table, e *record.Extent) (_ []moldcast.Piece, err error) {
 	switch {
-	case e == r.current.extent:
-	case t == r.current.table && e == t.Seek(r.current.extent.Next):
+	case e == r.current.extent: // The caller wants the same block again.
+	case t == r.current.table && e == t.Seek(r.current.extent.Next): // It wants the following block.
 		r.advance()
 	default:
 		r.restart(t, e)
 	}
-	if len(r.current.pieces) == 0 {
+	if len(r.current.pieces) == 0 { // The block was not read ahead, or that has failed.
 		r.current.pieces, err = t.Pieces(*e, r.current.memory)
 	}
 	return r.current.pieces, err
@@ -61,8 +62,8 @@ func (r *Reader) advance() {
 	if r.Borrowed() {
 		r.spare = append(r.spare, r.current.memory)
 	}
-	// Read further ahead only if the caller would have to wait. A slow one, such as one of the many tracks of a replay, thus
-	// gets little memory.
+	// Read further ahead only if the caller would have to wait. A slow caller, such as a replay of many recordings at
+	// once, thus takes little memory.
 	if !r.ahead.Ready() {
 		r.depth++
 	}
@@ -76,11 +77,12 @@ func (r *Reader) advance() {
 	r.current = r.ahead.Next()
 }
 
+// start begins to decode a block in the background.
 func (r *Reader) start(e *record.Extent) {
 	d := decoded{table: r.current.table, extent: e, memory: r.takeMemory()}
 	r.planned = e.Next
 	r.ahead.Go(func() decoded {
-		d.pieces, _ = d.table.Pieces(*e, d.memory) // The second read reports the error.
+		d.pieces, _ = d.table.Pieces(*e, d.memory) // Reader.Pieces reads a failed block again, and reports the error.
 		return d
 	})
 }

@@ -43,20 +43,21 @@ type indexRow struct {
 type Summary struct {
 	Recording   string       `json:"recording"`
 	Number      uint64       `json:"number"`  // of its journal
-	Journal     record.Magic `json:"journal"` // the magic of that journal, which tells it from another with its number
-	Magic       record.Magic `json:"magic"`   // of its records; if another segment replaces the file, no record is valid
+	Journal     record.Magic `json:"journal"` // the random ID of that journal, which tells it from another with its number
+	Magic       record.Magic `json:"magic"`   // begins each of its records; if another segment replaces the file, none is valid
 	Sealed      time.Time    `json:"sealed"`
 	Node        string       `json:"node,omitempty"`
 	Blocks      int          `json:"blocks"`
 	LastControl moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a control packet
-	Ranges      rangeList    `json:"ranges"`
+	Ranges      rangeList    `json:"ranges"`              // of its messages
 	record.Totals
 	ledger.Notes
 }
 
-// ControlsPrecede reports whether the control packets of s should be read before those of o, because all of them arrived
-// earlier. The sequences must agree with the times, because a clock may have been set back. It is false if either summary is
-// nil, or if s has no control packet with a datagram.
+// ControlsPrecede reports whether the control packets of s (heartbeats and others without messages) should be read before
+// those of o, because all of them arrived earlier. The sequences must agree with the times, because a clock may have been set
+// back. It is false if either summary is nil, or if s has no control packet with a stored datagram, which Controls.To shows by
+// being 0.
 func (s *Summary) ControlsPrecede(o *Summary) bool {
 	if s == nil || o == nil || s.Controls.To == 0 {
 		return false
@@ -72,7 +73,8 @@ type Info struct {
 	SHA256 string `json:"sha256"`
 }
 
-// IsLost reports whether the seal of a segment is lost, so that only the audit log describes it.
+// IsLost reports whether the seal of a segment is lost, so that only the audit log describes it. The audit log does not have
+// the magic, and a real one is never 0.
 func (s Summary) IsLost() bool { return s.Magic == 0 }
 
 // rangeList is a JSON array, or a base64 string of varints if it is long. A lossy
@@ -80,12 +82,14 @@ func (s Summary) IsLost() bool { return s.Magic == 0 }
 type rangeList []ledger.TimedRange
 
 func (l rangeList) MarshalJSON() ([]byte, error) {
-	if len(l) <= 100 {
+	const longestArray = 100
+	if len(l) <= longestArray {
 		return json.Marshal([]ledger.TimedRange(l))
 	}
 	var packed []byte
 	var last ledger.TimedRange
 	for _, t := range l {
+		// Each number is stored as its distance from the previous one, which is small.
 		for _, step := range [...]int64{int64(t.First - last.Next), int64(t.Next - t.First), int64(t.From - last.To), int64(t.To - t.From)} {
 			packed = binary.AppendVarint(packed, step)
 		}
@@ -95,7 +99,7 @@ func (l rangeList) MarshalJSON() ([]byte, error) {
 }
 
 func (l *rangeList) UnmarshalJSON(data []byte) error {
-	if data[0] != '"' {
+	if isArray := data[0] != '"'; isArray {
 		return json.Unmarshal(data, (*[]ledger.TimedRange)(l))
 	}
 	var packed []byte

@@ -37,7 +37,7 @@ func Open(open disk.Opener, m record.Magic) (*Table, error) {
 	t := &Table{File: record.NewFile(f, m), Index: record.NewIndex()}
 	t.Fault = withPebble(f, t.readIndex)
 	switch {
-	case errors.Is(t.Fault, disk.ErrUnavailable):
+	case errors.Is(t.Fault, disk.ErrUnavailable): // The file cannot be reached now, which is no damage.
 		err = t.Fault
 	case t.Fault != nil:
 		err = t.scanIndex(f)
@@ -69,7 +69,9 @@ func (t *Table) readIndex(r *sstable.Reader) error {
 	}
 	for i, row := range rows {
 		h := layout.Data[i]
-		if h.Length > 2*record.MaxSize || row.Kind == record.KindBlock && row.Range.Seqs().Empty() {
+		isTooLarge := h.Length > 2*record.MaxSize // Pebble adds its key and some framing to a record.
+		isEmptyBlock := row.Kind == record.KindBlock && row.Range.Seqs().Empty()
+		if isTooLarge || isEmptyBlock {
 			return fmt.Errorf("value %d has an invalid size or range", i)
 		}
 		t.Add(row.Kind, row.Range, record.Span{At: int64(h.Offset), End: int64(h.Offset + h.Length)})
@@ -77,7 +79,7 @@ func (t *Table) readIndex(r *sstable.Reader) error {
 	return nil
 }
 
-// ReadSeal reads the seal of a segment.
+// ReadSeal reads the seal of a segment, which is its last value and describes it.
 func ReadSeal(open disk.Opener) (s Seal, err error) {
 	f, err := open()
 	if err != nil {
@@ -119,6 +121,7 @@ func withPebble(f vfs.File, fn func(*sstable.Reader) error) (err error) {
 	return fn(r)
 }
 
+// valueOf returns a copy of the value whose key is a single byte.
 func valueOf(r *sstable.Reader, key byte) ([]byte, error) {
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {

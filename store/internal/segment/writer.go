@@ -26,16 +26,16 @@ import (
 // effect on the file.
 type Writer struct {
 	out       *sstable.Writer
-	Seal      Seal
+	Seal      Seal // the description of the segment, which grows with each packet
 	blockSize int
-	rows      []indexRow
-	body      []byte
-	value     []byte
+	rows      []indexRow // the kind and the range of each written record
+	body      []byte     // memory for a compressed block
+	value     []byte     // memory for an encoded record
 	packer    record.ControlPacker
 
 	current openBlock                // receives the next packets
 	full    ordered.Queue[openBlock] // are being compressed
-	spare   []*block.Builder
+	spare   []*block.Builder         // of written blocks, for reuse
 }
 
 // An openBlock is not written yet.
@@ -48,7 +48,7 @@ type openBlock struct {
 type Encoding struct {
 	Plan      block.Plan
 	BlockSize int // uncompressed bytes
-	Workers   int // how many blocks may be compressed at once, as in ordered.Queue
+	Workers   int // how many cores may compress blocks
 }
 
 // NewWriter begins a segment. The caller must call Close, which closes f.
@@ -57,8 +57,8 @@ func NewWriter(f vfs.File, s Summary, e Encoding) *Writer {
 		TableFormat:        sstable.TableFormatPebblev6, // the first with a checksum in the footer
 		Compression:        pebbleblock.NoCompression,
 		DisableValueBlocks: true,
-		BlockSize:          1, // Each value gets a Pebble block of its own.
-		IndexBlockSize:     1 << 30,
+		BlockSize:          1,       // Each value gets a Pebble block of its own.
+		IndexBlockSize:     1 << 30, // Pebble never divides its index.
 	})
 	w := &Writer{out: out, Seal: Seal{s, traffic.NewCounts()}, blockSize: e.BlockSize}
 	w.current.builder = block.NewBuilder(e.Plan)
@@ -67,7 +67,7 @@ func NewWriter(f vfs.File, s Summary, e Encoding) *Writer {
 }
 
 // AddPieces adds packets, which must follow all earlier ones. The caller counts
-// their traffic in w.Seal, because only it knows whether they are second copies.
+// their traffic in w.Seal, because only it knows whether they were stored before, and so are counted already.
 func (w *Writer) AddPieces(pieces []moldcast.Piece) error {
 	for i := range pieces {
 		p := &pieces[i]
@@ -98,6 +98,7 @@ func (w *Writer) nextBlock() error {
 		compress()
 		return full
 	})
+	// Write the blocks that are finished, and wait for one if too many are queued.
 	for w.full.Full() || w.full.Ready() {
 		if err := w.writeBlock(w.full.Next()); err != nil {
 			return err
@@ -156,7 +157,7 @@ func (w *Writer) AddUnknown(r record.Record) error {
 	if err := w.finishBlocks(); err != nil {
 		return err
 	}
-	r.Run = 0
+	r.Run = 0 // That number named the recording within the journal, and means nothing in a segment.
 	return w.addRecord(keyOther, uint64(len(w.rows)), r)
 }
 
@@ -189,15 +190,15 @@ func (w *Writer) AddSeal(n ledger.Notes) error {
 // Close syncs and closes the file.
 func (w *Writer) Close() error { return w.out.Close() }
 
-// Extents are those of one recording in a journal.
+// Extents are the parts of a journal that hold the messages of one recording. Each extent is read at once.
 type Extents struct {
 	All   iter.Seq[record.Extent] // in order
 	Count int
 }
 
 // Learn makes the plan for compressing a recording, from a sample of its packets in a journal. The sample consists of
-// stretches of about blockSize bytes, which are spread evenly over the extents. It goes by extents, because sequences may
-// jump.
+// stretches of about blockSize bytes, which are spread evenly over the extents. They are spread by extents and not by
+// sequences, because those may jump.
 func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize int) (block.Plan, error) {
 	var sample [][]moldcast.Piece
 	var passed int // extents so far
@@ -210,7 +211,8 @@ func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize
 		if ctx.Err() != nil {
 			break
 		}
-		if wanted <= 0 && passed*stretches >= len(sample)*extents.Count {
+		isDue := passed*stretches >= len(sample)*extents.Count // Stretch n begins after n/stretches of the extents.
+		if wanted <= 0 && isDue {
 			sample = append(sample, nil)
 			wanted = blockSize
 		}

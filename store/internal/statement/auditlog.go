@@ -27,7 +27,7 @@ func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
 		return 0, err
 	}
 	defer log.Close()
-	for _, link := range c.Links {
+	for _, link := range c.Links { // Each link is one statement, and link.Log is the part of the log that it covers.
 		if link.Log.IsRewritten { // This statement has declared the change, and covers the log from its beginning.
 			differs = 0
 		}
@@ -39,6 +39,8 @@ func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
 			differs = link.Number
 		}
 	}
+	// A statement after the newest one would be logged after the part that the newest one covers. If the log has changed, that
+	// offset means nothing, so all of it is searched.
 	from := c.Newest().Log.To
 	if differs != 0 {
 		from = 0
@@ -64,7 +66,7 @@ func (c *Chain) findDeleted(files disk.Reader, log *io.SectionReader) error {
 		return fmt.Errorf("%s: %w", disk.AuditFile, err)
 	}
 	numbers := disk.NumbersIn(logged, TextSuffix)
-	if len(numbers) == 0 || numbers[len(numbers)-1] <= c.Last {
+	if len(numbers) == 0 || numbers[len(numbers)-1] <= c.Last { // c.Last is the highest number that the statements show.
 		return nil
 	}
 	highest := numbers[len(numbers)-1]
@@ -72,7 +74,7 @@ func (c *Chain) findDeleted(files disk.Reader, log *io.SectionReader) error {
 	if err == nil { // Another process has just written it.
 		return f.Close()
 	}
-	if !disk.LostForGood(err) {
+	if !disk.LostForGood(err) { // An error such as a missing permission does not show that the file is lost.
 		return err
 	}
 	c.Last = highest

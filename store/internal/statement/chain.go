@@ -23,7 +23,7 @@ import (
 type Chain struct {
 	Links      []Link // the texts that can be read, in order
 	Recordings map[disk.Ref]*Recording
-	Hours      map[string]string // the newest Hours.Text for each Hours.Key
+	Hours      map[string]string // the newest verdict on the trading hours of each channel and date, by Hours.Key
 	Faults     []verdict.Fault
 
 	// Last is the highest number that was used, even if that statement is lost.
@@ -37,11 +37,11 @@ type Chain struct {
 // A Link is one statement of a chain.
 type Link struct {
 	Number  uint64
-	Hash    Hash // of its text
-	Key     string
+	Hash    Hash   // of its text
+	Key     string // the fingerprint of the public key
 	Signed  time.Time
 	Stamped time.Time // zero without a valid timestamp
-	Log     LogPart
+	Log     LogPart   // the part of the audit log that it covers
 
 	AwaitsStamp bool   // neither this statement nor a later one has a timestamp file yet
 	Issuer      string // of the certificate in its timestamp
@@ -49,18 +49,19 @@ type Link struct {
 	isSigned bool
 }
 
-// Recording is what a chain says about one recording.
+// Recording is what a chain says about one recording. A statement lists messages by giving their hashes. An Unlisted line
+// names messages that are held, but whose hashes a later statement must give.
 type Recording struct {
 	Listed       moldcast.Set // the messages whose hashes a statement has
 	Named        moldcast.Set // what the archive must hold: Listed, and in a directory also the ranges of Unlisted lines
 	Statement    uint64       // the number of the last statement that lists a range, or 0
 	LastUnlisted uint64       // that of the last one with an Unlisted line, or 0
 	Mentioned    uint64       // that of the last one with any line about the recording
-	Days         Days
+	Days         Days         // the days to which the statements assign it
 
 	// Read keeps these details only for the recordings that its caller wants.
-	Stored []Stored
-	State  []Line
+	Stored []Stored // the listed ranges with their hashes
+	State  []Line   // the verdict and the further lines of the last statement that mentions it
 }
 
 // Has reports whether the state has a line of this kind for exactly this range.
@@ -103,7 +104,7 @@ func (c *Chain) NewestStamped() Link {
 // NewestStamp returns the time of the last timestamp, or the zero time.
 func (c *Chain) NewestStamp() time.Time { return c.NewestStamped().Stamped }
 
-// MaxGap is the longest time between two timestamps that an auditor accepts.
+// MaxGap is the longest time between two timestamps that an auditor accepts. It is a day with some margin.
 const MaxGap = 26 * time.Hour
 
 // A Gap is a time of more than MaxGap without a timestamp. It matters to an auditor, because a chain that was written anew has
@@ -141,7 +142,7 @@ func Read(ctx context.Context, files disk.Reader, isWanted func(disk.Ref) bool) 
 	if err != nil {
 		return nil, err
 	}
-	// A timestamp is written after its text, so it shows a deleted one.
+	// A timestamp is written after its text, so a timestamp without a text shows that the text was deleted.
 	stamped := disk.NumbersIn(names, StampSuffix)
 	numbers := slices.Concat(disk.NumbersIn(names, TextSuffix), stamped)
 	slices.Sort(numbers)
@@ -193,7 +194,7 @@ func (c *Chain) advanceTo(number uint64) {
 func (r *reader) read(ctx context.Context, number uint64) error {
 	c := r.chain
 	c.advanceTo(number)
-	short, long := sha256.New(), sha512.New()
+	short, long := sha256.New(), sha512.New() // The next statement and the timestamp have the SHA-256, and the signature has the SHA-512.
 	s, err := r.parse(number, io.MultiWriter(short, long))
 	switch {
 	case disk.LostForGood(err):
@@ -246,11 +247,11 @@ func (r *reader) readSmall(number uint64, suffix string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, MaxStamp))
 }
 
-// checkPlace checks the place of a statement in the chain.
+// checkPlace checks that a statement has the hash of its predecessor, or begins a new chain. It also reports a bad signature.
 func (c *Chain) checkPlace(s *Statement, isSigned bool) {
 	previous := c.Newest()
 	switch {
-	case s.BeginsChain() && isSigned:
+	case s.BeginsChain() && isSigned: // Without a signature, anybody could make the earlier statements void.
 		c.Restart()
 	case previous.Number == s.Number-1 && previous.Hash != s.Previous:
 		c.addBreak(s.Number, "it does not follow the statement before it, so one of them was changed")
@@ -282,6 +283,7 @@ func (r *reader) checkStamp(link *Link) error {
 	return nil
 }
 
+// checkLogPart compares the statement's copy of the new part of the audit log with its hash.
 func (r *reader) checkLogPart(ctx context.Context, link Link) error {
 	sum, _, err := disk.HashFile(ctx, disk.OpenerOf(r.files, Path(link.Number, AuditSuffix)))
 	if err != nil && !disk.LostForGood(err) {
@@ -296,14 +298,16 @@ func (r *reader) checkLogPart(ctx context.Context, link Link) error {
 // addAccounts adds what a statement says about each recording to the chain.
 func (r *reader) addAccounts(s *Statement) {
 	c := r.chain
-	_, hasJournals := r.files.(disk.Dir) // A bucket gets messages only after their seal.
+	// Unlisted messages may still lie in a journal. Only a directory must hold them, because a bucket gets no journals.
+	_, hasJournals := r.files.(disk.Dir)
 	for _, a := range s.Accounts {
 		if c.Recordings[a.Ref] == nil {
 			c.Recordings[a.Ref] = &Recording{}
 		}
 		recording := c.Recordings[a.Ref]
 		if len(a.State) > 0 {
-			recording.Days.add(a.State[0].Text, recording.Mentioned == 0)
+			isFirstMention := recording.Mentioned == 0
+			recording.Days.add(a.State[0].Text, isFirstMention) // The first line of a state is the verdict.
 		}
 		recording.Mentioned = s.Number
 		for i, stored := range a.Stored {
@@ -311,7 +315,7 @@ func (r *reader) addAccounts(s *Statement) {
 			recording.Named.Add(stored.Range)
 			recording.Statement = s.Number
 			a.Stored[i].Statement = s.Number
-			a.Stored[i].Remark = "" // It would keep its line in memory.
+			a.Stored[i].Remark = "" // This substring would keep its whole line in memory.
 		}
 		for _, line := range a.State {
 			if line.Kind == Unlisted && hasJournals {

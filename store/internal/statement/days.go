@@ -20,15 +20,16 @@ var timesPattern = regexp.MustCompile(`^\w+, (\S+Z) to (\S+Z)`)
 // As in that script, the times only widen, so no later statement can take a recording out of a day.
 type Days struct {
 	times    ledger.Times
-	isAnyDay bool // its first verdict has a loss or a doubt and no times, so it may concern every day
+	isAnyDay bool // its first verdict has a known or possible loss and no times, so it may concern every day
 }
 
-// add reads the text of a line with a verdict.
+// add reads the text of a line with a verdict. The flag isFirst says that no earlier statement has mentioned the recording.
 func (d *Days) add(text string, isFirst bool) {
 	groups := timesPattern.FindStringSubmatch(text)
 	if groups == nil {
 		word, _, _ := strings.Cut(text, ",")
-		d.isAnyDay = d.isAnyDay || isFirst && !verdict.Verdict(word).Sound()
+		maybeLost := !verdict.Verdict(word).Sound() // It is neither complete nor intact.
+		d.isAnyDay = d.isAnyDay || isFirst && maybeLost
 		return
 	}
 	for _, group := range groups[1:] {

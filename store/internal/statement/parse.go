@@ -39,7 +39,7 @@ var (
 	logPattern    = regexp.MustCompile(`^# audit\.log from byte (\d{1,18}) to byte (\d{1,18})$`)
 	hoursPattern  = regexp.MustCompile(`^# ((?:hours|corrected) \S+ \S+) (.+)$`)
 
-	// check.sh has the same two patterns. Only that script writes the kind "statement".
+	// A comment that is not known is skipped. check.sh has the same two patterns. Only that script writes the kind "statement".
 	commentPattern = regexp.MustCompile(`^# [a-z][a-z0-9_-]*( |$)`)
 	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|hours|corrected|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
 )
@@ -55,7 +55,7 @@ func Parse(r io.Reader) (*Statement, error) {
 	switch err := p.lines.Err(); {
 	case err != nil && err != bufio.ErrTooLong:
 		return nil, err
-	case err != nil || !ok:
+	case err != nil || !ok: // A line that is too long is malformed too.
 		return nil, fmt.Errorf("line %d %w", p.number, ErrMalformed)
 	}
 	return &p.result, nil
@@ -70,7 +70,7 @@ type parser struct {
 	isAtEnd bool
 }
 
-// advance skips the kinds of lines that a later version has added. The signature covers them.
+// advance reads the next line. It skips the kinds of lines that a later version has added; the signature still covers them.
 func (p *parser) advance() {
 	for {
 		p.isAtEnd = !p.lines.Scan()
@@ -145,7 +145,7 @@ func (p *parser) hours() bool {
 
 // accountLine reads "# KIND RECORDING RANGE TEXT", and the hashes of a stored range.
 func (p *parser) accountLine() bool {
-	words := append(strings.SplitN(p.line, " ", 5), "")
+	words := append(strings.SplitN(p.line, " ", 5), "") // The added word stands for a missing TEXT.
 	if len(words) < 5 || words[0] != "#" {
 		return false
 	}
@@ -161,9 +161,11 @@ func (p *parser) accountLine() bool {
 		return p.stored(account, line)
 	}
 	account.State = append(account.State, line)
-	return account.State[0].Kind == Verdict
+	return account.State[0].Kind == Verdict // The other lines of a recording must follow its verdict.
 }
 
+// accountOf returns the entry that collects the lines of a recording. Those are consecutive, so it is the last one or a new
+// one.
 func (p *parser) accountOf(r disk.Ref) *Account {
 	s := &p.result
 	if len(s.Accounts) == 0 || s.Accounts[len(s.Accounts)-1].Ref != r {
@@ -172,6 +174,7 @@ func (p *parser) accountOf(r disk.Ref) *Account {
 	return &s.Accounts[len(s.Accounts)-1]
 }
 
+// stored completes a line of the kind "stored" with the two hashes that follow it.
 func (p *parser) stored(a *Account, line Line) bool {
 	remark, digits, _ := strings.Cut(line.Text, segmentMark)
 	segment, err := strconv.ParseUint(digits, 10, 64)
@@ -186,9 +189,9 @@ func (p *parser) stored(a *Account, line Line) bool {
 // parseRange reads the result of Range.String.
 func parseRange(text string) (r moldcast.Range, ok bool) {
 	from, to, _ := strings.Cut(text, "..")
-	first, _ := strconv.ParseUint(from, 10, 64) // After an error, the printed form differs.
+	first, _ := strconv.ParseUint(from, 10, 64) // After an error, the comparison with text fails.
 	last, _ := strconv.ParseUint(to, 10, 64)
-	if first > 0 {
+	if first > 0 { // Otherwise the text can only be that of the empty range.
 		r = moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last) + 1}
 	}
 	return r, r.String() == text

@@ -66,7 +66,8 @@ func checkSignature(file, sum []byte, fingerprint string) error {
 	if err != nil || ssh.FingerprintSHA256(key) != fingerprint || key.Verify(signedData(sum), &s) != nil {
 		return errSignature
 	}
-	// OpenSSH also checks the fields that the signature does not cover.
+	// OpenSSH also checks the fields that the signature does not cover, such as the version. So the file must be exactly what
+	// Sign would write.
 	wanted, _ := pem.Decode(encodeSignature(key, &s))
 	if block.Type != wanted.Type || !bytes.Equal(block.Bytes, wanted.Bytes) {
 		return errSignature

@@ -95,7 +95,8 @@ const (
 	TimesSuffix    = ".times"
 )
 
-// Folder returns the name of a recording in a statement. It always has the take.
+// Folder returns the name of a recording in a statement, such as "itch/DAY1@1". It always ends with the take, which counts
+// the recordings of one session.
 func Folder(r disk.Ref) string { return strings.TrimPrefix(r.Dir(), disk.RecordingsDir+"/") }
 
 // FileOf returns the name of a file of a listed range.
@@ -117,14 +118,14 @@ type Kind string
 // is exactly the listed one.
 const (
 	Verdict   Kind = "verdict"   // the range is the whole recording, and the text begins with the verdict
-	Hole      Kind = "hole"      // the text is the reason
-	Unchecked Kind = "unchecked" // a possible restart
+	Hole      Kind = "hole"      // the messages are missing, and the text is the reason
+	Unchecked Kind = "unchecked" // a possible restart of the sender
 	Doubt     Kind = "doubt"     // a loss of unknown size, or an accepted fault
-	Fault     Kind = "fault"     // the first fault of the files
-	Pruned    Kind = "pruned"
-	Vanished  Kind = "vanished" // listed or unlisted messages are missing, and were not pruned
-	Replaced  Kind = "replaced" // a repair has stored listed messages again, perhaps with other times
-	Unlisted  Kind = "unlisted" // the messages are held, but a later statement must list them
+	Fault     Kind = "fault"     // the first damaged, replaced or missing file
+	Pruned    Kind = "pruned"    // retention has deleted the messages
+	Vanished  Kind = "vanished"  // listed or unlisted messages are missing, and were not pruned
+	Replaced  Kind = "replaced"  // a repair has stored listed messages again, perhaps with other times
+	Unlisted  Kind = "unlisted"  // the messages are held, but a later statement must list them
 )
 
 // The lines that Encode writes and Parse reads.

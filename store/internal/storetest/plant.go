@@ -35,10 +35,14 @@ func (p Plant) TimeOf(day, segment int) time.Time {
 	return PlantEnd.AddDate(0, 0, day-p.Days).Add(9*time.Hour + time.Duration(segment)*time.Minute)
 }
 
+// number returns the number of a segment, which is also that of its journal. It counts from 1 through all days.
+func (p Plant) number(day, segment int) uint64 { return uint64(day*p.Segments + segment + 1) }
+
 // Write creates the archive in a directory of the host.
 func (p Plant) Write(dir string) {
 	d := disk.Dir{FS: vfs.Default, Root: dir}
 	Check(Must(store.OpenWriter(dir, store.Options{Batch: true})).Close())
+	// The new audit log has a single line, which the invented ones continue. Its hash leaves out the newline.
 	log := chain{lines: Must(os.ReadFile(d.Path(disk.AuditFile)))}
 	log.prev = history.HashOf(log.lines[:len(log.lines)-1])
 	for day := range p.Days - 1 {
@@ -90,7 +94,7 @@ func (c *chain) add(entry any) {
 func (p Plant) writeDay(d disk.Dir, day int, log *chain) {
 	manifests := make([]chain, p.Channels)
 	for n := range p.Segments {
-		opened := history.AuditEntry{Event: history.AuditOpened, Time: p.TimeOf(day, n), File: disk.JournalName(uint64(day*p.Segments + n + 1))}
+		opened := history.AuditEntry{Event: history.AuditOpened, Time: p.TimeOf(day, n), File: disk.JournalName(p.number(day, n))}
 		sealed := opened
 		sealed.Event = history.AuditSealed
 		for channel := range manifests {
@@ -104,7 +108,7 @@ func (p Plant) writeDay(d disk.Dir, day int, log *chain) {
 	}
 	for channel, manifest := range manifests {
 		ref := p.Ref(channel, day)
-		pathOf := func(n int) string { return d.Path(ref.File(disk.SegmentName(uint64(day*p.Segments + n + 1)))) }
+		pathOf := func(n int) string { return d.Path(ref.File(disk.SegmentName(p.number(day, n)))) }
 		Check(d.Mkdir(ref.Dir()))
 		Check(os.WriteFile(d.Path(ref.File(disk.ManifestFile)), manifest.lines, 0o644))
 		Check(os.WriteFile(pathOf(0), nil, 0o644))
@@ -122,8 +126,8 @@ func (p Plant) segment(channel, day, n int) *segment.Info {
 	listed.Bounds.Next = Seq(n + 2)
 	listed.Bounds.From = moldcast.StampOf(at)
 	listed.Bounds.To = listed.Bounds.From
-	s := listed.Lost(uint64(day*p.Segments+n+1), at)
-	s.Magic = 1 << 31
+	s := listed.Lost(p.number(day, n), at) // This builds a description from the entry of the log.
+	s.Magic = 1 << 31                      // Without a magic, the description would count as lost.
 	s.Messages = 1
 	s.Size = 1000
 	s.Facts = &ledger.Facts{Revision: uint64(n + 1), WantedFrom: 1, End: Seq(p.Segments + 1), Groups: []string{"239.1.0.1:26400", "239.2.0.1:26400"}}

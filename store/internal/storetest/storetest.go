@@ -59,7 +59,7 @@ func Equal[T any](t formattest.Failer, what string, got, want T, opts ...cmp.Opt
 // Strings is formattest.Strings.
 func Strings[T fmt.Stringer](values []T) []string { return formattest.Strings(values) }
 
-// Named returns the first take of a session.
+// Named returns the name of the first recording (take 1) of a session.
 func Named(channel, session string) store.Ref {
 	return store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}
 }
@@ -201,7 +201,8 @@ func Repair(a *store.Archive, ref store.Ref) {
 	Acknowledge(a, ref, proof)
 }
 
-// Acknowledge ends the faults that a proof covers.
+// Acknowledge verifies a recording, and ends those of its faults that a proof shows to have cost no message. The proof says
+// which messages a source has confirmed.
 func Acknowledge(a *store.Archive, ref store.Ref, proof verify.Proof) {
 	v := Must(a.LoadOne(ref, store.FilesOnly))
 	proved, _ := Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)).Classify(v, proof)
@@ -234,7 +235,7 @@ func InEachForm(t *testing.T, write func(*store.Recording), test func(*testing.T
 	for _, form := range []string{"journal", "segment"} {
 		other := d.Reader()
 		t.Run(form, func(t *testing.T) { test(t, other, Must(other.LoadOne(Day1, store.FilesOnly))) })
-		Check(errors.Join(other.Close(), a.Seal(Ctx, nil)))
+		Check(errors.Join(other.Close(), a.Seal(Ctx, nil))) // The seal turns the journal into a segment.
 	}
 }
 
@@ -247,10 +248,11 @@ func Virtual(t *testing.T, d *Disk, test func(*testing.T, *store.Archive, *store
 	})
 }
 
-// PruneOldest removes one segment.
+// PruneOldest removes one segment, by a limit that is one byte below the size of the archive.
 func PruneOldest(a *store.Archive) retention.Report {
-	size := Must(retention.Prune(Ctx, a, retention.Rules{}, true, "test")).BytesBefore
-	return Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(size) - 1}, false, "test"))
+	const dryRun, forReal = true, false
+	size := Must(retention.Prune(Ctx, a, retention.Rules{}, dryRun, "test")).BytesBefore
+	return Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(size) - 1}, forReal, "test"))
 }
 
 // SampleEnd is one past the last message of a Sample.
@@ -276,6 +278,7 @@ var LogStates = []LogState{NotLogged, WithoutRecordings, WithItsRecording}
 func SampleWith(state LogState) *Disk {
 	d := killedSample()
 	opened := store.AuditEntry{Event: history.AuditOpened, Time: time.Now().UTC(), File: disk.JournalName(3)}
+	// Cut the log before the first line that names the open journal, which is the third one.
 	before, _, _ := bytes.Cut(d.Read(disk.AuditFile), []byte(opened.File))
 	d.Write(disk.AuditFile, before[:bytes.LastIndexByte(before, '\n')+1])
 	if state == WithItsRecording {
@@ -287,6 +290,7 @@ func SampleWith(state LogState) *Disk {
 	return d.Crash(100)
 }
 
+// killedSample writes the files of a Sample, and returns the disk as kill -9 leaves it.
 func killedSample() *Disk {
 	d := NewDisk()
 	d.Options.Batch = true
