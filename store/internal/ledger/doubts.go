@@ -122,8 +122,8 @@ func (ds Doubts) Abandoned() Doubts {
 // copy of another node, in which the doubt is still open, would open it again.
 func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Merge(Doubts{d}) }
 
-// Merge adds the doubts of another copy of the recording. If both have the same doubt, the later of these states counts: provisional, open,
-// accepted, proved.
+// Merge adds the doubts of another copy of the recording. If both have the same doubt, the later of these states counts:
+// provisional, open, accepted, proved.
 func (ds Doubts) Merge(others Doubts) Doubts {
 	joined := slices.Clone(ds)
 	for _, d := range others {
