@@ -129,8 +129,7 @@ func (a *Archive) Flush(ctx context.Context) error {
 	if a.writer == nil {
 		return errNotWriter
 	}
-	const finishJournal = false
-	return a.writer.flush(ctx, finishJournal)
+	return a.writer.flush(ctx, onlySync)
 }
 
 // Seal finishes the current journal and waits until it is sealed, together with
@@ -140,8 +139,7 @@ func (a *Archive) Seal(ctx context.Context, progress func(Progress)) error {
 	if a.writer == nil {
 		return errNotWriter
 	}
-	const finishJournal = true
-	if err := a.writer.flush(ctx, finishJournal); err != nil {
+	if err := a.writer.flush(ctx, syncAndFinish); err != nil {
 		return err
 	}
 	if err := a.writer.sealer.Await(ctx, progress); err != background.ErrStopped {

@@ -44,7 +44,7 @@ type viewEnv struct {
 
 	tables *lru.Cache[*storedSegment, *segment.Table]
 	blocks *lru.Cache[Block, []moldcast.Piece]
-	seals  *traffic.Cache[*storedSegment] // has its own limit, so that a timeline displaces no block that requests need
+	seals  *traffic.Cache[*storedSegment] // the traffic counts of segments; apart from blocks, so that they displace none
 
 	changeMu sync.Mutex // held by View.Change
 }
@@ -109,15 +109,18 @@ func (r *Registry) markLoaded(v *View) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	named := r.byName[v.ref.Session]
-	if i, found := slices.BinarySearchFunc(named, v, compareViews); !found && r.byRef[v.ref] == v {
+	wasDropped := r.byRef[v.ref] != v
+	if i, isListed := slices.BinarySearchFunc(named, v, compareViews); !isListed && !wasDropped {
+		// Clip makes Insert copy the slice, which a caller of Named may still read.
 		r.byName[v.ref.Session] = slices.Insert(slices.Clip(named), i, v)
 	}
 }
 
-// drop forgets a recording, unless this process writes it or a journal still holds a part of it.
+// drop forgets a recording, unless this process writes it or an unsealed journal still holds a part of it.
 func (r *Registry) drop(v *View) {
 	stored := v.fileSet()
-	if v.Activity().Local || len(stored.runs) > 0 {
+	isWrittenHere, isInJournal := v.Activity().Local, len(stored.runs) > 0
+	if isWrittenHere || isInJournal {
 		return
 	}
 	for _, s := range stored.segments {
@@ -133,7 +136,7 @@ func (r *Registry) drop(v *View) {
 func (r *Registry) Show(ref Ref, s Sealed) *View {
 	v := r.view(ref)
 	v.replace(func(Sealed) Sealed { return s })
-	v.recheck()
+	v.recheck() // A file that was damaged may have been restored.
 	r.markLoaded(v)
 	return v
 }
@@ -147,7 +150,7 @@ func (r *Registry) SetFound(v *View, faults []Fault) {
 	})
 }
 
-// Hide removes a View from Views. Its readers continue with the segments that it has.
+// Hide removes a View from Views, because another View gets its name. Its readers continue with the segments that it has.
 func (r *Registry) Hide(v *View) {
 	v.replace(func(s Sealed) Sealed {
 		s.IsReplaced = true

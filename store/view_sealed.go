@@ -19,13 +19,16 @@ import (
 //
 // A later value has every segment of an earlier one, and a pruned segment stays pruned. So a file that vanishes becomes a
 // fault, and is not simply forgotten.
+//
+// In a bucket, several nodes may have uploaded the same recording. The rank of a segment says which: 1 for the first node, and
+// so on. The segments of a local directory have rank 0.
 type Sealed struct {
 	Files     []File                             // the segments with the pruned ones, by rank and number
-	Facts     *ledger.Facts                      // of all nodes together; nil if the segments have rank 0
+	Facts     *ledger.Facts                      // of all nodes together; nil in a directory
 	Snapshots map[moldcast.Seq]*history.Snapshot // the application's snapshots by sequence; nil for a removed one
 
 	Hold           *Hold // as the manifest or the bucket has it; View.Protection adds the audit log
-	HoldIsBorrowed bool  // see Protection
+	HoldIsBorrowed bool  // the hold is that of another recording, which may have the same messages
 
 	Found   []Fault        // the damage that the last verification has stored
 	FoundAt moldcast.Stamp // when it has stored that
@@ -44,7 +47,7 @@ type Sealed struct {
 	inputs       sealedInputs       // from which this value was computed
 	suspects     inventory.Suspects // the differences that this comparison has seen
 	isUnsure     bool               // a difference is new, so directory.compare must look again
-	lastNumber   uint64             // the highest one that a segment has had
+	lastNumber   uint64             // the highest number that a segment has had
 
 	segments []*storedSegment              // those of Files that are not pruned
 	places   ledger.Places[*storedSegment] // finds the segments that have a message
@@ -108,8 +111,9 @@ func (s *Sealed) completeAfter(old *Sealed, v *View) (changes segmentChanges) {
 			s.segments = append(s.segments, f.segment)
 		}
 	}
+	// Other stored damage may mean that a repair has replaced files that are open, so all are opened again.
 	if !slices.Equal(s.Found, old.Found) {
-		changes.moved = s.segments // A repair may have replaced the files that are open.
+		changes.moved = s.segments
 	}
 	s.places = old.places
 	if !slices.Equal(s.segments, old.segments) {
@@ -118,11 +122,12 @@ func (s *Sealed) completeAfter(old *Sealed, v *View) (changes segmentChanges) {
 	return changes
 }
 
-// add connects f with what the View knows of its file, and notes how it differs from before.
+// add connects f with the storedSegment that reads its file, and notes how f differs from before, which describes the same
+// segment in the old value. For a new segment, before is the zero File.
 func (c *segmentChanges) add(f *File, before File, v *View) {
 	switch {
 	case before.State == Pruned:
-		*f = before
+		*f = before // A pruned segment stays pruned.
 		return
 	case before.isSameFile(f):
 		f.segment = before.segment
@@ -132,7 +137,7 @@ func (c *segmentChanges) add(f *File, before File, v *View) {
 		if before.segment != nil {
 			c.replaced = append(c.replaced, before.segment)
 		}
-		before = File{Upload: f.Upload}
+		before = File{Upload: f.Upload} // So a new file can count as missing below, but not as moved.
 	}
 	f.View = v
 	f.Loaded = f.segment.loaded
@@ -156,11 +161,15 @@ func (f File) upload() history.Upload {
 
 // isSameFile reports whether two descriptions are of the same content. It compares pointers, because a repair that restores a
 // file also describes it anew.
+// Two descriptions of a lost segment, which only the audit log still names, count as the same.
 func (f File) isSameFile(o *File) bool {
-	return f.Info == o.Info || f.Info != nil && f.IsLost() && o.IsLost()
+	return f.Info == o.Info || f.isDescribedAsLost() && o.IsLost()
 }
 
-func (f File) isMissing() bool { return f.Standing == inventory.Missing || f.Info != nil && f.IsLost() }
+func (f File) isMissing() bool { return f.Standing == inventory.Missing || f.isDescribedAsLost() }
+
+// isDescribedAsLost is like IsLost, but also accepts the zero File.
+func (f File) isDescribedAsLost() bool { return f.Info != nil && f.IsLost() }
 
 // file returns a segment, even a pruned one, or the zero File.
 func (s *Sealed) file(id fileID) File {
@@ -184,7 +193,7 @@ func (env *viewEnv) evict(c segmentChanges) {
 func (f File) NotePruned() {
 	f.State = Pruned
 	f.View.replace(func(s Sealed) Sealed {
-		s.Files = []File{f}
+		s.Files = []File{f} // The other segments are kept; see replace.
 		return s
 	})
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// fileID identifies a segment of a recording, or the run that will become it.
+// fileID identifies a segment of a recording, or the run (a journal's part of that recording) that will become it.
 type fileID struct {
-	rank   int    // see File
+	rank   int    // 0 in a local directory; in a bucket, from 1 on, the node that has uploaded it
 	number uint64 // of the journal
 }
 
@@ -40,7 +40,7 @@ type storedSegment struct {
 
 	// The mutex of the View guards the rest.
 	damaged         moldcast.Set   // the messages that cannot be read from this file
-	damagedControls uint64         // the part of Controls.Unsequenced that cannot be read
+	damagedControls uint64         // how many of its packets without sequence numbers cannot be read
 	damageAsOf      moldcast.Stamp // a file that was written after this time may have other damage
 }
 
@@ -63,12 +63,12 @@ func (s *storedSegment) replaces(r *run) bool {
 // open opens the local file of a segment, or else its uploaded copy.
 func (s *storedSegment) open() (vfs.File, error) {
 	env := s.view.env
-	if s.rank == 0 {
+	if isOfDirectory := s.rank == 0; isOfDirectory {
 		f, err := env.disk.Open(s.name)
 		if !disk.NotExist(err) {
 			return f, err
 		}
-		_ = s.view.readManifest() // Another process may have moved it. An error is in Info.Fault.
+		_ = s.view.readManifest() // Another process may have moved it to the bucket. An error is in Info.Fault.
 	}
 	f := s.file()
 	if f.Upload == nil || f.State == Pruned {
@@ -94,10 +94,12 @@ func (s *storedSegment) table() (*segment.Table, error) {
 	if err != nil {
 		return nil, s.ruleOutFalseDamage(err)
 	}
+	// Another goroutine may have opened the file meanwhile.
 	if other, ok, _ := env.tables.PeekOrAdd(s, t); ok {
 		t.Close()
 		t = other
 	}
+	// If a prune or Close has emptied the cache meanwhile, nobody else would close this file.
 	if s.isPruned() || env.closed.Load() {
 		env.tables.Remove(s)
 	}
@@ -110,6 +112,7 @@ func (s *storedSegment) ruleOutFalseDamage(err error) error {
 	if err == nil {
 		return nil
 	}
+	// A prune by another process shows in the manifest or in the bucket.
 	if disk.NotExist(err) && s.view.readManifest() == nil {
 		if err := s.noteRemotePrune(); err != nil {
 			return err
@@ -143,26 +146,26 @@ func (s *storedSegment) noteRemotePrune() error {
 // neither packets nor an error. The caller then looks for another copy.
 func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, error) {
 	var pieces []moldcast.Piece
-	suspect := ledger.Onward(0)
+	covered := ledger.Onward(0) // The messages that this read decides about: all, if the whole file is missing.
 	t, err := s.table()
 	if err != nil && !disk.NotExist(err) {
 		return nil, err // The next read tries again.
 	}
 	if err == nil {
-		pieces, suspect, err = s.readBlock(reader, t, q)
+		pieces, covered, err = s.readBlock(reader, t, q)
 	}
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err
 	}
-	if record.From(pieces, q) != nil {
-		if !reader.Borrowed() {
-			s.view.env.blocks.Add(Block{s.view, s.id(), suspect}, pieces)
+	if hasMessage := record.From(pieces, q) != nil; hasMessage {
+		if !reader.Borrowed() { // The reader reuses the memory of a borrowed block, so that one cannot be cached.
+			s.view.env.blocks.Add(Block{s.view, s.id(), covered}, pieces)
 		}
 		return pieces, nil
 	}
-	s.uncacheUpload() // The copy may be restored, and the cache would outlive this process.
+	s.uncacheUpload() // Otherwise the cache, which outlives this process, would hide a later restore of the object.
 	var lost []moldcast.Range
-	s.view.locked(func(st *viewState) { lost = st.markDamaged(s, suspect) })
+	s.view.locked(func(st *viewState) { lost = st.markDamaged(s, covered) })
 	var faults []Fault
 	for _, r := range lost {
 		s.view.logDamage(s.name, r)

@@ -9,6 +9,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
+// These are the last argument of Set.Parts, which yields the parts of a range that are, or are not, in the set.
+const (
+	inSet    = true
+	notInSet = false
+)
+
 // viewState is all that a View knows of its recording. The mutex of the View guards it, so its methods do no I/O and take no
 // lock.
 //
@@ -23,7 +29,7 @@ import (
 // So whoever loses a copy calls recount, which looks for the others.
 type viewState struct {
 	*Sealed
-	runs             []*run               // its parts of the unsealed journals; the slice is replaced and never changed
+	runs             []*run               // each is its part of one unsealed journal; the slice is replaced, never changed
 	ledger           ledger.Ledger        // which messages are held, synced, missing, pruned or in doubt
 	tail             journal.Tail         // the newest packets in memory; empty unless this Archive writes the recording
 	writing          *writerState         // nil unless this Archive writes the recording
@@ -80,10 +86,11 @@ func (st *viewState) enterSegment(s *storedSegment) {
 	}
 	st.ledger.AddSealed(s.Ranges)
 	notes := s.Notes
-	if s.rank > 0 {
-		notes.Facts = nil // Each node has its own revisions, so Sealed.Facts has joined them.
+	if isOfBucket := s.rank > 0; isOfBucket {
+		notes.Facts = nil // Each node numbers the revisions of its facts itself, so adopt uses the joined Sealed.Facts.
 	}
 	st.ledger.AddNotes(notes)
+	// These messages were damaged in the journal already, so the segment has only a note of them.
 	for _, hole := range s.Holes {
 		if hole.Reason == moldcast.Damaged {
 			st.loseCopy(hole.Seqs())
@@ -110,32 +117,33 @@ func (st *viewState) recount(r moldcast.Range) {
 	held := &st.ledger.Held
 	held.Remove(r)
 	for _, p := range st.places.Near(r) {
-		for part := range p.File.damaged.Parts(p.Seqs().Intersect(r), false) {
+		for part := range p.File.damaged.Parts(p.Seqs().Intersect(r), notInSet) {
 			held.Add(part)
 		}
 	}
 	for _, run := range st.runs {
-		for part := range run.held.Parts(r, true) {
+		for part := range run.held.Parts(r, inSet) {
 			held.Add(part)
 		}
 	}
 }
 
-// loseCopy notes that one copy of r is damaged.
+// loseCopy notes that one copy of r is damaged. Messages without another copy no longer count as being on disk.
 func (st *viewState) loseCopy(r moldcast.Range) {
 	l := &st.ledger
 	l.AddDamaged(r)
 	st.recount(r)
-	for part := range l.Held.Parts(r, false) {
+	for part := range l.Held.Parts(r, notInSet) {
 		l.Synced.Remove(part)
 	}
 }
 
-// pruneCopy notes that one copy of r was removed.
+// pruneCopy notes that one copy of r was deleted on purpose. Messages without another copy count as pruned, and not as
+// damaged. They also count as synced, so that the durable watermark does not fall back.
 func (st *viewState) pruneCopy(r moldcast.Range) {
 	l := &st.ledger
 	st.recount(r)
-	for part := range l.Held.Parts(r, false) {
+	for part := range l.Held.Parts(r, notInSet) {
 		l.Pruned.Add(part)
 		l.Damaged.Remove(part)
 		l.AddSynced(part)
@@ -145,10 +153,11 @@ func (st *viewState) pruneCopy(r moldcast.Range) {
 // markDamaged stops the use of a segment within a range. It returns the messages that thereby become holes.
 func (st *viewState) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
 	for _, p := range st.places.Near(within) {
+		// Near also returns the ranges of other segments.
 		if p.File != s {
 			continue
 		}
-		for part := range s.damaged.Parts(p.Seqs().Intersect(within), false) {
+		for part := range s.damaged.Parts(p.Seqs().Intersect(within), notInSet) {
 			s.damaged.Add(part)
 			st.loseCopy(part)
 			lost = append(lost, st.ledger.Held.Missing(part)...)
@@ -159,7 +168,7 @@ func (st *viewState) markDamaged(s *storedSegment, within moldcast.Range) (lost 
 
 // markIntact resumes the use of a segment within a range.
 func (st *viewState) markIntact(s *storedSegment, within moldcast.Range) {
-	for part := range s.damaged.Parts(within, true) {
+	for part := range s.damaged.Parts(within, inSet) {
 		s.damaged.Remove(part)
 		st.recount(part)
 		st.ledger.AddSynced(part)
@@ -209,10 +218,10 @@ func set[T comparable](field *T, value T) bool {
 
 // writerState is the part of an open Recording that the runs of its View need too. The mutex of the View guards it.
 type writerState struct {
-	onSync  chan struct{}     // see Recording.NotifySynced
+	onSync  chan struct{}     // is signalled after each sync; see Recording.NotifySynced
 	refused ledger.TimedRange // the messages that Append has refused, and that the ledger does not show yet
 
 	// unenteredControls counts the unsequenced packets that no record of a journal counts yet.
-	// If the disk is full, the slot of the journal reports them as lost.
+	// If the disk is full, the header of the journal reports them as lost.
 	unenteredControls uint64
 }

@@ -46,6 +46,7 @@ func (v *View) PacketTimes() (t Times) {
 	activity := v.Activity()
 	t.Add(activity.FirstTime, activity.LastTime)
 	for f := range v.Files() {
+		// Control packets count too, from the heartbeats that announce messages to the last one that a line has delivered.
 		t.Add(f.Controls.Announced.Since, f.Controls.Last)
 	}
 	for _, s := range v.Witnessed().Packets {
@@ -72,8 +73,10 @@ func (v *View) Quiet() time.Duration {
 // ReadObservations calls use for each stored heartbeat and End of Session that has a sequence number and was received on a
 // line. It returns the periods in which the lines kept announcing the number end, for Witness.Repeated.
 func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(Observation)) (repeated TimeSet, _ error) {
-	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
-	pause := moldcast.Stamp(intervals * max(v.Quiet(), time.Second))
+	// Each packet vouches for some heartbeat intervals before it. A receiver does not store the first repetitions of an End of
+	// Session, because it still waits for the confirmation of that end.
+	const intervals = 5
+	lookBack := moldcast.Stamp(intervals * max(v.Quiet(), time.Second))
 	for c := v.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
@@ -82,12 +85,15 @@ func (v *View) ReadObservations(ctx context.Context, end moldcast.Seq, use func(
 		if err != nil {
 			return repeated, err
 		}
-		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // A fetched end may have an estimated time.
+		hasNumber := !m.Unnumbered && m.Kind != moldcast.Unsequenced
+		wasFetched := m.Line == moldcast.AnswerLine // It was requested from a server, so its time may be an estimate.
+		if !hasNumber || wasFetched {
 			continue
 		}
-		use(Observation{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: c.files[0].Number})
+		current := c.files[0].Number // of the file that the cursor is reading
+		use(Observation{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: current})
 		if m.Next == end {
-			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
+			repeated.Add(Times{From: m.Stamp - lookBack, To: m.Stamp})
 		}
 	}
 	return repeated, ctx.Err()

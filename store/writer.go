@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// The newest messages stay in memory, up to these sizes in bytes.
+	// The newest messages of a recording (its tail) stay in memory. These are the limits in bytes, for one tail and for all.
 	tailOfOne = 8 << 20
 	tailOfAll = 64 << 20
 
@@ -49,7 +49,7 @@ type writer struct {
 	sessionEnded atomic.Bool           // set by noteEnd, and cleared by the loop
 	clock        atomic.Pointer[Clock] // the latest reading of Options.HostClock
 	progress     writeProgress
-	givingWay    sync.Map // from *Recording to its argument of GiveWay
+	givingWay    sync.Map // the recordings that close when a capture wants them, each with its func() to notify
 
 	queued   chan struct{} // wakes an idle loop when a recording has joined the queue
 	urgent   chan struct{} // ends the loop's pause when many bytes wait
@@ -84,7 +84,7 @@ func newWriter(d *directory, placeHolds func(channel string)) *writer {
 
 // start begins to write. The writer closes root, the archive directory.
 func (w *writer) start(root *disk.Anchor) {
-	w.prepareSpare()
+	w.prepareSpare() // It reserves room for one journal, in case the disk becomes full.
 	w.checkSpace()
 	go newWriteLoop(w).run()
 	w.helpers.Go(w.logJournals)
@@ -127,6 +127,7 @@ func (w *writer) stop() {
 	}
 }
 
+// setOpen adds a recording to the open ones, or removes it.
 func (w *writer) setOpen(r *Recording, open bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -138,6 +139,7 @@ func (w *writer) setOpen(r *Recording, open bool) {
 	}
 }
 
+// abandon leaves it to the loop to release a recording whose Close has failed.
 func (w *writer) abandon(r *Recording) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -159,23 +161,30 @@ func (w *writer) enqueue(r *Recording) {
 
 // addWaiting counts appended bytes, and wakes the loop if they should be written at once.
 func (w *writer) addWaiting(size int64) {
-	if w.gate.Add(size) >= min(writeSize, w.tuned.Load().QueueBytes/2) {
+	waiting := w.gate.Add(size)
+	if waiting >= min(writeSize, w.tuned.Load().QueueBytes/2) { // A small queue is written before it overflows.
 		background.Signal(w.urgent)
 	}
 }
 
-// noteEnd reports that a session has ended or a recording was closed, so that the journal is sealed soon. A batch job does
-// not need that, because it seals when it is done.
+// noteEnd reports that a session has ended or a recording was closed, so that the journal is sealed soon. A batch job, such
+// as an import, does not need that, because it seals when it is done.
 func (w *writer) noteEnd() {
 	if !w.opts.Batch {
 		w.sessionEnded.Store(true)
 	}
 }
 
-// flush returns when everything that was appended before is durable. With finish, it also finishes the journal.
+// These are the last argument of flush.
+const (
+	onlySync      = false
+	syncAndFinish = true
+)
+
+// flush returns when everything that was appended before is durable. With finish, it also passes the journal to the sealer.
 func (w *writer) flush(ctx context.Context, finish bool) error {
 	request := flushRequest{finish, make(chan error, 1)}
-	// After the request is sent, the nil channel disables that case, and the loop waits for the result.
+	// After the request is sent, the nil channel disables that case, so the next round only waits for the result.
 	for requests := w.requests; ; requests = nil {
 		select {
 		case requests <- request:

@@ -18,8 +18,8 @@ import (
 // record holds one small packet out of order.
 const maxRecords = 2_000_000
 
-// maxNoteBytes bounds the notes of a journal, because one line of a manifest repeats them. The
-// other half of the line is room for the ranges of maxRecords records.
+// maxNoteBytes bounds the notes of a journal, which are what it stores besides packets, such as the reasons of holes. The seal
+// repeats them in one line of a manifest. The other half of that line is room for the ranges of maxRecords records.
 const maxNoteBytes = history.MaxLine / 2
 
 // An appender is the journal that the writeLoop is writing. Only that goroutine uses it.
@@ -63,9 +63,10 @@ func (w *writer) prepareSpare() {
 	}
 }
 
-// beginJournal creates a journal whose number is higher than above.
+// beginJournal creates a journal whose number is higher than above. The archive's identity file has the last number that was
+// used, and is locked meanwhile.
 func (w *writer) beginJournal(above uint64) (a *appender, err error) {
-	w.sealer.throttle()
+	w.sealer.throttle() // A batch job, such as an import, waits here if too many journals are unsealed.
 	d := w.dir
 	err = d.identity.With(func(id identity.Identity) error {
 		number, err := d.nextJournal(id, above)
@@ -83,7 +84,7 @@ func (w *writer) beginJournal(above uint64) (a *appender, err error) {
 		}
 		return nil // The disk is full. The seal stores the number later.
 	})
-	w.prepareSpare()
+	w.prepareSpare() // The new journal may have used up the spare room.
 	if err != nil {
 		return nil, err
 	}
@@ -97,6 +98,7 @@ func (d *directory) nextJournal(id identity.Identity, above uint64) (uint64, err
 	if err != nil || above <= last {
 		return last + 1, err
 	}
+	// The audit log gets the reason for the skipped numbers, so that they do not look like deleted journals.
 	const reason = "a recording has a higher number than archive.json; one of them was copied or restored"
 	return above + 1, d.log(AuditEntry{Event: history.AuditSkipped, File: disk.JournalName(above), Reason: reason})
 }
@@ -122,14 +124,15 @@ func (a *appender) hasRun(v *View) bool {
 	return ok
 }
 
-// accepts reports whether the journal can take records of a recording. The newest facts of
-// a recording must lie in its highest file, also if another process has written in between.
-// And a segment gets the number of its journal, so that number must still be free.
+// accepts reports whether the journal can take records of a recording. Otherwise the caller begins another journal.
 func (a *appender) accepts(v *View) bool {
 	number := a.journal.Number
+	// A segment gets the number of its journal, so that number must still be free. And the newest facts of a recording must
+	// lie in its highest file, also if another process has written to it in between.
 	if number <= v.lastSegment.Load() || number < v.lastJournal.Load() {
 		return false
 	}
+	// A slot has room for MaxRuns entries, and names each recording only once, even if it has got another View meanwhile.
 	return a.hasRun(v) || !a.file.Slot.Holds(v.ref) && len(a.runs) < journal.MaxRuns
 }
 
@@ -142,7 +145,7 @@ func (a *appender) addRun(v *View) {
 	a.ids[v] = uint16(len(a.runs))
 	a.changed[a.ids[v]] = true
 	a.runs = append(a.runs, writtenRun{run: r, timing: impliedTiming})
-	a.file.Slot.Runs = append(a.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
+	a.file.Slot.Runs = append(a.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(onlyWritten).Durable})
 }
 
 // write appends encoded records to the file and makes them readable. It can be
@@ -175,7 +178,7 @@ func (a *appender) sync() error {
 	if err := a.file.Sync(); err != nil {
 		return err
 	}
-	a.describeRuns(false)
+	a.describeRuns(onlyWritten)
 	return nil
 }
 
@@ -186,10 +189,17 @@ func (a *appender) confirm() {
 		w.run.confirm(w.stored, w.lost)
 		w.stored, w.lost = w.stored[:0], w.lost[:0]
 	}
-	a.describeRuns(false)
+	a.describeRuns(onlyWritten)
 	clear(a.changed)
 }
 
+// These are the argument of describeRuns and describe.
+const (
+	onlyWritten   = false
+	withUnwritten = true // also what was received, and refused by a full disk
+)
+
+// describeRuns updates the entries of the changed runs in the next slot.
 func (a *appender) describeRuns(unwritten bool) {
 	for i := range a.changed {
 		a.file.Slot.Runs[i] = a.runs[i].run.describe(unwritten)
@@ -209,7 +219,7 @@ func (a *appender) noteUnwritten(open []*Recording) error {
 	for _, id := range a.ids {
 		a.changed[id] = true
 	}
-	a.describeRuns(true)
+	a.describeRuns(withUnwritten)
 	if slices.Equal(before, a.file.Slot.Runs) {
 		return nil
 	}
@@ -248,10 +258,11 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
 			Origin: l.Origin(), Durable: l.FirstUnsettled(), AnnouncedNext: l.AnnouncedNext, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
-		if rec := st.writing; unwritten && rec != nil {
-			entry.Origin = moldcast.MinNonZero(entry.Origin, rec.refused.First)
-			entry.Refused = max(l.HighWaterMark(), rec.refused.Next, 1)
-			entry.Unsequenced += rec.unenteredControls
+		if open := st.writing; unwritten && open != nil {
+			entry.Origin = moldcast.MinNonZero(entry.Origin, open.refused.First)
+			// Refused is one past the highest known message. It is at least 1, because 0 says that the disk is not full.
+			entry.Refused = max(l.HighWaterMark(), open.refused.Next, 1)
+			entry.Unsequenced += open.unenteredControls // packets without numbers that no record counts yet
 		}
 	})
 	return entry

@@ -28,6 +28,7 @@ func (w *writer) logJournals() {
 	warning := rate.Sometimes{Interval: time.Minute}
 	w.repeat(logEvery, func() {
 		for _, j := range w.dir.journals.all() {
+			// Health already reports a full disk and a failed writer, so those need no warning here.
 			if err := j.logRuns(); err != nil && !disk.IsFull(err) && w.gate.Err() == nil {
 				warning.Do(func() { w.opts.Log.Error("the audit log cannot be written", "err", err) })
 			}
@@ -38,7 +39,7 @@ func (w *writer) logJournals() {
 // logRuns appends an entry "opened" with the recordings that would lose something if this journal were deleted, unless
 // earlier entries name them. The first entry is written even if it names none. Journals of other processes are skipped.
 func (j *openJournal) logRuns() error {
-	if !j.own || !j.isPublished.Load() {
+	if !j.own || !j.isPublished.Load() { // A new journal is published when it has got its final file name.
 		return nil
 	}
 	j.logMu.Lock()
@@ -47,7 +48,8 @@ func (j *openJournal) logRuns() error {
 	runs := slices.Clone(j.runs)
 	j.scanMu.Unlock()
 	runs = slices.DeleteFunc(runs, func(r *run) bool { return j.logged[r] || !r.isNeeded() })
-	if j.sealIsLogged || j.logged != nil && len(runs) == 0 {
+	hasFirstEntry := j.logged != nil
+	if j.sealIsLogged || hasFirstEntry && len(runs) == 0 {
 		return nil
 	}
 	e := AuditEntry{Event: history.AuditOpened, File: j.Name()}
@@ -69,8 +71,11 @@ func (j *openJournal) logRuns() error {
 func (r *run) isNeeded() (needed bool) {
 	r.view.locked(func(st *viewState) {
 		l := &st.ledger
-		mayKnowOfLoss := l.HighWaterMark() > l.Head() || l.Doubts.Unproved() > 0
-		needed = r.count() != journal.Count{} || len(st.segments) == 0 || mayKnowOfLoss
+		hasData := r.count() != journal.Count{}
+		hasNoSegment := len(st.segments) == 0
+		lacksAnnounced := l.HighWaterMark() > l.Head() // More messages are known to exist than are stored.
+		mayKnowOfLoss := lacksAnnounced || l.Doubts.Unproved() > 0
+		needed = hasData || hasNoSegment || mayKnowOfLoss
 	})
 	return needed
 }
@@ -86,6 +91,7 @@ func (j *openJournal) logSealed() error {
 	for _, r := range j.runs {
 		e.Recordings = append(e.Recordings, history.ListedOf(r.view.Sealed().file(r.id()).Info))
 	}
+	// If the disk was full when the journal began, the identity file does not count its number yet.
 	if err := j.dir.identity.CountJournal(j.Number); err != nil {
 		return err
 	}

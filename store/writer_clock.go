@@ -47,15 +47,15 @@ func (loop *writeLoop) readClock() {
 	}
 	r := &loop.readings
 	r.latest = loop.opts.HostClock().OrUnknown()
-	loop.clock.Store(new(r.latest))
-	closing := r.latest
+	loop.clock.Store(new(r.latest)) // for Health
+	closing := r.latest             // It covers the time since the previous reading. Include keeps the worse of two states.
 	if time.Since(r.at) > maxClockPause {
 		closing.Include(ledger.Clock{State: ledger.ClockUnknown})
 	}
 	r.at = time.Now()
 	r.writing.Include(closing)
 	r.waiting.Include(closing)
-	if loop.journal == nil {
+	if loop.journal == nil { // Nothing was written since the last journal was finished.
 		return
 	}
 	for id := range loop.journal.runs {
@@ -66,7 +66,8 @@ func (loop *writeLoop) readClock() {
 	}
 }
 
-// coverRecord notes the clock and the source of times before a record with messages or unsequenced packets.
+// coverRecord is called before a record is added to a run. If the record has market data, with or without sequence numbers, it
+// first adds the notes about the clock and the source of times.
 func (loop *writeLoop) coverRecord(run uint16, rec record.Record) {
 	if rec.Kind == record.KindPackets || rec.ControlTotals().Unsequenced > 0 {
 		loop.journal.runs[run].awaitsReading = true
@@ -75,6 +76,7 @@ func (loop *writeLoop) coverRecord(run uint16, rec record.Record) {
 	}
 }
 
+// noteClock adds a note to a run if c is worse than all that the run has noted.
 func (loop *writeLoop) noteClock(run uint16, c ledger.Clock) {
 	w := &loop.journal.runs[run]
 	before := w.clock

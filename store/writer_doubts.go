@@ -16,9 +16,9 @@ import (
 //
 // Doubts are part of the stored facts, so they outlast the process and count in the verdict.
 
-// AddDoubt records an open or provisional doubt. It is stored before the messages that are appended after it. A time of 0
-// means now. A loss of unknown size lies at the head, so it needs no range. If it is open, it ends with a packet that has
-// arrived after its time and shows the head.
+// AddDoubt records a doubt. It is open, or provisional while the receiver is still deciding it. It is stored before the
+// messages that are appended after it. A time of 0 means now. A loss of unknown size lies after the last known message, so it
+// needs no range. If it is open, it ends with a packet that has arrived after its time and shows the sender's highest number.
 func (r *Recording) AddDoubt(d moldcast.Doubt) {
 	if d.Time == 0 {
 		d.Time = r.writer.now()
@@ -28,21 +28,23 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 			d.Range = l.AtHighWaterMark()
 			r.mayHaveLoss = true
 		}
+		// Packets that this host has dropped leave no doubt if the session has ended, or a later packet has shown the highest
+		// number: whatever they held is a hole already.
 		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headSeenAt > d.Time)
-		return !isExplained && l.SetDoubts(l.Doubts.With(d))
+		return !isExplained && l.SetDoubts(l.Doubts.With(d)) // True makes update store the facts again.
 	})
 }
 
-// EndDoubt removes what AddDoubt has recorded for d, because the receiver has proved it
-// or decided. It does nothing if that discontinuity was merged with others.
+// EndDoubt removes what AddDoubt has recorded for d, because the receiver has found out what happened. It does nothing if d is
+// a discontinuity that was merged with others.
 func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	isSame := func(o moldcast.Doubt) bool { return o.State == d.State && ledger.IsAlike(o, d) }
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 
 // noteHeadSeen notes that a packet has shown the sender's highest number, at a time of the host. Whatever was lost before
-// that time is a hole now, so the earlier losses of unknown size end. The times of a batch job prove nothing, because an
-// imported file may have none.
+// that time is a hole now, so the earlier losses of unknown size end. The times of a batch job (Options.Batch) prove nothing,
+// because an imported file may have none.
 func (r *Recording) noteHeadSeen(l *ledger.Ledger, at moldcast.Stamp) {
 	r.headSeenAt = at
 	if !r.mayHaveLoss || r.writer.opts.Batch {
@@ -54,7 +56,8 @@ func (r *Recording) noteHeadSeen(l *ledger.Ledger, at moldcast.Stamp) {
 	r.mayHaveLoss = slices.ContainsFunc(l.Doubts, moldcast.Doubt.IsOpenLoss)
 }
 
-// SettleDoubt records that a repair has proved or accepted a doubt. The state of d says which.
+// SettleDoubt records the outcome of a doubt, which the state of d has: a repair has proved the recording right, or the doubt
+// was accepted as it is.
 func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }

@@ -14,12 +14,13 @@ import (
 //
 // Each method changes the fact in memory through Recording.update. If the value differs, the write loop stores all facts
 // again with a higher revision. So a call that changes nothing writes nothing, and a call after Close is ignored.
+// The function that is passed to update reports whether a fact has changed, and so does set, which assigns a value.
 
 // Start records that the session begins at first, unless something lower is
 // known. Messages from there on that are not stored are holes.
 func (r *Recording) Start(first moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
-		isLower := l.Origin() == 0 || first < l.Origin()
+		isLower := l.Origin() == 0 || first < l.Origin() // The origin is the first known sequence, or 0 if none is known.
 		return first != 0 && isLower && set(&l.WantedFrom, first)
 	})
 }
@@ -33,17 +34,19 @@ func (r *Recording) JoinAt(first moldcast.Seq) {
 // are holes, but not lost ones: the durable watermark waits for them.
 func (r *Recording) Expect(next moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
-		return l.Origin() != 0 && next > l.HighWaterMark() && !l.Ended() && set(&l.AnnouncedNext, next)
+		hasBegun := l.Origin() != 0 // Without a first sequence, the holes would have no beginning.
+		isNews := next > l.HighWaterMark()
+		return hasBegun && isNews && !l.Ended() && set(&l.AnnouncedNext, next)
 	})
 }
 
-// Withdraw cancels the End of Session, because the sender did not send it. Messages beyond the head that were only announced
-// no longer count as missing.
+// Withdraw cancels a recorded End of Session that has proved not to come from the sender. Messages above the highest stored
+// one (the head) that were only announced no longer count as missing.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger.Ledger) bool {
 		changed := l.End != 0 || l.AnnouncedNext != 0
 		l.End, l.AnnouncedNext = 0, 0
-		l.Settled.Remove(ledger.Onward(l.Head()))
+		l.Settled.Remove(ledger.Onward(l.Head())) // Their recorded loss must not move the durable watermark.
 		return changed
 	})
 }
@@ -63,8 +66,8 @@ func (r *Recording) SetLines(groups []string) {
 	})
 }
 
-// SetFeed records from which packets the messages come. Only the first call for a
-// recording counts, so that converted messages can fill its holes.
+// SetFeed records the protocol of the packets from which the messages come. Only the first call for a recording counts. So it
+// keeps its feed when its holes are filled with messages that were converted from another one.
 func (r *Recording) SetFeed(f moldcast.Feed) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
@@ -80,8 +83,8 @@ func (r *Recording) SetQuiet(quiet time.Duration) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Spec != "" && set(&l.Quiet, quiet) })
 }
 
-// SetCurrent records whether this take answers the requests for its session. A request names no take, so a server must choose
-// one. A new take is current.
+// SetCurrent records whether this take answers the requests for its session. A session has several takes if its sender has
+// restarted the numbers. A request names no take, so a server must choose one. A new take is current.
 func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
@@ -92,8 +95,8 @@ func (r *Recording) AddStaleSender(site moldcast.StaleSender) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddStaleSender(site) })
 }
 
-// AddSeqRegression records that a sender has announced less than is stored, so that a later capture or import demands a proof
-// from it too.
+// AddSeqRegression records that a sender has announced a lower number than is stored, so it may have restarted. A later
+// capture or import then also demands a proof that this sender continues the same take.
 func (r *Recording) AddSeqRegression(d moldcast.SeqRegression) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSeqRegression(d) })
 }
@@ -103,13 +106,13 @@ func (r *Recording) AddSender(addr netip.Addr) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })
 }
 
-// MarkDeleted records that a user deletes the recording. That counts when all its segments are pruned.
+// MarkDeleted records that a user is deleting the recording. The mark takes effect when all its segments are pruned.
 func (r *Recording) MarkDeleted() {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Deleted, true) })
 }
 
 // MarkRedundant records that the recording mixes or repeats takes, and that other recordings hold all its messages.
-// From Close on, its hold covers those too; see DueHolds.
+// From Close on, its legal hold, if it has one, covers those recordings too; see DueHolds.
 func (r *Recording) MarkRedundant() {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Redundant, true) })
 }

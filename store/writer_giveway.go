@@ -13,8 +13,8 @@ import (
 //	repair (Recording.GiveWay)                     sees "wanted", and closes its Recording
 
 const (
-	giveWayEvery    = 50 * time.Millisecond
-	pollEvery       = 5 * time.Millisecond
+	giveWayEvery    = 50 * time.Millisecond  // how often a repair looks for the lock "wanted"
+	pollEvery       = 5 * time.Millisecond   // how often the capture retries the recording's lock
 	takeOverTimeout = 500 * time.Millisecond // of one call of TakeOver; short, because a stop of the capture waits for it
 )
 
@@ -24,18 +24,18 @@ func wantedName(ref Ref) string { return ref.Dir() + " (wanted)" }
 // GiveWay makes r close itself as soon as a capture wants the recording; see Archive.TakeOver. Repairs and imports call it.
 // Before r closes, notify is called on another goroutine. Later changes are not stored, as after a crash.
 func (r *Recording) GiveWay(notify func()) {
-	r.update(func(*ledger.Ledger) bool {
+	r.update(func(*ledger.Ledger) bool { // This does nothing if r is closed already.
 		r.writer.givingWay.Store(r, notify)
-		return false
+		return false // No stored fact has changed.
 	})
 }
 
-// giveWay closes the recordings that a capture wants. They share one sync.
+// giveWay closes the recordings that a capture wants. Each closes on its own goroutine, so that they share one sync.
 func (w *writer) giveWay() {
 	for key, notify := range w.givingWay.Range {
 		if r := key.(*Recording); w.dir.disk.Claimed(wantedName(r.Ref())) {
 			notify.(func())()
-			go r.Close() // The archive keeps the error.
+			go r.Close() // If the writer fails, Archive.Err reports that.
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Health struct {
 	Dropped  uint64    // control packets and notes that were refused
 	Clock    Clock     // the latest reading of Options.HostClock
 
-	// StalledSince is zero unless the durable watermarks stand still, because the writer waits.
+	// StalledSince is zero unless the writer has waited for the disk for StallLimit. No message becomes durable meanwhile.
 	StalledSince time.Time
 	Writes       uint64 // to the journal so far
 }
@@ -33,12 +33,12 @@ type Health struct {
 // StallLimit is how long messages may wait for the disk before that is reported.
 const StallLimit = 1500 * time.Millisecond
 
-// writeProgress shows other goroutines whether the write loop advances. Between two steps the
-// loop waits only for its timer. So whatever delays a sync also makes a step long.
+// writeProgress shows other goroutines whether the write loop advances. The loop works in steps, each of which writes what
+// waits and syncs if that is due. Between two steps it waits only for its timer. So a stall always shows as a long step.
 type writeProgress struct {
 	mu        sync.Mutex
 	busySince time.Time // the beginning of the step, or the end of its last sync; zero between steps
-	writes    uint64    // and syncs; they distinguish a slow disk from one that hangs
+	writes    uint64    // counts writes and syncs, which distinguishes a slow disk from one that hangs
 }
 
 func (p *writeProgress) setBusy(since time.Time) {
@@ -58,23 +58,23 @@ func (p *writeProgress) describe(h *Health) {
 	defer p.mu.Unlock()
 	h.Writes = p.writes
 	if time.Since(p.busySince) >= StallLimit {
-		h.StalledSince = p.busySince
+		h.StalledSince = p.busySince // Between steps, this is the zero time.
 	}
 }
 
-// checkSpace refuses messages while the disk is full. It reports whether that
+// checkSpace makes the gate, which admits each appended message, refuse them while the disk is full. It reports whether that
 // has just begun.
 func (w *writer) checkSpace() (becameFull bool) {
-	// The margin keeps the state from changing with every write.
 	wasFull := w.gate.Refusal() != nil
-	if err := w.dir.checkFree(wasFull); err != nil {
+	needsMargin := wasFull // A full disk needs some extra room to recover, so that the state does not change with every write.
+	if err := w.dir.checkFree(needsMargin); err != nil {
 		w.gate.Refuse(err)
 		return !wasFull
 	}
 	if wasFull {
-		w.prepareSpare()
-		w.gate.Refuse(nil)
-		w.sealer.Wake()
+		w.prepareSpare()   // It reserves room for the next time that the disk is full.
+		w.gate.Refuse(nil) // This ends the refusal.
+		w.sealer.Wake()    // A seal may have failed for lack of room.
 	}
 	return false
 }
@@ -102,11 +102,13 @@ func (w *writer) checkPresent(root *disk.Anchor) error {
 		return err
 	}
 	for _, r := range w.recordings() {
+		// Local says that this process still writes the recording, which may have been closed since it was listed.
 		if dir.Missing(r.Ref().Dir()) && r.view.Activity().Local {
 			return dir.RemovedError(r.Ref().Dir())
 		}
 		for _, run := range r.view.fileSet().runs {
-			// The sealer removes only journals that it has claimed before.
+			// A run is the recording's part of a journal. Our own sealer may remove that journal, but only after it has
+			// claimed it.
 			if j := run.journal; j.own && dir.Missing(j.Name()) && !j.Claimed() {
 				return dir.RemovedError(j.Name())
 			}

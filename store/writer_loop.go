@@ -20,7 +20,7 @@ const (
 	maxWritePause     = 50 * time.Millisecond
 	pausePerRecording = time.Millisecond
 
-	idleEvery = 100 * time.Millisecond
+	idleEvery = 100 * time.Millisecond // how often an idle loop wakes, and a write to a full disk is retried
 
 	// The end of a session finishes the journal after endDelay, because senders
 	// repeat the End of Session. That happens at most once in endEvery.
@@ -72,7 +72,8 @@ func newWriteLoop(w *writer) *writeLoop {
 	return loop
 }
 
-// run writes until the writer stops, or until the gate fails. It reports an error to the gate.
+// run writes until the writer stops or fails. It reports an error to the gate, which admits each appended message, and which
+// then refuses all of them.
 func (loop *writeLoop) run() {
 	defer close(loop.stopped)
 	if err := loop.repeatSteps(); err != nil {
@@ -83,6 +84,7 @@ func (loop *writeLoop) run() {
 func (loop *writeLoop) repeatSteps() error {
 	timer := time.NewTimer(idleEvery)
 	defer timer.Stop()
+	// An idle loop wakes for any packet (queued). A busy one wakes early only if many bytes wait (urgent).
 	for wake := loop.queued; ; {
 		select {
 		case <-wake:
@@ -92,7 +94,7 @@ func (loop *writeLoop) repeatSteps() error {
 		case <-loop.gate.Failed():
 			return nil
 		case <-loop.stopping:
-			loop.flushes = append(loop.flushes, flushRequest{true, make(chan error, 1)})
+			loop.flushes = append(loop.flushes, flushRequest{syncAndFinish, make(chan error, 1)})
 			return loop.step()
 		}
 		if err := loop.step(); err != nil {
@@ -117,20 +119,23 @@ func (loop *writeLoop) step() error {
 	loop.progress.setBusy(time.Now())
 	defer loop.progress.setBusy(time.Time{})
 	// If the disk has just become full, the journal is finished, because sealing frees most of its space.
-	finish := loop.checkSpace()
+	becameFull := loop.checkSpace()
 	loop.collectFlushes()
 	if time.Since(loop.readings.at) >= clockEvery {
 		loop.readClock()
 	}
 	err := loop.writeQueue()
-	finish = loop.endIsDue() || finish || slices.ContainsFunc(loop.flushes, func(r flushRequest) bool { return r.finish })
+	finishIsRequested := slices.ContainsFunc(loop.flushes, func(r flushRequest) bool { return r.finish })
+	finish := loop.endIsDue() || becameFull || finishIsRequested
 	switch j, elapsed := loop.journal, time.Since(loop.synced); {
 	case err != nil || j == nil:
+		// There is nothing to sync.
 	case finish || loop.journalIsFull() || time.Since(j.began) >= loop.tuned.Load().SegmentTime:
 		err = loop.finishJournal()
 	case j.file.Unsynced() && (elapsed >= loop.tuned.Load().Sync || len(loop.flushes) > 0):
 		err = loop.sync()
 	case j.file.SlotUnsynced() && elapsed >= max(loop.tuned.Load().Sync, idleEvery):
+		// Only the slot that was written after the last sync is left. That is less urgent than messages.
 		err = loop.sync()
 	}
 	if err != nil {
@@ -187,7 +192,7 @@ func (loop *writeLoop) writeQueue() error {
 	loop.batch, loop.queue = loop.queue, loop.batch[:0]
 	abandoned := loop.abandoned
 	loop.abandoned = nil
-	tailSize := min(tailOfOne, tailOfAll/max(1, len(loop.open)))
+	tailSize := min(tailOfOne, tailOfAll/max(1, len(loop.open))) // the bytes of written packets that a recording keeps in memory
 	loop.mu.Unlock()
 
 	var size int64
@@ -207,14 +212,14 @@ func (loop *writeLoop) writeQueue() error {
 		r.view.locked(func(st *viewState) { st.tail.Release(tailSize) })
 	}
 	loop.gate.Written(size)
-	for _, r := range abandoned {
+	for _, r := range abandoned { // Their Close has failed, and now their rest is written.
 		r.release()
 	}
 	return nil
 }
 
-// collect moves what a recording has appended to s.records, and returns its size. The facts come
-// first, because they say how to read the rest.
+// collect moves what a recording has appended to loop.records, and returns its size. The facts of the recording come first,
+// because they say how to read the rest.
 func (loop *writeLoop) collect(r *Recording) int64 {
 	var taken unwritten
 	r.view.locked(func(st *viewState) {
@@ -239,7 +244,8 @@ func (v *View) factsRecord() record.Record {
 	return record.OfNotes(ledger.Notes{Facts: &current})
 }
 
-// add encodes a record. It begins a journal and a run where necessary.
+// add encodes a record for the next write. Where necessary, it begins a journal, and a run, which is that journal's part of
+// one recording. Each run begins with the facts of its recording.
 func (loop *writeLoop) add(v *View, rec record.Record) error {
 	if err := loop.prepareJournal(v); err != nil {
 		return err
@@ -256,7 +262,7 @@ func (loop *writeLoop) add(v *View, rec record.Record) error {
 		j.runs[id].hasFacts = true
 		loop.encode(id, v.factsRecord())
 	}
-	loop.coverRecord(id, rec)
+	loop.coverRecord(id, rec) // It adds notes about the clock that has stamped the packets.
 	loop.encode(id, rec)
 	if len(loop.data) >= writeSize {
 		return loop.writePending()
@@ -311,7 +317,7 @@ func (loop *writeLoop) writeOrNoteLoss() error {
 		return writeErr
 	}
 	if err := loop.journal.noteUnwritten(loop.recordings()); err != nil {
-		return fmt.Errorf("%v", err) // A failed sync is never retried, so it must not pass for a full disk.
+		return fmt.Errorf("%v", err) // Not %w: this may be a failed sync, which retryWhileFull must not repeat.
 	}
 	return writeErr
 }
@@ -336,8 +342,9 @@ func (loop *writeLoop) sync() error {
 
 // finishJournal makes the journal durable, and passes it to the sealer. The next record begins a new journal.
 func (loop *writeLoop) finishJournal() error {
-	loop.readClock()
+	loop.readClock() // The last messages need a reading after them, in the same journal.
 	err := loop.writePending()
+	// A sync writes the slot again, so a further one may be needed.
 	for err == nil && (loop.journal.file.Unsynced() || loop.journal.file.SlotUnsynced()) {
 		err = loop.sync()
 	}
@@ -352,6 +359,7 @@ func (loop *writeLoop) finishJournal() error {
 
 // retryWhileFull repeats a write while the disk is full. Another program can fill the
 // disk faster than checkSpace notices it.
+// Meanwhile new messages are refused, and flushes fail. When the writer stops, the write is tried one last time.
 func (loop *writeLoop) retryWhileFull(write func() error) error {
 	err := loop.dir.writeEvictingCaches(write)
 	for lastTry := false; disk.IsFull(err); err = write() {

@@ -14,10 +14,12 @@ import (
 // missing, where they came from, or how the capture has fared. Verdicts and reports read them later.
 //
 // A note waits in memory until the write loop appends it to the journal, and the seal copies it into the segment. No method
-// waits for that, and a call after Close is ignored.
+// waits for that, and a call after Close is ignored. Recording.update takes the mutex for them. Its function returns true
+// only if it has also changed the facts of the recording, which must then be stored again.
 
-// addNote queues a note for the write loop; size is about that of its variable part. Notes may exceed the write buffer by
-// DefaultQueueBytes, because holes are recorded exactly when it is full. The caller holds the mutex of the View.
+// addNote queues a note for the write loop; size is about that of its variable part. Holes are recorded exactly when the write
+// buffer (QueueBytes) is full, so notes may exceed it by DefaultQueueBytes. Beyond that they are dropped. The caller holds the
+// mutex of the View.
 func (r *Recording) addNote(n ledger.Notes, size int) {
 	if r.writer.gate.Waiting() > r.writer.tuned.Load().QueueBytes+DefaultQueueBytes {
 		r.writer.dropped.Add(1)
@@ -35,16 +37,19 @@ func (r *Recording) AddHole(h moldcast.Hole) {
 		note.Time = r.writer.now()
 	}
 	r.update(func(l *ledger.Ledger) bool {
-		if h.Range.Empty() || l.Origin() == 0 {
+		hasBegun := l.Origin() != 0 // Without a first sequence, a recording has no holes.
+		if h.Range.Empty() || !hasBegun {
 			return false
 		}
 		l.AddReason(note)
 		r.addNote(ledger.Notes{Holes: []ledger.HoleNote{note}}, 0)
+		// A hole above all known messages also shows that the session reaches that far.
 		return note.Next > max(l.Head(), l.AnnouncedNext) && set(&l.AnnouncedNext, note.Next)
 	})
 }
 
-// AddLostUnsequenced adds packets to Info.UnsequencedLost. A recording that replaces another one takes over its loss.
+// AddLostUnsequenced counts lost packets that had no sequence numbers (Info.UnsequencedLost). With it, a recording that
+// replaces another one takes over the loss of that one.
 func (r *Recording) AddLostUnsequenced(packets uint64) {
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{LostControls: packets}, 0)
@@ -52,15 +57,15 @@ func (r *Recording) AddLostUnsequenced(packets uint64) {
 	})
 }
 
-// AddFill records from where a repair or an import has obtained messages. It sets the node,
-// and a time that is zero. A later call for an import with the same source and time replaces it.
+// AddFill records from where a repair or an import has obtained messages. It sets f.Node, and also f.Time if that is zero. A
+// later note of an import with the same source and time replaces this one.
 func (r *Recording) AddFill(f Fill) {
 	f.Node = r.writer.opts.Node
 	if f.Time.IsZero() {
 		f.Time = r.writer.now().Time()
 	}
 	note := ledger.Notes{Fills: []Fill{f}}
-	if f.Imported > 0 {
+	if isImport := f.Imported > 0; isImport {
 		note = ledger.Notes{Imports: []Fill{f}}
 	}
 	r.update(func(*ledger.Ledger) bool {
@@ -69,7 +74,7 @@ func (r *Recording) AddFill(f Fill) {
 	})
 }
 
-// AddControlImport records that the file of an import has supplied control packets; see ledger.ControlImport.
+// AddControlImport records that the file of an import has supplied control packets, such as heartbeats, within some times.
 func (r *Recording) AddControlImport(of Fill, packets Times) {
 	note := ledger.ControlImport{Source: of.Source, Time: of.Time, FileBegan: of.FileBegan, Packets: packets}
 	r.update(func(*ledger.Ledger) bool {
@@ -78,7 +83,7 @@ func (r *Recording) AddControlImport(of Fill, packets Times) {
 	})
 }
 
-// AddWitness records what another site has seen of the take.
+// AddWitness records when another site has received packets of this recording, as evidence for the verdict of a date.
 func (r *Recording) AddWitness(w Witness) {
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{Witnesses: []Witness{w}}, noteCost*(len(w.Packets)+len(w.Restarts)))

@@ -37,6 +37,9 @@ const (
 //
 // Besides messages, a Recording stores control packets (AddControl), facts about the whole recording (such as SetFeed and
 // AddDoubt), and notes (such as AddHole and AddFill). After Close, those methods do nothing.
+//
+// The ledger of the View tracks the sequence numbers. Its Head is one past the highest stored message, and its HighWaterMark
+// is one past the highest that is known to exist. The tail of the View has the packets in memory.
 type Recording struct {
 	view   *View
 	writer *writer
@@ -53,7 +56,7 @@ type Recording struct {
 	headSeenAt  moldcast.Stamp // when a packet has last shown the sender's highest number
 	mayHaveLoss bool           // false if no loss of unknown size is open, so a packet need not search the doubts
 
-	timestamps moldcast.Timestamps // see SetTimestamps
+	timestamps moldcast.Timestamps // which clock stamps the packets; see SetTimestamps
 }
 
 // unwritten is what the writer has not taken yet, besides the packets in the tail.
@@ -74,7 +77,7 @@ func (r *Recording) open() (err error) {
 	// A killed process leaves messages that are readable but not synced. They
 	// count as durable from now on.
 	for _, run := range v.fileSet().runs {
-		if run.journal.own {
+		if run.journal.own { // The write loop syncs the journal of this process.
 			continue
 		}
 		if err := run.journal.Sync(); err != nil && !errors.Is(err, ErrStale) {
@@ -91,6 +94,7 @@ func (r *Recording) open() (err error) {
 		st.writtenElsewhere = false
 		r.writer.setOpen(r, true)
 		r.mayHaveLoss = true
+		// The previous writer can no longer decide its provisional doubts, so they become open ones.
 		if st.ledger.SetDoubts(st.ledger.Doubts.Abandoned()) {
 			r.reviseFacts(&st.ledger)
 		}
@@ -106,16 +110,19 @@ func (r *Recording) Close() error {
 		return nil
 	}
 	_, isRepair := r.writer.givingWay.Load(r)
-	if !isRepair { // A repair within a capture must not seal the journal of all channels.
+	// The end of a recording gets the journal sealed soon. But a repair within a capture shares that journal with all channels.
+	if !isRepair {
 		r.writer.noteEnd()
 	}
-	if err := r.writer.flush(context.Background(), false); err != nil {
+	if err := r.writer.flush(context.Background(), onlySync); err != nil {
 		// The writer releases the recording when it has written the rest.
 		r.writer.abandon(r)
 		return err
 	}
 	r.release()
-	if isRepair || r.view.Activity().Redundant { // Within a capture, the next seal may be an hour away.
+	// A repair may have created recordings, or moved the messages of this (now redundant) one to others. Existing legal holds
+	// must cover those. The next seal would see to that, but within a capture it may be an hour away.
+	if isRepair || r.view.Activity().Redundant {
 		r.writer.placeHolds(r.Ref().Channel)
 	}
 	return nil
@@ -156,7 +163,7 @@ func (r *Recording) View() *View { return r.view }
 // number. It never changes a stored message. After an error nothing was stored.
 // Errors: ErrBusy, ErrDiskFull, ErrClosed, or Archive.Err.
 func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
-	if p.First == 0 || p.Range().Next < p.First {
+	if p.First == 0 || p.Range().Next < p.First { // Sequences begin at 1, and must not wrap around.
 		return 0, moldcast.ErrSeqOverflow
 	}
 	err = r.writer.gate.Admit()
@@ -178,17 +185,19 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 func (r *Recording) store(st *viewState, p *moldcast.Piece) (stored int) {
 	l := &st.ledger
 	r.recordRefused(l)
-	r.refusedAt = time.Time{}
+	r.refusedAt = time.Time{} // The next refusal is recorded at once.
+	// A message beyond the head shows that the sender has not moved on to another recording after all.
 	if l.SupersededBy != "" && p.Range().Next > l.Head() {
 		l.SupersededBy = ""
 		r.reviseFacts(l)
 	}
-	if p.Flags&moldcast.Repaired == 0 && p.Range().Next >= l.HighWaterMark() {
+	isOriginal := p.Flags&moldcast.Repaired == 0 // A repaired packet does not show where the sender is now.
+	if isOriginal && p.Range().Next >= l.HighWaterMark() {
 		r.noteHeadSeen(l, p.HostTime())
 		r.noteSkew(l, p.Skew)
 	}
 	for left := p.Msgs.Len(); left > 0; {
-		part, known := l.Covers(p.Range())
+		part, isStored := l.Covers(p.Range()) // the leading messages that are all stored already, or all new
 		count := int(part.Len())
 		if len(p.Msgs.Framed()) > maxPacket {
 			count = max(1, p.Msgs.Fit(count, maxPacket))
@@ -198,7 +207,7 @@ func (r *Recording) store(st *viewState, p *moldcast.Piece) (stored int) {
 			packet = new(p.Cut(count))
 		}
 		left -= count
-		if !known {
+		if !isStored {
 			l.AddHeld(ledger.TimedRangeOf(packet))
 			r.enqueue(st.tail.Add(packet))
 			stored += count
@@ -228,6 +237,7 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	l.RefusedTime = max(l.RefusedTime, r.refused.To)
 	r.refused = ledger.TimedRange{}
 	r.refusedAt = time.Now()
+	// The recording is widened to include them, which makes them a hole. Refused says that the disk has caused it.
 	l.WantedFrom = moldcast.MinNonZero(l.Origin(), refused.First)
 	l.AnnouncedNext = max(l.AnnouncedNext, refused.Next)
 	l.Refused = max(l.Refused, refused.Next)
@@ -282,7 +292,7 @@ func (r *Recording) AddControl(m moldcast.ControlPacket) {
 	refused := r.writer.gate.Admit() != nil || len(m.Datagram) > record.MaxDatagram
 	r.update(func(l *ledger.Ledger) bool {
 		if m.Kind == moldcast.Unsequenced {
-			r.unenteredControls++
+			r.unenteredControls++ // until a record of the journal counts it
 		}
 		if refused {
 			r.refuseControl(l, m)
@@ -293,7 +303,8 @@ func (r *Recording) AddControl(m moldcast.ControlPacket) {
 			r.recordRefused(l)
 		}
 		if !m.Unnumbered && m.Next >= l.HighWaterMark() {
-			r.noteHeadSeen(l, m.Stamp-m.Skew)
+			hostTime := m.Stamp - m.Skew
+			r.noteHeadSeen(l, hostTime)
 		}
 		if m.Kind == moldcast.End && m.Next > l.End {
 			r.writer.noteEnd()
@@ -310,9 +321,11 @@ func (r *Recording) refuseControl(l *ledger.Ledger, m moldcast.ControlPacket) {
 		r.recordRefusedIfDue(l)
 		return
 	}
-	// Without any time, a hole would fail all dates, and no source could be matched with its take.
+	// The messages that this packet announces become a hole. If the recording has no other time, it keeps that of the packet.
+	// Otherwise the hole would count against all dates, and a repair could not find the matching recording of its source.
 	hasNoTime := l.Bounds.To == 0 && l.RefusedTime == 0
-	if hasNoTime && !m.Unnumbered && m.Next > 1 {
+	announcesMessages := !m.Unnumbered && m.Next > 1
+	if hasNoTime && announcesMessages {
 		l.RefusedTime = m.Stamp
 		r.reviseFacts(l)
 	}

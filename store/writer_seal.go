@@ -26,7 +26,7 @@ import (
 // returns ErrLocked if a process still writes or seals the journal.
 func (j *openJournal) claim() error {
 	if j.own {
-		if j.Claimed() {
+		if j.Claimed() { // The write loop of this process has finished it, and its runs are known without a scan.
 			return nil
 		}
 		return ErrLocked
@@ -50,6 +50,7 @@ func (j *openJournal) claim() error {
 // seal writes a segment for each run of a claimed journal, and removes the
 // journal. After a crash it is repeated for the runs without a segment.
 func (j *openJournal) seal(ctx context.Context, workers func() int, m *background.Meter) (failure error) {
+	// A later version may have upgraded the archive since this process has opened it.
 	if err := identity.CheckFormat(j.dir.disk); err != nil {
 		return err
 	}
@@ -72,8 +73,9 @@ func (j *openJournal) seal(ctx context.Context, workers func() int, m *backgroun
 	if err := j.logSealed(); err != nil {
 		return err
 	}
-	besideCapture := !j.dir.opts.Batch
-	return j.Remove(ctx, disk.Copied(j.checkReplaced()), besideCapture, func() { j.dir.journals.close(j) })
+	gently := !j.dir.opts.Batch           // Beside a capture, the space is freed in small steps, which delay no write.
+	why := disk.Copied(j.checkReplaced()) // If that check fails, Remove refuses.
+	return j.Remove(ctx, why, gently, func() { j.dir.journals.close(j) })
 }
 
 // checkReplaced fails unless the manifests list a segment of this very journal for each run.
@@ -136,8 +138,9 @@ func (r runSeal) seal(ctx context.Context, m *background.Meter) error {
 	return nil
 }
 
-// protectUnlisted makes sure that a new segment replaces only an earlier attempt that has nothing more.
-// The journal may have been damaged since then, and after a restore a number may be used twice.
+// protectUnlisted looks at a file that has the name of the new segment, although the manifest does not list it. That file may
+// be overwritten only if it is an earlier attempt with the same content. Any other is kept under another name: it may have
+// messages that were since damaged in the journal, or be of another journal that had this number before a restore.
 func (r runSeal) protectUnlisted(name string, s segment.Summary) error {
 	dir := r.dir.disk
 	if dir.Missing(name) {
@@ -166,7 +169,7 @@ func (r runSeal) checkSealed(ctx context.Context, s *storedSegment) error {
 	if err != nil && !disk.LostForGood(err) {
 		return err
 	}
-	if sum != s.SHA256 && !s.isPruned() {
+	if sum != s.SHA256 && !s.isPruned() { // The sum of a missing file is empty.
 		return fmt.Errorf("%s is damaged, and the journal still has its messages; %s", s.name, disk.RestoreAdvice)
 	}
 	// An earlier process may have written this line of the manifest and stopped before it synced.
@@ -179,6 +182,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 	if err := d.disk.Mkdir(v.ref.Dir()); err != nil {
 		return segment.Summary{}, err
 	}
+	// The plan says how to compress, and is learned from a sample of the packets.
 	plan, err := segment.Learn(ctx, r.journal.File, segment.Extents{All: r.extents, Count: r.extentCount()}, d.opts.BlockSize)
 	if err != nil {
 		return segment.Summary{}, err
@@ -199,7 +203,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 		}
 	}()
 	err = r.each(ctx, func(pieces []moldcast.Piece) error {
-		before := w.Seal.Raw
+		before := w.Seal.Raw // The seal describes the segment at its end. Raw counts the bytes before compression.
 		err := w.AddPieces(pieces)
 		w.Seal.Add(r.firstCopies(pieces))
 		m.Add(w.Seal.Raw - before)
@@ -211,6 +215,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 	if err := r.openControls().Each(w.AddControls); err != nil {
 		return s, err
 	}
+	// Records of a later version, which this one does not understand, are copied too.
 	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r.run), w.AddUnknown); err != nil {
 		return s, err
 	}
@@ -229,6 +234,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
 	r.view.locked(func(st *viewState) { sealed = st.places })
+	// Usually all pieces lie above the earlier segments.
 	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
 		return pieces
 	}

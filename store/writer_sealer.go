@@ -17,7 +17,8 @@ const (
 	sealEvery    = time.Second
 	maxSealDelay = time.Minute
 
-	indexEvery = time.Hour // Writing the index costs more as the archive grows, and a reader adds an hour quickly.
+	// The index of the archive is stored rarely. That costs more as the archive grows, and a reader quickly adds what it lacks.
+	indexEvery = time.Hour
 
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.
@@ -47,12 +48,12 @@ func newSealer(w *writer) *sealer {
 func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	failure, unreadable := s.sealAll()
 	if answer(failure) {
-		failure = nil
+		failure = nil // The caller of Archive.Seal reports it.
 	}
-	// Users who may only read cannot store the index. After an error, they are only slower.
+	// Opening the index updates its file, which users who may only read cannot do. After an error, they are only slower.
 	s.indexing.Do(func() { _, _ = index.Open(s.writer.dir.disk) })
 	err := cmp.Or(failure, unreadable)
-	writerReportsIt := errors.Is(err, ErrNotArchive)
+	writerReportsIt := errors.Is(err, ErrNotArchive) // The directory is gone, which the writer notices itself.
 	if err == nil || writerReportsIt || s.writer.closed.Load() {
 		return false
 	}
@@ -60,7 +61,8 @@ func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	return true
 }
 
-// throttle makes the writer of a batch job wait until the sealer has caught up.
+// throttle makes the writer of a batch job wait until the sealer has caught up. After a failed seal it does not wait, because
+// the sealer may never catch up.
 func (s *sealer) throttle() {
 	for s.writer.opts.Batch && s.writer.dir.journals.unsealed() >= maxUnsealed && s.lastFailure.Load() == nil {
 		select {
@@ -93,19 +95,19 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		if err == nil {
 			ready = append(ready, j)
 			for _, r := range j.runs {
-				m.Total += r.file().Raw
+				m.Total += r.file().Raw // the bytes to compress, for the progress
 			}
-		} else if err != ErrLocked {
-			if unreadable == nil {
-				unreadable = err
-			}
+		} else if isInUse := err == ErrLocked; !isInUse && unreadable == nil {
+			unreadable = err
 		}
 	}
 	if len(ready) > 0 {
+		// The journals may have new recordings that an existing legal hold must cover. So those are loaded, and held first.
 		for _, r := range refsIn(ready) {
 			_ = s.writer.dir.loadScanned(s.writer.dir.views.view(r)) // The seal reports the error.
 		}
-		s.writer.placeHolds("")
+		const allChannels = ""
+		s.writer.placeHolds(allChannels)
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)

@@ -15,13 +15,14 @@ import (
 // skewStep is the least change of Facts.Skew that is stored.
 const skewStep = 10 * time.Millisecond
 
-// impliedTiming is the Timing of a run that has no note about it: the unchanged times of an imported file or of the host. One
-// value serves for both, because only an import may add an offset to such times.
+// impliedTiming is the Timing of a run (a recording's part of one journal) that has no note about it. Its times are those of
+// an imported file or of the host, unchanged. The source FromFile stands for both, because they need to be told apart only if
+// an offset was added, and only an import may add one.
 var impliedTiming = Timing{Source: ledger.FromFile}
 
-// SetTimestamps records where the times of the appended packets are taken. Call it before the first
-// Append, and always with the same value. With a card or a switch, each stored packet that is
-// neither repaired nor Piece.IsExact counts in Timing.Inexact.
+// SetTimestamps records where the times of the appended packets are taken. Call it before the first Append, and always with
+// the same value. A card or a switch may fail to stamp a packet, which then lacks Piece.IsExact. Unless it is a repaired one,
+// it counts in Timing.Inexact.
 func (r *Recording) SetTimestamps(t moldcast.Timestamps) {
 	r.view.locked(func(*viewState) { r.timestamps = t })
 }
@@ -46,5 +47,5 @@ func (loop *writeLoop) noteTiming(run uint16, rec record.Record) {
 	if note != w.timing {
 		loop.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}
-	w.timing = note.WithoutCount()
+	w.timing = note.WithoutCount() // So each record with inexact times differs, and gets a note with its own count.
 }

@@ -85,7 +85,7 @@ func (j *job) attempt(ctx context.Context) error {
 	if err := j.to.checkNames(store.RefsOf(m.all.Views)); err != nil {
 		return err
 	}
-	earlier := j.report.Faults
+	earlier := j.report.Faults // of the previous attempt
 	j.report = Report{Recordings: len(m.recordings)}
 	for _, r := range m.recordings {
 		if err := j.copyRecording(ctx, r); err != nil {
@@ -116,7 +116,8 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 	return j.checkHasJournals(m)
 }
 
-// checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy.
+// checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy. The header of a
+// journal has one run for each recording, with the bounds (Stored) and the number of its messages.
 func (j *job) checkHasJournals(m *moment) error {
 	for _, run := range slices.Concat(slices.Collect(maps.Values(j.to.journals))...) {
 		held, pruned := rangesIn(m.all, run.Ref)
@@ -127,7 +128,8 @@ func (j *job) checkHasJournals(m *moment) error {
 	return nil
 }
 
-// commit adds the files that all recordings share, and gives the copy its new state.
+// commit adds the files that all recordings share (the audit log, the identity and the journals), and gives the copy its new
+// state.
 func (j *job) commit(ctx context.Context, m *moment) error {
 	for name, c := range m.shared {
 		isCurrent, err := startsWith(ctx, fileOf(j.to.dir, name), c)
@@ -148,7 +150,7 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 	for _, size := range j.to.written {
 		j.report.Bytes += size
 	}
-	if len(j.report.Faults) > 0 { // An old journal may hold the messages of a damaged segment.
+	if len(j.report.Faults) > 0 { // The old journals stay, because one may hold the messages of a damaged segment.
 		return nil
 	}
 	return j.removeSealedJournals(m)
@@ -157,7 +159,7 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 // removeSealedJournals deletes the journals of the copy whose segments it has now. It keeps a journal whose segment was pruned
 // before any backup had it, because that journal is the last copy, and a restore of pruned messages needs it.
 func (j *job) removeSealedJournals(m *moment) error {
-	objection := j.checkHasJournals(m)
+	objection := j.checkHasJournals(m) // Unless this is nil, RemoveDurably refuses.
 	for _, number := range slices.Sorted(maps.Keys(j.to.journals)) {
 		isLastCopy := func(run journal.SlotRun) bool {
 			held, _ := rangesIn(m.all, run.Ref)
@@ -165,7 +167,8 @@ func (j *job) removeSealedJournals(m *moment) error {
 			return !isInOriginal && !j.to.has(run.Ref.File(disk.SegmentName(number)))
 		}
 		name := disk.JournalName(number)
-		if m.shared[name] != nil || slices.ContainsFunc(j.to.journals[number], isLastCopy) {
+		isUnsealed := m.shared[name] != nil // The original still has it.
+		if isUnsealed || slices.ContainsFunc(j.to.journals[number], isLastCopy) {
 			continue
 		}
 		if err := j.to.dir.RemoveDurably(name, disk.Copied(objection)); err != nil {

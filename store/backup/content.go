@@ -50,7 +50,8 @@ func readableOf(d disk.Dir, name string) content {
 	}
 }
 
-// linesOf returns a log up to the end of a line. It mends a damaged last newline, as the next append does.
+// linesOf returns the first end bytes of a log, where a line must end. The last byte is always a newline, even if it is
+// damaged in the file, because the next append to the original mends it in the same way.
 func linesOf(d disk.Dir, name string, end int64) content {
 	return func(read func(io.Reader) error) error {
 		return fileOf(d, name)(func(log io.Reader) error {
@@ -60,7 +61,7 @@ func linesOf(d disk.Dir, name string, end int64) content {
 	}
 }
 
-// hash returns the SHA-256 and the number of the first bytes, up to a limit.
+// hash reads at most limit bytes, and returns their SHA-256 and their number.
 func (c content) hash(ctx context.Context, limit int64) (sum string, size int64, err error) {
 	err = c(func(r io.Reader) (err error) {
 		sum, size, err = disk.Hash(ctx, io.LimitReader(r, limit))

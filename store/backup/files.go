@@ -27,6 +27,7 @@ func (j *job) addFault(r recording, file, problem string) {
 }
 
 func (j *job) copyRecording(ctx context.Context, r recording) error {
+	// These faults are known already: differences from the audit log, and the damage that a verification has found.
 	j.report.Faults = append(j.report.Faults, slices.Concat(r.sealed.Differences, r.sealed.Found)...)
 	for _, f := range r.sealed.Files {
 		if err := j.copySegment(ctx, r, f); err != nil {
@@ -34,7 +35,7 @@ func (j *job) copyRecording(ctx context.Context, r recording) error {
 		}
 	}
 	name := r.view.Ref().File(disk.ManifestFile)
-	if err := r.sealed.Err; err != nil {
+	if err := r.sealed.Err; err != nil { // The manifest is damaged or unreadable.
 		j.addFault(r, name, err.Error())
 		return nil
 	}
@@ -46,11 +47,12 @@ func (j *job) copyRecording(ctx context.Context, r recording) error {
 	return j.copyManifest(ctx, r, name)
 }
 
-// copySegment copies a segment that the copy lacks, and never replaces one. It copies a changed file only if a repair has
-// settled that change.
+// copySegment copies a segment that the copy lacks, and never replaces one. It copies a damaged file only if that damage is
+// settled: a repair has stored the messages again, or a person has accepted their loss.
 func (j *job) copySegment(ctx context.Context, r recording, f store.File) error {
 	switch {
-	case f.State == store.Moved && j.from.Missing(f.Name): // The original may be a backup, which keeps such a file.
+	case f.State == store.Moved && j.from.Missing(f.Name):
+		// It was moved to the bucket. If the original is itself a backup, it may still have the file, which is then copied.
 		j.report.InBucket++
 		return nil
 	case f.State == store.Pruned, j.to.has(f.Name):
@@ -66,7 +68,7 @@ func (j *job) copySegment(ctx context.Context, r recording, f store.File) error 
 		j.addFault(r, f.Name, "the file is missing or damaged, and the copy lacks it")
 		return nil
 	case isLost:
-		return nil
+		return nil // The loss is settled, and there is nothing to copy.
 	}
 	return j.copyChecked(ctx, f.Name, f.Open)
 }
@@ -118,11 +120,12 @@ func (j *job) copyManifest(ctx context.Context, r recording, name string) error 
 
 // corrections returns lines that cancel what the manifest says of the original, but what is not true of the copy.
 func (j *job) corrections(r recording) (lines []history.Entry) {
-	if len(r.sealed.Found) > 0 { // These findings would turn good files of the copy into holes.
+	if len(r.sealed.Found) > 0 {
+		// The damage that was found in the original would turn good files of the copy into holes. An empty list cancels it.
 		lines = append(lines, history.Entry{Found: &history.Found{}})
 	}
 	for _, f := range r.sealed.Files {
-		if f.State == store.Moved && j.to.added[f.Name] {
+		if f.State == store.Moved && j.to.added[f.Name] { // The manifest says "only in the bucket", but the copy gets the file.
 			local := *f.Upload
 			local.Moved = false
 			lines = append(lines, history.Entry{Uploaded: &local})
@@ -131,7 +134,8 @@ func (j *job) corrections(r recording) (lines []history.Entry) {
 	return lines
 }
 
-// keepOtherLines saves a manifest that the new one does not continue, such as after the repair of a deleted folder.
+// keepOtherLines saves the copy's manifest under another name if the new one does not begin with its lines. That happens, for
+// example, after the repair of a deleted folder.
 func (j *job) keepOtherLines(ctx context.Context, name string, lines content) error {
 	old := fileOf(j.to.dir, name)
 	continues, err := startsWith(ctx, lines, old)
@@ -169,7 +173,7 @@ func (j *job) copyStatements(ctx context.Context, numbers []uint64) error {
 
 // readChain checks the statements, and finds those that only the audit log has.
 func readChain(ctx context.Context, files disk.Reader) (*statement.Chain, error) {
-	chain, err := statement.Read(ctx, files, func(store.Ref) bool { return false })
+	chain, err := statement.Read(ctx, files, noRecording)
 	if err != nil {
 		return nil, err
 	}
@@ -177,6 +181,10 @@ func readChain(ctx context.Context, files disk.Reader) (*statement.Chain, error)
 	return chain, err
 }
 
+// noRecording tells statement.Read that only the chain is wanted, and not what it says about any recording.
+func noRecording(store.Ref) bool { return false }
+
+// hasFault reports whether any file of the statement with that number has a fault.
 func hasFault(chain *statement.Chain, number uint64) bool {
 	return slices.ContainsFunc(chain.Faults, func(f store.Fault) bool { return strings.HasPrefix(f.File, statement.Path(number, ".")) })
 }

@@ -25,7 +25,7 @@ var errChanged = errors.New("the archive changes faster than it can be listed; r
 type moment struct {
 	all        store.Recordings
 	recordings []recording
-	statements []uint64
+	statements []uint64           // the numbers of the signed statements
 	shared     map[string]content // the audit log, the identity and the journals, by name
 	journals   []io.Closer        // They stay open, because a seal may remove them.
 }
@@ -50,6 +50,7 @@ func (m *moment) read(a *store.Archive, d disk.Dir) error {
 		return err
 	}
 	m.all = all
+	// Only the faults of the shared files are collected here, including those that no recording can be blamed for.
 	faults := slices.Concat(all.Shared.Faults, all.Shared.Unassigned)
 	for _, v := range all.Views {
 		m.recordings = append(m.recordings, recording{v, v.Sealed()})
@@ -68,13 +69,14 @@ func (m *moment) read(a *store.Archive, d disk.Dir) error {
 	if len(faults) > 0 {
 		return fmt.Errorf("%s is damaged, so nothing is copied: %v; run `moldtape verify`, and repair it first", d.Root, faults[0])
 	}
-	// A power failure must not take a line from the original that the copy has. A read-only medium needs no sync.
+	// A power failure must not take a line from the original that the copy has. The error is ignored, because a read-only
+	// medium refuses the sync, and needs none.
 	_ = d.Sync(disk.AuditFile)
 	return nil
 }
 
-// openJournals opens the journals, which may still grow, but needs no sizes. The header slots of a journal come first in the
-// file, so a copy that reads from the start gets all records that those slots count.
+// openJournals opens the journals. They may still grow, but their sizes need not be fixed here. A journal's header counts its
+// synced records, and is copied first, so the copy gets at least all the records that its header counts.
 func (m *moment) openJournals(d disk.Dir) error {
 	numbers, err := d.Numbers(disk.JournalDir, "")
 	if err != nil {

@@ -31,8 +31,8 @@ func (t *target) checkNames(refs []store.Ref) error {
 	return nil
 }
 
-// tryFolders creates, in the stage, those folders of one parent that the copy lacks. It fails unless each then has exactly its
-// name.
+// tryFolders creates those folders of one parent that the copy lacks. It does so in the stage, the temporary folder in which a
+// backup collects its new files. It fails unless each then has exactly its name.
 func (t *target) tryFolders(parent string, names []string) error {
 	names, err := t.unlisted(parent, names)
 	if err != nil {
@@ -47,10 +47,11 @@ func (t *target) tryFolders(parent string, names []string) error {
 		if err != nil {
 			return err
 		}
-		if !t.dir.Missing(name) {
+		if !t.dir.Missing(name) { // The copy does not list this spelling, so the name leads to the folder of another one.
 			return t.nameError(name, errOtherName)
 		}
 	}
+	// A name that the stage does not list now was changed, or has merged with another new one.
 	names, err = t.unlisted(staged(parent), names)
 	if err != nil || len(names) == 0 {
 		return err

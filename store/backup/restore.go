@@ -26,10 +26,10 @@ type RestoreOptions struct {
 	// Options are those of the new archive. Segments that are older than KeepLocal stay in the bucket.
 	bucket.Options
 
-	Pruned   bool   // also restore the pruned segments of which a source has the file
-	By       string // the user, for the audit log
-	Beside   string // the directory of another archive that a capture may use, or ""
-	Repairer Repairer
+	Pruned   bool                 // also restore the pruned segments of which a source has the file
+	By       string               // the user, for the audit log
+	Beside   string               // the directory of another archive that a capture may use, or ""
+	Repairer Repairer             // adds the messages that cannot be restored as whole files
 	Progress func(store.Progress) // in recordings; it may be nil
 }
 
@@ -103,19 +103,19 @@ type restoration struct {
 	lastJournal  uint64 // the highest number in use so far; the archive must continue above it
 	recordings   map[store.Ref]*restoredRecording
 	damaged      map[string]store.Ref        // by the name of a file without an intact copy
-	lostMessages map[store.Ref][]store.Fault // see noteLost
-	overlaps     []looseFile                 // pruned files whose messages another take has; see mergeOverlaps
+	lostMessages map[store.Ref][]store.Fault // what a diverged source has stored and lost; a fault if it stays a hole
+	overlaps     []looseFile                 // pruned files whose messages another recording has; see mergeOverlaps
 }
 
-// openTarget opens the empty folder root. If a source or the archive Beside shares its disk, the restore leaves that one its
-// reserve.
+// openTarget opens the empty folder root. An archive needs a reserve of free space to go on recording. So if a source or the
+// archive Beside shares the disk of root, the restore leaves that reserve free too.
 func (r *restoration) openTarget(root string) (err error) {
 	dir := disk.Dir{FS: r.FS, Root: root}
-	recordings, _ := dir.List(disk.RecordingsDir) // The target reports an error.
+	recordings, _ := dir.List(disk.RecordingsDir) // If this fails, so does openTarget below.
 	if len(recordings) > 0 || !dir.Missing(disk.AuditFile) || !dir.Missing(disk.IncomingDir) {
 		return fmt.Errorf("%s has an archive already, which is never overwritten; name an empty folder", root)
 	}
-	if isForeign, _ := dir.IsForeign(); isForeign { // The target reports an error.
+	if isForeign, _ := dir.IsForeign(); isForeign { // If this fails, so does openTarget below.
 		return fmt.Errorf("%s has other files; name an empty folder", root)
 	}
 	model := disk.Dir{FS: r.FS, Root: dir.Path("..")} // It gives a new root its permissions.
@@ -165,9 +165,10 @@ func (r *restoration) ancestors() []*source {
 	return slices.DeleteFunc(slices.Clone(r.sources), func(s *source) bool { return s.hasDiverged })
 }
 
+// addRecordings restores the files of each recording that the audit log names, or of which an ancestor has messages.
 func (r *restoration) addRecordings(ctx context.Context) error {
 	for ref := range r.log.Refs {
-		r.recording(ref)
+		r.recording(ref) // This adds it to r.recordings.
 	}
 	for _, s := range r.ancestors() {
 		for ref := range s.held {
@@ -188,11 +189,12 @@ func (r *restoration) addRecordings(ctx context.Context) error {
 	return nil
 }
 
-// addStatements takes each file from a source in which its statement is sound, if there is one.
+// addStatements restores the signed statements. It takes each file from the newest source in which its statement is sound, or
+// else from the newest one that has it at all.
 func (r *restoration) addStatements(ctx context.Context) error {
 	sound, damaged := map[string]disk.Reader{}, map[string]disk.Reader{}
 	for _, s := range slices.Backward(r.ancestors()) {
-		chain, err := statement.Read(ctx, s.statements, func(store.Ref) bool { return false })
+		chain, err := statement.Read(ctx, s.statements, noRecording)
 		if err != nil {
 			return err
 		}
@@ -227,7 +229,7 @@ func (r *restoration) addStatements(ctx context.Context) error {
 func (r *restoration) addIdentity(ctx context.Context) error {
 	id := identity.New()
 	var names []string
-	var earlier []byte // Its unknown members are kept.
+	var earlier []byte // The newest identity file. Write keeps those of its members that this version does not know.
 	for _, s := range slices.Backward(r.ancestors()) {
 		names = append(names, s.name)
 		if s.id != "" {
@@ -238,7 +240,8 @@ func (r *restoration) addIdentity(ctx context.Context) error {
 		}
 	}
 	id.LastJournal = r.lastJournal
-	// No source knows the last count, and a publisher ignores the acknowledgements of a lower one.
+	// Starts counts the starts of this archive, and a publisher ignores acknowledgements with a lower count than it has seen.
+	// No source knows the last count, so the time serves as one that is surely higher.
 	id.Starts = uint64(r.now.Unix())
 	if err := r.to.add(ctx, disk.IdentityFile, contentAt(bytes.NewReader(earlier))); err != nil {
 		return err
@@ -249,12 +252,14 @@ func (r *restoration) addIdentity(ctx context.Context) error {
 	if err := r.audit(store.AuditEntry{Event: history.AuditRestore, Reason: "the archive is restored from " + strings.Join(names, " and ")}); err != nil {
 		return err
 	}
+	// An interrupted restore may have left files in the stage that this one has not added.
 	if _, err := r.to.dropStale("."); err != nil {
 		return err
 	}
-	return r.to.stage().CreateRoot(0o700) // The commit keeps the two folders of the target.
+	return r.to.stage().CreateRoot(0o700) // An archive needs its top folders, and dropStale has removed empty ones.
 }
 
+// commit publishes the stage, verifies the recordings with damaged files, and completes the report.
 func (r *restoration) commit(ctx context.Context) error {
 	if err := r.to.publish(); err != nil {
 		return err
@@ -288,7 +293,8 @@ func (r *restoration) check(ctx context.Context, a *store.Archive) error {
 			}
 		}
 		r.report.Recordings++
-		r.report.Messages += count(without(v.Coverage(), r.recording(v.Ref()).stillDeleted())) // A view learns late of a prune of the bucket.
+		// The View still counts messages that were pruned in the bucket, until it tries to read them.
+		r.report.Messages += count(without(v.Coverage(), r.recording(v.Ref()).stillDeleted()))
 		if v.Protection().Hold != nil {
 			r.report.Holds++
 		}

@@ -12,8 +12,10 @@ import (
 )
 
 // A legal hold keeps a recording from being deleted, so a restore must not lose one. This file adds the holds that the
-// restored audit log lacks, because they were placed on the bucket or in another history of the archive. The same name may
-// mean another take there, so each hold goes to every recording that may have its messages.
+// restored audit log lacks, because they were placed on the bucket or in a source that has diverged from that log. The same
+// name may stand for other messages there, so each hold goes to every recording that may have the held messages.
+//
+// The archive that is being restored is m.result, and m.log is its audit log. "Theirs" is always of a source.
 
 // placeHolds gives the hold of a source's recording to each one that may have its messages.
 func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
@@ -21,11 +23,13 @@ func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	if hold == nil {
 		return nil
 	}
-	others := m.around(theirs, 0)
-	if m.hasLogged(hold, theirs.Ref()) { // The restored log knows which of its recordings that hold covers.
+	others := m.around(theirs, 0) // They may be of the same session, and their times overlap.
+	// If the restored log has this hold, it also says which of its recordings are held. Only those that it lacks are left.
+	if m.hasLogged(hold, theirs.Ref()) {
 		others = slices.DeleteFunc(others, func(v *store.View) bool { return m.log.Recordings[v.Ref().String()] != nil })
 	}
-	views := slices.Concat(sameTakes(ctx, theirs, takesOf(m.result, theirs.Ref())), others)
+	withSameContent := sameTakes(ctx, theirs, takesOf(m.result, theirs.Ref()))
+	views := slices.Concat(withSameContent, others)
 	if len(views) == 0 && !m.hasLogged(hold, theirs.Ref()) {
 		m.addFault(theirs.Ref(), theirs.Ref().Dir(), moldcast.Range{}, fmt.Sprintf("%s has the hold %q on this recording, which is not restored; keep that source", theirs.Archive().Dir(), hold.Reason))
 	}
@@ -51,7 +55,7 @@ func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
 			if err := m.result.Hold(v.Ref(), hold.Reason, hold.By); err != nil {
 				return err
 			}
-		} else if other.Reason != hold.Reason {
+		} else if other.Reason != hold.Reason { // A recording can have only one hold.
 			m.notef("%v has the hold %q, and a source also has the hold %q; release it only when both have ended", v.Ref(), other.Reason, hold.Reason)
 		}
 	}
@@ -68,7 +72,7 @@ func (m merge) placeDateHolds(from *store.Archive) error {
 	}
 	for _, h := range holds {
 		e := lastLineOf(h, theirs)
-		if !lastLineOf(h, ours).Time.Before(e.Time) {
+		if weLackIt := lastLineOf(h, ours).Time.Before(e.Time); !weLackIt {
 			continue
 		}
 		own := store.AuditEntry{Event: e.Event, Channel: h.Channel, FirstDate: h.Date, Reason: h.Reason, By: e.By, From: e.From, Until: e.Until}
@@ -76,9 +80,10 @@ func (m merge) placeDateHolds(from *store.Archive) error {
 			return err
 		}
 	}
-	return m.result.PlaceDueHolds(m.views())
+	return m.result.PlaceDueHolds(m.views()) // It gives the recordings of those dates their holds.
 }
 
+// lastLineOf returns the last entry of an audit log that places the hold h, or the zero entry.
 func lastLineOf(h store.DateHold, entries []store.AuditEntry) (last store.AuditEntry) {
 	for _, e := range entries {
 		if e.Event == history.AuditHoldDate && e.Channel == h.Channel && e.FirstDate == h.Date && e.Reason == h.Reason {

@@ -57,8 +57,9 @@ func (r *restoration) addJournals(ctx context.Context) error {
 	return nil
 }
 
-// reportIdleJournals reports the missing journals that are no fault of the archive, because its audit log names none of
-// their recordings. They may still have had messages: the log lags behind a journal, and its copy in a bucket lags more.
+// reportIdleJournals reports the missing journals that are idle: the audit log has opened them, but names none of their
+// recordings. A verification does not count those as faults. They may still have had messages, because the log lags behind a
+// journal, and its copy in a bucket lags more.
 func (r *restoration) reportIdleJournals() {
 	const problem = "no source has a usable copy of this open journal; it may have had messages, so repair the days since the last backup or upload"
 	for _, name := range slices.Sorted(maps.Keys(r.log.isIdle)) {
@@ -72,18 +73,20 @@ func (r *restoration) reportIdleJournals() {
 // journal with that number. The segment is left out, so that the journal can be sealed.
 func (r *restoredRecording) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
 	number := c.Info.Number
+	// A bucket has no journals, and one whose segment was logged as sealed or pruned is not sealed again.
 	if c.source.isBucket() || r.log.isSealed[disk.JournalName(number)] || r.recorded.Pruned[number] {
 		return false
 	}
-	header, _ := readHeader(c.source.dir, number) // A missing journal has no runs.
+	header, _ := readHeader(c.source.dir, number) // It has a run for each recording in the journal, and none if that is missing.
 	if !slices.ContainsFunc(header.Runs, func(run journal.SlotRun) bool { return run.Ref == r.ref }) {
 		return false
 	}
-	if c.Info.Journal != header.Magic {
+	if isOfOtherJournal := c.Info.Journal != header.Magic; isOfOtherJournal {
 		return true
 	}
 	sum, _, _ := fileOf(c.source.dir, r.ref.File(disk.SegmentName(number))).hash(ctx, math.MaxInt64)
-	return sum != c.Info.SHA256 && c.Upload.URL == "" // The number of an uploaded segment must not be used again.
+	isDamaged, isUploaded := sum != c.Info.SHA256, c.Upload.URL != ""
+	return isDamaged && !isUploaded // The number of an uploaded segment must not be used again.
 }
 
 // findJournals puts each journal of s into longest if it is longer than the copy there, or as long and intact. A journal
@@ -119,6 +122,7 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 // under a new number, so that the audit log still shows what else the old segments had.
 func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	runs := slices.DeleteFunc(slices.Clone(j.header.Runs), func(run journal.SlotRun) bool {
+		// A recording's part of the journal is not needed if all its messages are restored already, or are to stay pruned.
 		return moldcast.CountIn(r.recording(run.Ref).unwanted(), run.Stored) >= run.Messages
 	})
 	if len(runs) == 0 {
@@ -140,7 +144,8 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 			return err
 		}
 		recording := r.recording(run.Ref)
-		if r.Pruned && len(recording.deleted) > 0 {
+		if undoesPrune := r.Pruned && len(recording.deleted) > 0; undoesPrune {
+			// The messages may have been imported into another recording after the prune, and must not be stored twice.
 			isHeld, err := recording.isHeldAgain(ctx, v, looseFile{run.Ref, sealed.File, j.file})
 			if err != nil {
 				return err
@@ -150,7 +155,7 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 			}
 			recording.noteReturned(v.Coverage())
 		}
-		recording.secured = append(recording.secured, v.Coverage()...)
+		recording.secured = append(recording.secured, v.Coverage()...) // They need no further copy.
 		for _, f := range v.Segments() {
 			if err := r.to.add(ctx, f.Name, contentOf(f.Open)); err != nil {
 				return err
@@ -162,7 +167,7 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	return r.audit(sealed)
 }
 
-// aloneDir is the folder of openAlone in the stage.
+// aloneDir is the folder of openAlone. It lies in the stage, where the restore collects its files.
 const aloneDir = "salvage"
 
 func (r *restoration) removeAlone() error { return r.FS.RemoveAll(r.to.stage().Path(aloneDir)) }

@@ -24,10 +24,11 @@ type restoredLog struct {
 	target   string                        // the bucket folder of the last upload
 }
 
+// apply enters the next line of the log.
 func (l *restoredLog) apply(e store.AuditEntry, offset int64) {
 	l.Apply(e, offset)
 	if isOfWholeArchive := e.Session == ""; e.Event == history.AuditRestore && isOfWholeArchive {
-		clear(l.isIdle) // That restore has reported them.
+		clear(l.isIdle) // An earlier restore has already reported the idle journals that it lacked.
 	}
 	switch e.Event {
 	case history.AuditOpened:
@@ -42,7 +43,8 @@ func (l *restoredLog) apply(e store.AuditEntry, offset int64) {
 	}
 }
 
-// addLog copies the newest audit log, and finds the sources that it does not continue.
+// addLog copies the audit log of the newest source, which is the first one. A source has diverged if the restored log does not
+// continue its own.
 func (r *restoration) addLog(ctx context.Context) error {
 	if err := r.to.add(ctx, disk.AuditFile, contentAt(bytes.NewReader(r.sources[0].log))); err != nil {
 		return err
@@ -58,7 +60,8 @@ func (r *restoration) addLog(ctx context.Context) error {
 		s.hasDiverged = !s.precedes(log)
 	}
 	r.log = restoredLog{Log: inventory.NewLog(), isSealed: map[string]bool{}, isIdle: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
-	if err := new(history.Follower).Read(r.to.stage(), func() {}, r.log.apply); err != nil {
+	onRestart := func() {} // The log is read only once, so there is nothing to forget.
+	if err := new(history.Follower).Read(r.to.stage(), onRestart, r.log.apply); err != nil {
 		return err
 	}
 	r.lastJournal = r.log.LastJournal()
@@ -69,7 +72,7 @@ func (r *restoration) addLog(ctx context.Context) error {
 	return nil
 }
 
-// mendLog replaces the damaged lines of the restored log with those of the other sources.
+// mendLog replaces the damaged lines of the restored log with those of the other sources, and appends entries that say so.
 func (r *restoration) mendLog() error {
 	mended, err := history.Restore(r.to.dir, staged(disk.AuditFile), func() (copies []history.Copy) {
 		for _, s := range r.sources {

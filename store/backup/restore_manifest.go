@@ -17,12 +17,14 @@ import (
 // them. A backup's manifest may be older than the restored audit log, and a bucket has none. So the restore collects what the
 // manifest must say, and appends the difference to the newest manifest that it can continue.
 
-// directories returns the ancestors that have manifests, snapshots and journals.
+// directories returns the backups whose audit logs the restored one continues, the newest first. Unlike a bucket, they have
+// manifests, snapshots and journals.
 func (r *restoration) directories() []*source {
 	return slices.DeleteFunc(r.ancestors(), (*source).isBucket)
 }
 
-// hold returns the hold in the audit log, or else one of a manifest that this log has lost.
+// hold returns the hold in the audit log, or else one that only a backup's manifest has. If the log has the line that placed a
+// manifest's hold, and no hold now, then that hold was released.
 func (r *restoredRecording) hold() *store.Hold {
 	name := r.ref.String()
 	if hold := r.log.Holds[name]; hold != nil {
@@ -40,7 +42,7 @@ func (r *restoredRecording) hold() *store.Hold {
 
 // addSnapshots copies the snapshots that the log has not removed or replaced.
 func (r *restoredRecording) addSnapshots(ctx context.Context) error {
-	last := map[string]store.AuditEntry{}
+	last := map[string]store.AuditEntry{} // the last line of the log about each file
 	for _, e := range r.log.actions[r.ref.String()] {
 		last[e.File] = e
 	}
@@ -48,7 +50,7 @@ func (r *restoredRecording) addSnapshots(ctx context.Context) error {
 		v := from.recordings.View(r.ref)
 		for seq, s := range from.sealedOf(r.ref).Snapshots {
 			name := r.ref.File(disk.SnapshotName(seq))
-			if s == nil || r.to.has(name) {
+			if isRemoved := s == nil; isRemoved || r.to.has(name) {
 				continue
 			}
 			e, isLogged := last[name]
@@ -79,11 +81,12 @@ func (r *restoration) addManifests(ctx context.Context) error {
 	return nil
 }
 
+// addManifest writes the manifest, so that it says what r.manifest has collected.
 func (r *restoredRecording) addManifest(ctx context.Context) error {
 	name := r.ref.File(disk.ManifestFile)
 	base, lines := r.baseManifest(name)
 	changes := base.ChangesTo(&r.manifest)
-	if base.Size() == 0 && len(changes) == 0 {
+	if base.Size() == 0 && len(changes) == 0 { // A recording that lies only in a journal has no manifest yet.
 		return nil
 	}
 	if err := r.to.add(ctx, name, lines); err != nil {
@@ -92,8 +95,9 @@ func (r *restoredRecording) addManifest(ctx context.Context) error {
 	return r.to.appendTo(name, changes, r.now)
 }
 
-// baseManifest returns the newest manifest that can be continued, or an empty one. A manifest that has removed a segment which
-// is now restored cannot be, because no later line can undo a removal. Neither can one that lists a segment which is left out.
+// baseManifest returns the newest manifest that can be continued, or an empty one. Appended lines can neither undo the removal
+// of a segment nor take back that it was listed. So a manifest is useless if it has removed a segment that is now restored, or
+// lists one that is now left out.
 func (r *restoredRecording) baseManifest(name string) (*history.Manifest, content) {
 	for _, s := range r.directories() {
 		m, err := new(history.Manifest).Continue(s.dir, name)

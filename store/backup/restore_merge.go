@@ -26,7 +26,10 @@ import (
 //
 // The files of 51a..60a cannot simply be copied, because the same names and numbers may stand for other takes there.
 // So a repair places their messages, and those that it leaves out get a take of their own (restore_rest.go).
-// All that happens in the stage, before the archive is published, so nobody sees an archive without them.
+// All that happens in the stage, the folder in which the restore collects the archive before it publishes it.
+//
+// A take is one recording of a session, which has several if its sender has restarted. "Theirs" is a recording of a source, and
+// "ours" is one of the stage. A void recording is one that does not count, such as a deleted one.
 
 // A Repairer copies from a recording of another archive by the rules of a repair. Package repair has one.
 type Repairer interface {
@@ -40,6 +43,7 @@ type Repairer interface {
 	CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error
 }
 
+// without returns the parts of ranges that are not in others.
 func without(ranges, others []moldcast.Range) []moldcast.Range {
 	all, known := moldcast.SetOf(ranges), moldcast.SetOf(others)
 	return known.Missing(all.Ranges()...)
@@ -50,7 +54,7 @@ func takesOf(a *store.Archive, ref store.Ref) []*store.View {
 	return slices.DeleteFunc(slices.Clone(a.Resident().Named(ref.Session)), func(v *store.View) bool { return v.Ref().Channel != ref.Channel })
 }
 
-// sameTakes returns the candidates whose content shows the take of v.
+// sameTakes returns the candidates whose messages show that they are of the same take as v.
 func sameTakes(ctx context.Context, v *store.View, candidates []*store.View) []*store.View {
 	best, agreement := compare.Best(ctx, v, candidates)
 	if !agreement.IsSameTake() {
@@ -80,6 +84,12 @@ type addition struct {
 	needsRepair bool
 	isJoined    bool // theirs is the bucket's view, which may also have the packets of other nodes
 }
+
+// These are the argument needsWriter of inStage.
+const (
+	withoutWriter = false
+	withWriter    = true
+)
 
 // inStage opens the stage as an archive, and calls change. It opens it for writing only if necessary, because that seals the
 // restored journals.
@@ -112,9 +122,10 @@ func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func
 	return a.Close()
 }
 
+// mergeSources merges each source that has more than the stage, and then the repairs and holds of each bucket.
 func (r *restoration) mergeSources(ctx context.Context) error {
 	var histories []*source
-	err := r.inStage(ctx, false, func(m merge) error {
+	err := r.inStage(ctx, withoutWriter, func(m merge) error {
 		m.verifyDamaged(ctx)
 		histories = slices.DeleteFunc(slices.Clone(r.sources), m.includes)
 		return nil
@@ -129,7 +140,7 @@ func (r *restoration) mergeSources(ctx context.Context) error {
 	}
 	isDone := map[string]bool{}
 	for _, s := range r.sources {
-		url := strings.TrimSuffix(s.name, "/"+s.id)
+		url := strings.TrimSuffix(s.name, "/"+s.id) // the whole bucket, and not the folder of one node
 		if !s.isBucket() || isDone[url] {
 			continue
 		}
@@ -146,20 +157,23 @@ func (r *restoration) mergeHistory(ctx context.Context, s *source) error {
 		r.notef("%s has another history of this archive, up to %s; its messages and holds are added, but not its later audit log, statements and snapshots", s.name, s.last.Time.Format(time.RFC3339))
 	}
 	o := r.Options
-	o.UploadsHaveEnded = true
+	o.UploadsHaveEnded = true // The source is lost or replaced, so nothing of it counts as still to be uploaded.
 	if err := r.mergeFrom(ctx, s.name, o, func(views []*store.View) []addition { return r.ofHistory(s, views) }); err != nil {
 		return err
 	}
-	var unsealed []looseFile // The readers of a bucket do not get a table without its seal.
+	// An upload may have stopped between a segment and its seal, the object with its description and hash. No View of the
+	// bucket reads such a segment, so it is merged as a single file.
+	var unsealed []looseFile
 	for _, c := range s.segments {
-		if s.isBucket() && c.Open != nil && c.Info.SHA256 == "" && r.isOtherSegment(c) {
+		if hasFile := c.Open != nil; s.isBucket() && hasFile && c.Info.SHA256 == "" && r.isOtherSegment(c) {
 			unsealed = append(unsealed, looseFile{c.Ref, c.Ref.File(disk.SegmentName(c.Info.Number)), contentOf(c.Open)})
 		}
 	}
 	return r.mergeFiles(ctx, unsealed, func(m merge, theirs *store.View) error { return m.addUnsealed(ctx, theirs) })
 }
 
-// addUnsealed fills the hole that the rest of its history has left for a segment.
+// addUnsealed merges an uploaded segment that lacks its seal. The merge of the other segments of its source may have left a
+// hole for it, which it fills.
 func (m merge) addUnsealed(ctx context.Context, theirs *store.View) error {
 	takes, held := m.around(theirs, moldcast.NewDay), moldcast.SetOf(theirs.Coverage())
 	awaitsIt := func(v *store.View) bool {
@@ -185,7 +199,7 @@ func (r *restoration) mergeFiles(ctx context.Context, files []looseFile, add fun
 	if len(files) == 0 {
 		return nil
 	}
-	return r.inStage(ctx, true, func(m merge) error {
+	return r.inStage(ctx, withWriter, func(m merge) error {
 		for _, file := range files {
 			if err := r.withAlone(ctx, file, func(v *store.View) error { return add(m, v) }); err != nil {
 				return err
@@ -195,6 +209,7 @@ func (r *restoration) mergeFiles(ctx context.Context, files []looseFile, add fun
 	})
 }
 
+// withAlone passes one file to use, as the recording of a temporary archive.
 func (r *restoration) withAlone(ctx context.Context, file looseFile, use func(*store.View) error) error {
 	a, err := r.openAlone(ctx, file.name, file.content)
 	if err != nil {
@@ -257,7 +272,9 @@ func (r *restoration) ofHistory(s *source, views []*store.View) (all []addition)
 		known := theirs.Pruned()
 		for f := range theirs.Files() {
 			ours := r.recording(theirs.Ref()).manifest.Segments[f.Number]
-			if ours != nil && (ours.SHA256 == f.SHA256 || f.SHA256 == "" && !s.hasDiverged) {
+			// A journal has no hash. Unless the source has diverged, our segment with its number is its sealed form.
+			numberSuffices := f.SHA256 == "" && !s.hasDiverged
+			if ours != nil && (ours.SHA256 == f.SHA256 || numberSuffices) {
 				known = append(known, rangesOf(f.Info)...)
 			} else {
 				x.needsRepair = true
@@ -269,14 +286,14 @@ func (r *restoration) ofHistory(s *source, views []*store.View) (all []addition)
 	return all
 }
 
-// ofBucket finds the repairs and holds that were made on the bucket. What other nodes have recorded is theirs.
+// ofBucket finds the repairs and holds that were made on the bucket. It leaves out what only other nodes have recorded.
 func (r *restoration) ofBucket(views []*store.View) (all []addition) {
 	for _, theirs := range views {
 		x := addition{theirs: theirs, isJoined: true}
 		var isOurs, isOfOthers bool
 		for _, f := range theirs.Segments() {
 			switch {
-			case bucket.IsPatch(f):
+			case bucket.IsPatch(f): // A repair of the bucket has stored it.
 				x.needsRepair = true
 				x.wanted = without(append(x.wanted, rangesOf(f.Info)...), theirs.Pruned())
 			case slices.ContainsFunc(r.sources, func(s *source) bool { return s.id == f.Uploader() }):
@@ -292,6 +309,7 @@ func (r *restoration) ofBucket(views []*store.View) (all []addition) {
 	return all
 }
 
+// mergeFrom opens the archive name, and merges the messages and the holds of the recordings that pick chooses.
 func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Options, pick func([]*store.View) []addition) error {
 	from, err := bucket.Open(name, o)
 	if err != nil {
@@ -319,7 +337,8 @@ func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Optio
 	})
 }
 
-// beyondSync returns the recordings of the same take that Repairer.Sync cannot repair.
+// beyondSync returns our recordings of the same take that Repairer.Sync cannot repair: those that are or may be damaged, and
+// those of a raw feed, which has no sequence numbers.
 func (m merge) beyondSync(ctx context.Context, x addition) []*store.View {
 	damaged := slices.Collect(maps.Values(m.damaged))
 	takes := slices.DeleteFunc(m.around(x.theirs, moldcast.NewDay), func(v *store.View) bool {
@@ -381,6 +400,8 @@ func (m merge) unlessRefused(err error) error {
 	return nil
 }
 
+// addUnsequenced copies the packets without sequence numbers that our takes lack. It copies none from a view that may have
+// other nodes' packets, and none into a pruned take, from which they may have been deleted on purpose.
 func (m merge) addUnsequenced(ctx context.Context, x addition) error {
 	takes := m.around(x.theirs, 0)
 	isPruned := slices.ContainsFunc(takes, func(v *store.View) bool { return len(v.Pruned()) > 0 })
@@ -393,6 +414,7 @@ func (m merge) addUnsequenced(ctx context.Context, x addition) error {
 // around returns our recordings that may be of the same session as theirs, and were received within a margin of it.
 func (m merge) around(theirs *store.View, margin time.Duration) []*store.View {
 	return slices.DeleteFunc(m.views(), func(v *store.View) bool {
+		// A dated feed sends no session name. Each capture makes one from the date, so the same session may have two.
 		hasItsName := v.Ref().Session == theirs.Ref().Session || feed.IsDated(theirs.Feed())
 		return v.Ref().Channel != theirs.Ref().Channel || !hasItsName || v.Activity().IsVoid() || !areNear(v, theirs, margin)
 	})
@@ -404,5 +426,5 @@ func areNear(ours, theirs *store.View, margin time.Duration) bool {
 	if a.Earliest == nil || b.Earliest == nil {
 		return ours.Ref() == theirs.Ref()
 	}
-	return a.Overlaps(b.Earliest.Add(-margin), b.Latest.Add(margin+1))
+	return a.Overlaps(b.Earliest.Add(-margin), b.Latest.Add(margin+time.Nanosecond)) // The end is exclusive.
 }

@@ -14,8 +14,11 @@ import (
 // A backup keeps the segments that retention has since deleted (pruned) in the original. By default they stay pruned in a
 // restore. With RestoreOptions.Pruned, this file brings them back, to undo a prune that was a mistake.
 //
-// The messages may have been imported again after the prune, into another take. Restoring the file would then store them
-// twice. So such a file stays pruned, and only the messages that the other take lacks are added to that one.
+// The messages may have been imported again after the prune, into another take (recording of that session). Restoring
+// the file would then store them twice. So such a file stays pruned, and the other take gets only the messages that it lacks.
+//
+// A restoredRecording sorts its messages into three lists: those of segments that stay pruned are deleted, those of pruned
+// files that come back are returned, and all that need no further copy are secured.
 
 // wasUnpruned reports whether an earlier restore has undone the pruning of a segment, and a source still has it.
 func (r *restoredRecording) wasUnpruned(x foundSegment) bool {
@@ -25,9 +28,10 @@ func (r *restoredRecording) wasUnpruned(x foundSegment) bool {
 
 // leavePruned lists a segment as pruned, without its file.
 func (r *restoredRecording) leavePruned(x foundSegment) {
-	if r.recorded.Pruned[x.info.Number] {
+	if isInAuditLog := r.recorded.Pruned[x.info.Number]; isInAuditLog {
 		r.manifest.Removed[x.info.Number] = true
-	} else { // Readers learn of this prune from the bucket, as on the lost disk.
+	} else {
+		// Only the bucket has pruned it. The manifest sends readers there, where they learn of that, as on the lost disk.
 		x.upload.Moved = true
 	}
 	r.deleted = append(r.deleted, rangesOf(x.info)...)
@@ -73,7 +77,7 @@ func (r *restoredRecording) unprune(ctx context.Context, x foundSegment) error {
 
 // canReturn reports whether a source has a pruned segment, and the archive lacks its messages.
 func (r *restoredRecording) canReturn(ctx context.Context, x foundSegment) (bool, error) {
-	if len(r.otherTakes())+len(r.returnedTakes()) == 0 {
+	if isOnlyTake := len(r.otherTakes())+len(r.returnedTakes()) == 0; isOnlyTake {
 		return len(x.files) > 0, nil
 	}
 	best, _, err := x.bestFile(ctx)
@@ -99,9 +103,11 @@ func (r *restoredRecording) otherTakes() (views []*store.View) {
 
 // keptElsewhere returns the messages of a source's recording that the archive gets under another name.
 func (r *restoredRecording) keptElsewhere(v *store.View) (kept []moldcast.Range) {
-	if v.Archive() == r.sources[0].archive && v.Ref() != r.ref { // This includes its journals.
+	// All of the newest source is restored, including its journals.
+	if isOfNewest := v.Archive() == r.sources[0].archive; isOfNewest && v.Ref() != r.ref {
 		return v.Coverage()
 	}
+	// Of an older source, only those segments are restored that the audit log has with the same hash, and has not pruned.
 	for _, f := range v.Segments() {
 		recorded := r.log.Recordings[f.Recording]
 		isOfOtherTake := recorded != nil && f.Recording != r.ref.String()
@@ -114,7 +120,7 @@ func (r *restoredRecording) keptElsewhere(v *store.View) (kept []moldcast.Range)
 
 func (r *restoredRecording) noteReturned(messages []moldcast.Range) {
 	r.returned = append(r.returned, messages...)
-	r.isListed = false
+	r.isListed = false // The manifest lacks that file, so viewIn must write it again.
 	r.report.Unpruned++
 }
 
@@ -164,7 +170,8 @@ func (r *restoredRecording) isHeldAgain(ctx context.Context, pruned *store.View,
 	return len(same) > 0, err
 }
 
-// sharingMessages returns each candidate that is judged, and has some messages of the take of v.
+// sharingMessages returns the candidates whose messages show that they are of the same take as v. It leaves out void ones,
+// such as deleted recordings, which count in no verdict.
 func sharingMessages(ctx context.Context, v *store.View, candidates []*store.View) (same []*store.View, _ error) {
 	for _, other := range candidates {
 		agreement, err := compare.Agree(ctx, v, other)
@@ -191,7 +198,8 @@ func (m merge) addOverlap(ctx context.Context, pruned *store.View) error {
 	}
 	held := moldcast.SetOf(pruned.Coverage())
 	m.notef("the messages %v of %v stay pruned there, because another take of that session has them now", held.Bounds(), pruned.Ref())
-	// With two such recordings, a repair of one would repeat the messages of the other.
+	// The file fills only a single take, because with two it would repeat the messages of one in the other.
+	// Whatever is left then gets a new take from keepRest.
 	if len(same) == 1 && len(without(held.Ranges(), same[0].Coverage())) > 0 {
 		m.report.Unpruned++
 		if err := m.unlessRefused(m.Repairer.Fill(ctx, same[0], pruned)); err != nil {

@@ -14,7 +14,7 @@ import (
 
 // A restore must lose no message that any source has. But a repair refuses messages that it cannot show to be of one of our
 // takes. This file is the last resort for those: it finds what no restored recording accounts for, and stores it in a new
-// take.
+// take. A take is one recording of a session; "theirs" is a take of a source, and "ours" is a restored one.
 
 // keepRest stores the wanted messages that none of the takes has in a new take. It relies on no repair. The new take has a
 // doubt, and a hole for what cannot be read, so its date cannot be complete.
@@ -62,28 +62,34 @@ func bytesOf(v *store.View, ranges []moldcast.Range) (bytes int) {
 	return bytes
 }
 
-// known returns the numbers of theirs for which ours accounts: by equal messages, by the same holes, or by a prune.
+// known returns the numbers of theirs that need no new take, because ours accounts for them: by equal messages, by the same
+// holes, or by a prune.
 func (m merge) known(ctx context.Context, ours, theirs *store.View, wanted []moldcast.Range) ([]moldcast.Range, error) {
-	var differing moldcast.Range // Equal messages between two different ones are a coincidence.
+	// This range spans all packets that differ, because equal messages between two different ones are a coincidence.
+	var differing moldcast.Range
 	err := eachPacket(ctx, theirs, wanted, func(p moldcast.Piece) error {
-		c, err := compare.Messages(ours, p.First, p.Msgs, true)
+		const mayReadDisk = true
+		c, err := compare.Messages(ours, p.First, p.Msgs, mayReadDisk)
 		if c.Different > 0 {
 			differing = differing.Span(p.Range())
 		}
 		return err
 	})
-	known := without(ours.Coverage(), []moldcast.Range{differing}) // The comparison has taken damage out of both.
-	if !areNear(ours, theirs, 0) {
+	// Coverage is read only now, because the comparison removes from it the damage that it finds.
+	known := without(ours.Coverage(), []moldcast.Range{differing})
+	if !areNear(ours, theirs, 0) { // The holes and prunes of a take from another time say nothing about theirs.
 		return known, err
 	}
+	// What theirs lacks within the extent of ours is either held or reported as a hole there.
 	known = append(known, without([]moldcast.Range{ours.Extent()}, theirs.Coverage())...)
 	switch {
-	case m.Pruned:
+	case m.Pruned: // The user wants pruned messages back, so a prune accounts for nothing.
 		return known, err
-	case ours.Info().IsPruned():
+	case ours.Info().IsPruned(): // The whole take was deleted on purpose.
 		return wanted, err
 	}
-	return slices.Concat(known, ours.Pruned(), []moldcast.Range{{Next: ours.Held().Floor}}), err
+	belowFloor := moldcast.Range{Next: ours.Held().Floor} // Retention has deleted everything there.
+	return slices.Concat(known, ours.Pruned(), []moldcast.Range{belowFloor}), err
 }
 
 // eachPacket passes the packets of some ranges to use. It skips what is missing or damaged.
@@ -103,13 +109,14 @@ func eachPacket(ctx context.Context, v *store.View, ranges []moldcast.Range, use
 	return nil
 }
 
-// isWholeRaw reports whether the rest is a whole, undamaged recording of a raw feed. Its copy needs no doubt: it arrives here
-// only because no repair creates a raw recording, and it is never complete anyway.
+// isWholeRaw reports whether the rest is a whole, undamaged recording of a raw feed, which is one without sequence numbers.
+// Its copy needs no doubt: it arrives here only because no repair creates a raw recording, and it is never complete anyway.
 func isWholeRaw(theirs *store.View, rest []moldcast.Range) bool {
 	i := theirs.Info()
 	return i.IsRaw() && len(i.Faults) == 0 && rest[0] == theirs.Extent()
 }
 
+// copyRest writes the messages rest of theirs into the new take w, with the facts and the doubts of theirs.
 func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest []moldcast.Range) error {
 	bounds, source := rest[0].Span(rest[len(rest)-1]), theirs.Archive().Dir()+":"+theirs.Ref().String()
 	w.SetFeed(theirs.Feed())
@@ -125,7 +132,7 @@ func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest 
 		_, err := w.Append(p)
 		return err
 	})
-	if len(w.View().Coverage()) == 0 { // A hole needs a time to belong to a date.
+	if len(w.View().Coverage()) == 0 { // Nothing was readable. A heartbeat gives the hole a time, and so a date.
 		w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: bounds.Next, Stamp: theirs.PacketTimes().To, Line: moldcast.AnswerLine})
 	}
 	for _, d := range listing.Describe(theirs).Inherited {

@@ -50,14 +50,16 @@ func rangesOf(s *segment.Info) (ranges []moldcast.Range) {
 func (r *restoredRecording) addFiles(ctx context.Context) error {
 	r.manifest.Hold = r.hold()
 	known := map[uint64]*segment.Info{}
+	// The ancestors are the sources whose audit logs the restored one continues. The newest comes last here, and wins.
 	for _, s := range slices.Backward(r.ancestors()) {
 		for number, copies := range s.copies[r.ref] {
-			if !r.blocksItsJournal(ctx, copies[0]) {
+			if !r.blocksItsJournal(ctx, copies[0]) { // A bad segment is left out if its journal can be sealed again.
 				known[number] = copies[0].Info
 			}
 		}
 	}
 	for number, sealed := range r.recorded.Segments {
+		// The hash in the audit log overrides the sources. This description is minimal, and find replaces it with a full one.
 		known[number] = sealed.Lost(number, sealed.Time)
 	}
 	for _, number := range slices.Sorted(maps.Keys(known)) {
@@ -78,9 +80,10 @@ type foundSegment struct {
 
 	isInBucket       bool // a source has the object of upload
 	isPrunedInBucket bool
-	wasMoved         bool // by keep_local
+	wasMoved         bool // the setting keep_local has removed its local file after the upload
 }
 
+// find collects what the sources have of a segment, from the oldest source to the newest.
 func (r *restoredRecording) find(known *segment.Info) foundSegment {
 	x := foundSegment{name: r.ref.File(disk.SegmentName(known.Number)), info: known}
 	for _, s := range slices.Backward(r.sources) {
@@ -88,10 +91,11 @@ func (r *restoredRecording) find(known *segment.Info) foundSegment {
 			if c.Info.SHA256 == known.SHA256 {
 				x.describe(c, r.recorded.IsUploaded(known.Number, s.name))
 			} else if c.Info.SHA256 != "" {
-				continue
+				continue // This is another segment with the same number. A file with an unknown hash may still be ours.
 			}
 			switch {
 			case c.Open == nil:
+				// The source describes the segment, but lacks its file.
 			case s.isBucket():
 				x.files = append(x.files, c)
 			default:
@@ -105,16 +109,17 @@ func (r *restoredRecording) find(known *segment.Info) foundSegment {
 // describe updates x from a copy in a newer source. isConfirmed says that the audit log has the upload to that source. An
 // upload that the log lacks is left out, because the restored node confirms it later without sending the file again.
 func (x *foundSegment) describe(c segmentCopy, isConfirmed bool) {
-	if !c.Info.IsLost() {
+	if hasFullDescription := !c.Info.IsLost(); hasFullDescription {
 		x.info = c.Info
 	}
 	switch {
 	case isConfirmed:
-		c.Upload.Held = x.upload.Held
+		c.Upload.Held = x.upload.Held // Only a manifest says whether the object's legal hold is set.
 		x.upload = c.Upload
 		x.isInBucket = c.Open != nil && c.Upload.Size == c.Info.Size
 		x.isPrunedInBucket = c.IsPruned
 	case !c.source.isBucket() && !x.isInBucket:
+		// No bucket among the sources has the object, so the backup's manifest says where it is.
 		x.upload = c.Upload
 	}
 	x.wasMoved = x.wasMoved || c.Upload.Moved
@@ -128,9 +133,12 @@ func (r *restoredRecording) isOnlyForBucket(x foundSegment) bool {
 func (r *restoredRecording) addSegment(ctx context.Context, x foundSegment) error {
 	isPruned := r.recorded.Pruned[x.info.Number]
 	isRemote := x.wasMoved || r.isOnlyForBucket(x) || len(x.files) == 0
-	isDeleted := isPruned || x.isPrunedInBucket && (isRemote || r.Pruned) && !r.wasUnpruned(x)
+	// A prune of the bucket leaves a local file alone, so it counts only if the segment would have none. With r.Pruned it
+	// always counts, so that unprune logs the return of the file, and wasUnpruned finds that line in a later restore.
+	isDeletedByBucket := x.isPrunedInBucket && (isRemote || r.Pruned) && !r.wasUnpruned(x)
+	isDeleted := isPruned || isDeletedByBucket
 	switch {
-	case isDeleted && r.Pruned:
+	case isDeleted && r.Pruned: // The user wants pruned segments back.
 		return r.unprune(ctx, x)
 	case isDeleted:
 		r.leavePruned(x)
@@ -180,18 +188,19 @@ func (r *restoredRecording) copySegment(ctx context.Context, x foundSegment) err
 		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "no source has an intact copy of this segment")
 		r.damaged[x.name] = r.ref
 	}
-	x.upload.Moved = false
+	x.upload.Moved = false // Readers are to use the local file.
 	r.list(x)
 	return nil
 }
 
-// bestFile returns the first intact file, or else the longest one, or nil. A file without a known hash from another history
+// bestFile returns the first intact file, or else the longest one, or nil. A file without a known hash from a diverged source
 // does not count as a damaged copy, because it may be another segment.
 func (x foundSegment) bestFile(ctx context.Context) (best disk.Opener, bestSum string, _ error) {
 	var bestSize int64
 	for _, c := range x.files {
 		switch sum, size, err := disk.HashFile(ctx, c.Open); {
 		case disk.LostForGood(err):
+			// This file is missing or unreadable, so the next one is tried.
 		case err != nil:
 			return nil, "", err
 		case sum == x.info.SHA256:

@@ -61,7 +61,7 @@ func newSource(name, id string, log []byte) *source {
 			s.lastLine = chain.Position()
 		}
 	}
-	s.log = log[:chain.Offset]
+	s.log = log[:chain.Offset] // This cuts off an unfinished last line.
 	return s
 }
 
@@ -83,10 +83,11 @@ func (s *source) isOfArchive(id string, first store.AuditEntry) bool {
 // precedes reports whether a log has the last line of s. That line has the hash of all earlier ones.
 // A log that was deleted and has begun again contradicts no other.
 func (s *source) precedes(log []byte) bool {
-	if !s.first.BeginsLog() && s.first.Prev == "" {
+	// Such a log begins with an ordinary line, which has no hash of a previous one.
+	if hasBegunAgain := !s.first.BeginsLog() && s.first.Prev == ""; hasBegunAgain {
 		return true
 	}
-	start, end := s.lastLine.Start, s.lastLine.Offset-1
+	start, end := s.lastLine.Start, s.lastLine.Offset-1 // without the newline
 	return end <= int64(len(log)) && bytes.Equal(log[start:end], s.log[start:end])
 }
 
@@ -101,8 +102,9 @@ func newestFirst(a, b *source) int {
 	return -1
 }
 
-// readSources returns the states of one archive. The first is the newest of those whose ID the user has named.
-// Another ID with the same beginning only supplies files, because it may be a copy that still runs.
+// readSources returns the states of one archive. The first is the newest of those whose ID the user has named, by a directory
+// or in a URL. A node with another ID, whose audit log has the same first line, comes last. It only supplies files, because it
+// may be a clone of the archive that still runs.
 func readSources(from []*store.Archive) (sources []*source, err error) {
 	var nodes []bucket.Node
 	for _, a := range from {
@@ -160,6 +162,7 @@ func namedIDs(directories []*source, nodes []bucket.Node) map[string]bool {
 	return named
 }
 
+// whichNode returns the error that asks the user to choose one of the nodes of a bucket.
 func whichNode(nodes []bucket.Node) error {
 	choices := []string{fmt.Sprintf("the bucket has %d nodes, so name the lost one with --from", len(nodes))}
 	for _, n := range nodes {
@@ -192,7 +195,7 @@ func readNode(n bucket.Node) (*source, error) {
 	segments, err := n.Segments()
 	for _, c := range segments {
 		s.add(c)
-		if c.Open != nil {
+		if hasFile := c.Open != nil; hasFile {
 			s.held[c.Ref] = append(s.held[c.Ref], rangesOf(c.Info)...)
 		}
 	}

@@ -19,8 +19,8 @@ const measureEvery = 4 << 20
 type spaceGuard struct {
 	dir     disk.Dir
 	reserve uint64 // 0 for the default
-	advice  string
-	allowed int64 // bytes until the next measurement
+	advice  string // for the user, in the error
+	allowed int64  // bytes until the next measurement
 }
 
 // newSpaceGuard returns the guard for a copy of from in to. If both are on one disk, it leaves twice the reserve. A capture stops at
@@ -48,12 +48,11 @@ func (r *spaceGuard) claim(bytes int) error {
 	if spare < 0 {
 		return fmt.Errorf("%w: the copy in %s would leave less than %s free; %s", store.ErrDiskFull, r.dir.Root, humanize.IBytes(space.ReserveBytes), r.advice)
 	}
-	r.allowed = min(spare/2, measureEvery) // Others write to the disk too.
+	r.allowed = min(spare/2, measureEvery) // Only half is used up unmeasured, because others write to the disk too.
 	return nil
 }
 
-// claimAfresh is claim with a new measurement. It serves the writer of an archive, whose earlier bytes the guard has not
-// counted.
+// claimAfresh is claim with a new measurement. Use it after writes that the guard has not counted, such as those of a repair.
 func (r *spaceGuard) claimAfresh(bytes int) error {
 	r.allowed = 0
 	return r.claim(bytes)
@@ -69,6 +68,6 @@ func (r *spaceGuard) Write(p []byte) (int, error) {
 
 // limit returns the content of a new file, which fails at the reserve.
 func (r *spaceGuard) limit(content io.Reader) io.Reader {
-	r.allowed = 0 // A small file takes more than its bytes.
+	r.allowed = 0 // Each file begins with a measurement, because small files take more space than their bytes.
 	return io.TeeReader(content, r)
 }

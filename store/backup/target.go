@@ -32,12 +32,13 @@ type target struct {
 	lock  *disk.Lock
 	space *spaceGuard
 
-	journals map[uint64][]journal.SlotRun // that the copy had before, by number
+	journals map[uint64][]journal.SlotRun // the journals that the copy had before, by number: what each has of each recording
 
 	added   map[string]bool   // the files of the commit
 	written map[string]uint64 // the sizes of those that were written, and not left by an interrupted backup
 }
 
+// openTarget creates or opens the directory root for a copy of from, and locks it.
 func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
 	t := &target{dir: disk.Dir{FS: from.FS, Root: root}, added: map[string]bool{}, written: map[string]uint64{}}
 	err := t.create(from)
@@ -75,12 +76,12 @@ func (t *target) create(from disk.Dir) error {
 	if err := t.dir.CreateRoot(original.Mode().Perm() | 0o700); err != nil {
 		return err
 	}
-	return t.dir.Sync(".") // Without these directories, an interrupted copy would look foreign.
+	return t.dir.Sync(".") // Without the folders of CreateRoot, an interrupted copy would not look like an archive.
 }
 
 // prepare finishes an interrupted commit, and reads the journals of the copy.
 func (t *target) prepare(from disk.Dir) error {
-	if from.Claimed(stageDir) {
+	if from.Claimed(stageDir) { // Somebody holds the lock of the original's stage.
 		return fmt.Errorf("%s is itself the target of this or another backup; check --archive", from.Root)
 	}
 	if err := t.dir.MergeIncoming(); err != nil {
@@ -104,7 +105,7 @@ func (t *target) readJournal(number uint64) error {
 	if err != nil {
 		return err
 	}
-	if header.Growing {
+	if header.Growing { // A writer holds the lock of the journal.
 		return fmt.Errorf("another process records into %s; name an empty folder, or an earlier backup", t.dir.Root)
 	}
 	t.journals[number] = header.Runs
@@ -223,7 +224,7 @@ func (t *target) dropStale(folder string) (hasFiles bool, err error) {
 // close keeps the stage of a failed backup for the next one, unless its space is needed.
 func (t *target) close(failure error) {
 	if disk.IsFull(failure) || errors.Is(failure, store.ErrDiskFull) {
-		_ = t.dir.FS.RemoveAll(t.dir.Path(stageDir)) // The next backup tries again.
+		_ = t.dir.FS.RemoveAll(t.dir.Path(stageDir)) // If this fails, the next backup deals with the files.
 	}
 	_ = t.dir.Remove(stageDir) // This succeeds only if it is empty.
 	t.lock.Release()

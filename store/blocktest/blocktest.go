@@ -51,17 +51,18 @@ func encode(b *block.Builder, blocks [][]moldcast.Piece) (encoded [][]byte, size
 }
 
 // Sizes returns the bytes of a feed as columns and as rows. The test fails if a block
-// differs after decoding, or if it is larger than its rows.
+// differs after decoding, or if it is more than 1% larger than its rows.
 func Sizes(t *testing.T, feed []moldcast.Piece) (columns, rows int) {
 	blocks, plan := blocksOf(t, feed)
 	encoded, columns := encode(block.NewBuilder(plan), blocks)
-	asRows, rows := encode(block.NewBuilder(block.Plan{}), blocks)
+	asRows, rows := encode(block.NewBuilder(block.Plan{}), blocks) // An empty plan has no columns.
 	var d block.Decoder
 	for i, data := range encoded {
 		if got, err := d.Decode(nil, data, block.MaxSize); err != nil || !reflect.DeepEqual(got, blocks[i]) {
 			t.Fatalf("block %d differs after decoding (error: %v)", i, err)
 		}
-		if len(data) > len(asRows[i])*101/100 {
+		const maxPercentOfRows = 101
+		if len(data) > len(asRows[i])*maxPercentOfRows/100 {
 			t.Errorf("block %d takes %d bytes, and %d as rows", i, len(data), len(asRows[i]))
 		}
 	}

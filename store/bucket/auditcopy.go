@@ -13,8 +13,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// An auditCopy uploads the audit log of one node to a bucket. Readers of the bucket need that log, because it has the holds,
-// and says which segments should exist.
+// An auditCopy uploads the audit log of one node (an archive that uploads) to a bucket. Readers of the bucket need that log,
+// because it has the legal holds, and says which segments should exist.
 //
 // An object cannot be appended to, and object lock may forbid replacing it. So each upload adds a piece: an object with whole
 // lines, named by the offset of its first byte in the log. The pieces of a log of 900 bytes may be:
@@ -37,7 +37,7 @@ type auditCopy struct {
 const unlimited = math.MaxInt64
 
 // update uploads the whole lines of a log that the bucket lacks. It returns nil only if the bucket then holds them all, except
-// for final lines that are not due.
+// for final lines that are not worth a piece yet (isDue).
 func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	if !c.isWhole {
 		if err := c.advance(ctx); err != nil {
@@ -66,7 +66,7 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 		if c.end == before {
 			return fmt.Errorf("%s is empty or is not listed, so the audit log and its holds cannot be uploaded; delete that object", c.bucket.URL(auditKey(c.node, before)))
 		}
-		c.createBundles(ctx, log, before)
+		c.createBundles(ctx, log, before) // They repeat many pieces in one object, so that readers need fewer requests.
 	}
 }
 
@@ -116,6 +116,7 @@ func (c *auditCopy) advance(ctx context.Context) error {
 		}
 	}
 	if end > c.end {
+		// The last piece is read for its last line, which newLines compares with the local log.
 		content, err := readLines(ctx, c.bucket, last)
 		if err != nil {
 			return err
@@ -132,7 +133,7 @@ func (c *auditCopy) advance(ctx context.Context) error {
 // log begins with the bucket's lines. Each line has the hash of the one before, so it is enough to compare the last one.
 func (c *auditCopy) newLines(log *io.SectionReader) ([]byte, error) {
 	start := c.end - int64(len(c.lastLine))
-	size := min(max(0, log.Size()-start), s3.MaxSmall)
+	size := min(max(0, log.Size()-start), s3.MaxSmall) // A longer rest becomes several pieces.
 	data, err := io.ReadAll(io.NewSectionReader(log, start, size))
 	if err != nil {
 		return nil, err

@@ -22,14 +22,14 @@ import (
 
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
 type auditLogs struct {
-	objects []logObject
+	objects []logObject // all pieces and their copies
 	nodes   map[string]*nodeLog
-	copies  []logObject        // the extra copies of the pieces that have a hold
-	entries []store.AuditEntry // in order of time
-	notes   []store.Fault
-	holds   history.Holds          // by the directory of a part
+	copies  []logObject            // the extra copies of the pieces that have a hold
+	entries []store.AuditEntry     // in order of time
+	notes   []store.Fault          // about holds that only a copy has
+	holds   history.Holds          // by the directory in which one node has uploaded one recording
 	held    map[store.Ref][]string // the directories on hold, by channel and session
-	settled inventory.Settled      // the faults that any node has ended
+	settled inventory.Settled      // the faults that any node has repaired or accepted
 	pruned  map[string]bool        // the keys of the segments that a prune of the bucket has logged
 }
 
@@ -81,11 +81,14 @@ func (c *backend) readNodeLogs(l listing, pieces map[string][]logObject, logs ma
 	var unread []logObject
 	for node, all := range pieces {
 		log := c.logs.of(node)
-		if !slices.Equal(log.pieces, all[:min(len(all), len(log.pieces))]) {
+		hasOnlyGrown := slices.Equal(log.pieces, all[:min(len(all), len(log.pieces))])
+		if !hasOnlyGrown {
 			log = newNodeLog(node)
 		}
 		logs[node] = log
 		unread = append(unread, all[len(log.pieces):]...)
+		// A bundle repeats many pieces in one object. It speeds up the first read of a command that names a few recordings,
+		// but would hide a damaged piece from a check.
 		mayUseBundles := len(c.client.opts.Names) > 0 && !c.client.opts.ChecksLogs
 		if len(log.pieces) == 0 && mayUseBundles {
 			bundled[node] = c.readBundles(l, all)
@@ -119,12 +122,13 @@ func (c *backend) readLogObjects(objects []logObject, bundled map[string][]byte)
 	})
 }
 
-// addCopiedHolds keeps a hold in force although the piece with its line is missing; see auditCopy.createPiece. It appends each
-// hold that only a copy has to the entries of its node. There it comes after all releases of that node, so only a release on
-// the bucket ends it. The hold of a date is also added to logs.entries, where the archive looks for such holds.
+// addCopiedHolds keeps a hold in force although the piece with its line is missing. For that case, each piece with a hold was
+// also uploaded as a copy. A hold that only a copy has is appended to the entries of its node. There it comes after all
+// releases of that node, so only a release on the bucket ends it. The hold of a date is also added to logs.entries, where the
+// archive looks for such holds.
 func (c *backend) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
 	contents, err := c.readLogObjects(logs.copies, nil)
-	logged := map[string]bool{} // A line has the hash of the one before, so that identifies it.
+	logged := map[string]bool{} // A line is identified by Prev, the hash of the line before it, and by its event.
 	for _, e := range logs.entries {
 		logged[e.Prev+string(e.Event)] = true
 	}
@@ -163,7 +167,8 @@ func (c *backend) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []
 	defer c.mu.Unlock()
 	for _, node := range slices.Sorted(maps.Keys(c.logs.nodes)) {
 		log := c.logs.nodes[node]
-		for _, b := range log.breaks { // Its node may have settled it, or a repair of the bucket.
+		for _, b := range log.breaks {
+			// A break may have been settled by its node, or by a repair of the bucket, which uses another ID for it.
 			b.Acknowledged = log.Settled.Has(b.ID) || c.logs.settled.Has(log.idInBucket(b.ID))
 			breaks = append(breaks, b)
 		}
@@ -200,7 +205,7 @@ func (c *backend) audit(e store.AuditEntry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	entries := []store.AuditEntry{e}
-	if l.lines == nil {
+	if isFirst := l.lines == nil; isFirst {
 		entries = []store.AuditEntry{{Event: history.AuditCreated, Time: e.Time, Node: e.Node}, e}
 	}
 	for _, entry := range entries {

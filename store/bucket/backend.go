@@ -24,8 +24,9 @@ import (
 )
 
 const (
-	// The bucket is listed at most this often, and for at most a tenth of the time.
-	listEvery = 2 * time.Second
+	// The pause between two listings is listEvery, plus pauseFactor times the duration of the last one.
+	listEvery   = 2 * time.Second
+	pauseFactor = 10
 
 	parallelReads = 32
 )
@@ -46,19 +47,19 @@ type backend struct {
 	views    *store.Registry // of archive
 	client   *client
 	bucket   *s3.Bucket
-	onlyNode string // the ID of the one node that is shown, or "" for all
-	own      ownLog
+	onlyNode string    // the ID of the one node that is shown, or "" for all
+	own      ownLog    // the audit log of what this process does to the bucket
 	cleanUp  sync.Once // the first deletion of a prune also aborts abandoned uploads
 
 	mu        sync.Mutex                // held during a refresh; it guards the rest
 	next      time.Time                 // the earliest time of the next listing
 	err       error                     // the result of the last listing
 	seals     map[s3.Object]*sealObject // the seals that were read; nil for a damaged one
-	groupings map[store.Ref]grouping    // by channel and session, with the take 0
-	shown     map[*store.View]take
+	groupings map[store.Ref]grouping    // how the nodes' copies form recordings; by channel and session (Take is 0)
+	shown     map[*store.View]take      // the copies that each View consists of
 	logs      auditLogs
 	checked   *checkedListing // the last listing
-	scope     scope           // the sessions that it hides
+	scope     scope           // the sessions that are hidden, because Options.Names do not select them
 }
 
 // openBackend opens s3://BUCKET/PREFIX, which may end with the ID of a node.
@@ -103,6 +104,7 @@ func (c *backend) Load(_ []*store.View, check store.Check) (store.Shared, error)
 	defer c.mu.Unlock()
 	shared := c.checked.shared
 	shared.Hidden = c.scope
+	// Only those recordings are reported as awaited that have no View yet. A View says itself that it is pending.
 	isShown := func(a store.Awaited) bool { return c.groupings[nameOf(a.Ref)].takes != nil }
 	shared.Awaited = slices.DeleteFunc(slices.Clone(shared.Awaited), isShown)
 	absent := c.absentStatements()
@@ -123,9 +125,10 @@ func (c *backend) refresh() error {
 	isFirst := c.checked.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	hasReadAllSeals := isFirst && len(c.scope) == 0 // That took long, but says nothing about the cost of later listings.
+	// A first listing that hides nothing reads all seals. That takes long, but says nothing about the cost of later ones.
+	hasReadAllSeals := isFirst && len(c.scope) == 0
 	if c.err == nil && !hasReadAllSeals {
-		c.next = c.next.Add(10 * time.Since(began))
+		c.next = c.next.Add(pauseFactor * time.Since(began))
 	}
 	return c.err
 }
@@ -141,7 +144,7 @@ func (c *backend) refreshNow() error {
 // listing may catch an upload or a prune halfway.
 func (c *backend) read() error {
 	s, err := c.list(c.checked)
-	if err == nil && s.isUnsure {
+	if err == nil && s.isUnsure { // It has a difference that the previous listing did not have.
 		s, err = c.list(s)
 	}
 	if err != nil {
@@ -164,7 +167,7 @@ func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 	if err := c.checkFormats(l, nodes); err != nil {
 		return nil, err
 	}
-	if err := c.readAudit(l); err != nil { // The holds of other nodes apply too.
+	if err := c.readAudit(l); err != nil { // It reads the logs of hidden nodes too, because their holds apply.
 		return nil, err
 	}
 	return c.compareInScope(l, previous, map[string]bool{})
@@ -178,20 +181,21 @@ func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 func (c *backend) compareInScope(l listing, previous *checkedListing, void map[string]bool) (*checkedListing, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
-	parts := c.partsIn(keys)
+	parts := c.partsIn(keys) // A part is one node's copy of one recording.
 	c.scope = c.scopeOf(parts, void)
 	maps.DeleteFunc(parts, func(_ string, p *part) bool { return !c.scope.shows(p.ref) })
 	keys = slices.DeleteFunc(keys, func(key string) bool { return !c.scope.shows(segments[key].ref) })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
-	s, known := c.compare(l, parts, previous), len(void)
+	s := c.compare(l, parts, previous)
+	voidBefore := len(void)
 	for _, p := range s.parts {
 		if p.facts().Provenance.IsVoid() {
 			void[p.dir] = true
 		}
 	}
-	if len(void) > known {
+	if len(void) > voidBefore {
 		return c.compareInScope(l, previous, void)
 	}
 	return s, nil
@@ -243,7 +247,7 @@ func (c *backend) segmentsIn(l listing) map[string]parsedKey {
 
 func (c *backend) shows(node string) bool { return c.onlyNode == "" || node == c.onlyNode }
 
-// inParallel hides the latency of requests.
+// inParallel calls do for 0..n-1, several at a time, which hides the latency of requests. It returns the first error.
 func inParallel(n int, do func(i int) error) error {
 	var g errgroup.Group
 	g.SetLimit(parallelReads)
@@ -302,7 +306,7 @@ func (c *client) sealWithin(b *s3.Bucket, versions []s3.Object) (*sealObject, er
 		upload := withObject(history.Upload{URL: b.URL("")}, table)
 		seal, err := segment.ReadSeal(func() (vfs.File, error) { return c.Open(upload) })
 		if errors.Is(err, store.ErrUnavailable) {
-			return nil, err
+			return nil, err // The bucket cannot be reached, which says nothing about this version.
 		}
 		if err == nil {
 			return &sealObject{Info: segment.Info{Summary: seal.Summary, Size: table.Size}}, nil

@@ -18,6 +18,7 @@ import (
 // A bundle is only a cache, and is never trusted. Its bytes stand in for a piece only if their MD5 equals the ETag that the
 // listing shows for that piece. If a bundle is missing or wrong, the reader fetches the pieces.
 
+// smallestBundle is in bytes. A shorter rest of the log is read from its pieces.
 const smallestBundle = 4 << 10
 
 // A bundle is a range of bytes in an audit log.
@@ -42,19 +43,20 @@ func bundlesOf(logSize int64) (list []bundle) {
 // createBundles uploads the bundles that a log needs since it has grown from an earlier size.
 func (c *auditCopy) createBundles(ctx context.Context, log io.ReaderAt, before int64) {
 	for _, b := range bundlesOf(c.end) {
-		if b.offset+b.size > before {
+		if isNew := b.offset+b.size > before; isNew {
 			_ = c.bucket.CreateFrom(ctx, b.key(c.node), io.NewSectionReader(log, b.offset, b.size)) // After an error, readers use the pieces.
 		}
 	}
 }
 
 // readBundles returns the beginning of the log that has these pieces, as far as bundles have it.
-// It returns nil if they would save no request.
+// It returns nil unless they would save more than half of the requests.
 func (c *backend) readBundles(l listing, pieces []logObject) (log []byte) {
 	var size int64
 	for _, p := range pieces {
 		size += p.object.Size
 	}
+	// MaxSmall is the most that is read into memory at once.
 	if size > s3.MaxSmall || len(pieces) <= 2*len(bundlesOf(size)) {
 		return nil
 	}

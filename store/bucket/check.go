@@ -19,13 +19,14 @@ import (
 // after that, unless a prune is logged too.
 //
 // This file only collects the evidence for each part, which is one node's copy of a recording. inventory.Compare has the rules,
-// and a directory uses the same ones.
+// and a directory uses the same ones. Each segment has two objects: its file, and its seal, which describes it and is
+// uploaded last. A fault is settled when a repair has ended it, or a person has accepted it.
 type checkedListing struct {
 	listing listing
 	parts   map[string]*part   // by directory; one without segments is not shown
 	gaps    []logGap           // in the audit logs of the nodes that are shown
 	shared  store.Shared       // the faults and notes that belong to no recording
-	pending map[store.Ref]bool // the sessions with segments that may still arrive; the take is 0
+	pending map[store.Ref]bool // the sessions with segments that may still arrive, by channel and session (Take is 0)
 
 	// A listing takes time, so it may show a later step of an upload or a prune without an
 	// earlier one. Then the bucket is listed again; see inventory.Input.
@@ -54,10 +55,11 @@ func (c *backend) compare(l listing, parts map[string]*part, previous *checkedLi
 		slices.SortFunc(evidence, func(a, b inventory.Evidence) int { return cmp.Compare(a.Number, b.Number) })
 		in := inventory.Input{Ref: p.ref, Terms: inventory.Objects, Recorded: p.recorded, Settled: c.logs.settled, Evidence: evidence}
 		if before := previous.parts[dir]; before != nil {
-			in.Suspects = before.Suspects
+			in.Suspects = before.Suspects // the differences of the previous listing
 		}
 		p.Comparison = inventory.Compare(in)
-		p.findObjects(l, c.seals, log.confirmed[destination{p.ref.String(), c.bucket.URL(p.node)}])
+		confirmedAt := log.confirmed[destination{p.ref.String(), c.bucket.URL(p.node)}]
+		p.findObjects(l, c.seals, confirmedAt)
 		s.add(p)
 	}
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
@@ -66,7 +68,8 @@ func (c *backend) compare(l listing, parts map[string]*part, previous *checkedLi
 		}
 	}
 	for _, g := range s.gaps {
-		s.shared.AddUnassigned(g.Fault, g.log.Settled.Has(g.idOnNode) || c.logs.settled.Has(g.ID))
+		isSettled := g.log.Settled.Has(g.idOnNode) || c.logs.settled.Has(g.ID) // by the node itself, or on the bucket
+		s.shared.AddUnassigned(g.Fault, isSettled)
 	}
 	return s
 }
@@ -98,10 +101,10 @@ func (c *backend) evidenceOfObjects(p *part, l listing) (list []inventory.Eviden
 		k, _ := parseKey(key)
 		e := c.evidenceOf(p, k.number, key)
 		e.HasFile = l[key] != nil
-		e.IsRemoved = e.IsRemoved && !e.HasFile
+		e.IsRemoved = e.IsRemoved && !e.HasFile // A prune is logged before it deletes the file.
 		if seals := l[e.SealFile]; seals != nil {
 			e.Tag = seals[0].ETag // The seal outlasts a prune.
-			e.IsUnderway = false
+			e.IsUnderway = false  // With the seal, the upload is finished.
 			e.Description = c.seals[seals[0]].describing(p, key)
 		}
 		e.IsUnderway = e.IsUnderway && !c.client.opts.UploadsHaveEnded
@@ -140,20 +143,23 @@ func (c *backend) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 	log := c.logs.of(p.node)
 	for number, logged := range p.recorded.Segments {
 		e := c.evidenceOf(p, number, segmentKey(p.dir, number, logged.Bounds))
-		// The node may have deleted its file before it began to use this bucket.
+		// A segment before the first one here may lie in a bucket that the node has used earlier. The node may have deleted
+		// its local file before it began to use this one.
 		isLeading := len(present) > 0 && number < present[0].Number
-		isInEarlierBucket := isLeading && p.recorded.IsUploaded(number, "") && log.Targets[c.bucket.URL(p.node)]
+		const anyBucket = ""
+		isInEarlierBucket := isLeading && p.recorded.IsUploaded(number, anyBucket) && log.Targets[c.bucket.URL(p.node)]
 		switch {
 		case hasNumber(present, number):
 			continue
-		case e.IsRemoved || !e.IsUnderway: // It was pruned here, or its upload was confirmed.
+		case e.IsRemoved || !e.IsUnderway:
+			// It was pruned here, or its upload was confirmed. The evidence is right as it is.
 		case hashes[logged.SHA256] || log.IsPatch: // The node has uploaded it under an earlier ID, or a repair was killed.
 			continue
 		case log.Settled.Has(inventory.ChangeID(logged.SHA256, "")): // The node has lost it before its upload, and a repair has dealt with that.
 			continue
 		case p.recorded.Pruned[number] && len(present) == 0: // The node has pruned it, and has uploaded nothing of the recording.
 			continue
-		default:
+		default: // It was never uploaded here. It is awaited, unless the node no longer has it.
 			e.IsRemoved = p.recorded.Pruned[number] || isInEarlierBucket
 			e.IsUnderway = !c.client.opts.UploadsHaveEnded
 		}
@@ -189,7 +195,7 @@ func withSession(faults []store.Fault, name string) []store.Fault {
 	return faults
 }
 
-// sessions groups the parts that may be one take. Each group is listed under one of its names, with the take 0.
+// sessions groups the parts that may be copies of one recording. Each group is listed under one of its session names.
 func (s *checkedListing) sessions() map[store.Ref][]*part {
 	var shown []*part
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
@@ -197,6 +203,7 @@ func (s *checkedListing) sessions() map[store.Ref][]*part {
 			shown = append(shown, p)
 		}
 	}
+	// Only a dated feed, which sends no session names, can have several names for one session.
 	aliases := aliasesOf(slices.DeleteFunc(slices.Clone(shown), func(p *part) bool { return !feed.IsDated(p.facts().Feed) }))
 	sessions := map[store.Ref][]*part{}
 	for _, p := range shown {

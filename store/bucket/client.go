@@ -30,7 +30,7 @@ type client struct {
 	cache  *s3.Cache
 
 	buckets  sync.Map // from a URL to its *s3.Bucket
-	rejected sync.Map // from a history.Upload to the time at which its object failed transfer.readBack
+	rejected sync.Map // from a history.Upload to the time at which its object was read back, and found damaged
 }
 
 func newClient(o Options) *client {
@@ -71,6 +71,7 @@ func (c *client) bucket(url string) (*s3.Bucket, error) {
 	return known.(*s3.Bucket), nil
 }
 
+// protection returns the object lock and the encryption that new objects get.
 func (c *client) protection() s3.Protection {
 	o := c.tuned.Load()
 	return s3.Protection{Lock: o.ObjectLock, Encryption: o.Encryption}
@@ -84,7 +85,7 @@ func Tune(a *store.Archive, o Options) {
 	c.tuned.Store(&o)
 	c.cache.Resize(o.CacheSize)
 	for _, b := range c.buckets.Range {
-		_ = b.(*s3.Bucket).Protect(c.protection())
+		_ = b.(*s3.Bucket).Protect(c.protection()) // The caller has checked the encryption.
 	}
 }
 
@@ -115,13 +116,14 @@ func (c *client) Open(u history.Upload) (vfs.File, error) {
 	return objectFile{content: content}, err
 }
 
+// Forget removes an object from the cache.
 func (c *client) Forget(u history.Upload) {
-	if b, err := c.bucket(u.URL); err == nil { // The next read reports an error.
+	if b, err := c.bucket(u.URL); err == nil { // Otherwise the next read reports the error.
 		b.Forget(objectOf(u))
 	}
 }
 
-// Pruned reports whether a prune of the bucket has left its note for a segment.
+// Pruned reports whether a segment was deleted from the bucket on purpose. A prune leaves a small object that says so.
 func (c *client) Pruned(u history.Upload) (bool, error) {
 	b, err := c.bucket(u.URL)
 	if err != nil {
@@ -140,11 +142,14 @@ func (c *client) Secure(ctx context.Context, f store.File) error {
 	return err
 }
 
-// abortUploads removes the unfinished uploads of segments below a prefix that have
-// reached an age. A failure costs only space, so it stops nothing.
+// anyAge makes abortUploads remove all unfinished uploads, whatever the clock of the object store says.
+const anyAge = 0
+
+// abortUploads removes the unfinished multipart uploads of segments below a prefix that have reached an age. A failure costs
+// only space, so it stops nothing.
 func (c *client) abortUploads(ctx context.Context, b *s3.Bucket, prefix string, age time.Duration) {
 	err := b.AbortUploads(ctx, prefix, func(key string, began time.Time) bool {
-		return keyPattern.MatchString(key) && (age == 0 || time.Since(began) >= age)
+		return keyPattern.MatchString(key) && (age == anyAge || time.Since(began) >= age)
 	})
 	if err != nil && ctx.Err() == nil {
 		c.opts.Log.Warn("unfinished uploads may remain in the bucket", "err", err)

@@ -18,14 +18,14 @@ import (
 //
 // Confirmations are batched, so that a long backlog adds few lines to the audit log.
 
-// During a long pass, the uploads are confirmed at this interval.
+// While a long backlog is sent, the uploads are confirmed at this interval.
 const confirmEvery = 10 * time.Second
 
 // dueSegments returns the names of the segments that may be uploaded now. The audit log must have a segment before the bucket
 // does, or readers would take it for a foreign one. A journal is removed only after its seal is logged, so a segment is due
 // once its journal is gone.
 func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
-	dir, _ := a.Disk()
+	dir, _ := a.Disk() // Only a directory has an uploader.
 	due := map[string]bool{}
 	for f := range filesOf(a) {
 		if u.awaitsUpload(f) && dir.Missing(disk.JournalName(f.Number)) {
@@ -50,7 +50,9 @@ func (u *uploader) uploadSegments(ctx context.Context, a *store.Archive, due map
 		}
 		t, err := u.send(ctx, f)
 		if err != nil {
-			return errors.Is(err, store.ErrUnavailable) || errors.Is(err, errOtherSegment), err
+			// The later segments would fail too if the bucket is down, or has another history of this node (diverged.go).
+			stop = errors.Is(err, store.ErrUnavailable) || errors.Is(err, errOtherSegment)
+			return stop, err
 		}
 		m.Add(uint64(f.Size))
 		sent = append(sent, t)
@@ -85,9 +87,9 @@ func (u *uploader) confirm(a *store.Archive, sent []*transfer) (failure error) {
 		return err
 	}
 	for _, t := range sent {
-		err := noteUpload(t.file, t.upload)
+		err := noteUpload(t.file, t.upload) // in the manifest
 		if err == nil {
-			u.lostByBucket.Delete(t.file.Name)
+			u.lostByBucket.Delete(t.file.Name) // If the bucket had lost this segment, it has it again.
 		}
 		if failure == nil {
 			failure = err

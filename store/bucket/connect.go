@@ -26,8 +26,8 @@ func Probe(ctx context.Context, a *store.Archive) error {
 		return err
 	}
 	return u.inTurn(ctx, func() error {
-		// A store may keep an object whose write has failed. A second write then succeeds
-		// without an effect, so a failure of the uploader counts too.
+		// The uploader in the background may have announced the node already, and failed. The object store may have kept that
+		// object all the same, and a second attempt would then succeed without writing. So the earlier error counts.
 		if u.announceErr != nil {
 			return u.announceErr
 		}
@@ -73,10 +73,11 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.audit = auditCopy{bucket: b, node: node}
 	u.statements = statementCopy{bucket: b, node: node, done: map[string]bool{}}
 	if len(logObjectsIn(l)) == 0 {
+		// The bucket is new to this node. An entry without segments records that the node now uploads there.
 		_ = u.logUploads(a, nil) // A failure does no harm: the entry for the first segments names the bucket too.
 	}
 	u.findLost(a, l)
-	u.client.abortUploads(ctx, b, node+"/", 0)
+	u.client.abortUploads(ctx, b, node+"/", anyAge) // An earlier process may have left some unfinished.
 	return nil
 }
 
@@ -88,7 +89,8 @@ func loadIncomplete(a *store.Archive, l listing) error {
 		k, _ := parseKey(key) // Other keys name no recording.
 		objects[k.ref]++
 	}
-	lacksObject := func(x *store.CachedInfo) bool { return objects[x.Ref()] != 2*x.Sealed }
+	const objectsPerSegment = 2
+	lacksObject := func(x *store.CachedInfo) bool { return objects[x.Ref()] != objectsPerSegment*x.Sealed }
 	_, err := a.Load(store.Query{NeedsView: lacksObject, Check: store.FilesOnly})
 	return err
 }
@@ -97,16 +99,20 @@ func loadIncomplete(a *store.Archive, l listing) error {
 // have been emptied, or the endpoint or the node's ID may have changed.
 func (u *uploader) findLost(a *store.Archive, l listing) {
 	for f := range filesOf(a) {
-		if !u.isInTarget(f) {
+		if !u.isInTarget(f) { // Its manifest does not say that it is in this bucket.
 			continue
 		}
 		key := f.Upload.Key
 		switch {
 		case isPruned(l, key):
+			// It was deleted on purpose.
 		case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
+			// Both its objects are there.
 		case f.State == store.Moved:
-			u.client.Forget(*f.Upload) // No local copy is left. The cache would hide that loss from an import.
+			// It is lost, and no local file is left to upload. A cached copy would hide that from an import that could replace it.
+			u.client.Forget(*f.Upload)
 		default:
+			// The uploader looks up both the file and its recording in this set.
 			u.lostByBucket.Store(f.Name, true)
 			u.lostByBucket.Store(f.View.Ref(), true)
 		}

@@ -32,16 +32,17 @@ type numberedObject struct {
 	number uint64
 }
 
-// lastFindings has the newest findings in the directory of each part.
+// lastFindings has the newest findings in the directory of each part, which is one node's copy of a recording.
 type lastFindings map[string]numberedObject
 
 func findingsIn(l listing) lastFindings {
 	last := lastFindings{}
 	for key, versions := range l {
 		if m := foundPattern.FindStringSubmatch(key); m != nil {
+			dir := m[1]
 			number, _ := strconv.ParseUint(m[2], 10, 64) // The pattern limits the digits.
-			if number > last[m[1]].number {
-				last[m[1]] = numberedObject{versions[0], number}
+			if number > last[dir].number {
+				last[dir] = numberedObject{versions[0], number}
 			}
 		}
 	}
@@ -63,10 +64,11 @@ func (l lastFindings) of(parts []*part) (last numberedObject) {
 // joined recording, and another node may have intact copies of the damaged messages.
 func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 	parts := c.partsOf(v)
-	if parts == nil || c.onlyNode != "" {
+	isReplaced := parts == nil // A refresh has given the recording another View.
+	if isReplaced || c.onlyNode != "" {
 		return nil
 	}
-	existing := listing{}
+	existing := listing{} // It is listed afresh, because another machine may have used the next number.
 	for _, p := range parts {
 		l, err := c.bucket.List(c.client.ctx, p.dir+"/"+foundPrefix)
 		if err != nil {
@@ -86,13 +88,14 @@ func (c *backend) storeFindings(v *store.View, found *history.Found) error {
 // addFindings reads the findings of a recording into s. A damaged object counts as empty, so the next verification stores the
 // findings again.
 func (c *backend) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error {
-	if o.Size == 0 || c.onlyNode != "" {
+	hasFindings := o.Size != 0
+	if !hasFindings || c.onlyNode != "" {
 		return nil
 	}
 	content, err := readLines(c.client.ctx, c.bucket, o)
 	var found history.Found
 	if history.Intact(bytes.TrimSpace(content)) && json.Unmarshal(content, &found) == nil {
-		s.Found = withSession(found.Faults, ref.String())
+		s.Found = withSession(found.Faults, ref.String()) // The recording may have had another name when they were stored.
 		s.FoundAt = moldcast.Stamp(o.Stored)
 	}
 	return err

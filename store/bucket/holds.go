@@ -25,13 +25,13 @@ import (
 
 // applyHolds fills holds from the logs of all nodes. For each directory, the latest hold or release counts.
 func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {
-	latest, onBucket := lastHolds{}, lastHolds{}
+	latest, onBucket := lastHolds{}, lastHolds{} // of both origins, and only of commands on the bucket
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
 		for _, e := range logs[node] {
 			ref, _ := store.ParseRef(e.Session)
 			dir := partDir(node, ref)
 			latest.add(cmp.Or(e.File, dir), node, e)
-			onBucket.add(e.File, node, e)
+			onBucket.add(e.File, node, e) // A node's own entry has no File, so it lands under "", which is never looked up.
 		}
 	}
 	for dir, last := range latest {
@@ -59,7 +59,7 @@ func (l lastHolds) add(dir, node string, e store.AuditEntry) {
 	}
 }
 
-// heldByName returns the directories on hold for each channel and session. The take is 0.
+// heldByName returns the directories on hold for each channel and session, by nameOf.
 func heldByName(holds history.Holds) map[store.Ref][]string {
 	held := map[store.Ref][]string{}
 	for _, dir := range slices.Sorted(maps.Keys(holds)) {
@@ -87,7 +87,7 @@ func (c *backend) lenders(ref store.Ref, t take) []string {
 		return nil // The parts of the other nodes are hidden on purpose.
 	}
 	dirs := slices.Clone(c.logs.held[nameOf(ref)])
-	for _, p := range t.parts { // They may have other names; see aliasesOf.
+	for _, p := range t.parts { // Nodes may have given the same session different names; see aliasesOf.
 		dirs = append(dirs, c.logs.held[nameOf(p.ref)]...)
 	}
 	slices.Sort(dirs)
@@ -101,7 +101,7 @@ func (c *backend) firstHold(dirs []string) (hold *store.Hold) {
 	return hold
 }
 
-// nameOf returns the channel and the session without the take.
+// nameOf returns the channel and the session without the take, which is the number that tells recordings of one session apart.
 func nameOf(r store.Ref) store.Ref { return store.Ref{Channel: r.Channel, Session: r.Session} }
 
 func dirsOf(parts []*part) (dirs []string) {
@@ -111,8 +111,8 @@ func dirsOf(parts []*part) (dirs []string) {
 	return dirs
 }
 
-// readNewHolds refreshes the backend at once if a hold has arrived since the last listing. Each hold adds an object to the
-// folder of copies, so the check lists only that folder. A whole listing may cost thousands of requests.
+// readNewHolds refreshes the backend at once if a hold has arrived since the last listing. The log lines with a hold are
+// also copied to holdsFolder, so the check lists only that folder. A whole listing may cost thousands of requests.
 func (c *backend) readNewHolds(ctx context.Context) error {
 	l, err := c.bucket.List(ctx, holdsFolder+"/")
 	if err != nil {
@@ -132,7 +132,7 @@ func (c *backend) readNewHolds(ctx context.Context) error {
 func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	on := e.Event == history.AuditHold
 	dirs := dirsOf(c.partsOf(v))
-	if !on && v.Protection().Borrowed {
+	if !on && v.Protection().Borrowed { // A borrowed hold is released at its lenders.
 		dirs, err = c.unshownLenders(v)
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ func (c *backend) setHold(v *store.View, e store.AuditEntry) (err error) {
 	for f := range v.Files() {
 		objects = append(objects, heldObjects(*f.Upload)...)
 	}
-	// The objects come first, so that the command can be repeated after an error.
+	// The object store's own legal hold is changed before the audit log, so that the command can be repeated after an error.
 	if err := c.bucket.SetLegalHold(c.client.ctx, on, objects...); err != nil {
 		return err
 	}

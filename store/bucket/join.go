@@ -34,7 +34,7 @@ type take struct {
 // A grouping says how the parts of one session form takes. It is kept while they do not
 // change, because making it may read segments.
 type grouping struct {
-	fingerprint string
+	fingerprint string                 // of the parts from which it was made
 	takes       map[store.Ref][]string // the directories of the parts of each take, by rank
 	differs     map[string][]string    // for each directory, those that are proved to be other takes
 }
@@ -48,7 +48,8 @@ func (c *backend) show() error {
 	}
 	for v, earlier := range c.shown {
 		dirs := dirsOf(takes[v.Ref()].parts)
-		if !slices.Equal(dirsOf(earlier.parts), dirs[:min(len(dirs), len(earlier.parts))]) {
+		hasOnlyGrown := slices.Equal(dirsOf(earlier.parts), dirs[:min(len(dirs), len(earlier.parts))])
+		if !hasOnlyGrown {
 			c.views.Hide(v)
 			delete(c.shown, v)
 		}
@@ -112,8 +113,9 @@ func (c *backend) join(all []*part, earlier grouping) (grouping, error) {
 	// so that it does not look like another take.
 	parts := slices.DeleteFunc(slices.Clone(all), func(p *part) bool {
 		replaces := func(o *part) bool {
+			// A repair uploads a part that only patches holes. Neither that nor the part that it patches replaces the other.
 			isOtherCopy := o.node != p.node && o.patches() == nil && !slices.Contains(p.patches(), o.dir)
-			isOfSession := o.ref.Session == p.ref.Session || o.runsBeside(p)
+			isOfSession := o.ref.Session == p.ref.Session || o.runsBeside(p) // It has the same name, or the same time.
 			return isOtherCopy && isOfSession && o.hasObject()
 		}
 		return p.pruned() && p.Faults == nil && slices.ContainsFunc(all, replaces)
@@ -145,7 +147,8 @@ type candidate struct {
 	label int // candidates with the same label are one take
 }
 
-// A pair is the comparison of two candidates.
+// A pair is the comparison of two candidates. The agreement is Different, Incomparable, or else the sequence up to which
+// they are known to be equal. So a higher one is a better match.
 type pair struct {
 	x, y      *candidate
 	agreement compare.Agreement
@@ -159,15 +162,18 @@ func (p pair) labels() [2]int { return [2]int{min(p.x.label, p.y.label), max(p.x
 func (p pair) mayBeOfTwoDays() bool {
 	switch {
 	case p.agreement == compare.Different, p.agreement.IsBeyondBeginning():
-		return false
-	case p.agreement == compare.Incomparable:
+		return false // The messages decide: they differ, or are equal too far into the session for a coincidence.
+	case p.agreement == compare.Incomparable: // They have no message in common.
 		a, b := p.x.view.PacketTimes(), p.y.view.PacketTimes()
-		if a.From == 0 || b.From == 0 { // A node with a new ID may upload only the last notes of a take. Its name then shows the day.
+		// A part has no times if a node with a new ID has uploaded only the last notes of a take. Its name then shows the day.
+		if a.From == 0 || b.From == 0 {
 			return p.x.part.ref.Session != p.y.part.ref.Session
 		}
-		return time.Duration(-a.Overlap(b)) >= moldcast.NewDay
+		pause := time.Duration(-a.Overlap(b)) // A negative overlap is the time between them.
+		return pause >= moldcast.NewDay
 	}
-	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime) // Two days may begin alike.
+	// Only their beginnings are known to be equal, and the sessions of two days may begin alike.
+	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime)
 }
 
 // group compares each part with each other one, and returns them as candidates with their final labels. It enters the pairs
@@ -223,17 +229,17 @@ func (c *backend) agree(x, y *candidate) (compare.Agreement, error) {
 	a, b := x.part, y.part
 	_, headOfA := x.view.Bounds()
 	_, headOfB := y.view.Bounds()
-	tail := a.sealedTail(headOfA)
+	tail := a.sealedTail(headOfA) // the hash of its last messages, which the node has put into a seal
 	switch {
 	case a.node == b.node:
 		return compare.Different, nil // The node has decided that they are two takes.
 	case slices.Contains(a.patches(), b.dir) || slices.Contains(b.patches(), a.dir):
-		return compare.Agreement(ledger.MaxSeq), nil // The repair has compared its source.
+		return compare.Agreement(ledger.MaxSeq), nil // One is a repair of the other, and that repair has compared them.
 	case !a.hasSeal() || !b.hasSeal():
 		return compare.Incomparable, nil // Even the feed is unknown.
 	}
-	hasEqualWindow := tail != "" && tail == b.sealedTail(headOfB)
-	if hasEqualWindow && compare.WindowDecides(x.view, y.view) {
+	haveEqualTails := tail != "" && tail == b.sealedTail(headOfB)
+	if haveEqualTails && compare.WindowDecides(x.view, y.view) {
 		return compare.Agreement(headOfA), nil
 	}
 	return compare.Agree(c.client.ctx, x.view, y.view)

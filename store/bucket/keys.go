@@ -38,7 +38,9 @@ const (
 
 var (
 	nodePattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/([^/]+/[^/]+)/(\d{1,18})-\d+-\d+\.(?:seal|sst|removed)$`)
+
+	// keyPattern matches the objects of a segment. Its groups are the node, the recording and the number.
+	keyPattern = regexp.MustCompile(`^([0-9a-f]{32})/([^/]+/[^/]+)/(\d{1,18})-\d+-\d+\.(?:seal|sst|removed)$`)
 
 	statementPattern = regexp.MustCompile(`^([0-9a-f]{32})/` + disk.EvidenceDir + `/([^/]+)$`)
 
@@ -111,8 +113,11 @@ func (s logObject) end() int64 { return s.offset + s.object.Size }
 func logObjectsIn(l listing) (objects []logObject) {
 	for key, versions := range l {
 		if m := logObjectPattern.FindStringSubmatch(key); m != nil {
-			offset, _ := strconv.ParseInt(m[2]+m[4], 10, 64) // The pattern limits the digits.
-			objects = append(objects, logObject{object: versions[0], node: m[1] + m[3], offset: offset, isCopy: m[3] != ""})
+			// The groups 1 and 2 are those of a piece, and 3 and 4 those of a copy. The other two are empty.
+			node, digits := m[1]+m[3], m[2]+m[4]
+			isCopy := m[3] != ""
+			offset, _ := strconv.ParseInt(digits, 10, 64) // The pattern limits the digits.
+			objects = append(objects, logObject{object: versions[0], node: node, offset: offset, isCopy: isCopy})
 		}
 	}
 	slices.SortFunc(objects, func(a, b logObject) int { return strings.Compare(a.object.Key, b.object.Key) })
@@ -122,8 +127,8 @@ func logObjectsIn(l listing) (objects []logObject) {
 // A listing has the versions of each key, oldest first.
 type listing = map[string][]s3.Object
 
-// isPruned tells a node whether a segment was deleted on purpose. The note alone proves
-// nothing, because it is written before the deletion.
+// isPruned reports whether a segment was deleted on purpose: its file is missing, and it has the note ".removed". That note
+// alone proves nothing, because it is written before the deletion.
 func isPruned(l listing, key string) bool {
 	return l[key] == nil && l[sibling(key, removedSuffix)] != nil
 }
@@ -151,10 +156,13 @@ type sealObject struct {
 	Patches []string `json:"patches,omitempty"` // for a repair: the directories whose holes it fills; see OpenPatch
 }
 
-// describing returns the description in a seal, if the seal belongs to the segment with this key in the part p. It returns nil
-// for a seal that was moved or copied there, and for a nil seal.
+// describing returns the description in a seal, if the seal belongs to the segment with this key in the part p (one node's
+// copy of a recording). It returns nil for a seal that was moved or copied there, and for a nil seal.
 func (s *sealObject) describing(p *part, key string) *segment.Info {
-	if s == nil || s.IsLost() || s.Recording != p.ref.String() || segmentKey(p.dir, s.Number, s.Bounds) != key {
+	if s == nil || s.IsLost() { // The node itself had no description of a lost segment to upload.
+		return nil
+	}
+	if s.Recording != p.ref.String() || segmentKey(p.dir, s.Number, s.Bounds) != key {
 		return nil
 	}
 	return &s.Info

@@ -20,7 +20,7 @@ type nodeLog struct {
 	node    string
 	pieces  []logObject        // those that were read so far, in order
 	entries []store.AuditEntry // the intact ones, in order
-	breaks  []store.Break
+	breaks  []store.Break      // the places at which the hash chain is interrupted
 	chain   history.Chain
 	newest  int64 // the latest time at which the store has received one of the pieces
 
@@ -50,8 +50,10 @@ func (l *nodeLog) add(piece logObject, content []byte) {
 	for _, b := range l.chain.Breaks[breaks:] {
 		l.addBreak(b, piece)
 	}
-	// A piece has whole lines, and at least one. So it never ends with an unfinished append.
-	if l.chain.Offset-offset != max(piece.object.Size, 1) {
+	// A local log may end with an unfinished line, but a piece has whole lines, and at least one. So it is damaged if some of
+	// its bytes were not parsed, or if it is empty.
+	parsed := l.chain.Offset - offset
+	if parsed != max(piece.object.Size, 1) {
 		l.addBreak(store.Break{Line: l.chain.Position().Line + 1, Problem: "is damaged"}, piece)
 	}
 }
@@ -67,15 +69,17 @@ func (l *nodeLog) addConfirmation(e store.AuditEntry, stored int64) {
 
 func (l *nodeLog) addBreak(b store.Break, piece logObject) {
 	b.Problem = fmt.Sprintf("of node %s %s (%s)", l.node, b.Problem, piece.object.Key)
-	b.At = l.newest // An earlier piece that was uploaded again has a later time, but precedes the break.
+	// The position must not lie before any earlier entry, and an earlier piece has a later time if it was uploaded again.
+	b.At = l.newest
 	if b.ID == "" { // Audit logs store this ID, so its text must not change.
 		b.ID = history.HashOf(fmt.Appendf(nil, "line %d of node %s is damaged (%s)", b.Line, l.node, piece.object.Key))
 	}
 	l.breaks = append(l.breaks, b)
 }
 
-// A logGap is a place at which the log of a node has lost entries. The node may settle it in its own log, or a repair may
-// settle it on the bucket, and the two use different IDs. The embedded Gap has the ID for the bucket.
+// A logGap is a place at which the log of a node has lost entries. It is a fault until an entry settles it, which means that
+// it was repaired or accepted. That entry may be in the log of the node, or in that of a repair of the bucket, and the two name
+// the gap by different IDs. The embedded Gap has the ID for the bucket.
 type logGap struct {
 	inventory.Gap
 	log      *nodeLog
@@ -87,7 +91,7 @@ func (l *nodeLog) gaps() (gaps []logGap) {
 	for _, g := range l.Gaps(l.breaks) {
 		idOnNode := g.ID
 		g.ID = l.idInBucket(g.ID)
-		if g.Kind == inventory.LostBeginning {
+		if g.Kind == inventory.LostBeginning { // The fault names the missing first piece, instead of a local file.
 			g.Fault = inventory.Objects.Fault(g.Kind, auditKey(l.node, 0))
 		}
 		gaps = append(gaps, logGap{g, l, idOnNode})

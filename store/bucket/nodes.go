@@ -28,7 +28,7 @@ type Node struct {
 
 	backend *backend
 	listing listing
-	pruned  map[string]bool
+	pruned  map[string]bool // the keys of the segments that a prune of the bucket has deleted
 }
 
 // Nodes lists the archives that have uploaded to a bucket. It leaves out the IDs under which a repair, a hold or a prune has
@@ -44,7 +44,7 @@ func Nodes(a *store.Archive) (nodes []Node) {
 	for _, id := range nodesIn(l) {
 		log := c.logs.of(id)
 		hasRecorded := log.LastJournal() > 0 || l[id+"/"+disk.IdentityFile] != nil
-		if log.IsPatch || !hasRecorded {
+		if isRepair := log.IsPatch; isRepair || !hasRecorded {
 			continue
 		}
 		n := Node{ID: id, URL: c.bucket.URL(id), IsNamed: id == c.onlyNode, backend: c, listing: l, pruned: c.logs.pruned}
@@ -57,8 +57,9 @@ func Nodes(a *store.Archive) (nodes []Node) {
 	return nodes
 }
 
-// AuditLog returns the bytes of the log at their offsets. A lost piece becomes one damaged line.
-// The copy of a piece with a hold counts too, because it is uploaded first.
+// AuditLog puts the log together from its pieces, the objects in which it was uploaded. A lost piece becomes one damaged line
+// of the same length, so that all later lines keep their offsets. A piece with a hold has a second copy, which is uploaded
+// first and may be all that exists, so those copies are used too.
 func (n Node) AuditLog() (log []byte, err error) {
 	objects := slices.DeleteFunc(logObjectsIn(n.listing), func(s logObject) bool { return s.node != n.ID })
 	slices.SortStableFunc(objects, func(a, b logObject) int { return cmp.Compare(a.offset, b.offset) })
@@ -75,7 +76,7 @@ func (n Node) AuditLog() (log []byte, err error) {
 			log = append(log, make([]byte, lost-1)...)
 			log = append(log, '\n')
 		}
-		known := min(len(log)-int(s.offset), len(contents[i]))
+		known := min(len(log)-int(s.offset), len(contents[i])) // A piece and its copy overlap.
 		log = append(log, contents[i][known:]...)
 	}
 	return log, nil
@@ -97,11 +98,12 @@ type Segment struct {
 	Ref      store.Ref
 	Info     *segment.Info // without a hash if it has no intact seal object
 	Upload   history.Upload
-	Open     disk.Opener // nil if the bucket lacks the table
+	Open     disk.Opener // nil if the bucket lacks the file
 	IsPruned bool        // by a prune of the bucket
 }
 
-// Segments lists the segments of the node that have a readable seal, as an object or in their table.
+// Segments lists the segments of the node that have a readable seal (their description), either as an object of its own or
+// inside the segment's file.
 func (n Node) Segments() ([]Segment, error) {
 	var keys []string
 	for key := range n.listing {

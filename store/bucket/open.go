@@ -40,7 +40,8 @@ type Options struct {
 	CacheDir  string
 	CacheSize int64
 
-	// ChecksLogs reads the audit logs, seals and statements from the bucket, because a cache or a bundle would hide their damage.
+	// ChecksLogs reads the audit logs, seals and statements from their own objects. The cache, or an object that repeats
+	// many of them (bundles.go), would hide their damage.
 	ChecksLogs bool
 
 	// UploadsHaveEnded says that no node will finish its uploads. A segment that is in an audit log but not in the bucket
@@ -87,12 +88,12 @@ func Open(name string, o Options) (*store.Archive, error) {
 // the archive is closed.
 func OpenWriter(dir string, o Options) (*store.Archive, error) {
 	return openDirectory(dir, o, func(dir string, local store.Options) (*store.Archive, error) {
-		c := local.Remote.(*client)
+		c := local.Remote.(*client) // openDirectory has set it.
 		if c.uploader == nil {
 			return store.OpenWriter(dir, local)
 		}
 		if _, err := c.bucket(c.opts.URL); err != nil {
-			return nil, err // The environment is wrong, and no retry would help.
+			return nil, err // This makes no request, so the settings are wrong, and no retry would help.
 		}
 		a, err := store.OpenWriter(dir, local)
 		if err == nil {
@@ -132,6 +133,7 @@ func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
 	if err := local.Mkdir(v.Ref().Dir()); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
+	// This entry tells readers of the bucket that the new node is a repair, and not a capture.
 	if err := a.Audit(store.AuditEntry{Event: history.AuditPatch, Session: v.Ref().String()}); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}

@@ -30,12 +30,13 @@ type part struct {
 	recorded  inventory.Recorded // what the audit log of the node says about it
 	times     store.Times        // of its messages, according to that log
 
-	inventory.Comparison
-	segments []listedSegment // for each of Comparison.Segments
-	stored   int64           // when readers could first see the part, by the store's clock; see compareParts
+	inventory.Comparison                 // of its objects with that log
+	segments             []listedSegment // for each of Comparison.Segments
+	stored               int64           // when readers could first see the part, by the store's clock; see compareParts
 }
 
-// listedSegment is a segment with its objects.
+// listedSegment is a segment with its objects: the versions of its file, and its seal, which describes it. If the seal is
+// missing or damaged, Info.IsLost is true, and Info has only what the audit log says.
 type listedSegment struct {
 	inventory.Segment
 	seal     sealObject  // zero if it is lost
@@ -45,12 +46,13 @@ type listedSegment struct {
 // findObjects completes a part after its comparison. confirmed is the time at which the store received
 // the first audit entry about its upload, or 0. That time remains if the seals are lost or uploaded again.
 func (p *part) findObjects(l listing, seals map[s3.Object]*sealObject, confirmed int64) {
-	p.stored = cmp.Or(confirmed, math.MaxInt64)
+	p.stored = cmp.Or(confirmed, math.MaxInt64) // Without any time, the part ranks last.
 	for _, s := range p.Segments {
 		listed := listedSegment{Segment: s, versions: l[s.File]}
-		if versions := l[sibling(s.File, sealSuffix)]; !s.Info.IsLost() {
-			listed.seal = *seals[versions[0]]
-			p.stored = min(p.stored, versions[0].Stored)
+		if hasSeal := !s.Info.IsLost(); hasSeal {
+			oldest := l[sibling(s.File, sealSuffix)][0]
+			listed.seal = *seals[oldest]
+			p.stored = min(p.stored, oldest.Stored)
 		}
 		p.segments = append(p.segments, listed)
 	}
@@ -59,7 +61,7 @@ func (p *part) findObjects(l listing, seals map[s3.Object]*sealObject, confirmed
 // object returns the version that readers use.
 func (s listedSegment) object() s3.Object {
 	if s.versions == nil {
-		return s3.Object{Key: s.File, Size: 1} // A read of one byte shows that it is missing.
+		return s3.Object{Key: s.File, Size: 1} // So a reader tries to fetch one byte, and finds the object missing.
 	}
 	return readersVersion(s.versions, s.Info.Size)
 }
@@ -73,7 +75,7 @@ func (p *part) fingerprint() string {
 	return history.HashOf(text)
 }
 
-// facts returns the newest facts.
+// facts returns the newest facts about the whole recording, such as its feed and its end. Each segment has a copy of them.
 func (p *part) facts() (facts ledger.Facts) {
 	for _, s := range p.segments {
 		if s.Info.Facts != nil {
@@ -101,9 +103,10 @@ func (p *part) hasObject() bool {
 
 // compareParts gives the parts of a session their rank. The first one gets the name, and readers prefer its copy of a message.
 //
-// The first upload wins, because its name may already be in use, such as for a hold. Object lock cannot protect a name against
-// added objects. So the store's clock decides, which no uploader can set. Many stores give only whole seconds, though.
-// Within one second, the earlier seal wins, unless only the other one is recent. So back-dating a seal further is no advantage.
+// The first upload wins, because its name may already be in use, such as for a hold. Somebody who may add objects could try to
+// take that name over, which object lock does not prevent. So the store's clock decides, which no uploader can set. Many stores
+// give only whole seconds, though. Within one second, the part that was sealed earlier wins, unless only the other one was
+// sealed shortly before its upload. So a forged early time is no advantage.
 func compareParts(a, b *part) int {
 	switch {
 	case a.stored != b.stored:
@@ -178,11 +181,13 @@ func (c *backend) sealedOf(parts []*part) store.Sealed {
 			upload := withObject(history.Upload{Number: s.Info.Number, URL: c.bucket.URL("")}, s.object())
 			upload.Stored = moldcast.Stamp(s.object().Stored)
 			f := store.FileOf(s.Segment, &upload)
-			f.Rank = i + 1
+			f.Rank = i + 1 // The rank 0 is for the files of a local directory.
 			f.Label = p.node[:8] + "/" + path.Base(s.File)
 			middle := f.Bounds.From + (f.Bounds.To-f.Bounds.From)/2
 			isCovered := slices.ContainsFunc(covered, func(t ledger.TimedRange) bool { return t.From <= middle && middle <= t.To })
-			f.Spare = (isCovered || i > 0 && middle == 0) && s.seal.Patches == nil
+			isLaterWithoutTimes := i > 0 && middle == 0
+			isRepair := s.seal.Patches != nil // It has only messages that the others lack.
+			f.Spare = (isCovered || isLaterWithoutTimes) && !isRepair
 			sealed.Files = append(sealed.Files, f)
 			whole.Include(f.Bounds)
 		}

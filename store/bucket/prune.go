@@ -27,6 +27,7 @@ func (c *backend) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	for _, o := range listed {
 		switch status, err := c.bucket.Stat(ctx, o); {
 		case disk.NotExist(err):
+			// This version was deleted since the listing.
 		case err != nil || status.Locked != "":
 			return nil, status.Locked, err
 		default:
@@ -36,10 +37,11 @@ func (c *backend) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	return versions, "", nil
 }
 
-// Keeps returns why object lock forbids deleting a segment, or "". Unless this is a dry run, it also reads new holds, which
-// another machine may place at any time. The caller checks the holds afterwards.
+// Keeps returns why object lock forbids deleting a segment, or "". Unless this is a dry run, it also prepares the deletion. It
+// reads new legal holds, which another machine may place at any time, and which the caller checks afterwards. And the first
+// such call removes the abandoned uploads of all nodes, which would otherwise use space forever.
 func (c *backend) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
-	if c.onlyNode != "" {
+	if c.onlyNode != "" { // The URL ends with the ID of one node, so the others are hidden.
 		return "", fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
 	}
 	_, locked, err := c.versionsOf(ctx, f)
@@ -60,12 +62,13 @@ func (c *backend) Remove(ctx context.Context, f store.File, e store.AuditEntry, 
 	if locked != "" {
 		return fmt.Errorf("%s has got a lock during the prune: %s; repeat the command", c.bucket.URL(f.Name), locked)
 	}
-	// The entry comes first, because only that explains the note and the missing object.
+	// The prune is logged first. Without that entry, a reader of the bucket would report the missing segment as lost.
 	if err := c.audit(e); err != nil {
 		return err
 	}
-	// The note is for the node, which does not read the audit logs of others.
 	ctx = context.WithoutCancel(ctx) // Once the prune is logged, an interruption must not leave it half done.
+	// The node that has uploaded the segment does not read the audit logs of others. This note beside the segment tells it
+	// not to upload the segment again.
 	note := fmt.Appendf(nil, "%s by %s: %s\n", e.Time.Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
 	if err := c.bucket.Create(ctx, sibling(f.Name, removedSuffix), note); err != nil {
 		return err

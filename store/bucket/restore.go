@@ -12,7 +12,8 @@ import (
 )
 
 // This file has three small things that concern repairs and restores: the copies of the audit log from which a repair mends
-// damaged lines, the rule that protects restored segments from keep_local, and the origin of a file in a bucket.
+// damaged lines, the rule that keeps the setting keep_local from deleting restored segments, and the test whether a repair
+// has added a file to a bucket.
 
 // AuditCopies lists the pieces of the audit log that the directory a has uploaded to source. The result is empty unless source
 // is a bucket.
@@ -26,7 +27,8 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 		return nil, err
 	}
 	c := clientOf(source)
-	b, err := c.bucket(strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/"+node))
+	withoutNode := strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/"+node)
+	b, err := c.bucket(withoutNode)
 	if err != nil {
 		return nil, err
 	}
@@ -43,11 +45,11 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 
 // restoredFiles finds the segments that a restore has put into a directory.
 //
-// The key keep_local deletes a local file if the bucket has its copy, or has pruned it on purpose. But a user may have restored
-// the file just to undo that prune, and it is then the only copy. So such a file stays.
+// The setting keep_local deletes an old local file if the bucket has its copy, or has deleted (pruned) it on purpose. But a
+// user may have restored the file just to undo that prune, and it is then the only copy. So such a file stays.
 type restoredFiles struct {
 	last   uint64          // the highest journal number at the last restore; later segments were not restored
-	isKept map[string]bool // by name; nil until the audit log is read
+	isKept map[string]bool // the names for which keep has returned true; nil until the audit log is read
 }
 
 // keep reports whether the local file of a segment must stay although the bucket has pruned it. It reads the audit log only
@@ -55,7 +57,8 @@ type restoredFiles struct {
 func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
 	if r.isKept == nil {
 		log := inventory.NewLog()
-		err := new(history.Follower).Read(dir, func() {}, func(e store.AuditEntry, offset int64) {
+		onRestart := func() {} // The log is read only once, so there is nothing to forget.
+		err := new(history.Follower).Read(dir, onRestart, func(e store.AuditEntry, offset int64) {
 			log.Apply(e, offset)
 			if e.Event == history.AuditRestore {
 				r.last = log.LastJournal()
@@ -66,7 +69,7 @@ func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
 		}
 		r.isKept = map[string]bool{}
 	}
-	if f.Number > r.last {
+	if f.Number > r.last { // A segment has the number of its journal.
 		return false, nil
 	}
 	r.isKept[f.Name] = true

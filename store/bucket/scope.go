@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A scope has the sessions that a reader of a bucket leaves out. The take of each key is 0.
+// A scope has the sessions that a reader of a bucket leaves out. Its keys have only the channel and the session (nameOf).
 //
 // Opening a bucket costs one request for the seal of each segment, and after years there are very many. A command that names
 // its recordings (Options.Names) needs only a few of them. The scope hides the others before any seal is read. It may show more
@@ -21,9 +21,9 @@ type scope map[store.Ref]bool
 
 func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
-// scopeOf returns the sessions that no name can mean. For a date it uses the times in the audit logs, so it reads no seal. void
-// has the directories of the parts that belong to no date. If a name selects nothing, scopeOf hides nothing, because that may
-// be the name of a channel.
+// scopeOf returns the sessions that no name can mean. A part is one node's copy of a recording, and void has the directories
+// of those that belong to no date, such as deleted ones. For a date, scopeOf uses the times in the audit logs, so it reads no
+// seal. If a name selects nothing, it hides nothing, because that may be the name of a channel.
 func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	times := map[store.Ref]store.Times{}
 	hidden := scope{}
@@ -32,13 +32,15 @@ func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 		if !void[p.dir] {
 			times[p.onNode()] = p.times
 		}
-		hidden[nameOf(p.ref)] = len(names) > 0
+		hidden[nameOf(p.ref)] = len(names) > 0 // Without names, the caller wants everything.
 	}
-	aliases := aliasesOf(slices.Collect(maps.Values(parts))) // All names of a session are shown together, or some of its holds would be missed.
-	shown := map[store.Ref]bool{}                            // by alias
+	// Nodes may have given one session different names, its aliases. All are shown together, or some holds would be missed.
+	aliases := aliasesOf(slices.Collect(maps.Values(parts)))
+	shown := map[store.Ref]bool{} // by alias
 	for _, name := range names {
 		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
 		if store.MeansTime(name) {
+			// A name such as a date selects the recordings of its period, and their neighbours before and after it.
 			near := store.Near(times, periodOf(name, c.archive.Now()))
 			isSelected = func(p *part) bool { return near[p.onNode()] || void[p.dir] }
 		}
@@ -67,10 +69,15 @@ func periodOf(name string, now time.Time) store.Times {
 	}
 	date, err := time.Parse(time.DateOnly, store.DateIn(name))
 	if err != nil {
+		// A name such as "yesterday" means a recent trading day, and the market may have been closed since.
 		const longestClosure = 14 // days
 		return store.Times{From: moldcast.StampOf(now.AddDate(0, 0, -longestClosure)), To: store.Forever}
 	}
-	return store.Times{From: moldcast.StampOf(date.Add(-38 * time.Hour)), To: moldcast.StampOf(date.Add(36 * time.Hour))}
+	const (
+		before = (24 + 14) * time.Hour // the day before, in the zone that is furthest ahead of UTC
+		after  = (24 + 12) * time.Hour // the day itself, in the zone that is furthest behind
+	)
+	return store.Times{From: moldcast.StampOf(date.Add(-before)), To: moldcast.StampOf(date.Add(after))}
 }
 
 // mayMean reports whether a name may select a recording. It ignores the take, because that is known only after the parts are

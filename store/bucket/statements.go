@@ -55,13 +55,14 @@ func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string
 	}
 	for i, name := range files {
 		versions := l[c.node+"/"+name]
-		isNewest := i >= len(files)-len(statement.Suffixes) // The statements form a hash chain, so the newest stands for all.
+		// A statement has at most one file for each suffix. The statements form a hash chain, so the newest stands for all.
+		isNewest := i >= len(files)-len(statement.Suffixes)
 		if versions != nil && !isNewest {
 			c.done[name] = true
 			continue
 		}
 		err := c.upload(ctx, dir, name, versions)
-		if isOutage(err) {
+		if isOutage(err) { // The bucket cannot be reached, so the other files would fail too.
 			return err
 		}
 		c.done[name] = err == nil
@@ -96,8 +97,8 @@ func (c *statementCopy) upload(ctx context.Context, dir disk.Dir, name string, v
 	return err
 }
 
-// ShowPrunes marks the segments as pruned that a node has moved to its bucket, and that were pruned there. Otherwise the node
-// notices that only when it reads them. It does nothing without Options.URL.
+// ShowPrunes finds the segments that this archive has only in its bucket, and that were deleted (pruned) there, and marks them
+// as pruned. Otherwise the archive notices that only when it reads them. It does nothing without Options.URL.
 func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	u := uploaderOf(a)
 	if u == nil {
@@ -143,8 +144,8 @@ func (c *backend) absentStatements() (notes []store.Fault) {
 	return notes
 }
 
-// Statements implements store.Backend. It fails for a bucket with statements and several nodes. A statement describes the takes
-// and times of one node, which differ from those of the joined recordings.
+// Statements implements store.Backend. It fails for a bucket with statements and several nodes. A statement describes the
+// recordings of one node, whose names and times differ from those that the bucket has joined from all nodes.
 func (c *backend) Statements() (disk.Reader, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,8 +153,9 @@ func (c *backend) Statements() (disk.Reader, error) {
 	signers := map[string]bool{}
 	for key, versions := range c.checked.listing {
 		if m := statementPattern.FindStringSubmatch(key); m != nil && c.shows(m[1]) {
-			signers[m[1]] = true
-			files.objects[m[2]] = versions[0]
+			node, name := m[1], m[2]
+			signers[node] = true
+			files.objects[name] = versions[0] // the oldest version, which object lock protects
 		}
 	}
 	nodes := maps.Clone(signers)

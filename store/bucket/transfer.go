@@ -44,7 +44,7 @@ func (c *client) newTransfer(ctx context.Context, f store.File, u history.Upload
 	t := &transfer{client: c, file: f, open: dir.Opener(f.Name), upload: u}
 	t.bucket, err = c.bucket(u.URL)
 	if err == nil && f.SHA256 == "" { // Its line in the manifest is damaged.
-		t.file.Info = new(*f.Info)
+		t.file.Info = new(*f.Info) // The Info is shared, so only a copy may be changed.
 		t.file.SHA256, _, err = disk.HashFile(ctx, t.open)
 	}
 	return t, err
@@ -68,7 +68,8 @@ func (c *client) secure(ctx context.Context, f store.File) (*transfer, error) {
 // pruned there. It believes the size of an existing object.
 func (t *transfer) send(ctx context.Context) error {
 	key := t.upload.Key
-	l, err := t.bucket.List(ctx, fmt.Sprintf("%s/%06d-", path.Dir(key), t.file.Number))
+	withOurNumber := fmt.Sprintf("%s/%06d-", path.Dir(key), t.file.Number) // the prefix of all objects of such a segment
+	l, err := t.bucket.List(ctx, withOurNumber)
 	if err != nil {
 		return err
 	}
@@ -106,16 +107,17 @@ func withoutOutage(ctx context.Context, err error) error {
 // checkSeals fails with errOtherSegment if the bucket has another segment under our number. That happens after the disk has
 // gone back in time; see diverged.go.
 func (t *transfer) checkSeals(ctx context.Context, l listing) error {
-	tables := map[string]bool{}
+	files := map[string]bool{} // the keys of the segments that have any object
 	for key := range l {
-		tables[sibling(key, disk.SegmentSuffix)] = true
+		files[sibling(key, disk.SegmentSuffix)] = true
 	}
 	readNow := func(o s3.Object) ([]byte, error) { return t.bucket.ReadNow(ctx, o) }
-	for key := range tables {
+	for key := range files {
 		seal, err := t.client.sealOf(t.bucket, l, key, readNow)
 		if err != nil {
 			return withoutOutage(ctx, err)
 		}
+		// The magic is a random number that identifies a segment.
 		if seal != nil && (seal.Magic != t.file.Magic || seal.Totals != t.file.Totals) {
 			return fmt.Errorf("%s %w %d, so both are kept; run `moldtape verify` here and on the bucket", t.bucket.URL(path.Dir(key)), errOtherSegment, t.file.Number)
 		}
@@ -136,14 +138,15 @@ func (t *transfer) sendFile(ctx context.Context, objectExists bool) error {
 			return nil
 		}
 		t.client.opts.Log.Error("a damaged segment is uploaded; run verify and repair", "file", t.file.Name)
-		tag = ""
+		tag = "" // The metadata of the object gets the hash only if the file is intact.
 	}
 	f, err := t.open()
 	if err != nil {
 		return t.unlessLost(err)
 	}
 	defer f.Close()
-	t.client.abortUploads(ctx, t.bucket, t.upload.Key, 0) // MinIO lists unfinished uploads only by their whole key.
+	// An earlier attempt may be unfinished. MinIO lists such uploads only by their whole key, so connect may have missed it.
+	t.client.abortUploads(ctx, t.bucket, t.upload.Key, anyAge)
 	o, err := t.bucket.Put(ctx, s3.Object{Key: t.upload.Key, Size: size}, io.NewSectionReader(f, 0, size), tag)
 	if err != nil {
 		return err
@@ -172,12 +175,13 @@ func (t *transfer) sendSeal(ctx context.Context) error {
 	v := t.file.View
 	seal := sealObject{Info: *t.file.Info, Tail: tailHash(ctx, v, t.file.Bounds.Next)}
 	for _, f := range v.Segments() {
-		if f.Rank > 0 {
+		// The archive of a repair (OpenPatch) begins with the bucket's segments, and the seal names their directories.
+		if isOfBucket := f.Rank > 0; isOfBucket {
 			seal.Patches = append(seal.Patches, path.Dir(f.Name))
 		}
 	}
-	seal.Patches = slices.Compact(seal.Patches) // The segments are sorted by rank.
-	content, _ := json.Marshal(seal)            // It was read from JSON.
+	seal.Patches = slices.Compact(seal.Patches) // The segments of one directory follow each other.
+	content, _ := json.Marshal(seal)            // These values can be encoded, because they were read from JSON.
 	return t.bucket.Create(ctx, sibling(t.upload.Key, sealSuffix), append(history.WithChecksum(content), '\n'))
 }
 
@@ -190,10 +194,11 @@ func (t *transfer) readBack(ctx context.Context) error {
 		return rejection
 	}
 	err := t.compare(ctx)
-	// A new upload helps only without versions. Otherwise readers would still use the oldest version, which is damaged.
+	// A new upload helps only in a bucket without versioning. Otherwise readers would still use the oldest, damaged version.
 	if err == errDiffers && t.upload.Version == "" {
 		t.client.opts.Log.Warn("an uploaded segment is damaged; an intact local copy replaces it", "object", url)
-		if err := t.sendFile(ctx, true); err != nil {
+		const objectExists = true
+		if err := t.sendFile(ctx, objectExists); err != nil {
 			return err
 		}
 		err = t.compare(ctx)
