@@ -19,7 +19,7 @@ func (r *run) replay(ctx context.Context) error {
 		return err
 	}
 	defer a.Close()
-	v, err := a.LoadOne(store.Ref{Channel: "bench", Session: Session, Take: 1}, store.FilesOnly)
+	v, err := a.LoadOne(recording, store.FilesOnly)
 	if err != nil {
 		return err
 	}
