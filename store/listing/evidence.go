@@ -15,8 +15,8 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A collector finds the witnesses of one entry of a list: Recording.Witness and Recording.Relayed. All calls addPackets,
-// addUptimes and finish in this order.
+// A collector finds the witnesses of one entry of a list: Recording.Witness and Recording.Relayed. The function All calls
+// addPackets, addUptimes and finish in this order.
 //
 // A witness says when the capture of a site was running, and which packets it has received next to some instants. Suppose
 // that site A was down from 09:25 to 09:35, across the open. If B was running, and its last packet before 09:30 announces
@@ -32,13 +32,14 @@ type collector struct {
 	sites   map[string]*siteEvidence // by the name of the site
 	offsets []store.Witness          // the measured differences between the clocks of two sites
 
-	// missesHead is true for a node if no packet that it has stored from a line shows the last number of the recording.
+	// missesHead is true for a node if no packet that it has received live, from a multicast line, shows the last number of the
+	// recording.
 	missesHead map[string]bool
 }
 
 func newCollector(r *Recording, site string, instants []moldcast.Stamp) *collector {
 	c := &collector{recording: r, parts: PartsOf(r.View), instants: instants, sites: map[string]*siteEvidence{}, missesHead: map[string]bool{}}
-	c.parts[0].Node = cmp.Or(c.parts[0].Node, site)
+	c.parts[0].Node = cmp.Or(c.parts[0].Node, site) // Only the parts of a bucket have a name already.
 	for node, w := range store.Witnesses(r.View) {
 		if w.Offset != nil {
 			c.offsets = append(c.offsets, listedAs(cmp.Or(node, site), w))
@@ -58,10 +59,12 @@ func (c *collector) evidenceOf(site string) *siteEvidence {
 func (c *collector) addPackets(ctx context.Context) error {
 	var preferred moldcast.Set // the messages of the earlier parts, whose copies a reader of a bucket prefers
 	for _, part := range c.parts {
-		other := OtherTimesOf(part.View)
+		other := OtherTimesOf(part.View) // the messages that this node's own clock has not timed
 		own := other.Copied.Missing(part.View.Coverage()...)
 		c.evidenceOf(part.Node).include(store.Witness{Timed: own}, &preferred)
-		c.evidenceOf(part.Node+unnamedSuffix).include(store.Witness{Timed: other.Invented.Missing(other.Imported.Ranges()...)}, &preferred)
+		// The clock of an imported file counts as an unnamed site. Times that an import has invented belong to no site.
+		timedByFiles := other.Invented.Missing(other.Imported.Ranges()...)
+		c.evidenceOf(part.Node+unnamedSuffix).include(store.Witness{Timed: timedByFiles}, &preferred)
 		for _, w := range store.Witnesses(part.View) {
 			c.evidenceOf(listedAs(part.Node, w).Site).include(w, &preferred)
 		}
@@ -87,9 +90,9 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	add := func(s store.Observation) {
 		highest = max(highest, s.Next)
 		switch {
-		case other.Invented.Contains(s.Next - 1):
+		case other.Invented.Contains(s.Next - 1): // An invented time proves nothing.
 		case other.IsImported(s):
-			s.File = 0
+			s.File = 0 // The number of our file says nothing about the capture that has received the packet.
 			ofFiles.add(s)
 		case !other.Copied.Overlaps(s.Seqs()): // A witness has the packets of any other source.
 			s.File = FileOf(s, files)
@@ -125,12 +128,12 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 // needs a View.
 func (r *Recording) HasStartedLate() bool {
 	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
-	return store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
+	return store.Watched(r.View).Lacks(before) && !r.IsPart() // If it was split off a mixed recording, the hole before it is a loss.
 }
 
 // cutUnseenBeginning lets the Extent begin with the lowest number that any site has seen, if the capture has started late.
-// It does not if a full disk may have refused the first packets: the stored ones then do not show where the capture has
-// started, and a copy must know of all that may be lost.
+// It changes nothing if a full disk may have refused the first packets: the stored ones then do not show where the capture has
+// started, and a site that copies the recording must know of all that may be lost.
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
 	if !r.HasStartedLate() || r.mayHaveRefusedFirst() {
@@ -168,6 +171,7 @@ func uptimesOf(site string, channel []*store.View) (u uptimes) {
 	for node, files := range store.FilesByNode(channel...) {
 		processes := slices.DeleteFunc(slices.Clone(all), func(p uptime.Process) bool { return p.Node != node })
 		watched := uptime.Reported(processes)
+		// Beside a capture, imported files have a foreign clock. Without one, their clock is the only one, and counts as ours.
 		if imported := store.ImportedTimes(files); slices.ContainsFunc(files, store.File.IsCaptured) {
 			u.copied = append(u.copied, listedAs(cmp.Or(node, site), store.Witness{Watched: imported}))
 		} else {
@@ -196,7 +200,7 @@ func (c *collector) addUptimes(u uptimes, current store.Times) {
 			// The lines of this node have fallen silent early, so after their last packet they would not have shown another session.
 			valid.To = min(valid.To, e.newest.Time)
 		}
-		if !hasOpenLoss {
+		if !hasOpenLoss { // After a loss of unknown size, a running capture does not prove that nothing was missed.
 			e.watched.Add(ledger.TimeSetOf(w.Watched).Within(valid)...)
 		}
 		for _, r := range w.Restarts {
@@ -229,9 +233,9 @@ type siteEvidence struct {
 	// last restart. They are chosen without their times, because a clock may have been wrong.
 	lowest, newest store.Observation
 
-	highest           moldcast.Seq // the highest number that any packet has announced
-	timed             moldcast.Set
-	watched, repeated store.TimeSet
+	highest           moldcast.Seq  // the highest number that any packet has announced
+	timed             moldcast.Set  // the stored messages whose times are from this site's clock
+	watched, repeated store.TimeSet // when its capture was running, and when its lines kept repeating the End of Session
 	restarts          []store.Restart
 }
 
@@ -255,13 +259,18 @@ func (e *siteEvidence) add(s store.Observation) {
 	if s.First < e.lowest.First {
 		e.lowest = s
 	}
-	if !s.IsEnd && cmp.Or(cmp.Compare(s.File, e.newest.File), cmp.Compare(s.Next, e.newest.Next)) > 0 {
+	if !s.IsEnd && isStoredAfter(s, e.newest) {
 		e.newest = s
 	}
 }
 
-// include adds what a witness has seen. Its times of the replaced messages are left out, because a reader gets those
-// messages from another node.
+// isStoredAfter orders packets without their times: by the number of their file, and then by their sequence.
+func isStoredAfter(a, b store.Observation) bool {
+	return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Next, b.Next)) > 0
+}
+
+// include adds what a witness has seen. replaced has the messages that a reader gets from another node, with that node's
+// times, so they do not count as timed by this site.
 func (e *siteEvidence) include(w store.Witness, replaced *moldcast.Set) {
 	for _, s := range w.Packets {
 		e.add(s)
@@ -275,7 +284,9 @@ func (e *siteEvidence) include(w store.Witness, replaced *moldcast.Set) {
 func (e *siteEvidence) witness(site string) store.Witness {
 	always := store.Times{To: store.Forever}
 	w := store.Witness{Site: site, Timed: e.timed.Ranges(), Restarts: e.restarts, Watched: e.watched.Within(always), Repeated: e.repeated.Within(always)}
-	if len(w.Timed) > maxRanges { // The messages in the middle then have no site name, and must hold with each offset.
+	// To keep the entry small, the ranges in the middle are dropped. Their clock is then unknown to the other site, whose
+	// verdict must hold with each measured offset.
+	if len(w.Timed) > maxRanges {
 		w.Timed = slices.Concat(w.Timed[:maxRanges/2], w.Timed[len(w.Timed)-maxRanges/2:])
 	}
 	w.Packets = slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())

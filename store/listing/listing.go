@@ -35,7 +35,8 @@ type Query struct {
 	// IsBrief leaves out all packets, so that no message is read.
 	IsBrief bool `json:"brief,omitempty"`
 
-	Probe Probe `json:"probe,omitzero"` // Version 1.2 ignores it.
+	// Probe requests the time of one message, with which two sites compare their clocks. Version 1.2 ignores it.
+	Probe Probe `json:"probe,omitzero"`
 }
 
 // A Recording is one entry of a list. Its Times are those of its first and its last packet.
@@ -44,7 +45,7 @@ type Recording struct {
 	Session moldcast.Session `json:"session"`
 	Take    int              `json:"take"`
 	Feed    moldcast.Feed    `json:"feed"`
-	Quiet   time.Duration    `json:"quiet_ns,omitempty"` // see store.View.Quiet
+	Quiet   time.Duration    `json:"quiet_ns,omitempty"` // the heartbeat interval of the feed, or 0
 	Lines   []string         `json:"lines"`              // the multicast group of each line
 	store.Times
 
@@ -53,7 +54,7 @@ type Recording struct {
 	Held   []moldcast.Range `json:"held"`          // the stored messages; beyond maxRanges, the smallest holes count as held
 	End    moldcast.Seq     `json:"end,omitempty"` // the number in the End of Session, or 0
 
-	CopyOf string `json:"copy_of,omitempty"` // see store.Recording.SetCopyOf
+	CopyOf string `json:"copy_of,omitempty"` // the origin, if a repair has created this recording as a copy
 	Bytes  uint64 `json:"bytes,omitempty"`   // of its files; version 1.2 does not list them
 
 	// IsAllNumbered says that it has no unsequenced packet, so that equal messages show an equal recording. Version 1.2 does not list that.
@@ -65,8 +66,8 @@ type Recording struct {
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
 
-	// Inherited are the conflicts and the losses of unknown size. They concern more than
-	// the boundaries of their ranges, so a copy stores them as they are. Version 1.2 does not list them.
+	// Inherited are the conflicts (two senders may be mixed) and the losses of unknown size. They concern more than the
+	// boundaries of their ranges, so a site that copies the recording stores them as they are. Version 1.2 does not list them.
 	Inherited []moldcast.Doubt `json:"inherited,omitempty"`
 
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
@@ -101,12 +102,12 @@ func (r *Recording) Ref() store.Ref {
 	return store.Ref{Channel: r.Channel, Session: r.Session, Take: r.Take}
 }
 
-// BaseChannel returns the channel without its unit.
+// BaseChannel returns the channel without its unit, such as "cboe" for "cboe.3".
 func (r *Recording) BaseChannel() string {
 	return store.Info{Channel: r.Channel, Feed: r.Feed.Name, Spec: r.Feed.Spec, Unit: r.Feed.Unit}.BaseChannel()
 }
 
-// PartMark follows the origin in the CopyOf of a part, and precedes its first sequence number.
+// PartMark marks a CopyOf of the form "ORIGIN from SEQ"; see IsPart.
 const PartMark = " from "
 
 // IsPart reports whether a site has split these messages off a mixed recording, and has found no take for them.
@@ -138,11 +139,13 @@ func (r *Recording) Runs() (runs []moldcast.Range) {
 	for _, held := range r.Held {
 		for !held.Empty() {
 			run := moldcast.Only(held.First)
+			// Extend the run up to the next cut.
 			if rest, isCut := cuts.Cut(moldcast.Range{First: run.Next, Next: held.Next}); !isCut {
 				run.Next = rest.Next
 			}
 			held.First = run.Next
 			last := len(runs) - 1
+			// Without a doubt between the two, it continues the previous run, even across a hole.
 			if last >= 0 && r.Declared(moldcast.Range{First: runs[last].Next - 1, Next: run.First + 1}).Empty() {
 				runs[last].Next = run.Next
 			} else {
@@ -153,7 +156,8 @@ func (r *Recording) Runs() (runs []moldcast.Range) {
 	return runs
 }
 
-// Offered is All for another site. It leaves out the recordings that are void (see moldcast.Provenance) or pruned.
+// Offered is All for another site. It leaves out the recordings that are pruned, and the void ones: those that are deleted,
+// redundant, or from an unknown sender.
 func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
 	all, err := All(ctx, a, q)
 	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
@@ -161,6 +165,7 @@ func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, erro
 
 // All answers a query, in the order of the first packets.
 func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ error) {
+	// To is at least 1, because for Load, 0 would mean no limit.
 	near, err := a.Load(store.Query{Channel: q.Channel, From: q.From, To: max(q.To, 1), WithNeighbours: true, Check: store.OwnLines})
 	if err != nil {
 		return nil, err
@@ -168,6 +173,7 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ e
 	var all []*Recording
 	views := map[string][]*store.View{}
 	for _, v := range near.Views {
+		// A raw recording has no sequence numbers of the sender, so two sites cannot match its messages.
 		if info := v.Info(); info.In(cmp.Or(q.Channel, info.Channel)) && !info.IsRaw() {
 			views[info.Channel] = append(views[info.Channel], v)
 			all = append(all, Describe(v))
@@ -219,7 +225,9 @@ func Describe(v *store.View) *Recording {
 	r.Times = timesOf(v)
 	var last moldcast.Stamp
 	for f := range v.Files() {
-		if len(f.Imports) > 0 && f.Bounds.From < last-moldcast.Stamp(moldcast.ClockSkew) { // Filling a hole may have ended its doubt.
+		// An import with earlier times than the files before it has filled a hole. That counts as an outage, because the doubt
+		// about that hole may have ended with it.
+		if len(f.Imports) > 0 && f.Bounds.From < last-moldcast.Stamp(moldcast.ClockSkew) {
 			r.Outages++
 		}
 		last = max(last, f.Bounds.To)
@@ -264,16 +272,17 @@ func RefusedTime(v *store.View) (last moldcast.Stamp) {
 func (r *Recording) addDoubts(info store.Info) {
 	for _, d := range info.Doubts {
 		switch {
-		case d.Reason == moldcast.Unexplained: // Any message may have been changed.
+		case d.Reason == moldcast.Unexplained: // Files differ from the audit log, so any message may have been changed.
 			d.Range = r.Extent
-		case d.MayBeConflict(), !d.IsDiscontinuity():
+		case d.MayBeConflict(), !d.IsDiscontinuity(): // A doubt that is no possible restart is a loss.
 			r.Inherited = append(r.Inherited, d)
 		}
 		if d.Reason != moldcast.Skipped {
-			r.Doubts = append(r.Doubts, d.Range.Widen())
+			r.Doubts = append(r.Doubts, d.Range.Widen()) // The boundaries at both ends are in doubt too.
 			continue
 		}
-		r.Doubts = append(r.Doubts, d.Range) // The lines have delivered both sides.
+		// The numbers have skipped after a pause. The lines have delivered both ends of this range, so it is not widened.
+		r.Doubts = append(r.Doubts, d.Range)
 		if isFailover(r.View, d) {
 			r.Failovers = append(r.Failovers, d)
 		}
@@ -290,7 +299,8 @@ func (r *Recording) addDoubts(info store.Info) {
 func isFailover(v *store.View, d moldcast.Doubt) bool {
 	senders := v.Senders()
 	hasGoneBack := slices.ContainsFunc(senders.SeqRegressions, func(s moldcast.SeqRegression) bool { return s.Head >= d.Range.Next-1 })
-	if d.Range.Len() != 2 || len(senders.Addrs) < 2 || hasGoneBack {
+	lacksNoNumber := d.Range.Len() == 2 // The range has only the messages on both sides of the boundary.
+	if !lacksNoNumber || len(senders.Addrs) < 2 || hasGoneBack {
 		return false
 	}
 	before, _ := span.TimeOf(v, d.Range.First) // After an error, the time is 0, at which nothing was running.

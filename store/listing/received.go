@@ -23,15 +23,16 @@ type Probe struct {
 }
 
 // OwnTimes returns the messages whose times are neither invented, nor copied by a repair or by an import into a
-// captured recording. It does no I/O, so the caller must still skip the pieces that are moldcast.Repaired.
+// captured recording. It does no I/O, so the caller must still skip the retransmitted packets (flag moldcast.Repaired).
 func OwnTimes(v *store.View) (own moldcast.Set) {
 	files := slices.Collect(v.Files())
 	isCaptured := slices.ContainsFunc(files, store.File.IsCaptured)
 	own = moldcast.SetOf(v.Coverage())
 	for _, f := range files {
-		for _, fill := range f.Fills {
+		for _, fill := range f.Fills { // the ranges that repairs have copied
 			own.Remove(fill.Seqs())
 		}
+		// Without a capture, the clock of the imported files counts as the recording's own, provided that they have times.
 		hasOtherClock := func(fill store.Fill) bool { return isCaptured || fill.Untimed }
 		if !slices.ContainsFunc(f.Imports, hasOtherClock) {
 			continue
@@ -44,7 +45,7 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 }
 
 // Received is OwnTimes plus the messages that this site has received itself, and that a repair has stored again after a
-// split or a restore.
+// split or a restore. A witness, which is a stored note about a site's observations, says which those are.
 func Received(v *store.View) moldcast.Set {
 	own := OwnTimes(v)
 	for _, w := range store.Witnesses(v) {
@@ -59,6 +60,7 @@ func Received(v *store.View) moldcast.Set {
 func IsCaptured(v *store.View) bool {
 	files := slices.Collect(v.Files())
 	isImported := slices.ContainsFunc(files, func(f store.File) bool { return len(f.Imports) > 0 })
+	// A recording that a repair has copied from another site's capture has only that site's observations to show it.
 	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(v.Witnessed().Packets) > 0
 }
 
@@ -69,7 +71,7 @@ type OtherTimes struct {
 	Imported moldcast.Set // from a file
 	Invented moldcast.Set // from a file without times
 
-	importedControls []uint64 // the numbers of the files with ControlImports
+	importedControls []uint64 // the numbers of the files to which an import has added heartbeats or other control packets
 }
 
 // IsImported reports whether an import has added a packet to a recording with another clock.
@@ -86,7 +88,7 @@ func (o *OtherTimes) HasImported() bool { return o.Imported.Len() > 0 || len(o.i
 func OtherTimesOf(v *store.View) (other OtherTimes) {
 	var imports []store.Fill
 	var isCaptured bool
-	isCompared := map[string]bool{}
+	isCompared := map[string]bool{} // the sources whose clock a witness describes, so that it is not the recording's own
 	for f := range v.Files() {
 		imports = append(imports, f.Imports...)
 		isCaptured = isCaptured || f.IsCaptured()
@@ -105,7 +107,7 @@ func OtherTimesOf(v *store.View) (other OtherTimes) {
 	}
 	other.Copied = moldcast.SetOf(own.Missing(v.Coverage()...))
 	for _, fill := range imports {
-		for r := range other.Copied.Parts(fill.Seqs(), true) {
+		for r := range other.Copied.Parts(fill.Seqs(), true) { // the imported messages that are in Copied
 			other.Imported.Add(r)
 			if fill.Untimed {
 				other.Invented.Add(r)
@@ -115,11 +117,13 @@ func OtherTimesOf(v *store.View) (other OtherTimes) {
 	return other
 }
 
-// FileOf returns Observation.File for a packet of a recording with these files. It is 0 unless a capture has stored that packet.
+// FileOf returns the number of the file in which a capture has stored a packet, or 0 if no capture has. Unlike a time, that
+// number shows on which side of a restart the packet has arrived.
 func FileOf(s store.Observation, files []store.File) uint64 {
 	for _, f := range files {
 		hasMessages := slices.ContainsFunc(f.Spans(), func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(s.Seqs()) })
-		isReceived := f.IsOfLines() || len(f.Fills)+len(f.Imports) == 0 // A new journal has no counters of its capture yet.
+		// A new journal does not show its capture yet, so each file without repairs and imports counts as received too.
+		isReceived := f.IsOfLines() || len(f.Fills)+len(f.Imports) == 0
 		if isReceived && (hasMessages || s.File == f.Number) {
 			return f.Number
 		}
@@ -127,7 +131,8 @@ func FileOf(s store.Observation, files []store.File) uint64 {
 	return 0
 }
 
-// PartsOf returns the copy of each node, because each has its own clock. A directory has one part, whose Node is empty.
+// PartsOf divides a recording in a bucket into parts: what each node has uploaded, with the times of that node's clock. A
+// recording in a directory has one part, whose Node is empty.
 func PartsOf(v *store.View) []store.Part {
 	parts := v.Parts()
 	switch len(parts) {
@@ -173,7 +178,8 @@ func ReceivedBy(v *store.View) ReceivedFunc {
 	}
 }
 
-// OffsetsBetween compares the clocks of each two nodes that have uploaded one recording. Each result has an Offset.
+// OffsetsBetween compares the clocks of each two nodes that have uploaded one recording. Each result has only an Offset: how far
+// the clock of its Site is ahead of that of its Base.
 func OffsetsBetween(ctx context.Context, parts []store.Part) (offsets []store.Witness, _ error) {
 	for i, x := range parts {
 		for _, y := range parts[:i] {
@@ -209,7 +215,7 @@ func MeasureOffsets(ctx context.Context, v *store.View, other ReceivedFunc, seqs
 // measureOffset compares the times of the highest message below a number that both sites have received. The sites take turns
 // to name their highest one, until they agree. The result is nil without such a message.
 func measureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
-	const maxProbes = 16 // Each probe skips one outage of each site.
+	const maxProbes = 16 // Each round skips one outage of each site, and may cost a request over the network.
 	theirs := store.Observation{Next: below}
 	for range maxProbes {
 		ours, err := LastReceived(ctx, v, theirs.Next)

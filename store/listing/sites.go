@@ -28,20 +28,20 @@ func SiteOf(a *store.Archive) string {
 
 // listedAs returns a witness that a site has stored, with the names for a list.
 func listedAs(site string, w store.Witness) store.Witness {
-	w.Source = ""
+	w.Source = "" // The name of a repair's source means nothing at another site.
 	switch w.Site {
 	case store.ThisSite:
 		w.Site = site
 	case "":
 		w.Site = site + unnamedSuffix
 	}
-	if w.Offset != nil {
+	if w.Offset != nil { // An offset is relative to the clock of Base, and an empty Base means the storing site.
 		w.Base = cmp.Or(w.Base, site)
 	}
 	return w
 }
 
-// StoredAs returns a relayed witness with the names under which a site stores it.
+// StoredAs is the reverse of listedAs. It returns a witness from a list, with the names under which a site stores it.
 func StoredAs(site string, w store.Witness) store.Witness {
 	switch w.Site {
 	case site:

@@ -86,7 +86,7 @@ func infoOf(s store.Info) Info {
 // newer ones. It is safe for concurrent use.
 type Recording struct {
 	view *store.View
-	span span.Span
+	span span.Span // Whole has the messages that the name has selected, and Extent all that the recording had at Open
 }
 
 // Open opens a recording by a name that the commands accept, such as "itch/DAY1", "itch/latest",
@@ -94,14 +94,15 @@ type Recording struct {
 // Messages and Follow then yield only that day. The caller must call Close.
 func Open(archive, name string) (*Recording, error) {
 	var o bucket.Options
-	if !store.MeansTime(name) {
+	if !store.MeansTime(name) { // A plain name lets a bucket load only that recording.
 		o.Names = []string{name}
 	}
 	a, err := bucket.Open(archive, o)
 	if err != nil {
 		return nil, err
 	}
-	spans, err := span.Named(a, span.Request{Names: []string{name}, Now: a.Now(), Check: store.OwnLines}) // Only the audit log shows that the last segments were deleted.
+	// OwnLines compares the recording with its lines in the audit log. Only these show that its last segments were deleted.
+	spans, err := span.Named(a, span.Request{Names: []string{name}, Now: a.Now(), Check: store.OwnLines})
 	if len(spans) > 1 {
 		err = span.Ambiguous(name, spans)
 	}
@@ -125,7 +126,8 @@ func (r *Recording) untilNextDay(next func() ([]moldcast.Piece, error)) func() (
 	if !r.span.HasDay() {
 		return next
 	}
-	limit, end := span.Union([]span.Span{r.span}).Next, moldcast.StampOf(r.span.Day.End)
+	limit := span.Union([]span.Span{r.span}).Next // the first message of the next day; the highest number if there is none yet
+	end := moldcast.StampOf(r.span.Day.End)
 	var reached moldcast.Seq
 	return func() ([]moldcast.Piece, error) {
 		if reached >= limit {
@@ -189,6 +191,7 @@ func (r *Recording) Follow(ctx context.Context, from uint64) iter.Seq2[Message, 
 	}
 }
 
+// awaitBlock returns the next packets, and waits if there are none yet. Wait returns the error that ends the loop.
 func awaitBlock(ctx context.Context, f *store.Follower) ([]moldcast.Piece, error) {
 	for ctx.Err() == nil {
 		if block, err := f.NextBlock(); err != io.EOF {
@@ -223,8 +226,8 @@ func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yie
 	}
 }
 
-// beforeJoin returns a HoleError if the caller wants messages from before the capture has joined the session. A Cursor would
-// skip them silently.
+// beforeJoin returns a HoleError if the caller wants messages that were sent before the capture began to listen. A Cursor
+// would skip them silently. With from 0, the caller wants only what is stored.
 func (r *Recording) beforeJoin(from moldcast.Seq) error {
 	first := moldcast.Seq(r.view.Info().NeverRecorded) + 1
 	if from == 0 || from >= first {

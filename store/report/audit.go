@@ -21,17 +21,19 @@ type Audit struct {
 	Checked time.Time          `json:"checked"` // when it was read
 }
 
-// ReadAudit reads the whole log. It lists the entries in order, and the routine ones only with all.
+// ReadAudit reads the whole log, and lists its entries in order. The routine ones, such as seals and uploads, are listed only
+// if all is true.
 func ReadAudit(a *store.Archive, all bool) (Audit, error) {
 	return readAudit(a, all, nil)
 }
 
-// ReadBriefAudit is ReadAudit without the routine entries. It is much faster, because it
-// may leave out the Recordings of an entry.
+// ReadBriefAudit is ReadAudit without the routine entries. It is much faster, because it may skip the field Recordings of an
+// entry, which is a long list.
 func ReadBriefAudit(a *store.Archive) (Audit, error) {
 	return readAudit(a, false, history.WithoutRecordings)
 }
 
+// readAudit passes each line to shorten before it is decoded, unless that is nil.
 func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Audit, error) {
 	entries, breaks, err := a.Backend().AuditLog(shorten)
 	// A log that was deleted and begun again has an unbroken chain. It only lacks the entry with which an archive begins.
@@ -47,7 +49,8 @@ func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Au
 	}, err
 }
 
-// Recent returns the last entries, the newest first, and the first breaks. It leaves out the content of schemas.
+// Recent returns the last entries, the newest first, and the first breaks. It leaves out the content of the
+// message schemas that some entries carry.
 func (log Audit) Recent() Audit {
 	log.Entries = slices.Clone(log.Entries[max(len(log.Entries)-MaxAuditEntries, 0):])
 	slices.Reverse(log.Entries)

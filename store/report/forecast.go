@@ -19,8 +19,8 @@ const (
 	warningDays  = 7                // a disk that fills within this time is "full soon"
 	minHistory   = 10 * time.Minute // a shorter recording gives no forecast
 
-	// usualCompression is the size of a segment divided by that of its journal. It is used until a seal has shown the true
-	// ratio.
+	// A capture writes an uncompressed journal, which is later sealed into a compressed segment. usualCompression is the ratio
+	// of their sizes, and is used until a segment has shown the true one.
 	usualCompression = 0.25
 )
 
@@ -41,7 +41,7 @@ type Forecast struct {
 type usage struct {
 	now         time.Time
 	files       []SegmentInfo // those with messages of the last forecastDays and one more day
-	bytes, held uint64        // of all recordings, and of those on hold
+	bytes, held uint64        // of all recordings, and of those on hold, which nothing may delete
 	space       *store.Space
 	retention   *retention.Rules
 	keepLocal   time.Duration // 0 unless uploads work
@@ -102,7 +102,7 @@ func (u usage) forecast() Forecast {
 	switch {
 	case u.space == nil:
 		f.Text = "The free space of the disk is unknown."
-	case u.space.FreeBytes <= u.space.ReserveBytes:
+	case u.space.FreeBytes <= u.space.ReserveBytes: // Storing pauses when only the reserve is left.
 		f.SecondsUntilFull = new(uint64(0))
 		f.IsFull = true
 		f.Text = "The disk is full, and nothing is stored until space is freed."
@@ -126,7 +126,7 @@ func (u usage) growth(period time.Duration) (bytes float64) {
 		}
 	}
 	for _, f := range u.files {
-		size := float64(f.BytesDisk)
+		size := float64(f.BytesDisk) // A journal will shrink by the ratio of the sealed files, or else by the usual one.
 		if !f.Sealed && raw > 0 {
 			size = min(size, float64(f.BytesRaw)*sealed/raw)
 		} else if !f.Sealed {
@@ -146,10 +146,13 @@ func (u usage) growth(period time.Duration) (bytes float64) {
 func (u usage) extrapolate(f *Forecast, basis string) {
 	room, perDay := float64(u.space.FreeBytes-u.space.ReserveBytes), float64(f.BytesPerDay)
 	const never = "The disk will not fill, because %s limits the archive, unless holds or other files take the space."
+	// daysFit reports whether the disk can hold the recordings of so many days, in place of those that are not on hold.
+	daysFit := func(days float64) bool { return days*perDay-float64(u.bytes-u.held) < room }
 	localDays := u.keepLocal.Hours() / 24
 	localDays = min(math.Ceil(localDays), 4*localDays) // A feed may send all its messages in a quarter of the day.
+	// In the rules of retention, a negative value means no limit.
 	switch r := u.retention; {
-	case u.keepLocal > 0 && localDays*perDay-float64(u.bytes-u.held) < room:
+	case u.keepLocal > 0 && daysFit(localDays):
 		f.Text = fmt.Sprintf(never, "keep_local")
 		return
 	case r == nil && u.keepLocal > 0:
@@ -159,12 +162,12 @@ func (u usage) extrapolate(f *Forecast, basis string) {
 	case r.MaxBytes >= 0 && float64(r.MaxBytes)-float64(u.bytes) < room:
 		f.Text = fmt.Sprintf(never, "max_bytes")
 		return
-	case r.Keep >= 0 && math.Ceil(r.Keep.Hours()/24)*perDay-float64(u.bytes-u.held) < room:
+	case r.Keep >= 0 && daysFit(math.Ceil(r.Keep.Hours()/24)):
 		f.Text = fmt.Sprintf(never, "keep")
 		return
 	default:
 		f.Text = basis + "; retention keeps more than the disk can hold."
 	}
-	f.SecondsUntilFull = new(uint64(min(room/perDay*day.Seconds(), math.MaxInt64/2)))
+	f.SecondsUntilFull = new(uint64(min(room/perDay*day.Seconds(), math.MaxInt64/2))) // The bound prevents an overflow.
 	f.IsFullSoon = room/perDay < warningDays
 }

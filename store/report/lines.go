@@ -31,7 +31,7 @@ const (
 	faultMeasuredApart = "in some seconds not all lines were measured; an import compares two lines only if one command reads both"
 )
 
-// Lines shows the quality of the lines over time. It has the steps of a Timeline for the same window.
+// Lines shows the quality of the lines over time. It divides a window into the same equal steps as a Timeline does.
 type Lines struct {
 	From        time.Time    `json:"from"` // the beginning of the first step
 	StepSeconds int64        `json:"step_seconds"`
@@ -90,12 +90,12 @@ type LateSpan struct {
 	Lag  Spread    `json:"lag"`
 }
 
-// LinesOf describes the lines in a window of a recording. It reads no messages, and a seal only
-// if that is not cached. A capture adds a second about 2 s later, or 11 s later if a line is silent.
+// LinesOf describes the lines in a window of a recording. It reads no messages, only the statistics of segments that are not
+// cached. A capture stores the measurements of a second about 2 s later, or 11 s later if a line is silent.
 func LinesOf(v *store.View, w Window) Lines {
 	whole := v.Activity()
 	t := &Timeline{FirstTime: whole.FirstTime.TimeOrNil(), LastTime: whole.LastTime.TimeOrNil()}
-	t.divide(w)
+	t.divide(w) // t only supplies the steps; len(t.Messages) is their number.
 	l := Lines{From: t.From, StepSeconds: t.seconds, Lines: []LineSeries{}, Late: []LateSpan{}}
 	byLine := map[uint8][]lineSecond{}
 	seconds := withoutRepeats(l.read(v, t))
@@ -111,7 +111,8 @@ func LinesOf(v *store.View, w Window) Lines {
 		}
 		l.addSeries(series, byLine[line])
 	}
-	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) && l.Fault == "" {
+	lacksLine := func(s measure.Second) bool { return len(s.Lines) < len(byLine) }
+	if slices.ContainsFunc(seconds, lacksLine) && l.Fault == "" {
 		l.Fault = faultMeasuredApart
 	}
 	l.KeepLongest(maxLate)
@@ -134,11 +135,11 @@ func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
 	}
 	var before moldcast.Stamp // the time of the latest message in the previous file that has any
 	for f := range v.Files() {
-		from, to := cmp.Or(f.Bounds.From, before), cmp.Or(f.Bounds.To, before)
+		from, to := cmp.Or(f.Bounds.From, before), cmp.Or(f.Bounds.To, before) // A file without messages has no times.
 		// A file may also have measurements of the time before its first message.
 		earliest, latest := moldcast.MinNonZero(from, before)-measuredWithin, max(to, before)
 		before = to
-		if f.Spare || isOutside(earliest, latest) {
+		if f.Spare || isOutside(earliest, latest) { // A spare file is a second node's copy of the same time.
 			continue
 		}
 		counted, err := f.Traffic()
@@ -228,7 +229,8 @@ func mergeSpreads(spreads []measure.Spread) *Spread {
 	return nil
 }
 
-// KeepLongest keeps at most n late spans: the longest, and of equally long ones the worst. A copy of l is not changed.
+// KeepLongest keeps at most n late spans: the longest, and of equally long ones the worst. It makes a new list, so that
+// copies of l keep theirs.
 func (l *Lines) KeepLongest(n int) {
 	late := slices.Clone(l.Late)
 	slices.SortStableFunc(late, func(a, b LateSpan) int {

@@ -20,15 +20,15 @@ const (
 	shortestStep   = time.Microsecond
 )
 
-// IsShort reports whether a Timeline of the window can have steps below a second. Steps must be set.
+// IsShort reports whether a Timeline of the window can have steps below a second. w.Steps, the most steps, must be set.
 func (w Window) IsShort() bool {
 	length := w.To.Sub(w.From)
 	return length > 0 && length <= min(maxShortWindow, time.Duration(w.Steps)*longestStep)
 }
 
-// Refine divides a short window into steps of 1 µs, 10 µs … or 100 ms, which begin exactly at
-// its beginning. It counts the messages that an export of the window has, and fails if they are
-// more than maxRead. After an error, the timeline is unchanged.
+// Refine divides the window of t, for which IsShort must hold, into steps of 1 µs, 10 µs … or 100 ms. The first step begins
+// exactly with the window. Refine counts the messages that an export of the window would have, and fails if they are more
+// than maxRead. After an error, the timeline is unchanged.
 func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) error {
 	w := t.window
 	seqs, err := span.SeqsOf(v, moldcast.StampOf(w.From), moldcast.StampOf(w.To))
@@ -45,9 +45,10 @@ func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) er
 	}
 	fine := *t
 	fine.From = w.From.UTC()
-	fine.setSteps(int64((length-1)/step)+1, step.Seconds())
+	steps := int64((length-1)/step) + 1 // rounded up
+	fine.setSteps(steps, step.Seconds())
 	fine.Peak = fine.Messages // Below a second, the peak of a step is its count, so both share one slice.
-	fine.countMissing()
+	fine.countMissing()       // The holes are known already, and are only assigned to the new steps.
 	for pieces, err := range v.Scan(seqs.First).HeldBelow(ctx, seqs.Next) {
 		if err != nil {
 			return err

@@ -42,19 +42,19 @@ type (
 // change.
 type Detail struct {
 	store.Info
-	BytesCache   uint64              `json:"bytes_checkpoints,omitempty"` // a part of BytesDisk
+	BytesCache   uint64              `json:"bytes_checkpoints,omitempty"` // of cached results; a part of BytesDisk
 	Ended        bool                `json:"ended"`
 	EndSeq       *moldcast.Seq       `json:"end_seq"`           // one past the last message, if it has ended
 	Groups       []string            `json:"groups"`            // the multicast groups of the lines, in order
-	Senders      []netip.Addr        `json:"senders,omitempty"` // see store.View.Senders
+	Senders      []netip.Addr        `json:"senders,omitempty"` // the source addresses of its packets
 	Feed         FeedInfo            `json:"feed"`
-	Clock        store.Clock         `json:"clock"`      // the host's; the worst of the segments with messages
-	Timestamps   store.Timings       `json:"timestamps"` // of the segments with messages
-	HoleList     []moldcast.Hole     `json:"hole_list"`
+	Clock        store.Clock         `json:"clock"`             // the host's; the worst of the segments with messages
+	Timestamps   store.Timings       `json:"timestamps"`        // of the segments with messages
+	HoleList     []moldcast.Hole     `json:"hole_list"`         // the ranges of missing messages
 	Outages      store.Outages       `json:"outages,omitempty"` // the outages of the capture that explain a hole or a possible restart
-	PrunedList   []moldcast.Hole     `json:"pruned_list"`
-	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
-	FillList     []store.Fill        `json:"fill_list"`
+	PrunedList   []moldcast.Hole     `json:"pruned_list"`       // the ranges that retention has deleted
+	GapList      []Gap               `json:"gap_list"`          // the gaps that the capture has closed; at most 1,000 of each segment
+	FillList     []store.Fill        `json:"fill_list"`         // the ranges that repairs have copied from other sources
 	ImportList   []store.Fill        `json:"import_list"`
 	CaptureList  []store.CaptureInfo `json:"capture_list"`
 	SegmentList  []SegmentInfo       `json:"segment_list"`
@@ -69,8 +69,8 @@ type Detail struct {
 // FeedInfo describes the feed of a recording.
 type FeedInfo struct {
 	feed.Properties
-	Unit     uint32 `json:"unit"`
-	LineCopy bool   `json:"line_copy"`
+	Unit     uint32 `json:"unit"`      // the part of a divided feed, such as 3 in "cboe.3"
+	LineCopy bool   `json:"line_copy"` // it is a raw recording of one line, beside the merged recording
 }
 
 // SegmentInfo describes a segment, or the part of a journal that will become
@@ -138,7 +138,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	return d, nil
 }
 
-// addFiles lists the files, and sums their counts and notes.
+// addFiles lists the files, and sums their counts and their notes, which say what repairs, imports and captures have stored.
 func (d *Detail) addFiles(v *store.View) {
 	counts := traffic.NewCounts()
 	notes := ledger.Notes{Fills: []store.Fill{}, Imports: []store.Fill{}, Captures: []store.CaptureInfo{}}
@@ -147,7 +147,8 @@ func (d *Detail) addFiles(v *store.View) {
 	for f := range v.Files() {
 		info := describeFile(f)
 		notes.Merge(f.Notes)
-		if f.Messages+f.Controls.Unsequenced > 0 {
+		hasData := f.Messages+f.Controls.Unsequenced > 0 // and not only heartbeats or notes
+		if hasData {
 			d.Clock.Include(info.Clock)
 			info.Timestamps = f.Timings()
 			d.Timestamps = d.Timestamps.With(info.Timestamps...)

@@ -75,10 +75,11 @@ type Event struct {
 	Awaited  bool         `json:"awaited,omitempty"` // A capture still requests the messages of this hole.
 }
 
-// TimelineOf describes a window of a recording. It reads no messages, and a seal
-// only if that is not cached. So it can be called every second beside a capture.
+// TimelineOf describes a window of a recording. It reads no messages, only the stored counts that are not cached. So it can be
+// called every second beside a capture.
 func TimelineOf(v *store.View, w Window) Timeline {
 	info := v.Info()
+	// A spare file is a second node's copy of the same time, and would be counted twice.
 	files := slices.DeleteFunc(slices.Collect(v.Files()), func(f store.File) bool { return f.Spare })
 	pruned := prunedSpans(v)
 
@@ -99,7 +100,10 @@ func TimelineOf(v *store.View, w Window) Timeline {
 		}
 	}
 	for _, p := range pruned {
-		t.addEvent(Event{EventPruned, p.From.Time(), p.To.Time(), p.First, ledger.LastOf(p.Seqs()), "removed by retention", false})
+		t.addEvent(Event{
+			Kind: EventPruned, From: p.From.Time(), To: p.To.Time(), FirstSeq: p.First, LastSeq: ledger.LastOf(p.Seqs()),
+			Detail: "removed by retention",
+		})
 	}
 	t.trimEvents()
 	slices.SortFunc(t.Events, func(a, b Event) int {
@@ -116,7 +120,7 @@ func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
 	continues := false
 	for _, f := range v.Segments() {
 		switch {
-		case f.Messages == 0:
+		case f.Messages == 0: // An empty segment neither begins nor ends a series.
 		case f.State != store.Pruned:
 			continues = false
 		case continues:
@@ -141,8 +145,9 @@ func (t *Timeline) divide(w Window) {
 	t.From = w.From.UTC().Truncate(time.Second)
 	t.seconds = 1
 	if !w.From.IsZero() {
-		seconds := max(w.To.Add(-1).Unix()-t.From.Unix()+1, 1)
-		t.seconds = (seconds-1)/int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps)) + 1
+		seconds := max(w.To.Add(-1).Unix()-t.From.Unix()+1, 1) // w.To is excluded.
+		mostSteps := int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps))
+		t.seconds = (seconds-1)/mostSteps + 1 // Both divisions round up.
 		steps = (seconds-1)/t.seconds + 1
 		t.end = t.From.Unix() + seconds
 	}
@@ -187,7 +192,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 			if !t.touches(s.Unix, s.Unix) {
 				continue
 			}
-			if len(totals) < traffic.MaxSeconds {
+			if len(totals) < traffic.MaxSeconds { // Wrong timestamps must not exhaust the memory.
 				totals[s.Unix] = total
 			}
 			t.Messages[step] += s.Messages
@@ -211,7 +216,7 @@ func (t *Timeline) addGaps(counted traffic.Compact) {
 		if g.FilledBy != traffic.LineName(moldcast.AnswerLine) {
 			who = "line " + g.FilledBy
 		}
-		t.addEvent(Event{EventRepair, g.Opened, g.Closed, g.FirstSeq, g.LastSeq, who, false})
+		t.addEvent(Event{Kind: EventRepair, From: g.Opened, To: g.Closed, FirstSeq: g.FirstSeq, LastSeq: g.LastSeq, Detail: who})
 	}
 }
 
@@ -224,13 +229,13 @@ func (t *Timeline) addRestarts(v *store.View) {
 // addHoles adds an event for each hole. A missing message has no time, so the event lasts from the message before the hole
 // to the one after it.
 func (t *Timeline) addHoles(v *store.View) {
-	// If no message is left, the manifest may still have their times.
+	// A hole without neighbours gets the times of the whole recording, which may be known even if no message is left.
 	whole := v.Activity()
 	held := moldcast.Held{Holes: v.Holes()}
 	ledger.SetNeighbourTimes(&held, v.Coverage(), v.EstimateTime)
 	for _, h := range held.Holes {
 		if h.After == 0 && h.Reason != moldcast.Damaged {
-			h.After = max(h.Before, h.Time) // The last hole was noticed after the last message.
+			h.After = max(h.Before, h.Time) // No message follows this hole, so it lasts until it was noticed.
 		}
 		from, to := cmp.Or(h.Before, h.After, whole.FirstTime), cmp.Or(h.After, whole.LastTime)
 		e := Event{EventHole, min(from, to).Time(), max(from, to).Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason), h.Awaited}
@@ -247,7 +252,7 @@ func (t *Timeline) countMissing() {
 	}
 }
 
-// addFill shows a repair at the time of its messages.
+// addFill shows a fill, which is a range that a repair has copied from another source, at the time of its messages.
 func (t *Timeline) addFill(v *store.View, f store.Fill) {
 	from, to := v.EstimateTime(f.FirstSeq), v.EstimateTime(f.LastSeq)
 	if from == 0 || to == 0 {
@@ -257,7 +262,7 @@ func (t *Timeline) addFill(v *store.View, f store.Fill) {
 	if f.Node != "" {
 		who += " on " + f.Node
 	}
-	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who, false})
+	t.addEvent(Event{Kind: EventRepair, From: from.Time(), To: to.Time(), FirstSeq: f.FirstSeq, LastSeq: f.LastSeq, Detail: who})
 }
 
 // addEvent adds an event if it overlaps the window, and reports that.
@@ -271,7 +276,7 @@ func (t *Timeline) addEvent(e Event) (overlaps bool) {
 	if overlaps {
 		t.Events = append(t.Events, e)
 	}
-	if len(t.Events) > 2*MaxEvents {
+	if len(t.Events) > 2*MaxEvents { // This bounds the memory, without a sort for each event.
 		t.trimEvents()
 	}
 	return overlaps

@@ -12,15 +12,16 @@ import (
 	"github.com/moldtape/moldtape/store/internal/statement"
 )
 
-// AuditLog restores the damaged lines of the audit log of a. Their copies are in the audit log
-// or in the statements of source, which may be a bucket, or a itself. The argument by names
-// the user. It does nothing if a is a bucket, whose objects are never replaced.
+// AuditLog restores the damaged lines of the audit log of the archive a. It looks for their copies in the audit log of source,
+// and in its signed statements, each of which keeps a stretch of that log. The source may be a bucket, or the archive itself.
+// Each restored stretch is logged with the user by. AuditLog does nothing if a is a bucket, whose objects are never replaced.
 func AuditLog(a, source *store.Archive, by string) (all []Restored, err error) {
 	dir, err := a.Disk()
 	if err != nil {
-		return nil, nil
+		return nil, nil // It is a bucket.
 	}
 	var listErr error
+	// Restore asks for the copies only if the log is damaged, and writes only lines that fit its hash chain.
 	stretches, err := history.Restore(dir, disk.AuditFile, func() []history.Copy {
 		var uploaded []history.Copy
 		uploaded, listErr = bucket.AuditCopies(a, source)
@@ -36,7 +37,8 @@ func AuditLog(a, source *store.Archive, by string) (all []Restored, err error) {
 	return all, errors.Join(err, listErr)
 }
 
-// localCopies returns the files of a directory that hold lines of an audit log.
+// localCopies returns the files of a directory that hold lines of an audit log, each with the offsets that these lines have in
+// the log. It returns nil for a bucket.
 func localCopies(a *store.Archive) []history.Copy {
 	dir, err := a.Disk()
 	if err != nil {
@@ -64,8 +66,9 @@ func readStatement(dir disk.Dir, number uint64) (*statement.Statement, error) {
 	return statement.Parse(f)
 }
 
-// IsOwnPast reports whether the archive of ours has itself recorded theirs, before ours and under the same name, and has lost
-// it since. That happens if its disk goes back in time. The first line of the audit log shows that both are of one archive.
+// IsOwnPast reports whether the recording theirs, which lies in a backup or a bucket, is an earlier recording of our own
+// archive with the same name as ours. That happens if our disk was reset to an older state, and has then used the name again.
+// The first line of the audit log identifies an archive, so it shows that both were recorded by the same one.
 func IsOwnPast(ours, theirs *store.View) bool {
 	isEarlier := theirs.PacketTimes().To <= ours.PacketTimes().From
 	if !isEarlier || ours.Ref() != theirs.Ref() || ours.Archive().Dir() == theirs.Archive().Dir() {

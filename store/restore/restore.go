@@ -24,7 +24,7 @@ type Restored struct {
 	Bounds moldcast.Range `json:"-"`
 }
 
-// errNoCopy means that a file is not the wanted one, or lacks what it would replace.
+// errNoCopy means that a candidate has the wrong hash, or that it would replace another segment that is in use.
 var errNoCopy = errors.New("the file is another segment")
 
 // Segments restores each segment of a recording that has one of the faults. The copy may
@@ -34,7 +34,9 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 	for f := range v.Files() {
 		r := restorer{file: f, hash: f.Hash, by: by}
 		hasFault := slices.ContainsFunc(faults, func(fault store.Fault) bool { return fault.File == f.Name })
-		if !hasFault || f.Rank > 0 || r.hash == "" || isSound(ctx, f) {
+		isOfBucket := f.Rank > 0 // Only the files of a directory are replaced.
+		isHashUnknown := r.hash == ""
+		if !hasFault || isOfBucket || isHashUnknown || isSound(ctx, f) {
 			continue
 		}
 		for _, from := range r.candidates(sources) {
@@ -44,7 +46,7 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 				all = append(all, Restored{f.Name, source, f.Bounds.Seqs()})
 				break
 			}
-			if err != errNoCopy && !disk.LostForGood(err) {
+			if err != errNoCopy && !disk.LostForGood(err) { // After a wrong or damaged candidate, the next one is tried.
 				return all, err
 			}
 		}
@@ -52,8 +54,8 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 	return all, nil
 }
 
-// isSound reports whether a file has the hash that its manifest has. Its fault then lies in the audit log, and no copy of the
-// file would help.
+// isSound reports whether the manifest (the recording's list of segments) lists a file, with the hash that it has now. Its
+// fault then lies in the audit log, and no copy of the file would help.
 func isSound(ctx context.Context, f store.File) bool {
 	sum, _, err := disk.HashFile(ctx, f.Open)
 	return err == nil && !f.Unlisted && sum == f.SHA256
@@ -62,13 +64,14 @@ func isSound(ctx context.Context, f store.File) bool {
 // A restorer restores one segment.
 type restorer struct {
 	file store.File
-	hash string
-	by   string
+	hash string // the SHA-256 that the file should have
+	by   string // the user, for the audit log
 }
 
 // candidates returns the files that may be exact copies.
 func (r restorer) candidates(sources []*store.View) (files []store.File) {
-	if r.file.IsLost() { // Only its line may be lost, while the bucket has the file.
+	// If the description of the segment is lost, the file itself may still be intact, for example in the bucket.
+	if r.file.IsLost() {
 		files = append(files, r.file)
 	}
 	for _, source := range sources {
@@ -109,26 +112,27 @@ func (r restorer) restore(ctx context.Context, from store.File, source string) e
 		if err := dir.Mkdir(v.Ref().Dir()); err != nil {
 			return err
 		}
-		if err := dir.Replace(temp, r.file.Name, disk.Copied(nil)); err != nil { // Only a damaged form of the copy can be there.
+		// Replace demands a reason why nothing is lost. After protect, only a damaged form of the copy can have that name.
+		if err := dir.Replace(temp, r.file.Name, disk.Copied(nil)); err != nil {
 			return err
 		}
 		return r.list(c, info)
 	})
 }
 
-// protect makes sure that the copy replaces only a damaged form of itself. A disk that has gone back
-// in time gives two segments one number, and then only their random magics tell them apart.
+// protect makes sure that the copy replaces only a damaged form of itself. A disk that was reset to an older state gives two
+// segments one name. Then only their magics tell them apart: each has a random number in its seal (its stored description).
 func (r restorer) protect(dir disk.Dir, replacement segment.Info) error {
 	name := r.file.Name
 	seal, err := segment.ReadSeal(dir.Opener(name))
 	present := seal.Magic
 	if err != nil {
-		present = r.file.Magic
+		present = r.file.Magic // The seal is unreadable, so the manifest must say which segment this is.
 	}
 	switch {
-	case present == replacement.Magic:
+	case present == replacement.Magic: // It is the same segment.
 		return nil
-	case present == r.file.Magic && !r.file.IsLost(): // Readers use this segment.
+	case present == r.file.Magic && !r.file.IsLost(): // It is another segment, which the manifest lists and readers use.
 		return errNoCopy
 	case dir.Missing(name):
 		return nil
@@ -170,12 +174,12 @@ func (r restorer) list(c *store.Change, info segment.Info) error {
 	if err := c.Append(history.Entry{Sealed: &info}); err != nil {
 		return err
 	}
-	if u := r.file.Upload; u != nil && u.Moved {
+	if u := r.file.Upload; u != nil && u.Moved { // The manifest says that only the uploaded copy is left, which is no longer true.
 		local := *u
 		local.Moved = false
 		if err := c.Append(history.Entry{Uploaded: &local}); err != nil {
 			return err
 		}
 	}
-	return cache.RemoveUpTo(c.View(), ledger.MaxSeq) // It may have been made from changed messages.
+	return cache.RemoveUpTo(c.View(), ledger.MaxSeq) // Cached results may have been computed from the changed messages.
 }

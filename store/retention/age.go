@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file computes how old a segment is, for Rules.Keep. The obvious answer, now minus the time of its seal, is dangerous:
-// a host that boots with a clock ten years ahead would delete the whole archive.
+// This file computes how old a segment is, for Rules.Keep. The obvious answer, now minus the time at which it was sealed
+// (finished), is dangerous: a host that boots with a clock ten years ahead would delete the whole archive.
 
 // maxClockStep is the longest time between two seals that counts as age.
 const maxClockStep = 7 * 24 * time.Hour
@@ -31,11 +31,12 @@ func ages(segments []store.File, now time.Time) (ages []time.Duration, ignored i
 			sum += step
 		}
 		later = s.Sealed
-		// A node that seals nothing more has one long last step. Its segments still age by the monotonic clock.
+		// A node that seals nothing more has one long last step, which counts as zero. But a segment is at least as old as the
+		// time since this process first loaded it, and the monotonic clock measures that.
 		sum = max(sum, time.Since(s.Loaded))
 		ages[i] = sum
 		// Several processes may seal out of order, which makes the sum too large. So the plain difference limits it.
-		if plain := now.Sub(s.Sealed); plain > -maxClockStep {
+		if plain := now.Sub(s.Sealed); plain > -maxClockStep { // A clock that is far behind must not limit the age.
 			ages[i] = min(sum, max(plain, 0))
 		}
 		if s.State != store.Pruned {
@@ -45,12 +46,12 @@ func ages(segments []store.File, now time.Time) (ages []time.Duration, ignored i
 	return ages, ignored
 }
 
-// compareAge puts older segments first. The numbers of one directory give that order without a clock. Files with a Rank
-// above 0 come from several nodes, each with its own numbers, so only their times can be compared.
+// compareAge puts older segments first. The file numbers of one directory give that order without a clock. In a bucket,
+// each uploading node has its own rank from 1 on, and its own numbers, so only the times can be compared.
 func compareAge(a, b store.File) int {
 	byNumber := cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number))
 	byTime := a.Sealed.Compare(b.Sealed)
-	if a.Rank > 0 {
+	if a.Rank > 0 { // The files may come from several nodes.
 		return cmp.Or(byTime, byNumber)
 	}
 	return cmp.Or(byNumber, byTime)

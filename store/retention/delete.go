@@ -19,17 +19,19 @@ type Deletion struct {
 	Reason, By string // for the audit log
 }
 
-// Check is a dry run. It fails if something keeps the recording.
+// Check is a dry run. It fails if something keeps the recording: a hold (an order to delete nothing), a running capture, or a
+// lock of the storage.
 func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 	v, err := a.LoadOne(d.Ref, store.WholeLog)
 	if err != nil {
 		return Report{}, err
 	}
-	r, err := Prune(ctx, a, d.rulesFor(v), true, d.By)
+	const dryRun = true
+	r, err := Prune(ctx, a, d.rulesFor(v), dryRun, d.By)
 	if err != nil {
 		return r, err
 	}
-	due, err := a.DueHolds([]*store.View{v})
+	due, err := a.DueHolds([]*store.View{v}) // These cover the recording, as the hold of its date does, but are not placed yet.
 	if err != nil {
 		return r, err
 	}
@@ -41,7 +43,8 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 	case len(r.Locked) > 0:
 		return r, fmt.Errorf("%v is kept, so nothing is deleted: %s", d.Ref, r.Locked[0].Reason)
 	}
-	r.BytesAfter -= r.BytesJournal // The seal after Mark turns that part into a segment.
+	// A prune never deletes from a journal. But after Mark, the caller seals that part into a segment, so it is deleted too.
+	r.BytesAfter -= r.BytesJournal
 	r.BytesJournal = 0
 	return r, nil
 }
@@ -62,7 +65,8 @@ func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) 
 	if err != nil {
 		return Report{}, err
 	}
-	r, err := Prune(ctx, a, d.rulesFor(v), false, d.By)
+	const dryRun = false
+	r, err := Prune(ctx, a, d.rulesFor(v), dryRun, d.By)
 	if !v.Activity().Deleted && err == nil {
 		err = fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref)
 	}
@@ -71,5 +75,6 @@ func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) 
 
 // rulesFor returns rules that select everything of one recording, and nothing else.
 func (d Deletion) rulesFor(v *store.View) Rules {
-	return Rules{Keep: 0, MaxBytes: -1, only: v, snapshotsBelow: math.MaxUint64, reason: d.Reason}
+	const anyAge, noLimit = 0, -1
+	return Rules{Keep: anyAge, MaxBytes: noLimit, only: v, snapshotsBelow: math.MaxUint64, reason: d.Reason}
 }

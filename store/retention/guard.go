@@ -35,12 +35,12 @@ func limitsOf(r Rules) history.Limits {
 	return history.Limits{Keep: max(r.Keep, 0), MaxBytes: max(r.MaxBytes, 0)}
 }
 
-// loosest returns the rules that delete only what both limits of each kind select.
+// loosest returns rules with the longer Keep and the larger MaxBytes of a and b.
 func loosest(a, b history.Limits) Rules {
 	return Rules{Keep: looser(a.Keep, b.Keep), MaxBytes: looser(a.MaxBytes, b.MaxBytes)}
 }
 
-// looser takes two values of history.Limits, and returns a value for Rules.
+// looser returns the limit that deletes less. In its arguments, 0 means no limit. In its result, -1 does, as in Rules.
 func looser[T ~int64](a, b T) T {
 	if min(a, b) == 0 {
 		return -1
@@ -68,12 +68,13 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 		e.Event = history.AuditLimits
 		rules = g.Rules
 	}
-	var logErr error // This error does not prevent the prune, because a full disk refuses the entry and still needs room.
+	// Only a change is logged. An error does not prevent the prune, because a full disk refuses the entry and still needs room.
+	var logErr error
 	if e.Event != last.Event || e.Limits != last.Limits {
 		logErr = a.Audit(e)
 	}
 	var report Report
-	if limitsOf(rules) != (history.Limits{}) {
+	if hasLimit := limitsOf(rules) != (history.Limits{}); hasLimit {
 		report, err = Apply(ctx, a, rules, g.By)
 	}
 	return report, cmp.Or(err, logErr)
@@ -82,7 +83,7 @@ func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
 // readLimits returns the limits in force, and the last entry about limits.
 func readLimits(a *store.Archive) (inForce history.Limits, last store.AuditEntry, err error) {
 	entries, err := a.Decisions()
-	last.Event = history.AuditLimits
+	last.Event = history.AuditLimits // A log without such entries means that no limits are in force.
 	for _, e := range entries {
 		switch e.Event {
 		case history.AuditLimits:
@@ -109,7 +110,7 @@ func (g *Guard) decideWait(a *store.Archive, last store.AuditEntry) error {
 	now, wanted := a.Now(), limitsOf(g.Rules)
 	if g.deadline.IsZero() {
 		var waited time.Duration
-		if last.Limits == wanted {
+		if last.Limits == wanted { // The wait has begun before this process did.
 			waited = max(now.Sub(last.Time), 0)
 		}
 		g.deadline = time.Now().Add(Patience - waited)
@@ -119,7 +120,8 @@ func (g *Guard) decideWait(a *store.Archive, last store.AuditEntry) error {
 		return nil
 	}
 	selected, total, err := estimate(a, g.Rules)
-	// A user who sees the problem may first place holds. That must not end the wait for all other recordings.
+	// A wait that has begun goes on, even if the limits now select less than half. A user who sees the problem may first place
+	// holds (orders to delete nothing) on some recordings, and that must not end the wait for all others.
 	isWaiting := last.Event == history.AuditLimitsWait && last.Limits == wanted
 	if selected <= total/2 && !isWaiting {
 		return err
@@ -139,8 +141,9 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	p := newPruner(a, r, true, "")
-	files := p.addCached(all.Cached)
+	const dryRun = true
+	p := newPruner(a, r, dryRun, "")
+	files := p.addCached(all.Cached) // It adds the size of the recordings that are not loaded to p.BytesBefore.
 	var held, unsealed uint64
 	for _, v := range all.Views {
 		files = append(files, v.Segments()...)
@@ -158,14 +161,14 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	if excess := total - min(total, max(held, uint64(p.rules.MaxBytes))); excess > total/2 {
 		return excess, total, nil
 	}
-	// A journal is not compressed, so its size must not hide that most segments would be deleted.
 	for i, age := range p.sortByAge(files) {
 		f := files[i]
-		p.BytesAfter = total - selected
+		p.BytesAfter = total - selected // reasonToRemove compares this with MaxBytes.
 		if p.reasonToRemove(f, age) != "" && f.View.Protection().Hold == nil {
 			selected += f.Occupied()
 		}
 	}
+	// A journal is not compressed, so its size must not hide that most segments would be deleted.
 	return selected, total - unsealed, nil
 }
 

@@ -25,8 +25,8 @@ type HoldChange struct {
 	Err    error       // nil if the recording is now as requested
 }
 
-// ownHold returns the hold of a recording, or nil. It ignores a hold that the recording only borrows from another take,
-// which may have the same messages.
+// ownHold returns the hold of a recording, or nil. It ignores a borrowed hold. That belongs to another take (another
+// recording of the same session), and protects this one too because it may have the same messages.
 func ownHold(v *store.View) *store.Hold {
 	if p := v.Protection(); !p.Borrowed {
 		return p.Hold
@@ -73,7 +73,7 @@ func HoldDates(a *store.Archive, s span.Selection, reason, by string) error {
 
 // ReleaseDates ends the holds of the selected dates themselves, so that they cover no further recordings.
 // A date without a channel also ends those of single channels, unless the holds have different reasons.
-// It returns the holds of these dates that stay. It changes nothing if a date has neither a recording nor a hold to end.
+// The result has the holds of these dates that stay. It changes nothing if a date has neither a recording nor a hold to end.
 func ReleaseDates(a *store.Archive, s span.Selection, reason, by string) (kept []store.DateHold, err error) {
 	all, err := a.DateHolds()
 	if err != nil {
@@ -92,7 +92,8 @@ func ReleaseDates(a *store.Archive, s span.Selection, reason, by string) (kept [
 				kept = append(kept, h)
 			}
 		}
-		if !day.HasRecordings && len(ending) == before {
+		endsNoHold := len(ending) == before
+		if !day.HasRecordings && endsNoHold {
 			return nil, fmt.Errorf("%s has no recording, and no hold under that name; `moldtape sessions` lists the dates on hold", path.Join(day.Channel, day.Date))
 		}
 	}
@@ -115,10 +116,11 @@ func ReleaseDay(a *store.Archive, day span.Selection, reason, by string) []HoldC
 		ref := v.Ref()
 		c := &changes[i]
 		*c = HoldChange{Ref: ref, Before: ownHold(v)}
-		date := day.Calendars.OnlyDateOf(v.Info())
-		isNamed := day.Dates[ref] == nil || slices.Contains(day.Dates[ref], date)
+		date := day.Calendars.OnlyDateOf(v.Info()) // It is "" if the recording may reach into several dates.
+		isSelectedWhole := day.Dates[ref] == nil
+		isNamed := isSelectedWhole || slices.Contains(day.Dates[ref], date)
 		switch {
-		case c.Before == nil:
+		case c.Before == nil: // There is no hold to end.
 		case date != "" && isNamed:
 			ofDay = append(ofDay, c)
 			reasons[c.Before.Reason] = true
@@ -133,6 +135,7 @@ func ReleaseDay(a *store.Archive, day span.Selection, reason, by string) []HoldC
 			c.Err = a.Release(c.Ref, reason, by)
 		}
 	}
+	// A recording that is still protected after its release must not be reported as released.
 	for i, c := range changes {
 		if c.Err == nil && day.Views[i].Protection().Hold != nil {
 			changes[i].Err = errors.New("the hold belongs to another take, which may have the same messages, or to another case")

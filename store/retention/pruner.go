@@ -49,7 +49,8 @@ type pruner struct {
 	decisionsRead int                         // the length of Archive.Decisions when dueHolds was computed, or -1
 }
 
-// remainder is what is left of a recording. In a dry run, the View does not show that.
+// remainder is what is left of a recording. The pruner tracks that itself, because a dry run does not change the View. A
+// snapshot is an application's state at some message, from which it continues with the following messages.
 type remainder struct {
 	joinable  moldcast.Seq // one past the highest pruned message, or 0
 	snapshots []snapshot.Info
@@ -88,13 +89,14 @@ func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) boo
 	cacheErr := p.pruneCaches()
 	p.Over = p.BytesAfter - min(p.BytesAfter, uint64(p.rules.MaxBytes))
 	if p.rules.Keep <= 0 {
-		p.ClockSteps = 0
+		p.ClockSteps = 0 // Steps of the clock matter only for a limit of age.
 	}
 	return p.Report, cmp.Or(err, holdErr, cacheErr)
 }
 
-// addCached counts the size of the recordings that are not loaded. It returns placeholders for their seals, in the form of
-// pruned segments. Without those, ages would take the time between two loaded segments for a step of the clock.
+// addCached counts the size of the recordings that are not loaded. It returns placeholders, in the form of pruned
+// segments, that only say when their segments were sealed. The function ages sums the times between consecutive seals, and would
+// otherwise take the long time between two loaded segments for a step of the clock.
 func (p *pruner) addCached(cached []*store.CachedInfo) (segments []store.File) {
 	var seals []store.Seal
 	for _, x := range cached {
@@ -128,13 +130,13 @@ func (p *pruner) run(ctx context.Context, all store.Recordings) (failure error) 
 	}
 	age := p.sortByAge(segments)
 	for i, f := range segments {
-		if p.prunable[f.View] == nil {
+		if p.prunable[f.View] == nil { // It is protected, or a placeholder.
 			continue
 		}
 		f = f.Current()
 		switch reason, lost := p.reasonToRemove(f, age[i]), p.lostEntries(f.View); {
-		case reason == "":
-		case lost != nil && f.View.Protection().Hold == nil:
+		case reason == "": // No rule selects it.
+		case lost != nil && f.View.Protection().Hold == nil: // The lost entries may have had a hold, so the segment stays.
 			err := errLostEntries(f.View.Ref(), *lost)
 			if failure == nil {
 				failure = err
@@ -191,7 +193,8 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	case f.Sealed.Before(r.Before):
 		return "date"
 	case isTooLarge && (f.Occupied() > 0 || f.IsLost()):
-		// A lost segment frees nothing. But if it stayed, it would be a hole again once the segment that repaired it is pruned.
+		// Removing a lost segment, of which only the entry in the audit log is left, frees nothing. But if that entry stayed,
+		// its messages would count as missing again once the segment that has repaired them is pruned.
 		return "size"
 	}
 	return ""
@@ -297,6 +300,7 @@ func (p *pruner) freed(size uint64) {
 // removeSegment removes a segment that a rule has selected, unless the backend keeps it. Then it removes the snapshots that
 // have become obsolete.
 func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string) error {
+	// kept is the backend's reason to keep the segment: it has no intact uploaded copy yet, or the storage has locked it.
 	switch kept, err := p.archive.Backend().Keeps(ctx, f, p.DryRun); {
 	case err != nil:
 		return err
@@ -390,7 +394,7 @@ func (p *pruner) pruneCaches() (failure error) {
 		if size == 0 {
 			continue
 		}
-		var upTo moldcast.Seq
+		var upTo moldcast.Seq // The results up to this message are removed.
 		if left := p.prunable[v]; left != nil {
 			upTo = left.joinable
 		}

@@ -8,7 +8,10 @@
 //   - The backend of the archive does not keep it; see [store.Backend]. It does so if the
 //     segment is locked, or if its uploaded copy is missing or differs.
 //
-// Snapshots and cached results are deleted together with the messages that follow them.
+// A segment is a finished file of a recording, and a journal is a file that a capture still appends to. The manifest lists the
+// segments and the hold of one recording.
+//
+// Snapshots (states of an application) and cached results are deleted together with the messages that follow them.
 // Cached results count in the size of the archive, but no segment is deleted for their sake.
 //
 // A hold is a user's order to delete nothing of a recording, for example during a legal case.
@@ -91,15 +94,18 @@ func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by strin
 // the oldest remaining segment. The lists of the report describe only the last round.
 func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, error) {
 	isOld := mayBeTooOld(a, r)
-	last := new(pruner)
+	last := new(pruner) // the previous round
 	for {
-		p := newPruner(a, r, false, by)
+		const dryRun = false
+		p := newPruner(a, r, dryRun, by)
 		p.Removed = last.Removed
 		_, err := p.prune(ctx, func(x *store.CachedInfo) bool {
+			// OnDisk.First is the number of the recording's oldest file, and firstUnloaded the lowest that the last round lacked.
 			return isOld(x) || x.OnDisk.First <= last.firstUnloaded
 		})
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
-		if err != nil || p.Over == 0 || p.firstUnloaded == math.MaxUint64 || r.hasFreedEnough() {
+		fits, isAllLoaded := p.Over == 0, p.firstUnloaded == math.MaxUint64
+		if err != nil || fits || isAllLoaded || r.hasFreedEnough() {
 			return p.Report, err
 		}
 		last = p
@@ -108,6 +114,7 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 
 // mayBeTooOld returns a filter for the recordings in which Keep or Before may select a segment.
 func mayBeTooOld(a *store.Archive, r Rules) func(*store.CachedInfo) bool {
+	// latest is the latest time of a seal that a rule selects. Unlike UnixNano, Sub does not overflow for the zero time.
 	latest := r.Before.Sub(time.Unix(0, 0))
 	if r.Keep >= 0 {
 		latest = max(latest, a.Now().Add(-r.Keep).Sub(time.Unix(0, 0)))

@@ -32,8 +32,8 @@ func Put(v *store.View, seq moldcast.Seq, src io.Reader, by string) (Info, error
 func Restore(v *store.View, from *Reader, by, source string) (restored bool, err error) {
 	info := from.Info()
 	s, wasListed := v.Sealed().Snapshots[info.Seq]
-	// A nil entry marks a removed snapshot. Below Joinable, the messages that follow a snapshot were pruned.
-	isUnwanted := wasListed && s == nil || info.Seq < v.Joinable()
+	wasRemoved := wasListed && s == nil
+	isUnwanted := wasRemoved || info.Seq < v.Joinable() // Joinable is the sequence after the highest pruned message.
 	isIntact := s != nil && s.Sum == info.Sum && readAll(v, s) == nil
 	if isUnwanted || isIntact {
 		return false, nil
@@ -42,7 +42,7 @@ func Restore(v *store.View, from *Reader, by, source string) (restored bool, err
 	return err == nil, err
 }
 
-// checkSeq returns nil if the recording can continue a snapshot at seq.
+// checkSeq returns nil if an application that loads a snapshot at seq can continue with the messages of the recording.
 func checkSeq(v *store.View, seq moldcast.Seq) error {
 	switch end, ended := v.Ended(); {
 	case seq == 0:
@@ -80,6 +80,7 @@ func put(v *store.View, info Info, src io.Reader, e store.AuditEntry) (Info, err
 		return info, fmt.Errorf("store a snapshot: %w", err)
 	}
 	d := &draft{view: v, dir: dir, entry: history.Snapshot{SnapshotInfo: info, Magic: record.NewMagic()}}
+	// The magic is a random number that marks the records of this file. It also keeps concurrent calls from sharing a name.
 	d.temp = fmt.Sprintf("%s.%08x%s", fileName(v, info.Seq), d.entry.Magic, disk.TempSuffix)
 	defer d.discard()
 	if err := v.Change(d.create); err != nil {
@@ -138,7 +139,7 @@ func (d *draft) write(src io.Reader) error {
 		}
 		h.Write(piece.Bytes())
 		r := record.Record{Kind: record.KindBytes, Body: piece.Bytes()}
-		r.First = moldcast.Seq(s.Bytes)
+		r.First = moldcast.Seq(s.Bytes) // In a snapshot, this field of a record has its offset.
 		encoded = r.AppendTo(encoded[:0], s.Magic)
 		if _, err := f.Write(encoded); err != nil {
 			return err
@@ -158,11 +159,11 @@ func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
 	case old != nil && old.Sum != s.Sum:
 		return fmt.Errorf("%v, %d: %w; run `moldtape snapshot rm` first", v.Ref(), s.Seq, ErrExists)
 	case old != nil && readAll(v, old) == nil:
-		*s = *old
+		*s = *old // The same bytes are stored already, and intact.
 		return nil
 	}
 	// Replacing an existing file loses nothing. If the manifest lists it, it is a damaged copy of the same bytes.
-	// Otherwise it was removed, or never completely stored.
+	// Otherwise it was removed, or never completely stored. disk.Copied gives Replace that assurance.
 	if err := d.dir.Replace(d.temp, fileName(v, s.Seq), disk.Copied(nil)); err != nil {
 		return err
 	}

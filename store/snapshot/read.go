@@ -23,7 +23,7 @@ import (
 // MaxPiece is the most bytes that Reader.Next appends.
 const MaxPiece = 32 << 10
 
-// DamageError reports a damaged snapshot. An older one may still be intact.
+// DamageError reports a snapshot that is damaged, missing, or beyond the end of its session. An older one may still be intact.
 type DamageError struct {
 	Session string // CHANNEL/SESSION[@TAKE]
 	Seq     moldcast.Seq
@@ -34,7 +34,7 @@ func (e *DamageError) Error() string {
 	return fmt.Sprintf("%s: the snapshot at %d is damaged: %v", e.Session, e.Seq, e.Err)
 }
 
-// Open opens the newest snapshot at or before q. With 0 it opens the newest one. It skips
+// Open opens the newest snapshot at or before the sequence q. With 0 it opens the newest one. It skips
 // snapshots beyond the end of the session: they were stored before the end was known, and
 // describe no state. Errors wrap ErrNone, or are *DamageError.
 func Open(v *store.View, q moldcast.Seq) (*Reader, error) {
@@ -42,7 +42,7 @@ func Open(v *store.View, q moldcast.Seq) (*Reader, error) {
 	if end, ended := v.Ended(); ended {
 		q = min(q, end)
 	}
-	lines := stored(v)
+	lines := stored(v) // The recording's manifest has one line for each snapshot. They are in the order of their sequences.
 	for _, s := range slices.Backward(lines) {
 		if s.Seq <= q {
 			return open(v, s)
@@ -64,7 +64,7 @@ func open(v *store.View, s *history.Snapshot) (*Reader, error) {
 		return nil, err
 	}
 	r.file, err = dir.Open(fileName(v, s.Seq))
-	if disk.LostForGood(err) {
+	if disk.LostForGood(err) { // Other errors, such as a missing permission, say nothing about the data.
 		return nil, r.damaged(err)
 	}
 	if err != nil {
@@ -86,8 +86,8 @@ func Check(v *store.View, seq moldcast.Seq) error {
 		return nil
 	}
 	// Another process may have removed the snapshot, which is no damage.
-	_ = v.Refresh() // If that fails, the first error counts.
-	if v.Sealed().Snapshots[seq] != s {
+	_ = v.Refresh()                     // If that fails, the first error counts.
+	if v.Sealed().Snapshots[seq] != s { // The manifest no longer has the same line for it.
 		return nil
 	}
 	return err
@@ -108,7 +108,7 @@ func readAll(v *store.View, s *history.Snapshot) error {
 // caller must read until io.EOF before it trusts the state. A Reader belongs to one goroutine.
 type Reader struct {
 	ref    store.Ref
-	stored *history.Snapshot
+	stored *history.Snapshot // its line in the manifest, with its size, its hash, and the magic number of its records
 	file   vfs.File
 	at     int64  // the offset of the next piece in the file
 	done   uint64 // the bytes of the snapshot that were returned so far

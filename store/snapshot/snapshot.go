@@ -2,9 +2,9 @@
 // N is that state after all messages below N. So an application that starts late can load it and continue with
 // message N, instead of reading the whole session. The package does not interpret its bytes.
 //
-// The file is a series of records. The first sequence of each record is its offset in
-// the snapshot. The line in the manifest has the size and the SHA-256. Only an archive in
-// a directory has snapshots.
+// The file is a series of records with checksums. In place of a sequence number, each record has its offset in the snapshot. A
+// snapshot exists once the manifest (the recording's list of files) has a line with its size and its SHA-256. Only an archive
+// in a directory has snapshots.
 package snapshot
 
 import (
@@ -44,7 +44,7 @@ func List(v *store.View) []Info {
 // stored returns the lines of the snapshots that were not removed, by sequence.
 func stored(v *store.View) (lines []*history.Snapshot) {
 	for _, s := range v.Sealed().Snapshots {
-		if s != nil {
+		if s != nil { // A nil entry marks a removed snapshot.
 			lines = append(lines, s)
 		}
 	}
@@ -65,6 +65,7 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
+	// A hold forbids any deletion. One that covers the whole date may not be placed on this recording yet.
 	if err := v.Archive().PlaceDueHolds([]*store.View{v}); err != nil {
 		return err
 	}
@@ -91,6 +92,7 @@ func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	if err := c.Append(history.Entry{SnapshotRemoved: seq}); err != nil {
 		return err
 	}
+	// The file is deleted last, so that an interruption leaves only a leftover, and no line without a file.
 	return dir.Drop(fileName(v, seq), "", c.Deletion())
 }
 
@@ -107,8 +109,9 @@ func Leftovers(v *store.View) (leftovers []string, err error) {
 	for _, base := range names {
 		name := v.Ref().File(disk.SnapshotsDir + "/" + base)
 		isLeftover := strings.HasSuffix(name, disk.TempSuffix) && !dir.Claimed(name)
-		if seq, bad := strconv.ParseUint(base, 10, 64); bad == nil {
+		if seq, parseErr := strconv.ParseUint(base, 10, 64); parseErr == nil { // A finished snapshot is named by its sequence.
 			s, wasListed := lines[moldcast.Seq(seq)]
+			// Joinable is the sequence after the highest pruned message.
 			isLeftover = s == nil && (wasListed || moldcast.Seq(seq) < v.Joinable())
 		}
 		if isLeftover {

@@ -18,10 +18,10 @@ type Absence struct {
 	Channels []string    // these have an earlier recording, but none on the day
 	Losses   []store.Ref // these are the last recordings of their channel before the day, and end with a hole
 
-	// These recordings have a part of the day, but count for no verdict; see moldcast.Provenance.
+	// These recordings have a part of the day, but are void, which means that they count for no verdict.
 	FromUnknownSenders []string
 	Deleted            []string // by a user
-	Redundant          []string // a repair has stored their messages in other takes
+	Redundant          []string // a repair has stored their messages in other recordings
 }
 
 // Absence describes a day that was selected with the check store.WholeLog. Only that check considers all earlier recordings.
@@ -29,6 +29,7 @@ func (day Day) Absence() Absence {
 	absent := Absence{Date: day.Date}
 	hasDay := map[string]bool{}
 	before := map[string]candidate{} // the last recording of each channel before the day
+	// The candidates are all recordings that the selection has considered. Their dates are YYYY-MM-DD, and compare as strings.
 	for _, c := range filter(day.candidates, candidate.hasTimes) {
 		other, hasOther := before[c.Channel]
 		switch {
@@ -38,7 +39,7 @@ func (day Day) Absence() Absence {
 			absent.Redundant = append(absent.Redundant, c.Ref().String())
 		case c.UnknownSender && c.reaches(day.Date, day.Date):
 			absent.FromUnknownSenders = append(absent.FromUnknownSenders, c.Ref().String())
-		case isSecondary(c.Info, "") || c.firstDate > day.Date:
+		case isSecondary(c.Info, "") || c.firstDate > day.Date: // Void recordings, raw copies of a line, and later days show nothing.
 		case c.lastDate >= day.Date && !day.isSkippedBy(c):
 			hasDay[c.Channel] = true
 		case !hasOther || c.LastTime.After(*other.LastTime):
@@ -55,7 +56,8 @@ func (day Day) Absence() Absence {
 			continue
 		}
 		holes := v.Holes()
-		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
+		endsWithHole := len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq // HeadSeq follows the last stored message.
+		if endsWithHole {
 			absent.Losses = append(absent.Losses, last.Ref())
 		}
 	}
@@ -65,7 +67,7 @@ func (day Day) Absence() Absence {
 // isSkippedBy reports whether a recording is known to have messages only before and after the day.
 // One wrong arrival time would otherwise let it stand for all days up to that time.
 func (day Day) isSkippedBy(c candidate) bool {
-	if c.firstDate == day.Date || c.lastDate == day.Date || c.PrunedMessages > 0 {
+	if c.firstDate == day.Date || c.lastDate == day.Date || c.PrunedMessages > 0 { // Pruned messages may have been of the day.
 		return false
 	}
 	v, err := day.archive.LoadOne(c.Ref(), store.FilesOnly)

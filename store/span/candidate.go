@@ -12,14 +12,18 @@ import (
 // A candidate is a recording that a name such as "latest" or "2026-12-23" may mean. Its times are converted to dates once,
 // because each channel has its own days: with trading hours, a date need not begin at midnight. All dates are YYYY-MM-DD, so
 // they are compared as strings.
+//
+// Two kinds of recordings are usually not meant. A void one is deleted, redundant, or from an unknown sender. A line copy is a
+// raw recording of one line (A or B), which has a channel name of its own, beside the recording of the merged lines.
 type candidate struct {
 	store.Info
 	firstDate, lastDate string        // both are empty if the recording has no times
 	history             hours.History // the trading hours of its channel
 }
 
-// candidatesOf returns the recordings of a channel, or of all channels for "". For "latest", their times are those of the
-// stored messages. For a date, they also include pruned and lost messages, which belong to their day too.
+// candidatesOf returns the recordings of a channel, or of all channels for "". word is "latest", "yesterday" or a date. For
+// "latest", their times are those of the stored messages. Otherwise they also include pruned and lost messages, which belong
+// to their day too.
 func (s *selector) candidatesOf(all []store.Info, channel, word string) []candidate {
 	candidates := make([]candidate, len(all))
 	s.times = map[store.Ref]store.Times{}
@@ -32,7 +36,8 @@ func (s *selector) candidatesOf(all []store.Info, channel, word string) []candid
 			c.firstDate = c.history.DayAt(*c.FirstTime).Date
 			c.lastDate = max(c.firstDate, c.history.DayAt(*c.LastTime).Date)
 		}
-		if c.FirstTime != nil && !c.IsVoid() { // A void recording must not displace a neighbour.
+		// From s.times, loadNearDay picks the recordings just before and after the day. A void one must not take their place.
+		if c.FirstTime != nil && !c.IsVoid() {
 			s.times[c.Ref()] = store.Times{From: moldcast.StampOf(*c.FirstTime), To: moldcast.StampOf(*c.LastTime)}
 		}
 		candidates[i] = c
@@ -58,14 +63,14 @@ func filter(candidates []candidate, keep func(candidate) bool) []candidate {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return !keep(c) })
 }
 
-// isSecondary reports whether a name with this channel passes over a recording: it is void (see moldcast.Provenance.IsVoid),
-// or it is a line copy whose own channel is not named.
+// isSecondary reports whether a name with this channel passes over a recording: it is void, or it is a line copy whose own
+// channel is not named.
 func isSecondary(i store.Info, channel string) bool {
 	return i.IsVoid() || i.LineCopy && i.Channel != channel
 }
 
 // primaryOf returns the candidates that decide what "latest" and the dates mean: those that have times and are not
-// secondary. They are sorted by channel, unit and time. Units are compared as numbers, so unit 2 precedes unit 10.
+// secondary. They are sorted by channel, unit and time. A unit is a numbered part of a divided feed, and unit 2 precedes unit 10.
 func primaryOf(candidates []candidate, channel string) []candidate {
 	primary := filter(candidates, func(c candidate) bool { return c.hasTimes() && !isSecondary(c.Info, channel) })
 	// A recording with only the heartbeats of a night must not hide the recording of the day before.

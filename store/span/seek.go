@@ -18,8 +18,8 @@ import (
 // increase: the host's clock may step, a single packet may have a wrong time (an outlier; see package steady), and a
 // repaired message has only an estimate. A missing message has no time at all, so a hole may lie on either side of an instant.
 
-// packetAt returns the first stored packet at or after seq, or io.EOF. If its time is an outlier, it gets the time of a
-// neighbour. Earlier steps of the clock are not corrected.
+// packetAt returns the first stored packet at or after seq, or io.EOF. The packet is never nil.
+// If its time is an outlier, it gets the time of a neighbour. Earlier steps of the clock are not corrected.
 func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
 	open := func(from moldcast.Seq) (steady.Cursor, error) { return v.Cursor(from), nil }
 	r, _ := new(steady.Clock).NewReader(open, seq) // Only open could fail.
@@ -55,7 +55,7 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 // begins at 10:00, the clock steps from 10:05 to 09:00, and t is 09:30. An ordinary search would stop at the first message.
 // The result is the first message after the step, or 0 if t is no such time.
 func firstAfterStepBack(v *store.View, t moldcast.Stamp) moldcast.Seq {
-	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance {
+	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance { // t is not clearly before the first message.
 		return 0
 	}
 	seq, _ := FirstWithin(v, v.Extent(), 0, t+1) // The ordinary search reports an error if it concerns the result.
@@ -95,7 +95,7 @@ func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
 
 // withHoleBefore moves seq to the beginning of the hole before it, if that hole may have a message from t on.
 func withHoleBefore(v *store.View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
-	if found, err := TimeOf(v, seq); err == nil && found <= t {
+	if found, err := TimeOf(v, seq); err == nil && found <= t { // Then all earlier messages precede t.
 		return seq
 	}
 	for _, h := range slices.Backward(v.Holes()) {
@@ -154,8 +154,10 @@ func borderAt(v *store.View, t moldcast.Stamp) (border moldcast.Range, err error
 func adjustForLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	first, head := v.Bounds()
 	activity := v.Activity()
-	mayBeMoved := border <= first && activity.FirstTime < t || border >= head && activity.LastTime >= t
-	if !mayBeMoved {
+	// The border lies before or after all messages, although a recorded time lies on its other side.
+	hidesFirst := border <= first && activity.FirstTime < t
+	hidesLast := border >= head && activity.LastTime >= t
+	if !hidesFirst && !hidesLast {
 		return border
 	}
 	recorded, seekErr := RecordedSeqAt(v, 0, t)
@@ -174,10 +176,11 @@ func adjustForLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) m
 // the other side of t. For example, a node that joins on Tuesday gets the messages of Monday from a request server, with
 // times of Tuesday. The packets of its peer then prove Monday, so Monday must also select those messages.
 func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+	// By the witnesses, the messages below highest were sent before t, and those from lowest on were not.
 	lowest, highest := border, border
 	for _, p := range v.Witnessed().Packets {
 		switch {
-		case p.Seqs().Empty(): // A heartbeat may be of a neighbouring take.
+		case p.Seqs().Empty(): // A heartbeat may be from before or after a restart of the sender.
 		case p.Time < t:
 			highest = max(highest, p.Next)
 		default:
@@ -193,6 +196,7 @@ func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) mo
 		}
 		return min(highest, v.Extent().Next)
 	}
+	// Move the border back across the estimated packets just before it. A measured one in between stops that.
 	moved := border
 	for p := range piecesIn(v, moldcast.Range{First: lowest, Next: border}) {
 		if isEstimated(p) {
@@ -224,7 +228,7 @@ func narrowByHeartbeats(v *store.View, hole moldcast.Range, t moldcast.Stamp) mo
 		switch m, err := c.Next(); {
 		case err != nil:
 			return hole
-		case m.Unnumbered, m.Kind == moldcast.Unsequenced:
+		case m.Unnumbered, m.Kind == moldcast.Unsequenced: // These do not have the sender's next number.
 		case m.Stamp < t:
 			hole.First = min(max(hole.First, m.Next), hole.Next)
 		default:
@@ -268,7 +272,7 @@ func TimeSpan(v *store.View, r moldcast.Range) (first, last time.Time) {
 
 // RecordedSeqAt returns the lowest stored message at or after from whose recorded time is at or after t. If t is
 // not after the earliest message, it returns the first sequence of the recording. If t is
-// after the latest message, it returns the head. It never returns less than from.
+// after the latest message, it returns the sequence after the last one. It never returns less than from.
 func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	first, head := v.Bounds()
 	if t <= v.Activity().FirstTime {

@@ -37,7 +37,7 @@ type Request struct {
 	// line copy is selected only if its own channel is named.
 	WithCopies bool
 
-	// WithVoid adds the recordings of a date that have only heartbeats, that were deleted or replaced,
+	// WithVoid adds the recordings of a date that usually do not count: those that have only heartbeats, that were deleted or replaced,
 	// or that an unknown sender has begun. It includes the line copies of that date.
 	WithVoid bool
 
@@ -82,10 +82,10 @@ func (s Selection) DaysOf(i store.Info) []hours.Day {
 func (s Selection) MayGrow(a *store.Archive) bool {
 	isGrowing := func(v *store.View) bool {
 		i := v.Info()
-		return i.State == store.Live || i.Awaited > 0
+		return i.State == store.Live || i.Awaited > 0 // Awaited counts the missing messages that a capture still requests.
 	}
 	isRunning := slices.ContainsFunc(s.Days, func(d Day) bool { return !d.IsOver })
-	if len(s.Days) > 0 && !isRunning {
+	if len(s.Days) > 0 && !isRunning { // All named dates are over.
 		return false
 	}
 	return slices.ContainsFunc(s.Views, isGrowing) || isRunning && a.HasCapture()
@@ -97,7 +97,7 @@ func (s Selection) MayGrow(a *store.Archive) bool {
 // store.ErrAmbiguous. After ErrNotFound, the Selection still has the earlier names, and the day without recordings.
 func Select(a *store.Archive, q Request) (Selection, error) {
 	calendars, err := a.Calendars(q.Now, q.Check)
-	if err != nil && slices.ContainsFunc(q.Names, store.MeansTime) {
+	if err != nil && slices.ContainsFunc(q.Names, store.MeansTime) { // Other names need no calendars.
 		return Selection{}, err
 	}
 	s := &selector{Request: q, archive: a, calendars: calendars, selected: map[store.Ref]bool{}}
@@ -168,7 +168,7 @@ func (s *selector) add(ref store.Ref) {
 // addDate selects a date of a recording, unless all of it is selected.
 func (s *selector) addDate(ref store.Ref, date string) {
 	dates := s.result.Dates[ref]
-	if dates == nil && s.selected[ref] {
+	if isSelectedWhole := dates == nil && s.selected[ref]; isSelectedWhole {
 		return
 	}
 	s.add(ref)

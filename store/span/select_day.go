@@ -11,6 +11,9 @@ import (
 // This file has the rules by which Select chooses the recordings of a date. A verdict on the day sees only those, so the
 // rules also include a recording that may have lost a part of the day. "yesterday" is the last date on which a channel has
 // traded.
+//
+// The candidates are the recordings that were considered. The primary ones leave out raw copies of single lines, those with only
+// heartbeats, and void ones (deleted, redundant, or from an unknown sender). Dates are YYYY-MM-DD, and compare as strings.
 
 // A Day is a date that a name has selected. Selection.Dates says which recordings belong to it.
 type Day struct {
@@ -34,7 +37,7 @@ func (day Day) MayLack(a store.Awaited) bool {
 // addDay selects and returns the recordings of a day, and adds the day to the result. It replaces "yesterday" by its date.
 func (s *selector) addDay(day Day) []candidate {
 	primary := primaryOf(day.candidates, day.Channel)
-	lossUntil := day.Date
+	lossUntil := day.Date // the last date on which a possible loss counts
 	if day.Date == "yesterday" {
 		// A later trading day may have lost all its messages, and then looks like a day without trading.
 		lossUntil = s.yesterday()
@@ -74,7 +77,8 @@ func withPartOf(candidates []candidate, date string) []candidate {
 // have only heartbeats, and those with a bad verdict whose times are unknown.
 func addPossibleLosses(selected, candidates []candidate, first, last string) []candidate {
 	selected = append(selected, filter(candidates, func(c candidate) bool {
-		hasLoss := !c.Verdict.Sound() || len(c.Doubts) > 0 // A doubt counts even if a user has accepted it.
+		// A doubt is a possible restart or a loss of unknown size. It counts even if a user has accepted it.
+		hasLoss := !c.Verdict.Sound() || len(c.Doubts) > 0
 		return hasLoss && c.IsIdle() && c.reaches(first, last)
 	})...)
 	if len(selected) == 0 {
@@ -86,7 +90,8 @@ func addPossibleLosses(selected, candidates []candidate, first, last string) []c
 // lastTradingDay returns the date that "yesterday" means, or "". A channel with trading hours has traded on the days of its
 // calendar. A channel without hours has traded when it has sent messages.
 func (s *selector) lastTradingDay(channel string, primary []candidate) (date string) {
-	// If the venue lies in another time zone, the last hours of its Friday must not count as a Saturday.
+	// A session that ends this soon after midnight counts for the day before. If the venue lies in another time zone, the last
+	// hours of its Friday would otherwise count as a Saturday.
 	const evening = 6 * time.Hour
 	today, yesterday := s.calendars.Today(), s.yesterday()
 	for _, name := range s.calendars.Channels(channel) {
@@ -94,7 +99,7 @@ func (s *selector) lastTradingDay(channel string, primary []candidate) (date str
 	}
 	for _, c := range primary {
 		switch {
-		case c.history.On(yesterday).IsSet():
+		case c.history.On(yesterday).IsSet(): // Its channel has trading hours.
 			date = max(date, c.history.TradingDayBefore(today))
 		case c.reaches(yesterday, yesterday):
 			date = yesterday

@@ -21,7 +21,7 @@ func (s *selector) byName(name string) error {
 		return err
 	}
 	s.add(ref)
-	if strings.Contains(name, "@") {
+	if strings.Contains(name, "@") { // The user has chosen the take.
 		return nil
 	}
 	return s.checkFirstTake(name, ref)
@@ -35,7 +35,7 @@ func (s *selector) checkFirstTake(name string, ref store.Ref) error {
 		return nil // The caller reports a recording that cannot be read.
 	}
 	problem := "is deleted"
-	if x := v.Activity(); x.Sender.IsValid() {
+	if x := v.Activity(); x.Sender.IsValid() { // Sender is set only if an unknown address has begun the recording.
 		problem = fmt.Sprintf("is from %v, which was no known sender", x.Sender)
 	} else if !x.Deleted {
 		return nil
@@ -48,7 +48,7 @@ func (s *selector) checkFirstTake(name string, ref store.Ref) error {
 		store.ErrAmbiguous, name, problem, takes[len(takes)-1])
 }
 
-// byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
+// byChannel selects the recording of a channel that has just one. It returns the error notFound if the channel has none.
 func (s *selector) byChannel(channel string, notFound error) error {
 	found, err := s.load(store.Query{Channel: channel, Check: store.OwnLines})
 	if err != nil {
@@ -56,6 +56,7 @@ func (s *selector) byChannel(channel string, notFound error) error {
 	}
 	var refs []store.Ref
 	for _, info := range found.Infos() {
+		// Secondary recordings, such as deleted ones and raw copies of one line, do not make the name ambiguous.
 		if info.In(channel) && !isSecondary(info, channel) {
 			refs = append(refs, info.Ref())
 		}

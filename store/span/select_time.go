@@ -22,7 +22,9 @@ func (s *selector) byTime(name string) error {
 	isShadowed := findErr == nil || errors.Is(findErr, store.ErrAmbiguous)
 	channel, word := store.SplitName(name)
 	if word == "today" {
-		if isShadowed { // The format names a session "today" without a take, unlike one that is called "latest".
+		// A session that is called "today" wins over the date, because the archive prints its name without a take (@1). One that
+		// is called "latest" is always printed with its take.
+		if isShadowed {
 			return s.byName(name)
 		}
 		word = s.calendars.Today()
@@ -33,6 +35,7 @@ func (s *selector) byTime(name string) error {
 	}
 	var selected []candidate
 	if word == "latest" {
+		// Only the primary recordings compete: not the void ones (such as deleted ones), and not the raw copies of single lines.
 		selected = s.addCopies(latestOf(primaryOf(candidates, channel)), s.withoutVoid(candidates))
 		for _, info := range selected {
 			s.add(info.Ref())
@@ -53,7 +56,7 @@ func (s *selector) byTime(name string) error {
 		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", store.ErrNotFound, name)
 	case s.WithEmptyDays && word != "latest" && s.dateJustAdded() != "":
 		return nil
-	case word == "yesterday" && len(s.calendars.Stored) == 0:
+	case word == "yesterday" && len(s.calendars.Stored) == 0: // No channel has stored trading hours.
 		return fmt.Errorf("%w, and none began before today", s.archive.NotFound(name))
 	case word == "yesterday":
 		name += ", which is " + s.dateJustAdded()
@@ -65,8 +68,8 @@ func (s *selector) byTime(name string) error {
 func (s *selector) dateJustAdded() string { return s.result.Days[len(s.result.Days)-1].Date }
 
 // latestOf returns what "latest" means: the recording with the newest message, and the newest one of each other unit of its
-// channel. If it is live, the live recordings of the other channels are added. All of these run at the same time, so chance
-// alone would decide which one has the newest message.
+// channel (a part of the feed with its own numbers). If it is live, the live recordings of the other channels are added. All
+// of these run at the same time, so chance alone would decide which one has the newest message.
 func latestOf(candidates []candidate) []candidate {
 	newestOf := func(candidates []candidate) candidate {
 		return slices.MaxFunc(candidates, func(a, b candidate) int { return a.LastTime.Compare(*b.LastTime) })
@@ -79,6 +82,7 @@ func latestOf(candidates []candidate) []candidate {
 		if c.State == store.Live && newest.State == store.Live && c.Channel != newest.Channel {
 			return true
 		}
+		// Channel includes the unit, as in "cboe.3", and BaseChannel does not.
 		isOfUnit := func(o candidate) bool { return o.Channel == c.Channel }
 		return c.BaseChannel() == newest.BaseChannel() && c.Ref() == newestOf(filter(candidates, isOfUnit)).Ref()
 	})

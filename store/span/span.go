@@ -135,6 +135,7 @@ func (s *Span) cut(day hours.Day) (err error) {
 	s.Extent = s.View.Extent()
 	_, s.Head = s.View.Bounds()
 	s.Whole = s.Extent
+	// ToSeq is included, while the Next of a range is not.
 	s.Numbers = moldcast.Range{First: cmp.Or(s.Limits.FromSeq, s.Whole.First), Next: cmp.Or(s.Limits.ToSeq, s.Whole.Next-1) + 1}
 	if s.HasDay() {
 		s.Whole, err = SeqsOfDay(s.View, day)
@@ -188,6 +189,7 @@ func (s Span) Instant(t Time, f Frame) time.Time {
 // lies outside the day. If the limits are reversed in a day, it returns ErrReversed together with the rest of that day.
 func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
 	l := s.Limits
+	// first and last are the instants that the limits mean. begin is the one from which a length such as +5s counts.
 	first, begin := cmp.Or(s.Day.Begin, f.First), f.Begin.Add(-s.lag)
 	if l.FromTime.IsSet() {
 		first = s.Instant(l.FromTime, f)
@@ -225,6 +227,7 @@ func (s Span) errReversed() error {
 // narrowByTimes applies FromTime and ToTime to the spans. Those that share their times get one common Frame. It returns
 // ErrReversed only if the times are reversed in all spans, because the day of each venue has its own end.
 func narrowByTimes(spans []Span, sharing Sharing) error {
+	// Spans with the same group share their times. Whole recordings have the date "", so with Together they form one group.
 	groupOf := func(s Span) string {
 		if sharing == Together || s.HasDay() {
 			return s.Day.Date
@@ -277,9 +280,9 @@ func (l Limits) Period(v *store.View, day hours.Day, now time.Time) (from, to ti
 	if err := s.cut(day); err != nil {
 		return from, to, err
 	}
-	f := cmp.Or(s.Frame(), Frame{now, now, now})
+	f := cmp.Or(s.Frame(), Frame{now, now, now}) // A recording without packets has no frame.
 	end := l.ToTime.after(f.First)
-	leading := cmp.Or(l.FromTime, end)
+	leading := cmp.Or(l.FromTime, end) // the first limit that is set, which decides the date
 	switch {
 	case !s.HasDay() && leading.repeats(f.First, f.Last, now):
 		return from, to, fmt.Errorf("%v %w of %v; want a date, as in 'yesterday %[1]v'", leading, ErrRepeats, s)
@@ -309,6 +312,7 @@ func HasSeveralChannels(spans []Span) bool {
 // messages of an earlier date, the result begins at 1. If none has messages of a later date, it has no end. So it includes
 // the messages at both ends that only some other site has.
 func Union(spans []Span) moldcast.Range {
+	// First find the borders to other dates that any site shows. Then widen them to all that any site has of the day.
 	var union moldcast.Range
 	for _, s := range spans {
 		if s.Whole.First > s.Extent.First {

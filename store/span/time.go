@@ -27,6 +27,7 @@ func ParseTime(s string) (Time, bool) {
 		t.instant = instant
 		return t, fitsStamp(instant)
 	}
+	// A "T" may separate the day from the time of day, as in RFC 3339.
 	day, clock, hasClock := strings.Cut(strings.Replace(s, "T", " ", 1), " ")
 	date, err := time.Parse(time.DateOnly, day)
 	isDate := err == nil && fitsStamp(date)
@@ -61,7 +62,7 @@ func (t Time) At(now time.Time) time.Time {
 	switch date, err := time.Parse(time.DateOnly, t.day); {
 	case !t.instant.IsZero():
 		return t.instant
-	case err == nil:
+	case err == nil: // t.day is a date.
 		return t.on(date, now.Location())[0]
 	case t.day == "yesterday":
 		return t.on(now.AddDate(0, 0, -1), now.Location())[0]
@@ -78,7 +79,8 @@ const nearby = 6 * time.Hour
 // nearby. Otherwise it means the occurrence after the recording.
 func (t Time) From(first, last, now time.Time) time.Time {
 	before, after := t.around(first, now)
-	if after.After(last) && (sameDay(before, first, now) || first.Sub(before) < nearby) {
+	occursWithin := !after.After(last)
+	if !occursWithin && (sameDay(before, first, now) || first.Sub(before) < nearby) {
 		return before
 	}
 	return after
@@ -97,7 +99,7 @@ func (t Time) isTimeOfDay() bool { return t.day == "" && t.instant.IsZero() }
 
 // repeats reports whether t is a time of day that occurs on several days from first to last.
 func (t Time) repeats(first, last, now time.Time) bool {
-	const nextDay = 2 * time.Hour // A change of the clocks repeats a time sooner.
+	const nextDay = 2 * time.Hour // This skips the hour that repeats when summer time ends.
 	_, once := t.around(first, now)
 	_, twice := t.around(once.Add(nextDay), now)
 	return twice.After(once) && !twice.After(last)
@@ -144,6 +146,7 @@ func (t Time) on(day time.Time, zone *time.Location) (instants []time.Time) {
 		_, seconds := instant.In(zone).Zone()
 		return time.Duration(seconds) * time.Second
 	}
+	// The zone's offsets a day before and a day after are the only candidates. One is right if it applies at the instant it gives.
 	earlier, later := offsetAt(wall.Add(-24*time.Hour)), offsetAt(wall.Add(24*time.Hour))
 	for _, offset := range slices.Compact([]time.Duration{earlier, later}) {
 		if instant := wall.Add(-offset); offsetAt(instant) == offset {

@@ -29,8 +29,12 @@ const (
 	// nothing but its length tells a wrong time from a pause.
 	edgeTolerance = 6 * time.Hour
 
-	lookBehind = 1024 // messages; more than fit into an Ethernet frame
-	lookAhead  = 64   // packets and holes
+	// lookBehind is how many messages before its start a Reader reads. That is more than fit into an Ethernet frame, so it gets
+	// at least one earlier packet to compare with.
+	lookBehind = 1024
+
+	// lookAhead limits the packets and holes (missing ranges) that are queued in the search for the next measured time.
+	lookAhead = 64
 )
 
 // Cursor returns consecutive packets, a *moldcast.HoleError, or io.EOF. They are valid until the next call.
@@ -69,9 +73,10 @@ type Reader struct {
 	queue   []readResult     // read ahead, after current
 	block   []moldcast.Piece // the rest of what src has returned, after queue
 
-	hasRead, hasReturned bool           // at least one packet; those before from are read and not returned
+	// These say that at least one packet was read, and returned. The packets before from are read, but not returned.
+	hasRead, hasReturned bool
 	high                 moldcast.Stamp // the highest recorded time since the last step
-	interval             moldcast.Stamp // from high to the previous packet, before that was corrected
+	interval             moldcast.Stamp // the recorded time of the last packet, minus the value of high before it
 	step                 *step          // the last step
 	earlierSteps         moldcast.Stamp // the sum of the steps before it
 }
@@ -106,7 +111,7 @@ func (r *Reader) Next() (*moldcast.Piece, Fault, error) {
 	for p := &r.current; ; {
 		err := r.pop(p)
 		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole && hole.Hole.Range.Next <= r.from {
-			continue
+			continue // The hole lies among the packets that are only read for comparison.
 		} else if err != nil {
 			return p, Fault{}, err
 		}
@@ -146,7 +151,7 @@ func (r *Reader) correct(p *moldcast.Piece) Fault {
 
 // judge compares the time of p with those of its neighbours. The time of a repaired packet is an estimate, so it shows no step.
 func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
-	if !r.hasRead {
+	if !r.hasRead { // The first packet has no predecessor, so the second one takes that role.
 		second, third := cmp.Or(r.timeAhead(p, 1), p.Time), cmp.Or(r.timeAhead(p, 2), p.Time)
 		if p.Time > second { // This cannot be a pause.
 			return moldcast.JudgeTime(second, p.Time, third, Tolerance)
@@ -160,13 +165,14 @@ func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 		return moldcast.NoFault // Nearly all packets need no look ahead, which copies them.
 	}
 	after := r.timeAhead(p, 1)
-	if after == 0 {
+	if after == 0 { // p is the last packet.
 		return moldcast.JudgeTime(r.high, p.Time, r.high, edgeTolerance)
 	}
 	// In a slow feed, the times on both sides of a small step look like outliers. But each keeps the rhythm to one neighbour.
+	// An interval keeps the rhythm if it is within 10% of the previous one.
 	keepsRhythm := func(d moldcast.Stamp) bool { return time.Duration(d-rhythm).Abs() < time.Duration(rhythm/10) }
 	if keepsRhythm(r.interval) || keepsRhythm(after-p.Time) {
-		after = p.Time
+		after = p.Time // The next time then does not return to the old one, so JudgeTime finds no outlier.
 	}
 	return moldcast.JudgeTime(r.high, p.Time, after, Tolerance)
 }
@@ -211,7 +217,7 @@ func (r *Reader) read(p *moldcast.Piece) error {
 }
 
 // timeAhead returns the time of the n-th packet after p, or 0 at the end. It skips repaired
-// packets, whose times were derived from their neighbours. After too many, it returns the time of p.
+// packets, whose times were derived from their neighbours. After lookAhead tries, it returns the time of p.
 func (r *Reader) timeAhead(p *moldcast.Piece, n int) moldcast.Stamp {
 	p.Msgs = p.Msgs.Clone() // The cursor may reuse its buffer.
 	for i := range lookAhead {
@@ -222,7 +228,7 @@ func (r *Reader) timeAhead(p *moldcast.Piece, n int) moldcast.Stamp {
 			r.queue = append(r.queue, readResult{piece, err})
 		}
 		switch next := r.queue[i]; {
-		case moldcast.IsHole(next.err), next.piece.Flags&moldcast.Repaired != 0:
+		case moldcast.IsHole(next.err), next.piece.Flags&moldcast.Repaired != 0: // Neither has a measured time.
 		case next.err != nil:
 			return 0
 		case n == 1:

@@ -29,12 +29,14 @@ func clockOf(node string, w store.Witness) judge.Clock {
 	return judge.Clock{Node: w.Site}
 }
 
-// offsetOf returns how far the clock of a witness is ahead. The witness must have an offset.
+// offsetOf returns how far the clock of a witness is ahead of that of w.Base, or else of the node.
+// The witness must have an offset.
 func offsetOf(node string, w store.Witness) judge.Offset {
 	return judge.Offset{Clock: clockOf(node, w), Base: cmp.Or(w.Base, node), Ahead: time.Duration(*w.Offset)}
 }
 
-// storedOffsets returns the clock offsets that repairs and imports have measured for a recording, here or at a source.
+// storedOffsets returns the clock offsets that repairs and imports have measured for a recording, here or at a site from which
+// it was repaired.
 func storedOffsets(v *store.View) (offsets []judge.Offset) {
 	for node, w := range store.Witnesses(v) {
 		if w.Offset != nil {
@@ -54,11 +56,12 @@ func restartsElsewhere(channel []*store.View) (restarts []judge.Restart) {
 	return restarts
 }
 
-// uncomparedPeers names the sources that have listed packets without a site name, and whose clocks were never measured.
+// uncomparedPeers names the sources (of repairs and imports) that have supplied times without a site name, and whose clocks
+// were never measured. takes are the recordings of one channel on the judged date.
 func uncomparedPeers(takes []*store.View) []string {
 	isCompared := map[string]bool{}
 	for _, w := range store.Witnesses(takes...) {
-		if w.Site == "" {
+		if w.Site == "" { // An imported file, or a peer of version 1.2, has no site name.
 			isCompared[w.Source] = isCompared[w.Source] || w.Offset != nil
 		}
 	}
@@ -79,7 +82,7 @@ func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
 			names = append(names, w.Source)
 		}
 	}
-	if len(names) == 0 {
+	if len(names) == 0 { // No repair has copied these times, so they are those of another node in the bucket.
 		return []string{"node " + clock.Node}
 	}
 	return names
@@ -99,7 +102,7 @@ func unnamedSources(takes []*store.View) (names []string) {
 		}
 	}
 	if len(names) == 0 {
-		return []string{"a recovery stream"}
+		return []string{"a recovery stream"} // No repair and no import has supplied them, so the capture has fetched them itself.
 	}
 	return names
 }

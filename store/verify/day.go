@@ -15,8 +15,11 @@ import (
 // This file has the result of a verification for one channel on one date, as the user sees it. Package judge has already
 // decided the verdict, and has divided the holes of each recording into those that count and those that are excused. The
 // functions here only copy and count that into the types of a Report.
+//
+// A subject is the channel and date that is judged. A take is one of its recordings, and a part is the judge's result for one
+// take. A hole is a range of missing messages, and is excused if the user chose not to record it.
 
-// Day is the result for one channel on one date. Each unit is a channel.
+// Day is the result for one channel on one date. If a feed is divided into units, each counts as a channel.
 type Day struct {
 	Date    string `json:"date"`
 	Channel string `json:"channel"`
@@ -51,7 +54,7 @@ type Day struct {
 	Outages store.Outages `json:"outages,omitempty"`
 	Blind   store.Outages `json:"blind,omitempty"` // the times within the hours that no packets cover, each with its cause
 
-	// UnusedLines have delivered nothing, so the channel may lack a unit. The key units settles that.
+	// UnusedLines have delivered nothing, so the channel may lack a unit. Listing the units in the configuration settles that.
 	UnusedLines []string `json:"unused_lines,omitempty"`
 
 	// MayBeMisdated says that fetched messages of the hours may have estimated times on another date, so that a replay of this date lacks them.
@@ -115,8 +118,8 @@ func (p Period) overlaps(i store.Info) bool {
 	return i.Overlaps(p.From, cmp.Or(p.To, forever))
 }
 
-// setResult fills s.day from the result of package judge. It also keeps the scope of each recording, with which a cached
-// verdict is checked later.
+// setResult fills s.day from the result of package judge. It also keeps the scope of each recording (which of its messages
+// belong to the date), with which a cached verdict is checked later.
 func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Result) {
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
@@ -124,15 +127,15 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	d.MayBeMisdated = result.MayBeMisdated
 	d.ClockAhead = result.ClockAhead.Seconds()
 	if facts.Kind == judge.DateWithHours && d.Verdict != "" {
-		period := cmp.Or(facts.Hours, facts.Date)
+		period := cmp.Or(facts.Hours, facts.Date) // A day without trading has no hours.
 		d.From, d.To = period.From.Time(), period.To.Time()
 	}
 	for _, u := range result.Unproved {
-		isLast := u.To == min(facts.Hours.To, facts.Now)
+		isLast := u.To == min(facts.Hours.To, facts.Now) // Nothing has ended it before the close, or until now.
 		d.Blind = append(d.Blind, store.Outage{From: u.From.Time(), To: u.To.Time(), Cause: u.Cause, IsOpen: isLast})
 	}
 	for i, part := range result.Parts {
-		if part.IsJudged {
+		if part.IsJudged { // Otherwise the take is of another date, and only its heartbeats reach into this one.
 			r.addPart(s, r.all.View(s.takes[i]), part)
 		}
 	}
@@ -152,19 +155,21 @@ func (r *factReader) addPart(s *subject, v *store.View, part judge.Part) {
 	d.Missing += inside
 	d.LostOutside += outside
 	d.MissingOutside += outside + countLost(part.Excused, all)
+	// NeverRecorded counts the messages before the first recorded one. They are a loss if a capture was already running.
+	// Otherwise they are excused, provided that the session began on this date, and the capture joined before the open.
 	if part.MissesBeginning {
 		d.MissedBeginning += recording.NeverRecorded
 	} else if s.facts.Kind == judge.DateWithHours && part.HasStart && part.DateSeqs.First == 1 {
 		d.BeforeJoin += recording.NeverRecorded
 	}
 	for _, h := range part.Excused {
-		if h.Range.First == moldcast.Seq(recording.NeverRecorded+1) {
+		if isAtBeginning := h.Range.First == moldcast.Seq(recording.NeverRecorded+1); isAtBeginning {
 			d.BeforeJoin += h.Range.Len()
 		} else {
 			d.DuringStop += h.Range.Len()
 		}
 	}
-	if part.Counts {
+	if part.Counts { // The take has a part in the hours, or something is wrong with it.
 		recording.Outages = v.Explain(recording.HoleList, recording.Doubts)
 		d.Recordings = append(d.Recordings, recording)
 		d.Names = append(d.Names, v.Ref().String())
@@ -185,7 +190,8 @@ func countLost(holes []moldcast.Hole, seqs moldcast.Range) (lost uint64) {
 // recordingOf describes the judged part of a recording.
 func (s *subject) recordingOf(v *store.View, whole store.Summary, part judge.Part) Recording {
 	if !s.hasHours() {
-		whole.Verdict = verdict.Worst(whole.Verdict, part.Verdict) // The gaps of a date that is over count as holes.
+		// The part may be worse: once the date is over, even a gap that is still requested counts as lost.
+		whole.Verdict = verdict.Worst(whole.Verdict, part.Verdict)
 		return Recording{view: v, Summary: withHoles(whole, part.Holes)}
 	}
 	r := Recording{view: v, Summary: narrow(v, whole, part), Blind: s.day.Blind}
@@ -211,7 +217,7 @@ func narrow(v *store.View, s store.Summary, part judge.Part) store.Summary {
 	return withHoles(s, part.Holes)
 }
 
-// withHoles returns a summary that counts other holes.
+// withHoles returns s with these holes in place of its own.
 func withHoles(s store.Summary, holes []moldcast.Hole) store.Summary {
 	s.HoleList = append([]moldcast.Hole{}, holes...)
 	s.CountHoles(slices.Values(s.HoleList))
@@ -225,6 +231,7 @@ func (r *factReader) outagesOf(s *subject, facts judge.Facts) store.Outages {
 	if facts.Kind == judge.DateWithHours && facts.Hours != (store.Times{}) {
 		// An outage may also end on a later day, or lie before the first capture or after the last.
 		outages = store.DowntimeOf(r.channels[s.day.Channel]...)
+		// The first element is the time before the first capture, and the last one is the time after the last capture.
 		outages[0].From = s.day.From
 		outages[len(outages)-1].To = min(facts.Hours.To, facts.Now).Time()
 		if facts.IsRunning {

@@ -19,12 +19,14 @@ import (
 // all recordings of the channel in the order of time. The result is empty if the channel was neither configured nor recorded by
 // then.
 func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
-	h, date := p.Of(s.day.Base), s.day.Date
+	h, date := p.Of(s.day.Base), s.day.Date // h has the changes of the channel's hours. Base is its name without a unit.
+	// A recording within untilClose shows that its channel or unit exists.
 	untilClose := store.Times{To: cmp.Or(s.facts.Hours.To, s.facts.Date.To)}
 	isConfigured := date >= p.expectedFrom(s.day.Base)
 	if !s.hasHours() { // The archive stores no configuration without hours, so only earlier recordings show that the channel exists.
-		untilClose.From = stampOf(h.RemovedAt(date))
-		isConfigured = isConfigured && len(infos)+len(h.Changes) == 0
+		untilClose.From = stampOf(h.RemovedAt(date))    // Those from before its removal do not.
+		isNew := len(infos) == 0 && len(h.Changes) == 0 // Only the present configuration can know the channel.
+		isConfigured = isConfigured && isNew
 	}
 	wasRecorded := slices.ContainsFunc(infos, func(i store.Info) bool { return reaches(i, untilClose) })
 	if !isConfigured && !wasRecorded {
@@ -37,6 +39,7 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	isOld := map[string]bool{} // the units with a recording before the date
 	for _, info := range infos {
 		hasReturned := isOld[info.Channel] && reaches(info, s.facts.Date) // So the venue has not retired it.
+		// If the configuration lists the units (hasUnitsKey), a recording adds none to them.
 		isExpected := !s.hasUnitsKey && (hasReturned || reaches(info, untilClose))
 		if isExpected && !slices.Contains(names, info.Channel) {
 			names = append(names, info.Channel)
@@ -53,9 +56,11 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 func (p *plant) expectedFrom(base string) string {
 	h := p.Of(base)
 	switch first := slices.IndexFunc(h.Changes, hours.Change.IsSet); {
-	case first >= 0:
+	case first >= 0: // It is expected from its first stored hours on.
 		return h.Changes[first].First
-	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. A check of yesterday must still report it as missing.
+	case len(p.Stored) > 0:
+		// The archive has stored the hours of other channels only, so this one is new. A check of yesterday must still report it
+		// as missing.
 		yesterday := hours.AddDays(p.Today(), -1)
 		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
 	}

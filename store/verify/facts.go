@@ -25,7 +25,8 @@ import (
 // near the open and the close, the times at which captures ran, and the lines.
 //
 // A subject is what one verdict is about: one channel on one date, or in one period. A take is one recording, which is one run
-// of a sender's sequence numbers. Nothing here decides a verdict.
+// of a sender's sequence numbers. A hole is a range of missing messages, and a doubt is a possible restart or a loss of unknown
+// size. Some feeds are divided into units, which are judged like channels. Nothing here decides a verdict.
 
 // load loads the recordings of some subjects. Their takes include the recordings before and after the date, whose heartbeats
 // may lie on it. Only a loaded recording shows the times of those, so load then drops the neighbours that have no packet near
@@ -59,7 +60,7 @@ type factReader struct {
 	archive  *store.Archive
 	all      store.Recordings
 	channels map[string][]*store.View    // all loaded recordings, by the channel with its unit
-	verified map[store.Ref]store.Summary // the results of this verification; unlike in the summary of a View, their faults have remedies
+	verified map[store.Ref]store.Summary // the results of this verification, whose faults also say how a repair can end them
 }
 
 func newFactReader(a *store.Archive, all store.Recordings, verified []Recording) *factReader {
@@ -111,7 +112,8 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 	f.HasUncomparedPeer = len(uncomparedPeers(takes)) > 0
 	f.IsImported = !slices.ContainsFunc(takes, listing.IsCaptured)
 	if f.IsImported {
-		f.Watched = watchedElsewhere(slices.Concat(takes, r.views(s.allUnits)), judge.Us, judge.Peer) // The first file stands for our clock.
+		// Without a capture, the clock of the first imported file counts as ours, and that of any other file as a peer's.
+		f.Watched = watchedElsewhere(slices.Concat(takes, r.views(s.allUnits)), judge.Us, judge.Peer)
 		f.BetweenFiles = pausesBetweenFiles(takes)
 	} else {
 		channel := r.channels[s.day.Channel]
@@ -127,6 +129,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 			Seqs:     moldcast.Range{First: moldcast.Seq(summary.NeverRecorded + 1), Next: v.Extent().Next},
 			HasEnded: summary.HasEnd, Heartbeat: v.Quiet(), Refused: refusalsOf(v),
 		}
+		// A recording that is judged whole cannot be complete while messages are not yet durable, or not yet uploaded.
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
 		if f.Kind == judge.DateWithHours {
 			t.Estimated = estimatedSides(v, f.Date)
@@ -169,7 +172,7 @@ func bordersOf(f judge.Facts, node string) []moldcast.Stamp {
 	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, f.OtherHours.From, f.OtherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
 	f.Processes = slices.DeleteFunc(slices.Clone(f.Processes), func(p uptime.Process) bool { return p.Node != node })
 	for _, stop := range f.Stops() {
-		borders = append(borders, stop.From+1)
+		borders = append(borders, stop.From+1) // A packet at stop.From itself still precedes the stop.
 	}
 	return borders
 }
@@ -224,7 +227,7 @@ func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 // refusalsOf returns the last message that each file of a recording has noted as refused, because the disk could not take it.
 func refusalsOf(v *store.View) (refused []store.Observation) {
 	for f := range v.Files() {
-		if f.Facts != nil && f.Facts.Refused > 0 {
+		if f.Facts != nil && f.Facts.Refused > 0 { // Refused is the number after that message.
 			refused = append(refused, store.Observation{First: f.Facts.Refused - 1, Next: f.Facts.Refused, Time: f.Facts.RefusedTime})
 		}
 	}
@@ -281,7 +284,7 @@ func longestPause(v *store.View, r moldcast.Range) (longest store.Times) {
 	}
 	for c, last := v.Controls(r.First), before.Time; last < after.Time; {
 		m, err := c.Next()
-		if err != nil {
+		if err != nil { // No heartbeat is left, so the last pause ends with the message after the range.
 			m.Stamp = after.Time
 		}
 		if at := min(m.Stamp, after.Time); at-last > longest.To-longest.From {
@@ -303,7 +306,7 @@ type storedLine struct {
 func (l storedLine) String() string { return fmt.Sprintf("%s (%s)", l.Line, l.Addr) }
 
 // linesOf returns the lines of a feed with units, and whether each has delivered a packet, for judge.Facts.Lines. A line that
-// never has may carry a unit of which we know nothing. The result is empty if the key units names the expected ones. For a
+// never has may carry a unit of which we know nothing. The result is empty if the configuration lists the units. For a
 // capture, the lines are those that were configured at the close.
 func (r *factReader) linesOf(s *subject) (lines []judge.Line) {
 	units := r.views(s.allUnits)
@@ -311,12 +314,12 @@ func (r *factReader) linesOf(s *subject) (lines []judge.Line) {
 		return nil
 	}
 	isUsed := map[string]bool{}
-	var newest time.Time
-	var captured []storedLine
-	isStandby := map[string]bool{} // has each line
+	var newest time.Time           // the start of the last capture before the close
+	var captured []storedLine      // the lines of that capture
+	isStandby := map[string]bool{} // has an entry for each line of the result
 	for _, f := range store.FilesOf(units) {
 		for _, fill := range f.Imports {
-			for line := range strings.FieldsSeq(fill.Lines) {
+			for line := range strings.FieldsSeq(fill.Lines) { // as in "239.1.1.1:26400 239.1.1.2:26400,standby"
 				group, hasOption := strings.CutSuffix(line, ",standby")
 				isStandby[group] = hasOption
 			}

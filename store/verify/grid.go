@@ -15,7 +15,7 @@ import (
 // shows the cached results of earlier verifications; see results.go. It shows a verdict only while the recordings and hours on
 // which it rests are unchanged. Otherwise the day is NotVerified.
 
-// A State is what is known about a channel on a date: a verdict, an Absence, or one of the constants.
+// A State is what is known about a channel on a date: a verdict, an Absence (why it has no recording), or one of the constants.
 type State string
 
 // The states of a day that has no valid verdict.
@@ -24,7 +24,7 @@ const (
 	Running     State = "running"      // It is not over.
 )
 
-// States lists all states, the most urgent one first. The first one that any channel has is that of the date.
+// States lists all states, the most urgent one first. A date gets the most urgent state of its channels.
 var States = []State{
 	State(store.Incomplete), State(NotRecorded), State(store.Unverified), NotVerified,
 	Running, State(store.Intact), State(store.Complete), State(Unknown), State(Closed),
@@ -46,7 +46,7 @@ type Cell struct {
 	Result    Day       `json:"-"`                    // its reasons, and the judged parts as they are now
 }
 
-// InChannel reports whether the cell concerns a channel or one of its units. That of a date concerns all.
+// InChannel reports whether the cell concerns a channel or one of its units. A cell without a channel concerns all.
 func (c Cell) InChannel(name string) bool {
 	return slices.Contains([]string{"", name}, c.Channel) || c.Base == name
 }
@@ -66,7 +66,7 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	if err != nil {
 		return nil, err
 	}
-	p := newPlant(calendars, all.Infos())
+	p := newPlant(calendars, all.Infos()) // It knows all channels, and makes a subject for each channel on each date.
 	for _, whole := range week {
 		date := whole.Date
 		cells = append(cells, Cell{Day: whole})
@@ -87,6 +87,7 @@ func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 // cellOf returns the cell of a channel on a date. last is its cached result, which is zero if it was never verified.
 func (p *plant) cellOf(all store.Recordings, s *subject, last result) Cell {
 	s.day.Blind = last.Day.Blind
+	// The basis is a hash of all that a verdict rests on, so the cached result is valid if it has the same one.
 	recordings, basis := s.review(all, last)
 	last.Day.Recordings = recordings
 	c := Cell{
@@ -101,14 +102,15 @@ func (p *plant) cellOf(all store.Recordings, s *subject, last result) Cell {
 		end = s.facts.Date.To
 	}
 	absence := State(judge.Day(s.facts).Absence) // The facts have no recording yet, so this says what an empty day would mean.
-	mayHaveLoss := slices.ContainsFunc(p.recordings[s.day.Base], func(i store.Info) bool { return !i.Verdict.Sound() && slices.Contains(s.onDate, i.Ref()) })
+	isUnsoundOnDate := func(i store.Info) bool { return !i.Verdict.Sound() && slices.Contains(s.onDate, i.Ref()) }
+	mayHaveLoss := slices.ContainsFunc(p.recordings[s.day.Base], isUnsoundOnDate)
 	switch {
 	case s.facts.Now < end:
 		c.State = Running
 	case basis == last.Basis:
 		c.IsCurrent = true
 		c.State = cmp.Or(State(last.Verdict), absence)
-	case len(s.inHours) == 0 && !mayHaveLoss:
+	case len(s.inHours) == 0 && !mayHaveLoss: // No recording reaches into the hours, so there is nothing to verify.
 		c.State = absence
 	default:
 		c.State = NotVerified

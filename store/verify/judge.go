@@ -21,6 +21,9 @@ import (
 //	2. plan.verify   reads these recordings, and finds their damage
 //	3. plan.judge    lets package judge decide on each subject
 //
+// A subject is what one verdict is about. Its takes are the recordings that may have a packet in its time. Of those, onDate has
+// the ones whose messages reach into the date, and inHours the ones that reach into the trading hours or the period.
+//
 // A name of a recording needs no subject, because the recording is judged as a whole. A date does: its trading hours may span
 // several recordings, a part of one, or none at all.
 
@@ -29,7 +32,7 @@ type Request struct {
 	Names []string  // see span.Request; without one, it is about the whole archive
 	Now   time.Time // in the zone of the days
 
-	// NeedsProof leaves out line copies. They are raw, so they are never complete.
+	// NeedsProof leaves out line copies. These are raw recordings of a single line, so they are never complete.
 	NeedsProof bool
 
 	// OnlyHours skips the names that select no trading hours.
@@ -78,9 +81,9 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 		return r, err
 	}
 	for i, day := range p.selection.Days {
-		r.countVanished()
+		r.countVanished() // A recording that only the signed statements still list may have been of this day.
 		r.addAbsence(p.absences[i])
-		r.isPending = r.isPending || slices.ContainsFunc(r.awaited, day.MayLack)
+		r.isPending = r.isPending || slices.ContainsFunc(r.awaited, day.MayLack) // A bucket may still await a part of the day.
 	}
 	r.shared = append(r.shared, q.Faults...)
 	r.sum()
@@ -132,16 +135,16 @@ func (p *plan) addName(name string) error {
 	var subjects []*subject
 	if len(s.Days) > 0 {
 		day := s.Days[0]
-		day.HasRecordings = day.HasRecordings || p.OnlyHours // A statement must not miss a day before the first capture.
+		day.HasRecordings = day.HasRecordings || p.OnlyHours // A signed statement must not miss a day before the first capture.
 		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs())
 	}
-	if p.Period != nil {
+	if p.Period != nil { // addPeriods makes the subjects. Of these here, only the channels without a recording are needed.
 		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
 		p.unrecorded = append(p.unrecorded, slices.DeleteFunc(subjects, mayBeRecorded)...)
 		subjects = nil
 	}
 	hasHours := slices.ContainsFunc(subjects, (*subject).hasHours)
-	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
+	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // That is a result, and no error.
 	if err != nil && !isAbsent {
 		return err
 	}
@@ -218,7 +221,7 @@ func (p *plan) addPeriods() error {
 			if isInside {
 				s.inHours = append(s.inHours, info.Ref())
 			}
-			if isInside || !info.Verdict.Sound() {
+			if isInside || !info.Verdict.Sound() { // A loss of a recording outside the period may reach into it.
 				s.onDate = append(s.onDate, info.Ref())
 				s.takes = s.onDate
 			}
@@ -250,19 +253,22 @@ func (p *plan) verify(ctx context.Context) (Report, error) {
 		refs = append(refs, s.takes...)
 	}
 	c := &verifier{archive: p.archive, storesFindings: true, meter: background.Meter{Report: p.Progress}, report: newReport()}
-	if len(refs) > 0 || len(p.Names) == 0 { // Without a recording, the verifier reads all.
+	// With empty refs, the verifier reads all recordings. That is wanted only if the user has named none.
+	if len(refs) > 0 || len(p.Names) == 0 {
 		if err := c.run(ctx, refs); err != nil {
 			return c.report, err
 		}
 	}
-	if len(p.Names) == 0 { // A period may have left out some recordings.
+	// The faults of the archive as a whole count for a request without names, even if its period has left out some recordings.
+	if len(p.Names) == 0 {
 		c.report.countVanished()
 		c.report.countUnassigned()
 	}
 	return c.report, nil
 }
 
-// judge replaces the verified recordings of each subject by their judged parts. Faults of other messages become notes.
+// judge gives each subject its verdict. In the report, it replaces the whole recordings by the parts that lie in the judged
+// time. Faults outside of these parts become notes.
 func (p *plan) judge(ctx context.Context, r *Report) error {
 	if len(p.subjects) == 0 {
 		return nil
@@ -326,6 +332,7 @@ func (p *plan) daysOfPeriods(reader *factReader, days []*Day) []*Day {
 			days = append(days, &s.day)
 		}
 	}
+	// Each channel without a recording gets a row, unless missedDays has already given it one.
 	for i := range p.absences {
 		absent := &p.absences[i]
 		absent.Channels = slices.DeleteFunc(absent.Channels, func(channel string) bool {

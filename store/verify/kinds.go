@@ -14,10 +14,10 @@ import (
 
 // The kinds of differences between a recording and its statements.
 const (
-	listedVanished verdict.Kind = "listed vanished" // messages with a hash are neither held nor pruned
-	namedVanished  verdict.Kind = "named vanished"  // the same for messages that were not sealed yet
-	otherMessages  verdict.Kind = "other messages"
-	otherTimes     verdict.Kind = "other times"
+	listedVanished verdict.Kind = "listed vanished" // a statement has their hash, but they are neither stored nor pruned
+	namedVanished  verdict.Kind = "named vanished"  // the same for messages that it only names, because they were not sealed yet
+	otherMessages  verdict.Kind = "other messages"  // their bytes differ from the hash
+	otherTimes     verdict.Kind = "other times"     // only their arrival times differ
 )
 
 // listedTerms say how these faults are shown and identified.
@@ -46,7 +46,8 @@ var listedTerms = map[verdict.Kind]struct {
 	},
 }
 
-// listedID returns the ID of such a fault. Like the labels, its form must never change.
+// listedID returns the ID of such a fault. found is the hash that the messages have now, or nil if they have vanished. So a
+// further change gives a new fault. Like the labels, the hashed text must never change.
 func listedID(f store.Fault, found []byte) string {
 	label := listedTerms[f.Kind].label
 	return history.HashOf(fmt.Appendf(nil, "%s%s%s: messages %d..%d: %s", found, f.Session, f.File, f.FirstSeq, f.LastSeq, label))

@@ -30,15 +30,17 @@ func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Reco
 	}
 	weekBefore := since.AddDate(0, 0, -7) // The recordings of that week show which units are expected.
 	all.Cached = slices.DeleteFunc(slices.Clone(all.Cached), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
-	p := newPlant(calendars, all.Infos())
+	p := newPlant(calendars, all.Infos()) // It knows all channels, and makes a subject for each channel on each date.
 	reader := newFactReader(a, all, nil)
 	judged := map[resultKey]result{}
 	first := since.Format(time.DateOnly)
 	// The newest days come first, because older ones may have to be read from a bucket that does not answer.
+	// The loop begins with tomorrow, because a venue in another time zone may be a date ahead.
 	for date := hours.AddDays(p.Today(), 1); date >= first; date = hours.AddDays(date, -1) {
 		for _, s := range p.subjectsOf(span.Day{Date: date, HasRecordings: true}, nil) {
+			// The archive stores each change of a channel's hours with its time, the oldest first.
 			changes := p.Stored[s.day.Base]
-			hadHours := len(changes) > 0 && s.day.To.After(changes[0].Stored)
+			hadHours := len(changes) > 0 && s.day.To.After(changes[0].Stored) // s.day.To is the close.
 			hasClosed := s.day.To.After(since) && s.day.To.Before(p.Now)
 			if !hadHours || !hasClosed {
 				continue
@@ -55,15 +57,15 @@ func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Reco
 	return unproved
 }
 
-// isUnproved reports whether a day has no recording, or a time within its hours that no packets cover. An outage that began
-// before the channel was configured does not count.
+// isUnproved reports whether a day has no recording, or a time within its hours that no packets cover (d.Blind). A time in
+// which the capture was down does not count if it began before the channel was configured.
 func isUnproved(d *Day, configured time.Time) bool {
 	counts := func(o store.Outage) bool { return o.Cause != store.Down || o.From.After(configured) }
 	return d.Absence == NotRecorded || d.Verdict == store.Unverified && slices.ContainsFunc(d.Blind, counts)
 }
 
-// judge returns the result for a day. It reuses the last one if that was final and its basis is unchanged, or if the day cannot
-// be judged now.
+// judge returns the result for a day. It reuses the last one if that was final and its basis (a hash of all that the verdict
+// rests on) is unchanged, or if the day cannot be judged now.
 func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) result {
 	const settling = moldcast.Stamp(2 * time.Minute) // After the close, a missing heartbeat is not overdue at once.
 	a, last := reader.archive, m.judged[s.key()]
@@ -74,5 +76,5 @@ func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) res
 	if ctx.Err() != nil || load(a, &reader.all, s) != nil || reader.judge(context.WithoutCancel(ctx), s) != nil {
 		return last
 	}
-	return s.result(reader.all, nil)
+	return s.result(reader.all, nil) // The Monitor adds no faults of the archive as a whole.
 }

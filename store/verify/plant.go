@@ -69,13 +69,15 @@ func (p *plant) subjectsOf(day span.Day, selected []store.Ref) []*subject {
 				all = append(all, s)
 			}
 		}
-		if day.Channel != "" && day.Channel != base || !p.Of(base).On(day.Date).IsSet() {
+		mayNameCopy := day.Channel != "" && day.Channel != base // A line copy has a channel name of its own.
+		if mayNameCopy || !p.Of(base).On(day.Date).IsSet() {
 			all = append(all, p.subjectsOfCopies(base, day.Date, selected)...)
 		}
 	}
+	// If the report would be empty, the channels with hours count as expected, so that it says why there is nothing.
 	isEmpty := !day.HasRecordings && !slices.ContainsFunc(all, func(s *subject) bool { return s.facts.IsExpected })
 	for _, s := range all {
-		s.facts.IsExpected = s.facts.IsExpected || isEmpty && s.hasHours() // The report says why there is nothing.
+		s.facts.IsExpected = s.facts.IsExpected || isEmpty && s.hasHours()
 	}
 	return slices.DeleteFunc(all, func(s *subject) bool { return !s.facts.IsExpected && len(s.onDate) == 0 })
 }
@@ -151,9 +153,10 @@ func (p *plant) byCalendar(base, date string) subject {
 	}
 	from, to, trades := calendar.Period(date)
 	s.day = Day{Date: date, Base: base, Hours: calendar.Week.String(), From: from.UTC(), To: to.UTC(), Correction: h.Stored(date).Correction}
+	// h.Given has the hours of the present configuration, and the stored ones take precedence.
 	s.day.IgnoresConfig = calendar.With(h.Given).Describe(date) != calendar.Describe(date)
-	possible := h.Possible(date)
-	if trades && possible.Week.String() != s.day.Hours {
+	possible := h.Possible(date)                         // when the venue may have traded after all, such as the usual hours on a holiday
+	if trades && possible.Week.String() != s.day.Hours { // The right hours are uncertain, so both must be proved.
 		s.facts.OtherHours = periodOf(possible)
 	}
 	s.facts.Hours = periodOf(calendar)
@@ -171,6 +174,7 @@ func (s *subject) addRecordings(infos []store.Info) {
 	if !s.hasHours() {
 		hours = date
 	}
+	// firstFrom returns the index of the first recording that begins at or after a time.
 	firstFrom := func(at moldcast.Stamp) int {
 		i, _ := slices.BinarySearchFunc(infos, at.Time(), func(i store.Info, at time.Time) int { return earliest(i).Compare(at) })
 		return i
@@ -179,7 +183,7 @@ func (s *subject) addRecordings(infos []store.Info) {
 	for i, info := range infos {
 		isUndated := info.Earliest == nil
 		isOnDate := reaches(info, date) || isUndated && !info.Verdict.Sound() // A fault may hide the times.
-		if !s.hasHours() && info.IsIdle() && info.Verdict.Sound() && len(info.Doubts) == 0 {
+		if !s.hasHours() && hasOnlyHarmlessHeartbeats(info) {
 			continue // The heartbeats of a night are no session that could be whole.
 		}
 		if isOnDate {
@@ -192,6 +196,11 @@ func (s *subject) addRecordings(infos []store.Info) {
 			s.takes = append(s.takes, info.Ref())
 		}
 	}
+}
+
+// hasOnlyHarmlessHeartbeats reports whether a recording has no message, and shows neither a loss nor a possible restart.
+func hasOnlyHarmlessHeartbeats(i store.Info) bool {
+	return i.IsIdle() && i.Verdict.Sound() && len(i.Doubts) == 0
 }
 
 func reaches(i store.Info, t store.Times) bool { return i.Overlaps(t.From.Time(), t.To.Time()) }
@@ -208,13 +217,13 @@ func timesOf(from, to time.Time) store.Times {
 	return store.Times{From: stampOf(from), To: stampOf(to)}
 }
 
-// TradingDays returns the names of the days that a statement about some recordings should judge.
+// TradingDays returns the names of the days that a signed statement about some recordings should judge.
 // Those are today, the last trading day, and the dates with hours in the last week of a recording.
 func TradingDays(cs store.Calendars, recordings []store.Info) []string {
 	names := []string{"yesterday", cs.Today()}
 	for _, info := range recordings {
 		h := cs.Of(info.BaseChannel())
-		for offset := -7; offset <= 1; offset++ {
+		for offset := -7; offset <= 1; offset++ { // The date of the venue may be one ahead of that of the time's zone.
 			day := h.Day(latest(info).AddDate(0, 0, offset).Format(time.DateOnly))
 			if h.On(day.Date).IsSet() && info.Overlaps(day.Begin, day.End) {
 				names = append(names, day.Date)

@@ -10,10 +10,12 @@ import (
 )
 
 // Quick is a cheap verification for the signer of statements, which must not sign a good verdict on changed files.
-// The signer has already compared the audit log with the manifests, and has decoded the new segments.
+// The signer has already compared the audit log with the manifests (the lists of each recording's segments). It passes the new
+// segments, whose messages it has just read, as decoded, and the older ones as others.
 //
-// Quick compares the decoded segments with their hashes. It also compares the descriptions of these and of the other segments
-// with the seals inside them. Only if something differs does it call Run, which gives the View the right verdict.
+// Quick compares the decoded segments with their hashes. Each segment also contains a description of itself, its seal, and
+// Quick compares that with the manifest's description for all segments. Only if something differs does it call Run, the full
+// verification, which gives the View the right verdict.
 func Quick(ctx context.Context, v *store.View, decoded, others []store.File) error {
 	hasOtherHash := func(f store.File) bool {
 		sum, _, _ := disk.HashFile(ctx, f.Open) // After an error the sum is empty, and Run explains it.
@@ -27,7 +29,8 @@ func Quick(ctx context.Context, v *store.View, decoded, others []store.File) err
 	return err
 }
 
-// hasOtherSeal reports whether the seal in a segment differs from its description, belongs to another recording, or cannot be read.
+// hasOtherSeal reports whether the seal in a segment differs from the manifest's copy of it, belongs to another recording,
+// or cannot be read.
 func hasOtherSeal(f store.File) bool {
 	sealed, err := segment.ReadSummary(f.Open)
 	return err != nil || sealed.Recording != f.View.Ref().String() || !f.IsCopyOf(&sealed)

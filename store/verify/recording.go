@@ -22,11 +22,13 @@ import (
 // log, the manifest and the list of files. This check adds what only the content shows: damaged blocks, changed files and
 // descriptions, nodes of a bucket that disagree, and differences from the signed statements.
 //
-// A capture may seal or prune files meanwhile. That is no fault, so a file that has become stale is skipped.
+// A capture appends to a journal, which is later sealed into a segment. A segment contains its own description, the seal, and
+// the recording's manifest has a copy of that and the file's hash. Files may be sealed or pruned during the check. That is no
+// fault, so a file that has become stale is skipped.
 type recordingCheck struct {
 	*verifier
 	view   *store.View
-	sealed *store.Sealed
+	sealed *store.Sealed // the state of the segments when their check began
 	faults []store.Fault
 }
 
@@ -45,7 +47,8 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 		v.StoreFindings()
 	}
 	summary := v.Summary()
-	summary.Faults = verdict.Union(k.sealed.Differences, k.faults, summary.Faults) // These have their remedies.
+	// Union keeps the first of equal faults. The summary comes last, because its faults lack their remedies.
+	summary.Faults = verdict.Union(k.sealed.Differences, k.faults, summary.Faults)
 	c.report.Recordings = append(c.report.Recordings, Recording{view: v, Summary: summary, Outages: v.Explain(summary.HoleList, summary.Doubts)})
 	return nil
 }
@@ -101,9 +104,9 @@ func (k *recordingCheck) read(ctx context.Context, f store.File) (found store.Ch
 	k.report.Bytes += k.meter.Done - before
 	k.report.Blocks += found.Blocks
 	switch {
-	case errors.Is(err, store.ErrUnavailable):
+	case errors.Is(err, store.ErrUnavailable): // A bucket that does not answer says nothing about the file.
 		return found, false, err
-	case err == store.ErrStale:
+	case err == store.ErrStale: // It was sealed or pruned meanwhile.
 	case err != nil:
 		k.faults = append(k.faults, k.fault(f.Name, err.Error()))
 	case found.DamagedControls > 0:
@@ -122,21 +125,25 @@ func (k *recordingCheck) checkSegment(ctx context.Context, f store.File) error {
 	k.report.Segments++
 	want := f.Hash
 	if found.SHA256 != want {
-		k.report.segments[f.Name] = f.Bounds.Seqs()
+		k.report.segments[f.Name] = f.Bounds.Seqs() // A repair must compare these messages with a source.
 	}
 	problem := describeDifference(f, found, want)
 	for _, lost := range found.Damaged {
 		fault := store.Unreadable(f, lost, "they are damaged, and "+problem)
-		fault.Unreadable = !disk.NotExist(found.Lost) // A file that returns is used at once.
+		// The messages of a missing file are not marked, so that they can be read as soon as the file is back.
+		fault.Unreadable = !disk.NotExist(found.Lost)
 		k.faults = append(k.faults, fault)
 	}
-	isUnrecorded := f.Unlisted && want == "" // Loading the View has already reported that.
+	isUnrecorded := f.Unlisted && want == "" // Neither the manifest nor the audit log has the file.
+	// Rank 0 marks a file that this directory has recorded. A recording that nodes have uploaded may rightly have another name
+	// than in its segments.
+	isRenamed := f.Rank == 0 && f.Recording != k.view.Ref().String()
 	switch {
 	case len(found.Damaged) > 0 || found.DamagedControls > 0: // The damage is reported above.
-	case f.Rank == 0 && f.Recording != k.view.Ref().String(): // In a bucket (Rank > 0), a take may have another number than on its node.
+	case isRenamed:
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
-	case isUnrecorded:
-	case found.SHA256 != want || f.IsLost():
+	case isUnrecorded: // Loading the View has already reported that.
+	case found.SHA256 != want || f.IsLost(): // The file has changed, or its seal is lost.
 		problem += "; every message has a copy that passes its checksum"
 		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
 		fault.ID = inventory.ChangeID(want, found.SHA256)

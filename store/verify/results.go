@@ -21,10 +21,11 @@ import (
 // valid while it is the same.
 
 const (
-	// resultLayout must change with result, and with each rule that can make a verdict worse.
+	// resultLayout is a part of each basis, so a new value invalidates all cached results. It must change with the type result,
+	// and with each rule that can make a verdict worse.
 	resultLayout = 9
 
-	maxResultDates = 100
+	maxResultDates = 100 // the dates that the cache keeps
 )
 
 // A result is the last verdict on one channel and date.
@@ -79,8 +80,8 @@ func (p *plan) storeResults(r Report) {
 	})
 }
 
-// result returns the cache entry for a judged subject. A fault of the whole archive (shared) fails each channel, because it
-// fails the report too.
+// result returns the cache entry for a judged subject, which is one channel on one date. A fault of the whole archive (shared)
+// fails each channel, because it fails the report too.
 func (s *subject) result(all store.Recordings, shared []store.Fault) result {
 	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Day: s.day}
 	r.Day.Recordings = nil
@@ -96,6 +97,7 @@ func (s *subject) result(all store.Recordings, shared []store.Fault) result {
 // the basis: a hash of all that their verdict rests on. The other days of a long session do not change that hash.
 func (s *subject) review(all store.Recordings, last result) (recordings []Recording, basis [sha256.Size]byte) {
 	f := s.facts
+	// facts is the text that is hashed. It begins with the calendar, and with whether the open and the close have passed.
 	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnitsKey, s.onDate)
 	for _, t := range last.Scopes {
 		v := all.View(t.Ref)
@@ -106,18 +108,20 @@ func (s *subject) review(all store.Recordings, last result) (recordings []Record
 		whole := v.Summary()
 		part := t.Scope.Judge(contentsOf(v, whole))
 		r := s.recordingOf(v, whole, part)
-		if part.Counts {
+		if part.Counts { // The recording has a part in the hours, or something is wrong with it.
 			recordings = append(recordings, r)
 		}
 		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
 			r.Messages = 0
 		}
+		// Restarts and clock offsets of other sites decide what their copied times prove.
 		restarts := slices.DeleteFunc(v.Witnessed().Restarts, func(r store.Restart) bool { return !r.Touches(f.Date) })
 		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(storedOffsets(v)), restarts)
-		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
+		// With a fault, processes may disagree on the counts: a running one counts the messages of a deleted file until it reads them.
+		if r.Fault == "" {
 			facts = fmt.Appendln(facts, r.Messages, r.Missing-r.Awaited, r.PrunedMessages)
 		}
-		if last.Verdict != store.Complete {
+		if last.Verdict != store.Complete { // Further evidence can improve only a verdict that is not the best one.
 			facts = fmt.Appendln(facts, len(s.allUnits), s.evidenceOf(v))
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // A sample picks the few packets of a recording that the verdict on a day needs; see judge.Take.Packets. In a bucket, each
 // node's copy has a sample of its own, because each node has its own clock.
 //
-// The time between two packets of one take is proved, because the sequence numbers would reveal a loss. So of billions of
+// The time between two packets of a recording is proved, because the sequence numbers would reveal a loss. So of billions of
 // packets, only those next to a border matter: the open, the close, the ends of the date, or a stop of the capture. The borders
 // divide time into intervals, and the sample keeps the outermost packets of each:
 //
@@ -36,8 +36,8 @@ type sample struct {
 
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
 
-	listing.OtherTimes // the messages whose times our capture has not measured
-	sources            []*sourceTimes
+	listing.OtherTimes                // the messages whose times our capture has not measured
+	sources            []*sourceTimes // one for each clock of another site
 	venue              venueTimes
 
 	outermost map[packetClass]*extremes
@@ -57,14 +57,14 @@ type sourceTimes struct {
 type packetClass struct {
 	interval                             int
 	clock                                judge.Clock
-	isCopied, hasMessages, isLast, isEnd bool
+	isCopied, hasMessages, isLast, isEnd bool // isLast: it follows the last message; isEnd: it is an End of Session
 }
 
 // extremes are the outermost packets of a class, both by time and by sequence number. The two orders differ if a time is wrong.
 type extremes struct{ earliest, latest, lowest, highest judge.Packet }
 
 func (e *extremes) add(p judge.Packet) {
-	if e.earliest.Time == 0 {
+	if e.earliest.Time == 0 { // It is the first packet.
 		*e = extremes{p, p, p, p}
 	}
 	if byTime(p, e.earliest) < 0 {
@@ -140,7 +140,10 @@ func (s *sample) intervalOf(at moldcast.Stamp) int {
 }
 
 func (s *sample) add(p judge.Packet) {
-	class := packetClass{s.intervalOf(p.Time), p.Clock, p.IsCopied, p.First < p.Next, p.First == s.next, p.IsEnd}
+	class := packetClass{
+		interval: s.intervalOf(p.Time), clock: p.Clock,
+		isCopied: p.IsCopied, hasMessages: p.First < p.Next, isLast: p.First == s.next, isEnd: p.IsEnd,
+	}
 	if s.outermost[class] == nil {
 		s.outermost[class] = new(extremes)
 	}
@@ -153,7 +156,7 @@ func (s *sample) addReceived(seen store.Observation) {
 	switch {
 	case s.Invented.Contains(seen.Next - 1):
 	case s.IsImported(seen), s.Copied.Overlaps(seen.Seqs()):
-		seen.File = 0
+		seen.File = 0 // The number of our file says nothing about the capture that has received the packet.
 		s.add(judge.Packet{Observation: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
 	default:
 		s.add(judge.Packet{Observation: seen, Clock: s.clockOf(judge.Us)})
@@ -165,11 +168,12 @@ func (s *sample) readMessages(ctx context.Context) error {
 	first, head := s.view.Bounds()
 	for rest := (moldcast.Range{First: first, Next: head}); !rest.Empty(); {
 		last, err := s.readBeginning(ctx, rest)
-		if err != nil || last.Next == 0 {
+		if err != nil || last.Next == 0 { // Without such a packet, all the rest has been read.
 			return err
 		}
 		run := moldcast.Range{First: last.Next, Next: head}
 		interval := s.intervalOf(last.Time)
+		// The run ends at the first message whose time lies after or before its interval.
 		for _, outside := range []store.Times{{From: s.borders[interval+1], To: store.Forever}, {To: s.borders[interval]}} {
 			end, err := span.FirstWithin(s.view, run, outside.From, outside.To)
 			if err != nil {
@@ -230,7 +234,7 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 		case !s.Invented.Contains(p.First):
 			s.venue.compare(p)
 			s.addReceived(seen)
-		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
+		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has taken this time from the message itself.
 			s.add(judge.Packet{Observation: seen, Clock: s.clockOf(judge.Us)})
 		}
 		// Our own packets next to a stop are needed, even if another archive has supplied some beyond them.
@@ -242,7 +246,7 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 // addFetched adds a packet that a request has fetched. It uses the venue's times within the messages, because the time in the
 // packet's header may be that of the retransmission.
 func (s *sample) addFetched(p moldcast.Piece) {
-	if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
+	if p.Time != p.Arrival { // If they are equal, no neighbour was there for an estimate, and the time is only that of the repair.
 		s.fetched.add(judge.Packet{Observation: observationOf(&p), Clock: s.clockOf(judge.Peer), IsFetched: true})
 	}
 	for q := p.First; s.venue.isTimed && p.Msgs.Len() > 0; q++ {
@@ -258,7 +262,7 @@ func (s *sample) readControls(ctx context.Context) error {
 	last, _ := s.whole.Cursor(s.next - 1).Next() // A missing message ends no session.
 	hasEndMessage := hasEnded && feed.EndsSession(s.view.Feed().Name, last.Msgs)
 	withEnd := func(seen store.Observation) store.Observation {
-		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
+		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // A feed that ends with a message then sends heartbeats as its end.
 		return seen
 	}
 	repeated, err := s.view.ReadObservations(ctx, s.next, func(seen store.Observation) { s.addReceived(withEnd(seen)) })
@@ -272,7 +276,8 @@ func (s *sample) readControls(ctx context.Context) error {
 			s.add(judge.Packet{Observation: withEnd(seen), Clock: source.clock, IsCopied: true})
 		}
 		s.repeated = append(s.repeated, periodsOf(source.Repeated, source.clock)...)
-		if !hasEnded { // A source lists only the repetitions of an end.
+		// A source lists the repetitions of an end, but not those of a heartbeat. So without an end, its running times count instead.
+		if !hasEnded {
 			s.repeated = append(s.repeated, periodsOf(source.Watched, source.clock)...)
 		}
 	}

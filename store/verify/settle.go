@@ -21,6 +21,8 @@ import (
 //   - It is proved harmless, because a source has the same messages. The remedy of the fault says how much must be compared.
 //   - A person accepts it and gives a reason. The recording is then never complete.
 //
+// A source is the archive or peer from which the repair fetches.
+//
 // A repair asks Report.Needs what to compare, passes its Proof to Report.Classify, and records the outcome with Settle.
 
 // Proof is what a repair has compared with its sources, or has taken from them.
@@ -28,7 +30,7 @@ type Proof struct {
 	Messages moldcast.Set
 
 	// AllUntil says that one archive or peer has the same messages, and has seen no others until this time.
-	// It is store.Forever if that source has seen the take end, and 0 if there is no such source.
+	// It is store.Forever if that source has seen the recording end, and 0 if there is no such source.
 	AllUntil moldcast.Stamp
 }
 
@@ -36,7 +38,8 @@ type Proof struct {
 func (r Report) Needs() (messages moldcast.Set, all bool) {
 	for _, f := range r.Faults {
 		all = all || f.Remedy == verdict.CompareAll
-		// A damaged segment needs the proof as soon as its holes are filled.
+		// r.segments has the ranges of the segments that differ from their hash. Even once the missing messages of such a
+		// segment are fetched, its others must be compared.
 		if segment, ok := r.segments[f.File]; ok {
 			messages.Add(segment)
 		}
@@ -44,7 +47,7 @@ func (r Report) Needs() (messages moldcast.Set, all bool) {
 	return messages, all
 }
 
-// NeedsRepair is false if there is no fault, or if all concern only the chain of statements.
+// NeedsRepair is false if there is no fault, or if all concern only the chain of signed statements.
 func (r Report) NeedsRepair() bool { return len(r.Faults) > r.chainFaults }
 
 // NeedsItsFile reports whether no comparison with a source can end a fault.
@@ -53,9 +56,9 @@ func NeedsItsFile(f store.Fault) bool { return f.Remedy == verdict.AcceptOnly }
 // Classify divides the faults of the report on one recording into those that a proof ends, and those that can only be accepted.
 // Faults in neither list cannot be settled, and need other files or messages.
 func (r Report) Classify(v *store.View, p Proof) (proved, unproved []store.Fault) {
-	for _, f := range verdict.Union(r.Faults, r.unassigned) {
+	for _, f := range verdict.Union(r.Faults, r.unassigned) { // unassigned has the faults of the archive as a whole.
 		switch {
-		case f.Remedy == verdict.NoRemedy:
+		case f.Remedy == verdict.NoRemedy: // Its file or its messages must be replaced.
 		case p.covers(v, f):
 			proved = append(proved, f)
 		default:
@@ -70,12 +73,13 @@ func (p *Proof) covers(v *store.View, f store.Fault) bool {
 	switch f.Remedy {
 	case verdict.Harmless:
 		return true
-	case verdict.CompareRange:
+	case verdict.CompareRange: // Each stored message in the range of the fault must have been compared.
 		return !slices.ContainsFunc(v.Coverage(), func(held moldcast.Range) bool {
 			return len(p.Messages.Missing(held.Intersect(f.Seqs()))) > 0
 		})
 	case verdict.CompareAll:
-		outlastsFault := p.AllUntil >= cmp.Or(f.Until, store.Forever)
+		outlastsFault := p.AllUntil >= cmp.Or(f.Until, store.Forever) // Until is the latest time that the fault can affect, or 0.
+		// A segment that the audit log lacks (NotLogged) is proved only if the comparison has read that very file.
 		return outlastsFault && !(f.Kind == inventory.NotLogged && overlaps(v, f.File))
 	}
 	return false
@@ -99,8 +103,8 @@ func overlaps(v *store.View, name string) bool {
 
 // Settle records in the audit log that some faults from Classify have ended, and adds the lines that
 // the manifest or that log lack. With a reason they are accepted, and without one they are proved.
-// The caller has recorded a doubt for accepted ones, so that the recording is never complete.
-// A gap in the audit log ends only for this recording, because the others have no such doubt.
+// For accepted ones, the caller has marked the recording with a doubt, so that it is never complete.
+// A gap in the audit log concerns all recordings, but ends only for this one, because the others have no such mark.
 func Settle(ctx context.Context, v *store.View, faults []store.Fault, by, reason string) error {
 	if len(faults) == 0 {
 		return nil
@@ -131,7 +135,7 @@ func settle(ctx context.Context, c *store.Change, f store.Fault, e store.AuditEn
 	case f.ID == "" && i >= 0: // The manifest or the log lacks the segment.
 		file := segments[i]
 		info := *file.Info
-		if file.Unlisted {
+		if file.Unlisted { // The manifest lacks it, and gets a line with the hash from the audit log.
 			info.SHA256 = file.Hash
 			line = &history.Entry{Sealed: &info}
 		}
@@ -142,7 +146,7 @@ func settle(ctx context.Context, c *store.Change, f store.Fault, e store.AuditEn
 				return err
 			}
 		}
-		if f.Remedy != verdict.Harmless {
+		if f.Remedy != verdict.Harmless { // The audit log lacks it, so the entry lists it.
 			e.Recordings = []history.Listed{history.ListedOf(&info)}
 		}
 	}

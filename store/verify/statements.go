@@ -49,8 +49,8 @@ func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
 		return fmt.Errorf("the statements cannot be read: %w", err)
 	}
 	differs, _ := c.chain.CompareWithLog(files) // The inventory reports an unreadable audit log.
-	r.shared = c.chain.Faults
-	if differs != 0 {
+	r.shared = c.chain.Faults                   // They belong to no single recording.
+	if differs != 0 {                           // It is the number of a statement whose copy of the audit log differs.
 		problem := fmt.Sprintf("it differs from its lines in %s; restore them with `moldtape repair`, or run `moldtape evidence sign` to record the change",
 			statement.Path(differs, statement.AuditSuffix))
 		r.shared = append(r.shared, store.Fault{File: disk.AuditFile, Problem: problem})
@@ -90,7 +90,8 @@ func (r *Report) describeChain(chain *statement.Chain) {
 	}
 }
 
-// findVanished finds the recordings of the statements of which the archive has no trace.
+// findVanished finds the recordings that a statement lists, and of which the archive has no trace. hidden has the sessions that
+// exist but were not loaded; its keys have no take.
 func (c *verifier) findVanished(hidden map[store.Ref]bool) error {
 	if len(c.chain.Recordings) == 0 {
 		return nil
@@ -127,9 +128,9 @@ func (k *recordingCheck) checkListed(ctx context.Context) error {
 	info := k.view.Info()
 	for _, want := range recording.Stored {
 		switch fate := available.FateOf(want); fate {
-		case statement.Pruned:
+		case statement.Pruned: // Retention has deleted it on purpose.
 		case statement.Vanished:
-			if !available.holes.Overlaps(want.Range) { // A hole is a fault already.
+			if !available.holes.Overlaps(want.Range) { // A hole (a known missing range) already fails the recording.
 				k.addListed(want, listedVanished, nil)
 			}
 		default:
@@ -139,6 +140,7 @@ func (k *recordingCheck) checkListed(ctx context.Context) error {
 			k.meter.Add(bytesOf(info, want.Range.Len()))
 		}
 	}
+	// A statement also names the messages that were still in a journal, without a hash. These must at least exist.
 	for _, lost := range available.Forgotten(recording.Unhashed()) {
 		named := statement.Stored{Range: lost, Statement: recording.LastUnlisted}
 		k.addListed(named, namedVanished, nil)
@@ -161,7 +163,8 @@ func (k *recordingCheck) checkHashes(ctx context.Context, want statement.Stored,
 		k.report.Statements.Messages += got.Range.Len()
 	case fate == statement.Replaced:
 		k.report.Statements.Messages += got.Range.Len()
-		k.add(k.listedFault(want, "they match the statement, but a repair has replaced some of their times"), true)
+		const isSettled = true // so it is only a note
+		k.add(k.listedFault(want, "they match the statement, but a repair has replaced some of their times"), isSettled)
 	default:
 		k.addListed(want, otherTimes, got.Times[:])
 	}
@@ -185,8 +188,8 @@ func (k *recordingCheck) addListed(want statement.Stored, kind verdict.Kind, fou
 // An Availability says which messages of a recording were held, pruned or in a hole at one moment. It tells what has become of
 // the ranges that a statement lists.
 type Availability struct {
-	held, pruned, holes moldcast.Set
-	files               ledger.Places[*store.File]
+	held, pruned, holes moldcast.Set               // held means stored and readable
+	files               ledger.Places[*store.File] // finds the segments that have a message
 }
 
 // AvailabilityOf returns the current Availability of a View. A nil View has no messages.
@@ -194,7 +197,7 @@ func AvailabilityOf(v *store.View) (a Availability) {
 	if v == nil {
 		return a
 	}
-	// In this order, a range that is pruned meanwhile is in one of the sets.
+	// held is read before pruned, so that a range that is pruned meanwhile is in at least one of the two.
 	a.held = moldcast.SetOf(v.Coverage())
 	a.pruned = moldcast.SetOf(v.Pruned())
 	for _, hole := range v.Holes() {

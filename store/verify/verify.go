@@ -1,6 +1,9 @@
 // Package verify gives recordings their verdict. It reads every message, and compares the
 // audit log, the manifests, the signed statements and the files with each other.
 //
+// The audit log lists each change of the archive. A manifest lists the files of one recording, with their hashes. A statement
+// is a signed list of hashes of messages. A hole is a range of missing messages.
+//
 // For a date or a period, [Judge] then reads the facts, and package judge has all the rules.
 //
 // No fault is harmless until that is proved. [Settle] ends those for which a repair has a
@@ -28,7 +31,7 @@ type Report struct {
 	Blocks     int           `json:"blocks"`
 	Snapshots  int           `json:"snapshots"`
 	Messages   uint64        `json:"messages"` // that can be read
-	Missing    uint64        `json:"missing"`  // messages in holes that are not awaited
+	Missing    uint64        `json:"missing"`  // messages in holes, without those that a capture still requests
 	Bytes      uint64        `json:"bytes"`    // read from segments and journals
 	Recordings []Recording   `json:"recordings"`
 	Faults     []store.Fault `json:"faults"`
@@ -61,7 +64,7 @@ type Report struct {
 // Recording is the result for one recording.
 type Recording struct {
 	store.Summary
-	Period *Period `json:"period,omitempty"` // see Request.Period and Request.Hours
+	Period *Period `json:"period,omitempty"` // the trading hours or the typed period; nil if it was judged whole
 
 	Outages store.Outages `json:"outages,omitempty"` // across which a hole or a possible restart lies
 
@@ -114,7 +117,7 @@ type verifier struct {
 	report  Report
 	meter   background.Meter
 
-	storesFindings bool
+	storesFindings bool // the faults that are found are written to the manifests, so that later commands know them
 }
 
 func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
@@ -125,11 +128,11 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	if err != nil {
 		return err
 	}
-	views, shared := all.Views, all.Shared
+	views, shared := all.Views, all.Shared // shared has the findings that belong to no single recording.
 	for _, v := range views {
 		c.meter.Total += v.Info().BytesDisk
 		if stated := c.chain.Recordings[v.Ref()]; stated != nil {
-			c.meter.Total += bytesOf(v.Info(), stated.Listed.Count())
+			c.meter.Total += bytesOf(v.Info(), stated.Listed.Count()) // These messages are read again for their hashes.
 		}
 	}
 	for _, v := range views {
@@ -147,11 +150,12 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	r.awaited = shared.Awaited
 	r.Notes = append(r.Notes, shared.Notes...)
 	r.sum()
+	// A fault of the archive as a whole is only a note, unless one of the verified recordings has it too.
 	r.Notes = append(r.Notes, slices.DeleteFunc(slices.Clone(shared.Unassigned), func(f store.Fault) bool { return slices.Contains(r.Faults, f) })...)
 	if err := c.findVanished(shared.Hidden); err != nil {
 		return err
 	}
-	if len(refs) == 0 {
+	if len(refs) == 0 { // A report on the whole archive also counts what no recording shows.
 		r.countVanished()
 		r.countUnassigned()
 		r.isPending = shared.IsPending
@@ -209,7 +213,7 @@ func (r *Report) sum() {
 		r.Messages += recording.Messages
 		r.Missing += recording.Missing - recording.Awaited
 	}
-	if len(r.shared) > 0 {
+	if len(r.shared) > 0 { // A fault that no recording has still fails the report.
 		verdicts = append(verdicts, verdict.Of(verdict.Evidence{Damaged: true}))
 	}
 	if r.isPending {
@@ -218,7 +222,7 @@ func (r *Report) sum() {
 	for _, day := range r.Days {
 		verdicts = append(verdicts, day.Verdict)
 	}
-	verdicts = slices.DeleteFunc(verdicts, func(v store.Verdict) bool { return v == "" })
+	verdicts = slices.DeleteFunc(verdicts, func(v store.Verdict) bool { return v == "" }) // A day without trading may have no verdict.
 	r.IsClosed = len(r.Days) > 0 && len(verdicts) == 0
 	r.Sessions = len(r.Recordings)
 	r.Faults = verdict.Union(faults, r.shared)

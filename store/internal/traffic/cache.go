@@ -8,11 +8,12 @@ import (
 
 const (
 	cachedFiles = 4096
-	cachedBytes = 32 << 20 // about five days of two lines that never pause
+	cachedBytes = 32 << 20 // about five days of a feed with two lines (A and B) that never pause
 )
 
 // A Cache keeps the traffic counts of the segments that were used last. A timeline is drawn again and again, and would
-// otherwise decompress and decode the seal of each segment each time. Segments never change, so an entry is never stale.
+// otherwise decompress and decode the seal (the stored statistics) of each segment each time. Segments are finished files that
+// never change, so an entry is never stale.
 //
 // It is bounded both in files and in bytes, and is safe for concurrent use.
 type Cache[File comparable] struct {
@@ -24,8 +25,9 @@ type Cache[File comparable] struct {
 // NewCache returns an empty cache.
 func NewCache[File comparable]() *Cache[File] {
 	c := new(Cache[File])
+	onEvict := func(_ File, compact Compact) { c.bytes -= compact.Size() }
 	// The constructor fails only for sizes below 1.
-	c.entries, _ = simplelru.NewLRU(cachedFiles, func(_ File, compact Compact) { c.bytes -= compact.Size() })
+	c.entries, _ = simplelru.NewLRU(cachedFiles, onEvict)
 	return c
 }
 

@@ -1,5 +1,6 @@
 // Package traffic counts the messages of a journal or segment: for each second, for each line of the feed (A, B, ...), and for
-// each gap that was repaired. The seal of a segment stores these counts, so a report or a timeline need not read any message.
+// each gap that was repaired. A journal is the file that a capture appends to, and a segment is its finished form. The seal
+// (the summary that is stored in a segment) has these counts, so a report or a timeline need not read any message.
 package traffic
 
 import (
@@ -40,15 +41,22 @@ type Gap struct {
 // maxGaps bounds the list of repaired gaps in a seal.
 const maxGaps = 1000
 
+// The elements of a value of Counts.Seconds. It is an array, because seals store it as one.
+const (
+	messagesIndex = 0
+	bytesIndex    = 1
+)
+
 // Counts describe the traffic of one recording in one segment or journal.
 type Counts struct {
 	Seconds     map[int64]*[2]uint64 `json:"seconds"`            // Unix time: messages and bytes
 	Repaired    map[int64]uint64     `json:"repaired,omitempty"` // Unix time: retransmitted messages
 	Lines       map[uint8]*LineInfo  `json:"lines"`
 	Gaps        []Gap                `json:"gaps,omitempty"`
-	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
+	GapsOmitted int                  `json:"gaps_omitted,omitempty"` // counts the gaps beyond maxGaps
 
-	// LineSeconds has the quality of the lines. The notes have a JSON member of the same name, but a seal takes it from here.
+	// LineSeconds has the quality of the lines. The notes of a journal have a JSON member of the same name, but a seal takes it
+	// from here.
 	LineSeconds LineSeconds `json:"line_seconds,omitempty"`
 
 	repairedTo moldcast.Seq // one past the last repaired message
@@ -77,9 +85,9 @@ func LineName(line uint8) string {
 	return moldcast.LineName(int(line))
 }
 
-// Add counts packets. Unless they come in sequence order, the gaps need JoinGaps.
+// Add counts packets. If they are out of sequence order, one gap may be listed in several parts, which JoinGaps joins.
 func (s *Counts) Add(pieces []moldcast.Piece) {
-	var sum LineInfo // since the second or the line last changed
+	var sum LineInfo // of consecutive packets with the same second and line, so that the maps are updated once for all of them
 	for i := range pieces {
 		p := &pieces[i]
 		sum.Pieces++
@@ -96,7 +104,7 @@ func (s *Counts) Add(pieces []moldcast.Piece) {
 	}
 }
 
-// AddControls counts the unsequenced packets among control packets.
+// AddControls counts the unsequenced packets, which have data without sequence numbers. It skips heartbeats and ends.
 func (s *Counts) AddControls(controls []moldcast.ControlPacket) {
 	for _, m := range controls {
 		if m.Kind == moldcast.Unsequenced {
@@ -107,8 +115,8 @@ func (s *Counts) AddControls(controls []moldcast.ControlPacket) {
 
 func (s *Counts) addSecond(second int64, messages, size uint64) {
 	counts := entry(s.Seconds, second)
-	counts[0] += messages
-	counts[1] += size
+	counts[messagesIndex] += messages
+	counts[bytesIndex] += size
 }
 
 func (s *Counts) addLine(line uint8, more LineInfo) {
@@ -126,14 +134,14 @@ func (s *Counts) addLine(line uint8, more LineInfo) {
 func (s *Counts) addRepaired(p *moldcast.Piece) {
 	s.Repaired[SecondOf(p.Time)] += uint64(p.Msgs.Len())
 	switch {
-	case p.First == s.repairedTo:
+	case p.First == s.repairedTo: // It continues the last gap.
 	case len(s.Gaps) == maxGaps:
 		s.GapsOmitted++
 	default:
 		s.Gaps = append(s.Gaps, Gap{FirstSeq: p.First, Opened: p.Time.Time(), FilledBy: LineName(p.Line)})
 	}
 	s.repairedTo = p.Range().Next
-	if s.GapsOmitted == 0 {
+	if s.GapsOmitted == 0 { // Otherwise the packet belongs to an omitted gap, and not to the last listed one.
 		g := &s.Gaps[len(s.Gaps)-1]
 		g.LastSeq = s.repairedTo - 1
 		if arrival := p.Arrival.Time(); arrival.After(g.Closed) {
@@ -164,7 +172,7 @@ func JoinGaps(gaps []Gap) []Gap {
 func (s *Counts) Merge(o *Counts) {
 	for second := range o.Seconds {
 		counts := entry(o.Seconds, second)
-		s.addSecond(second, counts[0], counts[1])
+		s.addSecond(second, counts[messagesIndex], counts[bytesIndex])
 	}
 	for line := range o.Lines {
 		s.addLine(line, *entry(o.Lines, line))
@@ -180,8 +188,8 @@ func (s *Counts) Rates(interval time.Duration) []Rate {
 		if len(rates) == 0 || !rates[len(rates)-1].Time.Equal(start) {
 			rates = append(rates, Rate{Time: start})
 		}
-		rates[len(rates)-1].Messages += s.Seconds[second][0]
-		rates[len(rates)-1].Bytes += s.Seconds[second][1]
+		rates[len(rates)-1].Messages += s.Seconds[second][messagesIndex]
+		rates[len(rates)-1].Bytes += s.Seconds[second][bytesIndex]
 	}
 	return rates
 }

@@ -13,14 +13,14 @@ import (
 const MaxSeconds = 1 << 18
 
 // Growing has the traffic counts of a recording in a journal that still grows. They let a timeline show the newest messages,
-// which have no seal with counts yet.
+// whose counts are stored only when the journal is sealed into a segment.
 //
-// The writer or the scanner adds each record, and readers look at the counts meanwhile. Growing has its own mutex, so a slow
-// reader never holds the lock that the path of a datagram needs.
+// Whoever writes or scans the journal adds each of its records, and readers look at the counts meanwhile. Growing has its own
+// mutex, so a slow reader never holds the lock that the path of a datagram needs.
 type Growing struct {
 	mu        sync.Mutex
 	counts    Counts
-	packets   []moldcast.Piece // memory for AddRecord
+	packets   []moldcast.Piece // is reused by AddRecord, to avoid allocations
 	uncounted uint64           // messages that came after MaxSeconds different seconds
 }
 
@@ -33,7 +33,7 @@ func (g *Growing) AddRecord(rec record.Record) {
 		for m := range record.ParseControls(rec.Body) {
 			g.counts.AddControls([]moldcast.ControlPacket{m})
 		}
-	case rec.Kind != record.KindPackets:
+	case rec.Kind != record.KindPackets: // Other records, such as notes, have no traffic.
 	case len(g.counts.Seconds) >= MaxSeconds:
 		g.uncounted += rec.Seqs().Len()
 	default:
@@ -42,7 +42,8 @@ func (g *Growing) AddRecord(rec record.Record) {
 	}
 }
 
-// AddLineSeconds adds the measurements of a note. They need no limit here, because the notes of a journal have one.
+// AddLineSeconds adds the measurements of the feed's lines from a note, which is a record with metadata. They need no limit
+// here, because a journal limits its notes.
 func (g *Growing) AddLineSeconds(s LineSeconds) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

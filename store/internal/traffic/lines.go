@@ -28,9 +28,9 @@ func PackSecond(s measure.Second) (packed LineSeconds) {
 	for _, l := range s.Lines {
 		put(int64(l.Line))
 		put(int64(l.Packets))
-		put(int64(l.Packets - l.First))
+		put(int64(l.Packets - l.First)) // First counts the packets that this line has delivered before any other.
 		put(int64(l.Lost))
-		put(int64(l.Lag.Median))
+		put(int64(l.Lag.Median)) // Lag is measured on all packets, so it needs no count of its own.
 		put(int64(l.Lag.Max - l.Lag.Median))
 		put(int64(l.Latency.Packets))
 		put(int64(l.Latency.Median))
@@ -39,7 +39,7 @@ func PackSecond(s measure.Second) (packed LineSeconds) {
 	return packed
 }
 
-// Unpack decodes the seconds. It stops at bytes that are not a whole second.
+// Unpack decodes the seconds. It reads the fields in the order of PackSecond, and drops an incomplete last entry.
 func (packed LineSeconds) Unpack() (seconds []measure.Second) {
 	in := bytes.NewReader(packed)
 	var err error
@@ -56,7 +56,7 @@ func (packed LineSeconds) Unpack() (seconds []measure.Second) {
 	for {
 		s := measure.Second{From: moldcast.Stamp(next()) * microsecond}
 		s.To = s.From + moldcast.Stamp(next())*microsecond
-		s.Lines = make([]measure.LineSecond, uint8(next()))
+		s.Lines = make([]measure.LineSecond, uint8(next())) // The conversion bounds what damaged bytes can allocate.
 		for i := range s.Lines {
 			l := &s.Lines[i]
 			l.Line = uint8(next())

@@ -19,7 +19,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Brief is too short to hide a session. An overlap of this length is harmless too, and a reload that changes a channel has a small one.
+// Brief is a time that is too short to hide a session. Two processes may overlap by this much without a wrong clock, because a
+// reload of the configuration that changes a channel causes a small overlap.
 const Brief = moldcast.Stamp(time.Second)
 
 // A Process is one run of a capture. Its Times reach from its start to the latest thing that it has stored.
@@ -36,12 +37,14 @@ type Process struct {
 	IsSynchronized bool // a time daemon kept the clock right while it stored its last messages
 }
 
-// Restarts yields each restart, together with its node. It leaves out a reload that has replaced a channel within one
-// journal, unless the times show a step. The numbers of the files do not divide the packets there.
+// Restarts yields each restart, together with its node. The number of its first journal tells the packets before a restart from
+// those after it. That fails if a reload has replaced a channel within one journal, so such a reload is left out, unless the
+// clock was set back.
 func Restarts(processes []Process) iter.Seq2[string, ledger.Restart] {
 	return func(yield func(string, ledger.Restart) bool) {
 		for previous, next := range successions(processes) {
-			if previous.LastFile == next.FirstFile && !wasSetBack(previous, next) {
+			isReload := previous.LastFile == next.FirstFile
+			if isReload && !wasSetBack(previous, next) {
 				continue
 			}
 			r := ledger.Restart{Stopped: previous.To, Started: next.From, FirstFile: next.FirstFile, WasSynchronized: previous.IsSynchronized}
@@ -57,7 +60,8 @@ func successions(processes []Process) iter.Seq2[*Process, *Process] {
 	return func(yield func(previous, next *Process) bool) {
 		for i := 1; i < len(processes); i++ {
 			previous, next := &processes[i-1], &processes[i]
-			isRestart := previous.Node == next.Node && previous.FirstFile > 0 && next.HasStart
+			isRealProcess := previous.FirstFile > 0 // see Process.FirstFile
+			isRestart := previous.Node == next.Node && isRealProcess && next.HasStart
 			if isRestart && !yield(previous, next) {
 				return
 			}
@@ -83,7 +87,7 @@ func Outages(processes []Process) (all []Outage) {
 		}
 	}
 	slices.SortStableFunc(processes, func(a, b Process) int { return cmp.Compare(a.From, b.From) })
-	var last Process
+	var last Process // the one that has ended latest so far
 	for _, p := range processes {
 		if between := (ledger.Times{From: last.To, To: p.From}); between.From < between.To {
 			isUntimed := slices.Contains(placeholders, between)
@@ -103,9 +107,9 @@ func wasSetBack(previous, next *Process) bool { return previous.To > next.From+B
 func separate(previous, next *Process) ledger.Times {
 	wasBehindAtStart := previous.IsSynchronized || next.From <= previous.From
 	switch {
-	case wasBehindAtStart && previous.To+Brief < next.To:
+	case wasBehindAtStart && previous.To+Brief < next.To: // The next process began with a slow clock, so its start is moved.
 		next.From = previous.To + Brief
-	case previous.From < next.From:
+	case previous.From < next.From: // Otherwise the end of the previous process counts as the wrong time.
 		previous.To = next.From - Brief
 		previous.From = min(previous.From, previous.To)
 	}
@@ -121,8 +125,9 @@ func Running(processes []Process) (running ledger.TimeSet) {
 	return running
 }
 
-// Reported is Running for another site, which keeps each answer that it has ever got. Before a restart, that site may have learned
-// of all the time up to the end of the previous process. So an outage of unknown length must also show right after that end.
+// Reported returns the running times that are sent to another site. That site adds them to all earlier answers, so it may
+// already have the time up to the end of the previous process, which separate may have moved since. An outage of unknown
+// length would vanish there. So the result is Running, with a further gap right after that original end.
 func Reported(processes []Process) ledger.TimeSet {
 	running := Running(processes)
 	for previous, next := range successions(processes) {

@@ -10,11 +10,12 @@ import (
 // A Fault is damage in one file of an archive, or a difference between the files and what the audit log has recorded. It makes
 // its recording incomplete until a repair ends it or a person accepts it.
 //
-// A verification stores the faults that it finds by reading in the manifest. Only the fields with JSON names are stored.
+// A verification that finds a fault by reading a file stores it in the recording's manifest (its list of files). Only the
+// fields with JSON names are stored.
 type Fault struct {
-	Session  string       `json:"session,omitempty"`   // empty if the file is shared
+	Session  string       `json:"session,omitempty"`   // the recording; empty if the file belongs to no single one
 	File     string       `json:"file"`                // relative to the archive
-	FirstSeq moldcast.Seq `json:"first_seq,omitempty"` // the affected messages, inclusive, or 0
+	FirstSeq moldcast.Seq `json:"first_seq,omitempty"` // the affected messages, inclusive; 0 if they are unknown
 	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
 	Problem  string       `json:"problem"`
 
@@ -33,16 +34,15 @@ type Fault struct {
 // A Kind names a sort of fault, so that no code depends on the wording of Fault.Problem. Package inventory lists the kinds.
 type Kind string
 
-// A Remedy says what ends a fault if its file stays as it is. A person can accept each
-// fault that has one.
+// A Remedy says what ends a fault if its file stays as it is. Except with NoRemedy, a person can also end it by accepting it.
 type Remedy int
 
 // The remedies.
 const (
 	NoRemedy     Remedy = iota // The file or its messages must be replaced.
 	Harmless                   // Other files show that no message is lost.
-	CompareRange               // A source has the same messages in its range.
-	CompareAll                 // An archive has the same messages, up to the same End of Session.
+	CompareRange               // Another copy must have the same messages in the range of the fault.
+	CompareAll                 // Another archive must have all the same messages, up to the same End of Session.
 	AcceptOnly                 // Nothing can prove that no message is lost.
 )
 
@@ -64,7 +64,8 @@ func (f Fault) Seqs() moldcast.Range {
 
 // Touches reports whether the fault may affect a message of r.
 func (f Fault) Touches(r moldcast.Range) bool {
-	return f.FirstSeq == 0 || !f.Seqs().Intersect(r).Empty()
+	isRangeUnknown := f.FirstSeq == 0
+	return isRangeUnknown || !f.Seqs().Intersect(r).Empty()
 }
 
 // Stored returns f without the fields that are not stored.

@@ -1,5 +1,7 @@
 // Package verdict has the one function that says whether a recording is complete. It is
 // pure. Every command, metric and view shows its result.
+//
+// A take is one run of a sender's sequence numbers, which ends if the sender restarts. A hole is a range of missing messages.
 package verdict
 
 import (
@@ -28,7 +30,7 @@ func (v Verdict) Sound() bool { return v == Complete || v == Intact }
 // IsWorseThan compares two verdicts. The empty one is better than all others.
 func (v Verdict) IsWorseThan(o Verdict) bool { return slices.Index(All, v) > slices.Index(All, o) }
 
-// Worst returns the verdict of several recordings. Nothing at all is not complete.
+// Worst returns the verdict of several recordings. An empty list is only Intact, and an unknown value is Incomplete.
 func Worst(verdicts ...Verdict) Verdict {
 	if len(verdicts) == 0 {
 		return Intact
@@ -51,12 +53,14 @@ type Evidence struct {
 	HasStart, HasEnd bool
 
 	Numbered bool // the sender numbers its messages, so a loss on the network shows
-	Pruned   bool
+	Pruned   bool // retention has deleted some messages
 	Pending  bool // a writer still repairs gaps, or has not synced all messages
 
 	Missing uint64 // messages in holes, and lost unsequenced packets
 	Damaged bool   // a file has a fault
-	Doubts  []moldcast.Doubt
+
+	// Doubts are possible restarts and losses of unknown size. One is open until it is ruled out or a person accepts it.
+	Doubts []moldcast.Doubt
 }
 
 // Of returns the verdict.
@@ -67,7 +71,7 @@ func Of(e Evidence) Verdict {
 		return Incomplete
 	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
 		return Unverified
-	case isWhole && len(e.Doubts) == 0:
+	case isWhole && len(e.Doubts) == 0: // Even an accepted doubt prevents the proof.
 		return Complete
 	}
 	return Intact
