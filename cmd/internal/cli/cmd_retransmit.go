@@ -55,7 +55,7 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	case hasChannelServers && hasSelection:
 		return usagef("the configuration file already says what is served: want no --channel, --feed or --session, or add --listen")
 	case c.cfg.Relay != "" && (listens || hasSelection):
-		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL hasSelection a channel")
+		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
 	case c.cfg.Relay != "":
 		return runServer(ctx, c.env, nil, selection)
 	}
