@@ -11,6 +11,10 @@ import (
 
 // A line (one multicast group of a feed) without the option source= records every host that sends to its group, so a test sender
 // could spoil the recording. This file reports a second sender, and advises the operator how to configure the line.
+//
+// A Channel records one feed. Its receiver tracks the addresses that have sent on each line, and c.cfg.Lines has those that
+// source= allows. A check is the Channel while one of its rules of health is evaluated, here for the line c.cond.line.
+// A rule returns the text of its problem, or "" if there is none.
 
 // senderWarnEvery is long, so that another sender cannot fill the log.
 const senderWarnEvery = 10 * time.Minute

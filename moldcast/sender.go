@@ -201,7 +201,7 @@ func (s *Sender) Append(dst []byte, first Seq, count, size int) (out []byte, n i
 		held := s.ring.From(first + Seq(n))
 		fit := held.Fit(count-n, size)
 		if n == 0 {
-			fit = max(fit, min(1, held.n))
+			fit = max(fit, min(1, held.n)) // The first message is taken even if it exceeds size.
 		}
 		if fit == 0 {
 			break

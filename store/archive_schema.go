@@ -114,7 +114,8 @@ type schemaCache struct {
 	entries []AuditEntry
 }
 
-// read returns all entries with a schema, and reads only the lines that are new. The second result is that of indexedEntries.
+// read returns all entries with a schema, and reads only the lines that are new. If the second result is false, the
+// entries may be incomplete, and the caller must read the whole log.
 func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,7 +135,7 @@ func (l *schemaCache) read(a *Archive) ([]AuditEntry, bool) {
 // indexedEntries reads the lines of the audit log whose offsets the index has. If ok is false, the result may be incomplete,
 // and the caller must read the whole log.
 func (a *Archive) indexedEntries(offsets func(*index.Index) []int64) (entries []AuditEntry, ok bool) {
-	if a.local == nil {
+	if a.local == nil { // Only an archive in a directory has an index.
 		return nil, false
 	}
 	x, err := a.local.index()

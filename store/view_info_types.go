@@ -63,6 +63,7 @@ type Info struct {
 }
 
 // Extent says which messages a recording has, and which it lacks.
+// With the messages 1..4 and 7..9 stored, FirstSeq is 1, NextSeq 5, HeadSeq 10, Messages 7, Missing 2 and Holes 1.
 type Extent struct {
 	FirstSeq      moldcast.Seq `json:"first_seq"`      // the first message that is not pruned; it may be missing
 	NextSeq       moldcast.Seq `json:"next_seq"`       // the first missing message, or else HeadSeq

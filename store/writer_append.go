@@ -33,6 +33,9 @@ const maxNoteBytes = history.MaxLine / 2
 //
 // The slot has an entry for each run, which is the journal's part of one recording. That entry tells a later reader what is
 // lost if records are damaged, or if a full disk has refused them.
+//
+// A journal is the file to which a process appends the new records of all its recordings. It is later sealed, which turns
+// each run into a segment, the final form of those messages. A View is the state of one recording in memory, which readers use.
 type appender struct {
 	journal *openJournal
 	file    *journal.Writer
@@ -233,7 +236,8 @@ func (a *appender) noteUnwritten(open []*Recording) error {
 	return a.file.Sync()
 }
 
-// confirm notes that messages, and notes of lost ones, are durable.
+// confirm tells the ledger of the recording, which tracks the state of its messages, that the ranges stored are durable, and so
+// are the notes about the ranges lost. It then wakes whoever waits for a sync.
 func (r *run) confirm(stored, lost []moldcast.Range) {
 	r.view.locked(func(st *viewState) {
 		for _, part := range stored {

@@ -13,6 +13,9 @@ import (
 
 // This file is the dry run. It reads the files like an import, but only counts each packet, and so reports what the files hold.
 // It also checks a spec, which is a packet format that the user has described in the configuration.
+//
+// A channel gets the packets of the lines of one feed, and counts them in the map contents of its importer (c.im). At the end,
+// addContents copies that map into the Report, which the user sees.
 
 // Content is what the files hold of one session, or of one UTC day in a feed without session names.
 type Content struct {
@@ -27,8 +30,8 @@ type Content struct {
 	FirstTime time.Time    `json:"first_time"`
 	LastTime  time.Time    `json:"last_time"`
 
-	numbers  moldcast.Set
-	from, to moldcast.Stamp
+	numbers  moldcast.Set   // the sequence numbers that any line has carried
+	from, to moldcast.Stamp // become FirstTime and LastTime
 
 	// These show whether the spec of a feed finds the numbers.
 	isOfSpec  bool                 // the user has given the spec; the import has not guessed it

@@ -12,6 +12,10 @@ import (
 
 // An import that silently stores nothing would look like a success. So a capture file without a stream (a flow of datagrams
 // that parses as a feed) is a fault. This file words that fault: what the file holds instead, and which flag may import it.
+//
+// It works on the results of the first pass, which only examines the files. A fileScan has the flows (the datagrams to one address
+// and port) of one file, and streams has what was decided about the flows of all files. Faults go into the importer's report.
+// im.Feed and im.Filter are the flags --feed and --filter.
 
 // requireStream reports whether a file has a stream. If not, it adds a fault. A file with nothing but ordinary network
 // traffic is only listed as skipped, provided that other files have streams.
@@ -31,7 +35,7 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 	none, advice := im.explainRefusal(refused)
 	othersHaveStreams := len(s.targets) > 0
 	switch name := scan.file.Name; {
-	case othersHaveStreams && im.isIdle(scan, refused):
+	case othersHaveStreams && im.hasOnlyOtherTraffic(scan, refused):
 		im.report.Skipped = append(im.report.Skipped, name)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
@@ -44,8 +48,8 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 	return false
 }
 
-// isIdle reports whether all frames of a file were understood, and none may be of a feed.
-func (im *importer) isIdle(scan fileScan, refused []*capfile.Flow) bool {
+// hasOnlyOtherTraffic reports whether all frames of a file were understood, and none may be of a feed.
+func (im *importer) hasOnlyOtherTraffic(scan fileScan, refused []*capfile.Flow) bool {
 	mayBeFeed := slices.ContainsFunc(refused, im.mayBeFeed)
 	undecoded := slices.ContainsFunc(scan.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
 	isDamaged := scan.file.damage != nil || scan.headerFault != capfile.Whole
@@ -89,7 +93,7 @@ func fitsOf(flows []*capfile.Flow) []feed.Framing {
 	})
 }
 
-// whyNoFlow explains a file without flows. It denies UDP only if every frame was understood.
+// whyNoFlow explains a file without flows. It says that the file holds no UDP only if every frame was understood.
 func (scan fileScan) whyNoFlow() string {
 	var reasons, others []string
 	for _, note := range scan.file.FrameNotes {

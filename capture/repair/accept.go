@@ -16,6 +16,9 @@ import (
 // person and Job.Accept, which is the reason.
 //
 // A recording in a bucket is repaired in a patch: a local archive that collects the changes until they are uploaded.
+//
+// Job.withResult uploads any patch, verifies the repaired recording, and passes the findings to a function. The Report lists the
+// faults that a proof has ended as Acknowledged, and what the person has accepted as Accepted.
 
 // settle ends the faults that proof covers, and what the user accepts. It adds the resulting state to the report. The argument
 // before is the verification that preceded the fill.

@@ -30,6 +30,10 @@ const (
 // aside the recordings that mix takes (mixes.go) or repeat one (repeated.go), so that no error spreads between the sites.
 //
 // A pairing only reads. A Sync acts on its results: sourcesOf, lacks and redundant.
+//
+// Both sites are described by listing.Recording: From and To are the times of the first and the last packet, Held has the stored
+// messages, Extent those that should be stored, and Witnessed the packets that any site has seen. The function overlap returns
+// for how long two recordings were received at the same time. A negative overlap is the pause between them.
 type pairing struct {
 	ours, theirs []*listing.Recording
 	pairs        []pair // each has two recordings of one session; the best match is first
@@ -259,8 +263,9 @@ func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
 	return pairs
 }
 
-// isPlacedElsewhere reports whether theirs has the messages of another of our recordings, and cannot be compared with ours or only begins alike.
-// An empty recording of the same time keeps that source, which shows that it is a second copy.
+// isPlacedElsewhere reports whether p.theirs belongs to another of our recordings than p.ours. It has the messages and the time
+// of that other one, while it cannot be compared with p.ours, or only begins like it. If p.ours is empty and of the same time,
+// it keeps p.theirs as a source, because that common source shows p.ours to be a second copy.
 func (s *pairing) isPlacedElsewhere(p pair) bool {
 	isEmptyTwin := len(p.ours.Held) == 0 && overlap(p.ours, p.theirs) >= 0
 	isOneTake := p.IsSameTake() && (overlap(p.ours, p.theirs) >= 0 || !s.showsReset(p))
@@ -299,21 +304,22 @@ func (s *pairing) successorsOf(old *listing.Recording) (times []store.Times) {
 	return times
 }
 
-// lacks reports whether one of their recordings needs a new one of ours, because none of ours stands for it. It does not if we
-// have recorded other messages in its place, because the sites then do not receive the same feed.
+// lacks reports whether one of their recordings needs a new one of ours, because none of ours stands for it. It needs none
+// if we have recorded other messages at the same time, because the sites then do not receive the same feed.
 func (s *pairing) lacks(theirs *listing.Recording) bool {
 	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
 		chosen := s.pairsOf(p.ours.Ref())
 		isOtherFeed := chosen == nil && p.clashes() && !p.differsAfterOurDoubt()
 		isPruned := p.wasPruned() && !p.outlastsPruned()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
-		// A tail has no message of its own. If the two end alike, a copy would repeat our last messages. And what retention
-		// has deleted is not fetched again.
+		// Three more cases need no copy. A tail has no message of its own. If the two recordings end alike, a copy would repeat
+		// our last messages. And what retention has deleted is not fetched again.
 		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || isPruned)
 	})
 }
 
-// isLatest reports whether neither site has received another take of the same session as recently.
+// isLatest reports whether r is clearly the last take of its session: at both sites, each other take has ended earlier, by at
+// least the skew of the clocks. A recording with the same times as r does not count as another take.
 func (s *pairing) isLatest(r *listing.Recording) bool {
 	return !slices.ContainsFunc(slices.Concat(s.ours, s.theirs), func(o *listing.Recording) bool {
 		return haveOneSession(r, o) && o.Times != r.Times && o.To > r.To-skew

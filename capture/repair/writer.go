@@ -19,6 +19,9 @@ import (
 // A writer changes the recording that is repaired. A recording has only one writer at a time. So this is a localWriter if the
 // repair can open the recording itself, and a remote.Recording, which passes each change on, while a capture has it open. Most
 // methods are those of store.Recording.
+//
+// A doubt is a possible restart of the sender, or a loss of unknown size. A Fill records what a repair has added, and a Witness
+// what another site has seen of the recording.
 type writer interface {
 	Ref() store.Ref
 	View() *store.View

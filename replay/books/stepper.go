@@ -34,10 +34,11 @@ func (s *Stepper) Advance(ctx context.Context, next moldcast.Seq) error {
 	return s.reader.advance(ctx, next)
 }
 
+// advance applies all messages and holes that begin below next, and reports no events (unwatched).
 func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
 	return r.walk(ctx, next, func(Message) bool {
-		r.Queue(unwatched)                         // It applies this message.
-		r.QueueRun(next, math.MaxInt64, unwatched) // It is a fast path for the following ones, whatever their time.
+		r.Queue(unwatched)                         // This applies the message that walk is visiting.
+		r.QueueRun(next, math.MaxInt64, unwatched) // This is a fast path for the following ones, with no limit of time.
 		return true
 	})
 }
@@ -49,8 +50,8 @@ func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error
 		if _, err := s.reader.Peek(); err != nil {
 			return 0, err
 		}
-		own := Venue.Of(s.reader.message())
-		venue = cmp.Or(venue, own) // The first time in a packet counts, unless a later part changes the book.
+		own := Venue.Of(s.reader.message()) // its time by the venue's clock
+		venue = cmp.Or(venue, own)          // The first time in a packet counts, unless a later part changes the book.
 		s.reader.Apply(func(e *book.Event) {
 			concernsBook := e.Book != nil || e.All // The reader keeps no other book than that of the symbol.
 			if concernsBook {

@@ -60,7 +60,8 @@ func generators(seed uint64, forBook bool) map[string]generator {
 	}
 }
 
-// generate makes the sample, which is the messages that most scenarios send. They span one second.
+// generate makes the sample, which is the messages that most scenarios send. They span one second. It stores them as a
+// recording in the suite's temporary archive, and sets the suite's View and Range as if the user had named that recording.
 func (s *suite) generate() (err error) {
 	g, ok := generators(s.Seed, s.Book)[s.Feed]
 	if !ok {
@@ -83,6 +84,7 @@ func (s *suite) generate() (err error) {
 		offset += uint64(len(framed))
 	}
 	if g.resets {
+		// Split message 1 off the first packet, and put it in front as a packet of its own.
 		reset := pieces[0]
 		reset.Msgs, _ = reset.Msgs.Split(1)
 		reset.Header.Flags = nyseReset

@@ -56,6 +56,10 @@ func (l *line) script(a impair.Action, messages moldcast.Range, n int) {
 // The scenario's fault must be the only one. If the sender outran the handler, the kernel would drop further packets. So
 // after every few packets it waits until the handler's sockets are empty; see drain. It also waits for the handler's start
 // before the fault, and for the handler's recovery after it.
+//
+// The embedded history collects the outcome of the run: notef adds a note to the result, and abandon ends the run without a
+// verdict, after an error of the test itself. The suite has the settings that all runs share. The sender stops early once
+// the run is decided, which means that no further packet could change the result.
 type sender struct {
 	*history
 	suite   *suite
@@ -211,7 +215,7 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 // copies on A and B, or a held packet from the one that releases it.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
-	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.runTimeout) // So long, a growing output counts as progress.
+	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.runTimeout) // Until then, a growing output counts as progress.
 	s.moveTo(messages.Next)
 	s.window.Publish(s.next)
 	// The faults get a time that is derived from the sequence number. With the real time, jitter would give another order

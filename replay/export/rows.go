@@ -14,6 +14,10 @@ import (
 //
 // The number in each column is the index of its cell in row.numbers, or in row.texts for a text. So the literals in the
 // write functions must keep that order.
+//
+// A tableExporter writes one table (x.What) of one recording. Its reader applies the messages to the books, and the callbacks
+// of this file add rows to x.table, and count them in x.report. The exporter itself calls x.onAll after a message or hole that
+// concerns all books, and x.sampler if the rows are samples at intervals.
 
 var (
 	seqColumn    = required("seq", unsigned, 0)

@@ -15,6 +15,9 @@ import (
 
 // This file has the steps of an answer that all venues share: apply the venue's limits to a requested range, read its
 // messages, and encode them as packets of the feed. The files of the protocols parse the requests, and send the packets.
+//
+// The Server supplies the venue's limits (s.limits), and the optional RequestHook, which sees each request and may drop its
+// answer. The errors errTooOld, errBeyond and so on are refusals, whose reasons the statistics count.
 
 // Cboe, NYSE and CME have 32-bit numbers that roll over, while the archive keeps counting. So a requested number could mean
 // a message of any lap. It means the latest lap in which it is at most lapAhead above the head, the end of the stored

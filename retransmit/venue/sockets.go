@@ -13,6 +13,9 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
+// A Server imitates the retransmission service of a venue. This file opens the sockets on which it receives requests, and sends
+// to its multicast groups. Server.protocol has what differs between the venues: the size of a burst, and the heartbeat packet.
+
 // burstPause separates the batches of an answer. A thousand small datagrams at once
 // would overflow a receive buffer of the default size.
 const burstPause = time.Millisecond

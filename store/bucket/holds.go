@@ -22,6 +22,10 @@ import (
 // The hold of one part protects the whole recording. It also protects each other recording of that session name, unless the two
 // are proved to differ. Such a recording borrows the hold, and the directory on hold is its lender. When in doubt, data is
 // kept.
+//
+// The backend shows a bucket as one archive. It joins the parts that have the same messages into a take, and shows each take as
+// one View (c.shown). From the audit logs it keeps the hold of each directory (c.logs.holds), and the directories on hold for each
+// session name (c.logs.held). refreshNow lists the bucket again, which updates all of these.
 
 // applyHolds fills holds from the logs of all nodes. For each directory, the latest hold or release counts.
 func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {

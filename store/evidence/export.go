@@ -26,6 +26,7 @@ import (
 // This file writes the folder that an auditor gets. It has the whole chain of signed statements, two plain files for each
 // listed range (the messages, and their arrival times), and the script check.sh, which checks all that without moldtape.
 // A range is listed if a statement has its hashes. Only such ranges can be exported, because nothing proves the others.
+// A statement is stamped if a timestamp authority has confirmed when it existed.
 //
 // The operator should learn of a failing check before the auditor does. So the export compares each file with its hash, and
 // reports as a problem whatever will make check.sh fail.
@@ -121,7 +122,8 @@ func (x *exporter) notef(format string, args ...any) {
 
 const signFirst = "run `moldtape evidence sign`, and export into a new folder"
 
-// prepare reads the chain, and returns the recordings that it describes.
+// prepare reads the chain of statements into x.chain, and loads x.recordings. It returns those of refs that a statement
+// describes, and reports the others as problems.
 func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []store.Ref, err error) {
 	x.files, err = x.archive.Backend().Statements()
 	if err != nil {

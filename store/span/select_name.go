@@ -10,6 +10,7 @@ import (
 
 // This file is the part of Select for the names that do not mean a time. They select one whole recording: "itch/DAY1" is the
 // session DAY1 of the channel itch, and "itch/DAY1@2" is its second take, which began when the sender restarted its numbers.
+// A selector is one call of Select. Its method add appends a recording to those that the call returns.
 
 // byName selects the recording with a name, such as "itch/DAY1@2". If there is none, the name may be that of a channel.
 func (s *selector) byName(name string) error {
@@ -30,7 +31,7 @@ func (s *selector) byName(name string) error {
 // checkFirstTake refuses a name without a take if the first of several takes is deleted, or if an unknown sender has begun
 // it. Such a name means the first take, but the user probably wants another one.
 func (s *selector) checkFirstTake(name string, ref store.Ref) error {
-	v, err := s.archive.LoadOne(ref, store.FilesOnly)
+	v, err := s.archive.LoadOne(ref, store.FilesOnly) // FilesOnly saves reading the audit log.
 	if err != nil {
 		return nil // The caller reports a recording that cannot be read.
 	}
@@ -50,7 +51,7 @@ func (s *selector) checkFirstTake(name string, ref store.Ref) error {
 
 // byChannel selects the recording of a channel that has just one. It returns the error notFound if the channel has none.
 func (s *selector) byChannel(channel string, notFound error) error {
-	found, err := s.load(store.Query{Channel: channel, Check: store.OwnLines})
+	found, err := s.load(store.Query{Channel: channel, Check: store.OwnLines}) // It reads only the audit lines of these recordings.
 	if err != nil {
 		return err
 	}

@@ -106,7 +106,7 @@ func plantChannel(n byte, open time.Time, seed uint64) (c config.Channel, datagr
 		generated, _ := fields.ITCHTime(message)
 		at = (generated - plantOpen) * plantSlowdown
 		fields.PutITCHTime(message, plantOpen+at)
-		send(moldcast.AppendMessage(moldcast.AppendHeader(nil, session, i+1, 1), message))
+		send(moldcast.AppendMessage(moldcast.AppendHeader(nil, session, i+1, 1), message)) // a packet with one message
 	}
 	// The last packet is End of Session.
 	send(moldcast.AppendHeader(nil, session, plantMessages+1, moldcast.EndCount))

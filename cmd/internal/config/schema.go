@@ -13,6 +13,9 @@ import (
 // A schema is the XML file in which a venue describes the messages of its SBE feed, as CME does. Recording needs none, but
 // decoding and order books do. A schema comes from the key schema, or from the archive, where a capture or an import has
 // stored it.
+//
+// The names of the files are in Channel.Schemas: in Config.Defaults, which also gets the flag --schema, and in each of
+// Config.Channels. Config.Wrong turns an error into a fault of the key with the given path.
 
 // Schemas reads and checks the schemas of Defaults. The error is of type Faults.
 func (c *Config) Schemas() ([]store.Schema, error) {

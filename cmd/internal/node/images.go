@@ -21,7 +21,7 @@ type backgroundImages struct {
 	problems *problems
 
 	// There are three pools, so that a client waits neither for the preparation of other channels nor for CME's snapshot
-	// loops.
+	// loops. Each pool limits how many builds run at the same time.
 	forClients, forLoops, preparing books.Builders
 }
 

@@ -229,8 +229,8 @@ func (a *Arbiter) Busy() bool {
 	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
 }
 
-// Ending reports whether a session has announced its end, and all other takes
-// are over too.
+// Ending reports whether a session has announced its end, and all other takes are over too. A take is over if no more live
+// messages are expected for it.
 func (a *Arbiter) Ending() bool {
 	ending := a.channel.SawEnd // An End of Session was confirmed earlier.
 	for _, s := range a.sessions {

@@ -10,8 +10,9 @@ import (
 const minRoundPause, maxRoundPause = 300 * time.Millisecond, 10 * time.Second
 
 // A ProbeLimiter protects the quota of batch servers (the venues' own retransmission services) from requests that no
-// Schedule counts. Those are the probes that check for a restart, and the requests of clients. Both come in rounds. The
-// pause between two rounds begins at 300 ms and doubles. The zero value is ready to use.
+// Schedule counts, because a Schedule plans only the requests for gaps. The others are the probes, which request messages to check
+// whether the sender has restarted, and the requests of clients. Both come in rounds. The pause between two rounds begins at
+// 300 ms and doubles. The zero value is ready to use.
 type ProbeLimiter struct {
 	rounds [MaxSources]uint16 // so far, for each source
 	due    moldcast.Instant   // the end of the pause

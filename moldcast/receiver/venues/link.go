@@ -27,6 +27,10 @@ var errUnsent = errors.New("the request was not sent")
 // A venue also counts logins and refusals, and may lock the account. So the link connects only when it has a request, has
 // one request in flight at a time, and pauses after each failure. Each login and request must first pass the gate, which
 // counts the quota. A spare request is not urgent, and may use only half of the quota. A source is the client for one channel.
+//
+// Failures are stored in the backoff, which also holds the pause. The second argument of backoff.fail is the longest pause, and
+// depends on what another try costs: freeBackoff is for a failure that has used no login, and scarceBackoff for a venue that
+// limits the logins of a day.
 type link struct {
 	settings  string // describes its configuration; a link with equal settings can take its place
 	addr      mcast.Remote
@@ -50,7 +54,8 @@ func (l *link) isConnected() bool {
 	return c != nil && c.life.Err() == nil
 }
 
-// quotaAccess returns whether the quota allows a request, and the login that it needs.
+// quotaAccess returns whether the quota allows a request now. Without a connection it must allow a login too, and the more
+// restrictive (higher) answer counts.
 func (l *link) quotaAccess(spare bool) gap.Access {
 	access := l.gate.access(quota.Request, spare)
 	if !l.isConnected() {
@@ -93,6 +98,7 @@ func (l *link) request(ctx context.Context, spare bool, exchange func(*connectio
 	return err
 }
 
+// pass counts a login or a request against the quota, and reports whether it may be sent.
 func (l *link) pass(e quota.Event, spare bool) bool {
 	err := l.gate.pass(e, spare)
 	if err != nil && err != errNoQuota {

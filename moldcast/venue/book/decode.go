@@ -166,6 +166,8 @@ func (d *Decoder) betweenSeconds(t moldcast.Stamp, seq moldcast.Seq) moldcast.St
 	if d.nextSecond == 0 {
 		d.nextSecond = d.cfg.NextSecond(seq)
 	}
+	// The message is not earlier than d.latest, and lies before d.nextSecond. If the two limits conflict, the result is still
+	// not before the second of d.latest. Only the second of t changes, because its nanoseconds are the venue's.
 	inOrder := (d.latest - t%second + second - 1) / second // the first second in which t's nanoseconds are not before d.latest
 	estimate := min(max(t/second, inOrder), d.nextSecond/second-1)
 	return max(d.latest/second, estimate)*second + t%second

@@ -280,7 +280,8 @@ func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
 	}
 }
 
-// Fault returns why the levels of an instrument may differ from the venue's, or "".
+// Fault returns why the levels of an instrument may differ from the venue's, or "". The Lists of an instrument are its sides:
+// first those of real orders, and from firstImplied on the implied ones.
 func (c *Channel) Fault(i *Instrument) string {
 	// Most instruments never get implied levels, so those would stay unknown for ever.
 	usesImplied := i.HasImplied || i.MayBeImplied && c.HasImplied

@@ -26,7 +26,7 @@ func readListLogin(r io.Reader, start []byte, size int) (*Login, error) {
 	if err != nil {
 		return nil, err
 	}
-	login, _, err := readFrame(r, afterRequest)
+	login, _, err := readFrame(r, afterRequest) // In this state, only a login is accepted.
 	if login != nil {
 		login.List = string(text)
 	}

@@ -11,6 +11,8 @@ import (
 //
 // Ledger.Bounds encloses the stored messages of a recording, and Head is one past the highest of them. The Origin and the
 // HighWaterMark enclose the messages that are known to exist, whether stored or not.
+// The Ledger, which tracks the messages of one recording, also notes how far a full disk has refused messages (Refused), and
+// when (RefusedTime).
 
 // Forever is the end of a period that has none.
 const Forever = moldcast.Stamp(math.MaxInt64)

@@ -104,7 +104,7 @@ func (snd *Sender) ResetFor(t *Take, high moldcast.Seq, port uint16) {
 	snd.SwitchTo(t, high, port)
 }
 
-// Activate notes that snd continues t now. Then t is no longer dormant, which means only loaded.
+// Activate notes that snd continues t now. A take is dormant until that first happens.
 func (snd *Sender) Activate(t *Take) {
 	snd.active = t.channel.Now
 	t.active = t.channel.Now

@@ -11,6 +11,10 @@ import (
 //
 // A sender is one address on one line. Its packets wait in a probation while it is unclear which take they belong to. A
 // packet is Timed if it is from a file with times.
+//
+// The Router assigns the packets of one session to its open takes (r.Takes). A probation has a target, which is the take that it
+// would continue. It counts its packets with messages (data), and those whose bytes conflict with the target (different).
+// endProbation ends it and returns its packets, and accept passes a packet to a take for storing.
 
 // Nearest returns the take that is nearest in time to a packet of a file. For any other packet it returns the current
 // take, which may be nil.
@@ -48,7 +52,7 @@ func (r *Router) routeIfImported(snd *sender, p *merge.Packet) bool {
 			const force = true
 			r.decide(snd, force)
 		}
-		snd.SwitchTo(t, p.First, 0)
+		snd.SwitchTo(t, p.First, 0) // as if snd had sent the messages below p, from an unknown port
 		if snd.probation != nil && snd.probation.data == 0 {
 			r.acceptAll(t, snd, r.endProbation(snd))
 		}
