@@ -44,6 +44,9 @@ type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 //	free ──▶ readAhead fills current ──▶ ready ──▶ the conductor sends ──▶ free
 //
 // A seek or a new loop replaces the whole readAhead.
+//
+// windows has a RetransmitWindow for each stream, from which the request servers learn how far that stream was sent. To
+// repack is to join recorded messages into fuller packets.
 type readAhead struct {
 	player  *Player
 	windows []*RetransmitWindow
@@ -93,7 +96,7 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 	// Only a replay that follows the recorded times has to limit repacking by time, and can send the recorded heartbeats.
 	followsRecordedTimes := !cfg.Pace.Max && cfg.Pace.Rate == 0
 	if followsRecordedTimes {
-		f.repackSpan = uint64(float64(repackWait) * speed)
+		f.repackSpan = uint64(float64(repackWait) * speed) // repackWait, converted to recorded time
 		// A stream in a venue's own format (a native one) reads its heartbeats itself. With MaxIdle, pauses are shortened,
 		// so the heartbeats are generated instead.
 		if f.controls != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {

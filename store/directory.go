@@ -28,6 +28,9 @@ const fullRefreshEvery = 10 * time.Second
 //
 // A seal adds the segment to the manifest before it removes the journal. So if step 1 misses a journal, step 2 finds its
 // segments, and no message falls between the two.
+//
+// A journal is the file to which a writer appends. A seal compresses it into immutable segments. A load leaves its result in
+// the View of each recording, and d.views has all Views that are in memory.
 type directory struct {
 	*settings
 	views    *Registry
@@ -103,7 +106,8 @@ func refsIn(journals []*openJournal) (refs []Ref) {
 	return refs
 }
 
-// Load implements Backend.
+// Load implements Backend. It updates the given Views, or all recordings if none is given. The check FilesOnly then skips
+// the comparison with the audit log, and may reuse the last listing of the recordings.
 func (d *directory) Load(views []*View, check Check) (Shared, error) {
 	var err error
 	switch {

@@ -18,6 +18,10 @@ import (
 //
 // In such a Witness, Offset is the clock of Site minus that of Base. An empty Base is our own clock. An empty Site is one whose
 // name is unknown, so only Source identifies it.
+//
+// A filler completes one of our recordings, which it writes through f.w, from the current source f.src. If that source was
+// chosen from the list of another site (isPaired), f.pair.theirs is its entry in that list. The entry has the time From at
+// which the recording begins, and in Relayed the witnesses that the site passes on.
 
 // Offsets that differ by at most sameOffset count as equal, because the delays of two lines differ by so much.
 const sameOffset = 10 * time.Millisecond

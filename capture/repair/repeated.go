@@ -22,6 +22,14 @@ import (
 // A take has the messages between two restarts of the sender. A doubt marks a place where a restart is possible, and Declared
 // returns the doubts of a recording within a range. Equal and Unequal of a pair span the compared messages that were equal and
 // different.
+//
+// A pairing matches our recordings of a channel (s.ours) with those of another site, and s.pairs has those comparisons. It
+// only decides: this file lists our recordings in s.redundant, and those of the other site that must not be copied in
+// s.refused. A Sync then acts on the result.
+//
+// overlap(a, b) is how long both were received at once. It is negative if they lie apart, so overlap > -newDay means less
+// than 12 hours apart. LongestChange, one minute, is the longest pause between two takes that a verdict links, and skew is
+// how far the clocks of two sites may differ.
 
 // setAsideRepeated makes recordings redundant until each message is in only one of ours. A recording that may mix takes gives
 // way to one that cannot.

@@ -75,6 +75,8 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
 	}
 	applied := moldcast.Range{First: 1, Next: image.Next}
+	// UpToDiscontinuity cuts a range at the first possible restart of the sender. A take is a run of messages without a
+	// restart.
 	mayHaveRestarted := v.UpToDiscontinuity(applied) != applied
 	if mayHaveRestarted {
 		c.restartWarning.Do(func() {
@@ -97,6 +99,7 @@ func (s *Images) imageOf(ctx context.Context, c *channelBooks, v *store.View, ne
 		return nil, err
 	}
 	r := c.reader
+	// r.venue is the venue's latest time in the applied messages.
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
 	image.Instruments = mdp.WithLater(image.Instruments, c.later)
 	// A book of CME has a fixed depth, which comes from the definition of its instrument, or else from the user.
@@ -239,8 +242,8 @@ func (c *channelBooks) findLaterInstruments(ctx context.Context) error {
 		return err
 	}
 	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+packets)
-	c.later = books.Image(0, 0).Instruments
-	c.nextSearch = r.Seq() + packets*3/4 // So the search is always at least a quarter of its length ahead.
+	c.later = books.Image(0, 0).Instruments // Only the instruments are used, so the image needs no position and no time.
+	c.nextSearch = r.Seq() + packets*3/4    // So the search is always at least a quarter of its length ahead.
 	return err
 }
 

@@ -12,6 +12,12 @@ import (
 // The tape is the messages of the scenario's first session, and h.reached is how far the sender had come while the handler
 // was running. The scenario clean has no fault. An output in anyFormat is of the handler's own format instead of
 // BinaryFILE, so it can only be compared as a whole.
+//
+// j.handler has what was observed of the program under test: h.exit is nil unless it has exited by itself, and h.isJoined
+// says that it has joined the multicast group. The history has the scenario's events, and an earlyFailure if a flaw of the
+// handler has ended the run early. A finding is the first flaw, or zero for none. Its index counts the messages of the output
+// from 1, and isShort means that messages are only missing at the end. The judge writes j.result, and notes in the suite what
+// later scenarios must know, such as whether the handler writes an output (mayWrite).
 type judge struct {
 	*history
 	plan

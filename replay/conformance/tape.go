@@ -12,6 +12,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file makes the tapes of a suite, which is one test of a user's feed handler. The suite runs scenarios, each of which
+// sends a tape with one kind of fault, such as a loss. shortFault (4) and longFault (400) are the usual numbers of
+// messages in a fault. An error of the type skipped ends only its scenario, without a failure.
+
 // Numbers of messages.
 const (
 	sampleSize = 10_000        // of the tape that most scenarios use

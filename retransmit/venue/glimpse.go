@@ -14,6 +14,10 @@ import (
 
 // This file imitates GLIMPSE, Nasdaq's snapshot service. A client logs in over SoupBinTCP and receives all open orders as
 // ITCH messages. The last message has the sequence number at which the client joins the live feed.
+//
+// A conn is the TCP connection of one client. c.read returns its next frame, and fails at a deadline. After the login,
+// c.converse reads the client's frames and sends a heartbeat each second, until the client logs out or stays silent for too
+// long.
 
 // serveGlimpse sends a snapshot that is at least as new as the login, and then heartbeats until the client leaves.
 func (c *conn) serveGlimpse() error {

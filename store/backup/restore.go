@@ -91,6 +91,9 @@ func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOp
 //	mergeSources     what only other histories have            restore_merge.go
 //
 // All that happens in the stage, a folder that readers ignore. The last step publishes it with one rename.
+//
+// r.to is the new archive, and r.to.add copies a file into its stage. An error ends the restore. What merely cannot be
+// restored becomes a fault in r.report, and the restore goes on.
 type restoration struct {
 	RestoreOptions
 	now     time.Time
@@ -273,9 +276,10 @@ func (r *restoration) commit(ctx context.Context) error {
 	return r.check(ctx, a)
 }
 
-// check reads the result as any other command does, and compares it with its audit log.
+// check reads the result as any other command does, and compares it with its audit log. It adds the totals to the report,
+// and the faults of the files that the report does not name yet.
 func (r *restoration) check(ctx context.Context, a *store.Archive) error {
-	all, err := a.Load(store.Query{})
+	all, err := a.Load(store.Query{}) // all recordings, with the strictest check
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,10 @@ import (
 // immutable objects, the pieces. The logs tell a reader which segments should exist, which were pruned, and which are on hold.
 //
 // A command that changes the bucket itself, such as prune or hold, must log that too. It acts as a node of its own; see ownLog.
+//
+// The backend is the reader of a bucket. Each of its refreshes lists all objects, and calls readAudit with c.mu held. The
+// result stays in c.logs, for the later steps of that refresh and for the next one. A hold is an order to delete nothing, and
+// a break is a place where the hash chain of a log is damaged.
 
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
 type auditLogs struct {

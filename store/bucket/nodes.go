@@ -19,6 +19,9 @@ import (
 // This file shows a bucket to `moldtape restore`, which rebuilds the directory of one node. Other readers see recordings that
 // are joined from all nodes. A restore needs the opposite: the audit log, the statements and the segments of one node, exactly
 // as that node has uploaded them.
+//
+// Nothing here lists the bucket again. The backend keeps its last listing, which has the versions of each key, oldest first,
+// and the audit logs that it has read from there (c.logs). A Node is a view of those two.
 
 // A Node is what one archive has uploaded. Its recordings have the take numbers of that archive, and not those of the bucket.
 type Node struct {

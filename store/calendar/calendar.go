@@ -61,6 +61,8 @@ func (w *writer) write(channel string, c hours.Change) {
 // newest returns the recordings of a channel around the present time. They include its last one, however old that is.
 func (w *writer) newest(channel string) []store.Info {
 	now := moldcast.StampOf(w.Now)
+	// The period is only this instant, and WithNeighbours adds the recordings near it. OwnLines saves reading the whole audit
+	// log.
 	near, err := w.archive.Load(store.Query{Channel: channel, From: now, To: now, WithNeighbours: true, Check: store.OwnLines})
 	if w.err == nil {
 		w.err = err
@@ -93,13 +95,13 @@ func (w *writer) unlistedChannels(listed map[string]hours.Calendar, source strin
 		earlier := w.Of(channel).Newest().Source
 		isOurs[earlier] = strings.HasPrefix(earlier, command+" ")
 	}
-	return slices.DeleteFunc(w.Channels(""), func(channel string) bool {
+	return slices.DeleteFunc(w.Channels(""), func(channel string) bool { // "" selects each channel that has hours.
 		_, isListed := listed[channel]
 		return isListed || !isOurs[w.Of(channel).Newest().Source]
 	})
 }
 
-// end ends the hours of a channel at a date, or today for "".
+// end ends the hours of a channel at a date, or today for "". A change without a calendar means that no hours apply from then on.
 func (w *writer) end(channel, date string) {
 	w.write(channel, hours.Change{First: date})
 	if w.err == nil {

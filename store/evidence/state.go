@@ -25,8 +25,8 @@ type recordingState struct {
 	isIdle  bool             // it never had a message, and nothing is wrong
 }
 
-// stateOf returns the current state of a recording, given what the statements list of it. The View is nil if the archive has no
-// trace of the recording.
+// stateOf returns the current state of a recording. stated is what the earlier statements say about it: stated.Stored has the
+// listed ranges, and stated.State the lines of its last state. The View is nil if the archive has no trace of the recording.
 //
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is not complete unless the listed
 // messages are the whole recording.
@@ -39,6 +39,7 @@ func stateOf(v *store.View, stated statement.Recording) (s recordingState) {
 	whole := listed.Bounds() // the range of the recording; without a View, only the statements show it
 	if v != nil {
 		info = v.Info()
+		// After a late join, the messages 1 to NeverRecorded are no part of the recording.
 		whole = moldcast.Range{First: moldcast.Seq(info.NeverRecorded) + 1, Next: v.Extent().Next}
 		s.addDoubts(v.Holes(), info)
 		s.addUnlisted(statement.Unlisted, v.Coverage(), &listed)

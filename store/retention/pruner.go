@@ -30,6 +30,9 @@ import (
 //
 // Another process may place a hold at any time. So each removal checks the protection again, under the lock of the archive;
 // see change. A dry run takes the same steps, and only skips the writes.
+//
+// The embedded Report is the result. Its BytesAfter is also the running size of the archive: it grows while the recordings
+// are counted, shrinks with each removal, and is what the rule MaxBytes is compared with.
 type pruner struct {
 	Report
 	archive *store.Archive
@@ -73,7 +76,7 @@ func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 
 // prune runs all steps. isWanted selects the recordings that are loaded.
 func (p *pruner) prune(ctx context.Context, isWanted func(*store.CachedInfo) bool) (Report, error) {
-	all, err := p.archive.Load(store.Query{NeedsView: isWanted})
+	all, err := p.archive.Load(store.Query{NeedsView: isWanted}) // all.Cached describes those that are not loaded.
 	if err != nil {
 		return p.Report, err
 	}
@@ -107,6 +110,8 @@ func (p *pruner) addCached(cached []*store.CachedInfo) (segments []store.File) {
 	}
 	slices.SortFunc(seals, func(a, b store.Seal) int { return cmp.Compare(a.Number, b.Number) })
 	for _, s := range slices.CompactFunc(seals, func(a, b store.Seal) bool { return a.Number == b.Number }) {
+		// Lost builds the description of a segment without its file. From an empty Listed, it has only the number and the
+		// time.
 		segments = append(segments, store.File{State: store.Pruned, Loaded: time.Now(), Info: history.Listed{}.Lost(s.Number, s.Time)})
 	}
 	return segments

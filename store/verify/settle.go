@@ -24,6 +24,9 @@ import (
 // A source is the archive or peer from which the repair fetches.
 //
 // A repair asks Report.Needs what to compare, passes its Proof to Report.Classify, and records the outcome with Settle.
+//
+// A Report is the result of verifying a recording. Its Faults include those of the signed statements, which chainFaults
+// counts.
 
 // Proof is what a repair has compared with its sources, or has taken from them.
 type Proof struct {

@@ -54,6 +54,7 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 	looks := []books.Look{}
 	isAnswered := map[string]bool{} // by channel, and date or session
 	slices.Reverse(spans)
+	// eachSpan skips the spans that lack the selected time or symbol, and reports them at its end.
 	_, err := c.eachSpan(spans, func(s span.Span) error {
 		session := s.View.Ref().Session.String()
 		key := s.Channel() + "/" + cmp.Or(s.Day.Date, session)
@@ -142,6 +143,8 @@ func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Re
 	firstUnapplied := seqs[0]
 	rec.NoteLate(at, firstUnapplied, c.notef)
 	held := v.Extent()
+	// By their times, the messages below due had arrived at the selected time. The end of a period is excluded, so it is
+	// at+1.
 	due, err := span.SeqAt(v, held.First, at+1)
 	if err != nil {
 		return 0, err

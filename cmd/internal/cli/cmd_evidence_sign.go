@@ -65,7 +65,7 @@ func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 	if sealErr != nil {
 		signed.Problems = append(signed.Problems, sealErr.Error())
 	}
-	if err := bucket.Upload(ctx, a, nil); err != nil && ctx.Err() == nil {
+	if err := bucket.Upload(ctx, a, nil); err != nil && ctx.Err() == nil { // Without a configured bucket, this does nothing.
 		signed.Problems = append(signed.Problems, fmt.Sprintf("the upload has failed: %v; the next capture or run repeats it", err))
 	}
 	_ = e.printResult(signed, func(w io.Writer) { printSigned(w, e.zone, signed) }) // Main reports a failed write.

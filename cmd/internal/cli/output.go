@@ -19,6 +19,8 @@ import (
 //   - An event marks the start or the end of a long-running command. It is also JSON if stdout is no terminal, so that a
 //     script can wait for it.
 //   - A note is for people only, and goes to stderr.
+//
+// The env is the state of the running command. It has the two streams, and e.json says whether --json was given.
 
 // checkedWriter keeps the first write error, so that a command whose output was
 // lost cannot succeed. Commands therefore need not check each write to stdout.

@@ -115,6 +115,7 @@ func (v *server) noteAnswer(now moldcast.Instant, n uint64) (hasReturned bool) {
 	v.answeredAt = now
 	v.silentAt = moldcast.Never
 	v.longest = max(v.longest, n)
+	// The next request may be twice as long as this answer, unless the limit was lowered recently.
 	if now >= v.growsAt {
 		v.limit = max(v.limit, 2*n)
 	}

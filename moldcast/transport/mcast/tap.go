@@ -18,6 +18,9 @@ import (
 // tunnels, fragments and a switch's timestamps, so the decoder for capture files reads them.
 //
 // This file has the three steps in which such a ring differs from an ordinary one: binding, decoding and filtering.
+//
+// A receiveRing is a packet socket (r.fd) that passes frames through shared memory. r.groups has the wanted addresses and
+// ports, and r.invalid counts the damaged packets.
 type tap struct {
 	decoder *capfile.Decoder
 	packet  capfile.Packet
@@ -82,6 +85,8 @@ func tapFilter(groups []destination) []bpf.Instruction {
 	if len(groups) > maxRingGroups { // The kernel limits the size of a filter.
 		return append(program, accept)
 	}
+	// loadDestination leaves the port in the register X, and the address in A and in the scratch word. acceptOnly expects
+	// them there, so A is restored after the test of the port.
 	return slices.Concat(program, loadDestination(etherHeader), []bpf.Instruction{
 		// The destination of a VXLAN tunnel says nothing about the datagram within it.
 		bpf.TXA{},

@@ -59,6 +59,9 @@ func (c Config) HasImages() bool { return len(c.venue().notices) > 0 || c.IsCME(
 
 // Image copies the books, which must have all messages below next, and gives them a time.
 // It leaves out the orders whose symbol is unknown. Their books are degraded.
+//
+// bs.day has what concerns all books: the system events, and a fault that degrades every book. Each Book keeps its open
+// orders in a table, whose slots may be unused. A used slot has the order's origin, the message that gave it its priority.
 func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
 	if bs.cme != nil {
 		return &Image{Next: next, Time: at, Instruments: bs.cme.channel.Snapshots()}

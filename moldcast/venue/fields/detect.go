@@ -73,6 +73,8 @@ type sampleFit struct {
 	headers             []entry // of the last message that is not decoded
 }
 
+// fitOf decodes a sample with p. A Selector without types and symbols serves as the decoder: it splits a packet into its SBE
+// messages, and leaves the result for the current one in s.decoded.
 func (p *Protocol) fitOf(sample [][]byte) (result sampleFit) {
 	s, _ := NewSelector(p, nil, nil) // It fails only for wrong types or symbols, and gets none.
 	for _, msg := range sample {

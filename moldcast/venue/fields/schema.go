@@ -21,6 +21,10 @@ import (
 //
 // A schema comes from the user, so the compiler bounds its own work. A feature that would change what bytes mean and is not
 // supported is an error, because ignoring it would print wrong values.
+//
+// Besides its offset, size and kind, a slot has since, the first version of the schema with this field, and member, its own
+// name without those of the types around it. Its reach is the number of bytes that it accounts for. That exceeds its size if
+// an exponent or a unit follows the value.
 
 // A Schema describes the messages of an SBE feed. See: FIX Simple Binary Encoding 1.0.
 type Schema struct {
@@ -260,7 +264,7 @@ func (c *compiler) layout(e *element) (*layout, error) {
 		return nil, err
 	}
 	l.size = max(l.size, int(e.BlockLength))
-	l.index(nil)
+	l.index(nil)         // This prepares the labels for printing, and finds special fields such as the symbol.
 	l.decimals = &slot{} // none: an SBE price has its own exponent, instead of the decimals of its symbol
 	c.layouts = append(c.layouts, l)
 	return l, nil

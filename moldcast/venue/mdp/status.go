@@ -12,6 +12,10 @@ type Status struct {
 	Order uint64 // is higher for a later message
 }
 
+// A Channel has the books of one feed of CME. It keeps the Status of an instrument in that Instrument, and those of assets and
+// groups in c.Products. c.Statuses counts all stated ones, and so gives each its Order. markChanged notes an instrument for
+// the Channel's listener, which learns of the change at the end of the current event.
+
 // ReadyToTrade is the Code of an open market.
 const ReadyToTrade = 17
 
@@ -35,7 +39,7 @@ func (c *Channel) nextStatus(old Status, code int64) Status {
 func (c *Channel) applyStatus(m *Message) {
 	code := m.int("SecurityTradingStatus")
 	if id := m.int("SecurityID"); id != 0 {
-		i := c.instrument(int32(id), c.define)
+		i := c.instrument(int32(id), c.define) // This adds the instrument if it is new.
 		i.Status = c.nextStatus(i.Status, code)
 		c.markChanged(i)
 		return

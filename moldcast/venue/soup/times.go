@@ -20,7 +20,8 @@ const (
 	timePrefix   = "arrived "        // begins the debug text that announces the time of a packet
 )
 
-// readTimedLogin reads the login that follows a request for times.
+// readTimedLogin is the server's side. It reads the login that follows a request for times, and marks it with that request.
+// The second result reports a logout instead.
 func readTimedLogin(r io.Reader, channel string) (*Login, bool, error) {
 	login, logout, err := readFrame(r, afterTimes)
 	if login != nil {
@@ -42,6 +43,7 @@ func AppendTime(dst []byte, at moldcast.Stamp, count int) []byte {
 }
 
 // beginTimed is the client's side of AppendTime. It notes the time and the end of the packet whose first message is first.
+// A batch collects the received messages, and passes on only whole packets. b.open tells it where the current packet ends.
 func (b *batch) beginTimed(text []byte, first moldcast.Seq) error {
 	timeText, countText, _ := bytes.Cut(text[len(timePrefix):], []byte(" "))
 	at, timeErr := strconv.ParseInt(string(timeText), 10, 64)

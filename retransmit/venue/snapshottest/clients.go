@@ -97,6 +97,7 @@ func (c *Client) soupPacket() []byte {
 // Glimpse logs in to Nasdaq's GLIMPSE, and reads the snapshot. The session may be empty.
 func (c *Client) Glimpse(user, password, session string) (s Snapshot) {
 	c.t.Helper()
+	// The Login Request has 47 bytes, and requests the sequence 1. Login Accepted ('A') has the session and that number.
 	c.write(fmt.Appendf([]byte{0, 47, 'L'}, "%-6s%-10s%10s%20d", user, password, session, 1))
 	accepted := c.soupPacket()
 	c.check(len(accepted) == 31 && accepted[0] == 'A' && string(accepted[11:]) == fmt.Sprintf("%20d", 1), "a login with sequence 1", accepted)
@@ -157,6 +158,7 @@ const (
 // Spin logs in to Cboe's spin server, and reads the first image that it offers.
 func (c *Client) Spin(subID, user, password string) (s Snapshot) {
 	c.t.Helper()
+	// The Login has 22 bytes and the type 1. Its response has 3 bytes, the type 2, and the status 'A' for accepted.
 	c.writeCboe(fmt.Appendf([]byte{22, 1}, "%-4s%-4s  %-10s", subID, user, password))
 	login := c.cboeBlock()
 	c.check(len(login) == 1 && string(login[0]) == "\x03\x02A", "an accepted login", login[0])
@@ -167,6 +169,7 @@ func (c *Client) Spin(subID, user, password string) (s Snapshot) {
 	for block[0][1] == imageAvailable {
 		block = c.cboeBlock()
 	}
+	// The response has its size, its type, the last sequence of the image (u32), the number of orders (u32) and a status.
 	response := block[0]
 	c.check(len(block) == 1 && len(response) == 11 && response[1] == spinResponse && response[10] == 'A', "an acceptance in a block of its own", response)
 	c.check(u32(response[2:]) == u32(offer[2:]), "the requested image", response)
@@ -211,6 +214,8 @@ func (c *Client) RequestNYSE(kind byte, symbol uint32, sourceID string) byte {
 	copy(request[34:], []byte{11, 1}) // product and channel
 	c.write(request)
 	response := c.sized()
+	// The response has 29 bytes and the type 11. It repeats the number of the request, has zeros for the range of messages,
+	// and repeats the source ID, the product and the channel. Its last byte is the status.
 	want := slices.Concat([]byte{29, 0, 11, 0, 7, 0, 0, 0}, make([]byte, 8), request[24:36])
 	c.check(len(response) == 45 && slices.Equal(response[16:44], want), "a response without a range", response)
 	if response[44] == '0' { // The request is accepted.
@@ -256,7 +261,10 @@ func (c *Client) ReadRefresh(receive func() []byte) (s Snapshot) {
 	var seq, packet, packets uint64 // The current symbol has so many packets, and packet of them were read.
 	for isFirst := true; ; isFirst = false {
 		p := c.NextNYSE(receive)
-		header := p.Messages[0] // Each packet begins with a refresh header, which has the type 35.
+		// Each packet begins with a refresh header of four u16: its size, the type 35, the number of this packet within its
+		// symbol, and the symbol's count of packets. In the first packet of a symbol, the feed's last included sequence
+		// follows.
+		header := p.Messages[0]
 		isInOrder := p.Flag == flagRefreshEnd || isFirst && p.Flag == flagRefreshStart || !isFirst && p.Flag == flagRefreshMiddle
 		c.check(isInOrder, "the flags 18, 19 and 20", []byte{p.Flag})
 		c.check(isFirst || p.Seq == seq, "consecutive numbers", header)

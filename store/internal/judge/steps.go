@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has the second half of rule 6: the times prove nothing about an outage if a clock has stepped, ours or another
-// one. Here the capture is down while the venue sends the session T. Its clock is then set back, so the sessions S and U seem
+// This file finds the outages of a capture that a step of a clock hides, be it ours or another one (rule 6 of the package).
+// Here the capture is down while the venue sends the session T. Its clock is then set back, so the sessions S and U seem
 // to cover all the time:
 //
 //	true time    S S S end   [ down, while T is sent ]   U U U
@@ -20,10 +20,17 @@ import (
 // which after it.
 //
 // A take is one run of a sender's numbers. A source is another site, from which a repair has copied packets with their times.
+//
+// A day has the Facts of one channel on one date: its trading hours, the processes of the capture, the measured offsets
+// between clocks, and some timed packets of each take. d.ordered has the takes by the time of their first packet, and
+// d.receiving the times in which a capture was running with working lines. A take isReplaced if its heartbeats have gone on
+// beside a later take. This file changes none of that. It returns each outage as Unproved: a period, and the reason why a
+// message may have been sent unnoticed within it.
 
 // hiddenOutages returns the outages that may hide a session of the date, although the times do not show them. A restart is
 // harmless if one take has run on both sides of it, if it lies outside the hours, or if another site has covered it.
 func (d *day) hiddenOutages() (all []Unproved) {
+	// Differences of less than uptime.Brief, one second, are too short to hide a session.
 	for _, stored := range d.allRestarts() {
 		r := d.restartOf(stored)
 		// This is the highest time that the clock has shown before the first packet of the next process.
@@ -108,6 +115,8 @@ func (f Facts) isOurCapture(clock Clock) bool {
 
 // hasOtherClockStepped reports whether a node has measured two different offsets of one clock.
 func (f Facts) hasOtherClockStepped(node string) bool {
+	// Each map says how far each clock is ahead of the node's, by the lowest or by the highest measurement. Differences of up
+	// to ClockSkew may be only the delay of a line.
 	lowest, highest := f.measuredFrom(node, slices.Min), f.measuredFrom(node, slices.Max)
 	hasStepped := func(o Offset) bool {
 		return o.Clock.Owner != Venue && highest[o.Clock]-lowest[o.Clock] > moldcast.ClockSkew

@@ -16,6 +16,10 @@ import (
 
 // This file compares a replay with tcpreplay: how exactly each keeps the recorded times, and its top speed. The times come
 // from tcpdump at the other end of the link, so neither tool judges itself. The limits are goal 6 in main.go.
+//
+// s.medians runs the two tools in turns, and returns for each the medians of its figures. s.add appends a row to the printed
+// table. The limit of a row applies to our value divided by that of the other tool, or to our value if it names no tool.
+// s.scaled multiplies an amount by the length of a run in seconds.
 
 // replay measures goal 6. Both tools send the same packets over the veth pair, and may use both cores.
 func (s *benchmark) replay() {
@@ -103,6 +107,7 @@ func lateness(scheduled, observed []moldcast.Piece) []float64 {
 			gained += late / float64(tenth)
 		}
 	}
+	// The middles of the first and the last tenth are 0.9 of the whole time apart.
 	drift := math.Abs(gained) / (0.9 * float64(scheduled[n-1].Time-scheduled[0].Time))
 	return []float64{bench.Quantile(deviations, 0.5), bench.Quantile(deviations, 0.99), 100 * drift}
 }

@@ -23,6 +23,15 @@ import (
 //
 // A source is a MoldUDP64 request server, a recovery stream from another recorder, or a batch server, which is a venue's own
 // service and may have a quota. Each take has a repairer. The take's Head is one past its highest stored message.
+//
+// The Filler has the repairers of one session. A repairer requests what its take lacks, and uses this state:
+//
+//	t.Gaps             the missing ranges of the take, and when to request them
+//	t.Sources          for each source, whether its recent answers were equal to our messages
+//	t.Discontinuities  the open doubts about a restart; Admit may open one, and Show may end some
+//	rp.proofs          the schedule of the requests that are to end those doubts
+//	rp.router          knows the other takes, and whether packets that look like a restart wait for a decision
+//	ch.Gap.Sources     the kind of each source
 
 // Answer holds messages from a source of repairs.
 type Answer struct {
@@ -205,7 +214,7 @@ func (rp *repairer) trustLasts(source int) time.Duration {
 	case limits.IsStream():
 		return time.Second / 2 // The request needs a new connection and a login.
 	}
-	return rp.channel.Gap.Pace.Retry(source, 1)
+	return rp.channel.Gap.Pace.Retry(source, 1) // the timeout of a first request
 }
 
 // storeAnswer stores the messages of an answer that are known to be missing. Unlike a packet of a line, an answer never
@@ -226,8 +235,8 @@ func (rp *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	}
 	// A client has requested these messages below the take, so the take now begins with them.
 	if first.First < t.First && rp.wanted.Contains(first.First) && !first.IsShared(ch) {
-		rp.forClients = gap.ProbeLimiter{} // The server has such messages, so further requests need no pause.
-		t.ExtendDown(first.First, first.First, t.FirstStamp)
+		rp.forClients = gap.ProbeLimiter{}                   // The server has such messages, so further requests need no pause.
+		t.ExtendDown(first.First, first.First, t.FirstStamp) // All new numbers count as missing, so fillGaps stores them below.
 	}
 	// An answer that was compared with no stored message shows nothing in two cases. A batch may consist of the answers to
 	// other customers. And if the answer reaches beyond the hole, it has stored messages that could not be read.

@@ -5,8 +5,8 @@ import (
 )
 
 // A Queue holds copies of packets that cannot be stored yet, because the recording (take) that they belong to is not
-// loaded or not decided. All queues
-// of a channel share one memory limit, so each method that adds or removes packets takes the channel.
+// loaded or not decided. All queues of a channel share one memory limit, so each method that adds or removes packets takes
+// the channel.
 type Queue struct {
 	Packets []*waitingPacket
 	Bytes   int
