@@ -58,6 +58,9 @@ func advice(err error) string {
 }
 
 // storage returns the state of the archive. Of several faults, it reports the most severe one.
+//
+// The sink connects one channel to the archive. It adds two faults of its own to those of Archive.Health: s.openErr is its last
+// failure to open a recording, and slowLoad finds a recording that takes too long to load.
 func (s *sink) storage() Storage {
 	h := s.archive.Health()
 	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}
@@ -85,10 +88,11 @@ func (s *sink) storage() Storage {
 }
 
 // slowLoad returns since when new messages have waited for their recording to be read from the archive. It returns zero unless
-// that has taken store.StallLimit.
+// that has taken store.StallLimit. Each load runs in the background: s.loadBegan has its start, and s.loads the Go channel on
+// which its result arrives.
 func (s *sink) slowLoad() time.Time {
 	for id, began := range s.loadBegan {
-		isPending := len(s.loads[id]) == 0 // The channel has no result yet.
+		isPending := len(s.loads[id]) == 0
 		if isPending && time.Since(began) >= store.StallLimit {
 			return began
 		}

@@ -45,7 +45,7 @@ func (e *StopError) Unwrap() error { return ErrHole }
 // goroutines.
 type Player struct {
 	cfg         Config
-	first, last time.Time                           // see Span
+	first, last time.Time                           // the recorded times of the first packet and the last message
 	windows     atomic.Pointer[[]*RetransmitWindow] // what each stream has published in this loop, followed by the same for the previous loop
 	index       atomic.Pointer[windowIndex]         // finds the window for a request
 	recency     atomic.Uint64                       // the highest RetransmitWindow.recency so far
@@ -69,7 +69,7 @@ func New(c Config) (*Player, error) {
 	c.Streams = slices.Clone(c.Streams)
 	for i := range c.Streams {
 		if s := &c.Streams[i]; s.View != nil {
-			s.bind()
+			s.bind() // It sets the functions through which the stream reads its recording.
 		}
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}

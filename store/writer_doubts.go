@@ -15,6 +15,11 @@ import (
 //     dropped some. The next packet that shows the sender's position ends this doubt, because what is missing is then a hole.
 //
 // Doubts are part of the stored facts, so they outlast the process and count in the verdict.
+//
+// A Recording is the handle of a writer. Its ledger tracks the sequence numbers, and has the list of doubts. r.update changes
+// the ledger under the mutex. If the function returns true, or after reviseFacts, the write loop stores the facts again in the
+// background. r.headSeenAt is when a packet has last shown the sender's highest number. r.mayHaveLoss is false while no loss
+// of unknown size is open, which saves each packet a search of the doubts.
 
 // AddDoubt records a doubt. It is open, or provisional while the receiver is still deciding it. It is stored before the
 // messages that are appended after it. A time of 0 means now. A loss of unknown size lies after the last known message, so it

@@ -15,6 +15,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file finds the feeds in capture files without importing them. It lets an importer read the files as a dry run, and then
+// describes what that has left in it. im.streams has the flows (the datagrams to one address and port), grouped into
+// channels, and the traffic of each. im.report.Unread names what was not read, and im.guessed the flows whose feed is assumed.
+// A line is one of the redundant copies in which a venue sends a channel, such as A and B.
+
 // maxNoted bounds the senders and the units that are remembered of one stream. A stream is the datagrams to one address and
 // port that parse as a feed. A unit is a partition of a feed with its own sequence numbers.
 const maxNoted = 256
@@ -144,9 +149,10 @@ func mayPair(flows capfile.Channel, all []capfile.Channel) (group netip.AddrPort
 		if len(c) > 1 || c[0] == flows[0] { // It has its second line, or is the channel itself.
 			return true
 		}
+		// A live channel is neither idle, nor a loop of snapshots, nor a retransmission group.
 		areLive := rankOf(c) == rankLive && rankOf(flows) == rankLive
 		return c.Relation(flows...) == capfile.Differing || areLive && arePlainlySeparate(flows, c)
 	})
-	_, group = closest(flows, others)
+	_, group = closest(flows, others) // the one whose sessions and messages are most closely related to those of flows
 	return group
 }

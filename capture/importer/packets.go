@@ -14,6 +14,10 @@ import (
 // put those of one batch of files into the order of time, and parses each with the packet format of its stream. A stream is the
 // datagrams to one address and port that carry a feed. A datagram that cannot be parsed becomes a fault with its position in the
 // file, and the import continues.
+//
+// The importer im holds the files, the sorter and the report, which collects the faults. streams is the result of the first pass
+// over the files, and gives each stream its target: a channel, and a line of it (one of its redundant copies, such as A or B).
+// The channel stores the packets. Only its errors are returned, and they end the import.
 type batchReader struct {
 	im      *importer
 	streams *streams
@@ -31,7 +35,8 @@ func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
 	case flow == nil:
 		return nil
 	case c.im.isReadLast[p.Dst] != c.streams.readsLastLines:
-		// Some lines with a wrong clock are read after all others, in a further round. Each round skips the lines of the other.
+		// Some lines with a wrong clock (isReadLast) are read after all others, in a further round (readsLastLines). Each round
+		// skips the lines of the other.
 		return nil
 	case fault != capfile.Whole:
 		_ = c.reject(p, fault.String())
@@ -40,7 +45,7 @@ func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
 	return flow
 }
 
-// release imports the earliest datagrams of the sorter, until at most so many are left.
+// release imports the earliest datagrams of the sorter, until at most left of them remain there.
 func (c *batchReader) release(left int) error {
 	for c.im.sorter.len() > left {
 		d := c.im.sorter.pop()

@@ -19,6 +19,10 @@ import (
 //
 // They are stored backwards, from 499 down to 1, in steps. So the recording has no hole at any time, wherever the source ends
 // or the repair is killed.
+//
+// A filler completes the recording f.w from one source at a time, f.src. f.held has the messages that the recording has now, and
+// f.confirmed those of them that the source has too, with equal bytes. An answer is one reply of the source. The messages that it
+// has shown together are known to be of one take. Where no answer spans two neighbours, a doubt about a restart is stored.
 
 // fillBeginning fetches the messages before a late join, unless retention has
 // deleted the beginning of the recording.
@@ -46,6 +50,7 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 		return err
 	}
 	for next := info.FirstSeq; next > 1; {
+		// A step is the highest run of messages below next that the source has, cut to stepMessages.
 		step := lastOf(intersect([]moldcast.Range{{First: 1, Next: next}}, setOf(f.src.Coverage())), stepMessages)
 		answers, end, err := f.fetchEnd(ctx, step)
 		if err != nil || end.Empty() {
@@ -64,7 +69,7 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 	return nil
 }
 
-// compareBeginning fails unless the source has our first messages, with equal bytes. source.Edge says how many are compared.
+// compareBeginning fails unless the source has our first messages, with equal bytes. f.src.Edge says how many are compared.
 // The argument joined is the time of our first message.
 func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
 	var edge moldcast.Set
@@ -77,7 +82,7 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
 		return err
 	}
-	if archive, ok := f.src.(*archiveSource); ok {
+	if archive, ok := f.src.(*archiveSource); ok { // Equal messages that it has received on another day count as another take.
 		if err := archive.checkDay(edge.Bounds().First, joined); err != nil {
 			return err
 		}

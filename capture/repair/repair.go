@@ -97,7 +97,7 @@ type Job struct {
 	// KeepsOpen leaves it to the caller to close the archive and the sources of Open. The next job then need not read their audit logs again.
 	KeepsOpen bool
 
-	ours          *store.View
+	ours          *store.View // the recording that Select has chosen
 	oursDir       string
 	sources       []source
 	archives      []*archiveSource // a subset of sources
@@ -141,7 +141,7 @@ func openDoubts(i store.Info) []moldcast.Doubt {
 // archive may be opened for reading, and must stay open until the sources are added.
 func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
 	j.oursDir = a.Dir()
-	j.restoreLog(a, a)
+	j.restoreLog(a, a) // The source is the archive itself, with its own copies of the lines.
 	j.ours, err = a.LoadOne(ref, store.WholeLog)
 	return err
 }
@@ -173,12 +173,14 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 	j.sources = append(j.sources, s)
 }
 
-// addListed adds the recordings of a site that hold our take. It returns false if the list does not decide which these are, as
+// addListed requests the list of a site's recordings, and adds those that hold our take as sources.
+// It returns false if the list does not decide which these are, as
 // with an older node or another name for the channel. The caller then adds the site as a source without a list, and the repair
 // reports why that cannot be used.
 func (j *Job) addListed(ctx context.Context, site Site) bool {
 	a, ours := j.ours.Archive(), listing.Describe(j.ours)
 	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // Without hours, the evidence is only less exact.
+	// The list reaches beyond our last packet by newDay, the silence after which a session name counts as reused.
 	q := queryFor(calendars, ours.BaseChannel(), store.Times{From: ours.From, To: ours.To + newDay})
 	q.Channel = ours.Channel
 	found, err := newPairing(ctx, a, site, q)
@@ -205,7 +207,8 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 		}
 	}
 	// If their recordings were refused because they mix takes, the site must not be used without a list either.
-	// A recording that only keeps a loss must not be filled without a list, because any take of that name would fit its hole.
+	// A kept end is a recording without messages that only records a loss. It must not be filled without a list, because any
+	// take of that name would fit its hole.
 	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours)
 }
 
@@ -309,7 +312,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 		return nil, err
 	}
 	j.hasReached = j.hasReached || slices.ContainsFunc(j.sources, func(src source) bool { return f.reaches(ctx, src) })
-	report.Result = f.Result.after(report.Result).after(j.Synced)
+	report.Result = f.Result.after(report.Result).after(j.Synced) // This combines the three results.
 	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.unreachable, j.Silent...))))
 	sealErr := j.seal(j.Hurry, a) // What was filled before an error is kept.
 	report.Verdict = f.w.View().Info().Verdict

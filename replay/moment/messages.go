@@ -16,6 +16,10 @@ import (
 // This file adds the messages and the order books to the answer of `show --at`. The period around a moment may have far too
 // many messages to list. So only those nearest to the anchor are listed, which is the first message after the moment, or
 // the place to which the user has paged.
+//
+// An answer is the Moment that is being built from the recording a.view. The period lasts from a.From to a.To, around the
+// moment a.At. a.query.Last and a.query.Next say how many messages to list before the anchor and from it on. This file fills
+// a.Messages and a.Books, and sets a.Earlier and a.Later if it leaves out messages on that side. notef adds a remark for the user.
 
 // A walk reads the messages of the period once. It keeps those nearest to the anchor, and steps the book of the symbol
 // along.
@@ -53,7 +57,7 @@ func (a *answer) list(ctx context.Context, seqs moldcast.Range, symbols ...strin
 // nearest returns the part of the period that has the messages to list, and one more on each side, which shows whether
 // there are further ones.
 func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
-	near := a.seqs()
+	near := a.seqs() // the messages of the period
 	below := moldcast.Range{First: near.First, Next: anchor}
 	above := moldcast.Range{First: anchor, Next: near.Next}
 	held := a.view.Coverage()
@@ -67,6 +71,7 @@ func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
 // symbol's messages, each with the book after it.
 func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	rec.Clock = books.Arrival
+	// SeqsAt applies the messages up to and including each time. The -1 leaves out those at exactly From or To.
 	seqs, err := rec.SeqsAt(ctx, moldcast.StampOf(a.From)-1, moldcast.StampOf(a.At), moldcast.StampOf(a.To)-1)
 	if err != nil {
 		return err
@@ -75,10 +80,10 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	atBegin := seqs[0]
 	atMoment := seqs[1]
 	atEnd := seqs[2]
-	next := a.setAnchor(atMoment)
+	next := a.setAnchor(atMoment) // the first message after the moment
 	upToMoment := moldcast.Range{First: min(atBegin, next), Next: next}
 	rest := moldcast.Range{First: next, Next: max(atEnd, next)}
-	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
+	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef) // It tells the user if late messages affect the book.
 
 	stepper, err := rec.Stepper(ctx, a.Symbol, upToMoment.First)
 	if err != nil {

@@ -33,6 +33,9 @@ const (
 //
 // The goroutine of run owns it. A second goroutine reads the socket and passes on whole frames, so that the owner can wait
 // for a frame and for the next heartbeat at once. While a snapshot is sent, a third goroutine writes too.
+//
+// A failure goes to Server.count, which records the outcome of each request. One that concerns the whole connection is counted
+// with the empty Request.
 type conn struct {
 	ctx    context.Context // of the server, because an answer may outlive its connection
 	server *Server

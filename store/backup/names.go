@@ -12,6 +12,9 @@ import (
 
 // A backup disk may have a file system such as FAT, which refuses some characters or ignores case. Two recordings could then
 // end up in one folder. This file tries all new folder names before anything is copied.
+//
+// A target is the directory that a backup or a restore writes, also called the copy. t.dir accesses its files, and staged turns
+// a path into the same path below the stage, the temporary folder in which the new files are collected.
 
 // checkNames fails if the file system refuses or changes the name of a new recording, or treats two names as the same.
 func (t *target) checkNames(refs []store.Ref) error {
@@ -31,8 +34,8 @@ func (t *target) checkNames(refs []store.Ref) error {
 	return nil
 }
 
-// tryFolders creates those folders of one parent that the copy lacks. It does so in the stage, the temporary folder in which a
-// backup collects its new files. It fails unless each then has exactly its name.
+// tryFolders creates those folders of one parent that the copy lacks. It does so in the stage. It fails unless
+// each then has exactly its name.
 func (t *target) tryFolders(parent string, names []string) error {
 	names, err := t.unlisted(parent, names)
 	if err != nil {

@@ -15,6 +15,9 @@ import (
 // adds those of a file, and a file without times gets invented ones. A verdict must not mix these clocks. Two clocks can be
 // compared on a message that both sites have received from a line (the venue's multicast feed): if message 500 has
 // 09:30:00.2 here and 09:30:02.2 there, the offset is 2 s.
+//
+// Each file of a recording lists what repairs (Fills) and imports (Imports) have added to it. A View is a recording that is open
+// for reading, and its Coverage has the ranges of all stored messages.
 
 // A Probe requests the result of LastReceived for one recording, so that two sites can compare their clocks.
 type Probe struct {

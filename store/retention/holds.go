@@ -117,7 +117,7 @@ func ReleaseDay(a *store.Archive, day span.Selection, reason, by string) []HoldC
 		c := &changes[i]
 		*c = HoldChange{Ref: ref, Before: ownHold(v)}
 		date := day.Calendars.OnlyDateOf(v.Info()) // It is "" if the recording may reach into several dates.
-		isSelectedWhole := day.Dates[ref] == nil
+		isSelectedWhole := day.Dates[ref] == nil   // Dates has the dates by which the user has selected a recording.
 		isNamed := isSelectedWhole || slices.Contains(day.Dates[ref], date)
 		switch {
 		case c.Before == nil: // There is no hold to end.

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store/span"
 )
 
-// A sample picks the few packets of a recording that the verdict on a day needs; see judge.Take.Packets. In a bucket, each
+// A sample picks the few packets of a recording that package judge needs for the verdict on a day. In a bucket, each
 // node's copy has a sample of its own, because each node has its own clock.
 //
 // The time between two packets of a recording is proved, because the sequence numbers would reveal a loss. So of billions of
@@ -28,15 +28,19 @@ import (
 //
 // It does so for each clock, because a copied or fetched packet has the time of another site or of the venue. The index shows
 // where the messages enter the next interval, so all other blocks stay unread.
+//
+// A packet has one of three origins. It was received from a line (the venue's multicast feed) and timed by our clock (judge.Us).
+// Or it was copied from another archive or a file, with the time of that site (judge.Peer if the site has no name). Or it was
+// fetched by a retransmission request, so that only the time within its messages (judge.Venue) may be exact.
 type sample struct {
 	whole *store.View  // in a bucket, the copies of all nodes together
 	view  *store.View  // the copy of this node
-	node  string       // see judge.Clock
+	node  string       // the name of this node, which tells its clocks from those of other nodes
 	next  moldcast.Seq // one past the last message that any node knows
 
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
 
-	listing.OtherTimes                // the messages whose times our capture has not measured
+	listing.OtherTimes                // the sets Copied, Imported and Invented: messages that our capture has not timed
 	sources            []*sourceTimes // one for each clock of another site
 	venue              venueTimes
 
@@ -135,7 +139,7 @@ func (s *sample) clockOfCopy(seqs moldcast.Range) judge.Clock {
 
 // intervalOf returns the index of the last border at or before a time.
 func (s *sample) intervalOf(at moldcast.Stamp) int {
-	i, _ := slices.BinarySearch(s.borders, min(at, store.Forever-1)+1)
+	i, _ := slices.BinarySearch(s.borders, min(at, store.Forever-1)+1) // the first border after at; min avoids an overflow
 	return i - 1
 }
 

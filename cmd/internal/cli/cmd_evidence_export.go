@@ -42,6 +42,8 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 // statements, so that the user learns before the auditor does if the check would fail.
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
 	update, end := e.progress("verify")
+	// Only trading hours are judged here (OnlyHours), and without the raw copies of single lines, which are never complete
+	// (NeedsProof).
 	judged, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, OnlyHours: true, Progress: update})
 	end()
 	if err != nil {
@@ -75,7 +77,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	exported.CompareHours(judged.Days, e.zone.Now())
+	exported.CompareHours(judged.Days, e.zone.Now())                                                          // This adds to exported.Notes and exported.Problems.
 	_ = e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }) // Main reports a failed write.
 	return e.reportProblems(ctx, exported.Notes, exported.Problems)
 }

@@ -115,6 +115,7 @@ func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) (store.R
 		// The verdict below the table describes the holes, which needs a full View. For other recordings, the cache is enough.
 		return a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return x.Holes > 0 }})
 	}
+	// OwnLines reads only the lines of the audit log that name these recordings, so the cost does not grow with the archive.
 	return a.Load(store.Query{Channel: string(c.Channel), From: moldcast.Stamp(since.Sub(time.Unix(0, 0))), To: store.Forever, Check: store.OwnLines})
 }
 

@@ -42,6 +42,9 @@ func readFile(name string, limit int64) ([]byte, error) {
 // A decoder applies a YAML document to a Config. It walks the nodes itself instead of unmarshalling into the struct, for
 // two reasons. It reports every fault with its line and column. And it parses each value from its text, as the command line
 // does, so that YAML cannot turn a session name that looks like a number into one.
+//
+// The loader is the Config that is being built. Each of its keys is a Field, whose Set parses a text and stores the value. The
+// decoder also records in config.places where each key was set, so that later checks can name its line.
 type decoder struct {
 	config *loader
 	file   string

@@ -9,6 +9,10 @@ import (
 // node.yaml" beside the capture that the file describes, and such a command must not open the capture's ports. This file
 // decides which keys of a file take effect for a command. It resets the others to their defaults, and warns of keys that no
 // command would use.
+//
+// The loader is the Config that is being built, after the file was read. c.places says where each key was set, by a path such
+// as "channels[2].lines". c.command is the running command, and c.fileCommand the one that the file's channels are written for
+// (capture or replay). A Field is one key, and its Commands are those that use it. The warnings collect in c.Warnings.
 
 // eachKey visits the keys at the top level, those of Defaults, and those of each channel.
 func (c *loader) eachKey(visit func(path string, f Field)) {
@@ -24,7 +28,7 @@ func (c *loader) eachKey(visit func(path string, f Field)) {
 	}
 }
 
-// warnIgnored warns of a key if it is set. One warning stands for all channels.
+// warnIgnored warns of a key if it is set. The same warning for a further channel is left out.
 func (c *loader) warnIgnored(path, why string) {
 	if _, isSet := c.places[path]; !isSet {
 		return
@@ -46,7 +50,8 @@ func (f Field) isCommon() bool {
 }
 
 // keepKeysOf resets the keys of the file that are not meant for the command. runsFile says that the command runs the file's
-// channels. If it does not, it keeps only the common keys and the guards, such as passwords.
+// channels. If it does not, it keeps only the common keys and the guards (keys that protect a server or a client, such as
+// passwords).
 func (c *loader) keepKeysOf(command string, runsFile bool) {
 	// Status runs no channel either, but it needs the node's HTTP address.
 	c.isFileOfOtherNode = len(c.Channels) > 0 && !runsFile && command != "status"
@@ -83,7 +88,7 @@ func (c *loader) servesFile(command string, overrides []Override) bool {
 
 // applyServe handles the key serve, which enables the venues' protocols, snapshots and live books. A capture needs the key,
 // so that a file from version 1.1 opens nothing new after an upgrade. For other commands it is implied, unless the file is
-// a capture's and names only MoldUDP64 servers.
+// a capture's and names only MoldUDP64 servers. For a capture, dropLoneKeys resets the keys that need serve if it is not set.
 func (c *loader) applyServe() {
 	if c.command != "capture" {
 		c.Serve = c.Serve || !c.isCaptureFile() || slices.ContainsFunc(c.Services(), Services.needsVenue)

@@ -17,6 +17,10 @@ import (
 //
 // If a reload changes only the address of the HTTP port, only that part has other settings. It is stopped and opened
 // again, while all other servers keep their clients.
+//
+// This file reads the list n.wanted, and keeps the parts whose sockets are open in n.open. n.faults has the errors of the last
+// reconcile, and n.problems shows them in the status. Each open part has its own Services, which hold its sockets and the
+// tasks that serve them. reconcile only opens the sockets, and startParts then runs the tasks.
 
 // stopGrace is how long a part that hangs may delay a reload.
 const stopGrace = 5 * time.Second

@@ -15,6 +15,10 @@ import (
 // This file opens, loads and closes the sessions of an Arbiter. A session opens with its first packet, and then loads its
 // stored takes from the Sink. Each take (the recording of one run of a sender's numbers) is closed when it is over and
 // silent. The session closes after its last take.
+//
+// The Arbiter turns the packets of one channel into recordings, which its Sink loads and creates. This file keeps its list
+// a.sessions. a.channel has what all sessions share, above all the current time (Now), and Recent says whether an instant is at
+// most three heartbeat intervals ago. One goroutine owns all of this.
 
 // A session is everything that arrives under one name and unit (one of several independent sequences in a feed). Its router
 // assigns the packets to takes, and its filler repairs those takes. Packets that do not clearly continue a take wait in the
@@ -26,7 +30,7 @@ type session struct {
 	id         ID
 	active     moldcast.Instant // when its last packet arrived
 	early      takes.Queue      // Packets wait here until the stored takes are loaded.
-	handedOver *handedSession   // is set if Arbiter.Continue has opened the session
+	handedOver *handedSession   // is set if the session was taken over from an earlier Arbiter, by Continue
 	router     *takes.Router
 	filler     *fill.Filler
 }
@@ -198,7 +202,7 @@ func (s *session) reviewWait() time.Duration {
 	all := s.router.Takes
 	awaitsEnd := len(all) == 1 && all[0].End != 0 && !all[0].Ended // An End of Session has arrived, but is not confirmed yet.
 	if len(all) == 1 && !awaitsEnd && s.filler.IsIdle() {
-		return 20 * reviewEvery
+		return 20 * reviewEvery // half a second
 	}
 	return 2 * reviewEvery
 }
@@ -206,7 +210,7 @@ func (s *session) reviewWait() time.Duration {
 // review applies the rules that depend on silence: it changes the current take, confirms ends, and closes what is over.
 func (s *session) review() {
 	a := s.arbiter
-	s.router.Elect()
+	s.router.Elect() // It chooses the current take.
 	for _, t := range slices.Backward(s.router.Takes) {
 		t.Review()
 		if s.router.Probations == 0 && !a.cfg.KeepOpen && s.closable(t) {

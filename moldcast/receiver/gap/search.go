@@ -18,7 +18,12 @@ import (
 // requests grow from there in both directions.
 //
 // A request normally includes the neighbours of its part, the stored messages just below and above it. The owner compares
-// them, to see that the server has the same messages as we do. Schedule.perAnswer estimates how many fit one answer.
+// them, to see that the server has the same messages as we do.
+//
+// The Schedule holds all parts of one recording, and its owner sends the requests and stores the answers. A part is ready (it
+// waits in s.queue), then requested, and after a failure resting until its next try. p.tries counts its tries since the last
+// progress, and p.continues says that it is what an answer has left over. s.perAnswer estimates how many messages fit into one
+// answer. Each of the s.servers request servers has a record of its timeout and of the most messages for its next request (limit).
 
 // A search holds what the requests for one part have tried so far.
 type search struct {
@@ -98,17 +103,17 @@ func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 	}
 	// A silent server may only lack what was requested. A ring that holds any gap also
 	// holds the message after the newest one, so a probe requests that message too.
-	if server.noteRequest(now, p) {
+	if server.noteRequest(now, p) { // It reports whether the server is silent and a probe is due.
 		newest, _ := s.parts.Max()
 		stored := s.owner.Stored()
 		if q := min(newest.Next, stored.Next-1); stored.Contains(q) {
-			s.owner.Request(source, moldcast.Only(q), true)
+			s.owner.Request(source, moldcast.Only(q), true) // true marks a spare request, which is not urgent.
 		}
 	}
 }
 
-// awaitAnswer lets p fail after the present timeout of its server. The answers to other
-// requests may have changed that, above all before the first measurement.
+// awaitAnswer lets p fail if the timeout of its server has passed. It looks again at least every reviewEvery, because the
+// answers to other requests may change that timeout, above all before the first round trip is measured.
 func (s *Schedule) awaitAnswer(now moldcast.Instant, p *part) {
 	end := p.sent.Add(s.sources[p.source].server.timeout())
 	if now >= end {
@@ -127,18 +132,21 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	}
 	p.misses++
 	p.aim = s.nextAim(p)
-	if s.cfg.Boundaries { // A proof is useless without its lower neighbour.
+	// In a schedule of Boundaries, each number stands for the boundary between that message and the one before it. So a
+	// request must not leave out the lower neighbour.
+	if s.cfg.Boundaries {
 		p.aim.end = 0
 	}
 	server := s.sources[p.source].server
-	doublings := p.tries - 1
+	doublings := p.tries - 1              // how often the pause before the next try is doubled
 	if server.answeredAt > p.gap.opened { // The server is alive, and its ring may soon forget the range.
 		doublings /= 2
 	}
 	s.rest(now, p, server.timeout(), doublings)
 }
 
-// failsLike reports whether two parts of one gap keep failing in the same way.
+// failsLike reports whether two parts of one gap keep failing in the same way: the same sources lack them, and both have had
+// more tries than random loss explains (quickTries).
 func (p *part) failsLike(o *part) bool {
 	alike := p.gap == o.gap && p.lost == o.lost && p.lacking == o.lacking
 	return alike && min(p.tries, o.tries) > quickTries
@@ -157,6 +165,7 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	if src.server.noteAnswer(now, r.Len()) { // The server is back after a silence, so all parts try again.
 		s.Hurry(now, moldcast.Range{Next: math.MaxUint64})
 	}
+	// The +1 includes a part that begins just after the answer, whose lower neighbour the answer has.
 	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
 		// A server that keeps whole packets may begin before the requested message.
 		isAwaited := r.Contains(p.last.First) && p.state != ready

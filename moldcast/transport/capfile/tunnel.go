@@ -4,6 +4,10 @@ import "net/netip"
 
 // A captured frame often has further headers around its IP packet: VLAN tags, MPLS labels, or the tunnel through which a
 // switch has mirrored it. This file lets the Decoder skip them. The package doc lists their layouts.
+//
+// The Decoder finds the UDP datagram in a frame, with one method for each layer. Each reports whether it has put a datagram into
+// p. d.network continues with the layer that an EtherType names. d.skip gives up: it counts the frame under the header that has
+// stopped the decoding, and returns false.
 
 // EtherTypes. GRE uses the same numbers.
 const (

@@ -15,6 +15,9 @@ import (
 // of the feed, such as A or B. Each line has its own queue, which another goroutine fills: a pump for the lines of a Hub,
 // or one that Attach starts. Pop merges the queues by the kernel's timestamps, and does not allocate.
 //
+// A Hub shares sockets and receive rings (memory into which the kernel writes packets) among channels, and a pump is its
+// goroutine that reads them. Whoever fills a queue first pushes a batch of datagrams, and then publishes it to the receiver.
+//
 // Only the receiver may call Pop, Wait, Pause, Idle and Close. Any goroutine may call the other methods once the last
 // Attach has returned.
 type Inbox struct {

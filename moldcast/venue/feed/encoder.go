@@ -69,7 +69,8 @@ func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
 	if h == (moldcast.Header{}) {
 		h = moldcast.Header{Sent: p.Time, Offset: e.previous.Offset}
 		if _, ok := e.framing.(NYSE); !ok { // NYSE's flag describes only its own packet.
-			h.Flags = e.previous.Flags &^ (7 << excessShift) // These bits belong to the previous packet's time.
+			// The three highest bits keep the whole seconds in the previous packet's field of nanoseconds, so they are not inherited.
+			h.Flags = e.previous.Flags &^ (7 << excessShift)
 		}
 	}
 	h.Flags = e.originalFlags(h, p)
@@ -88,7 +89,7 @@ func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
 	case CTA:
 		return others | 'O' // original
 	case NYSE:
-		if !nyseFlagUnknown(h) {
+		if !nyseFlagUnknown(h) { // It is unknown for messages that were stored from a retransmission, or without a header.
 			return h.Flags
 		}
 		if nyseBeginsWithReset(p) {

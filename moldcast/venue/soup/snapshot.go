@@ -119,8 +119,11 @@ type snapshotCheck struct {
 	hash           hash.Hash
 }
 
-// snapshotPacket handles one U frame of a snapshot. The frames must come in the order begin, data, end.
-// Their offsets and the final size are not checked, because the hash reveals any missing or misplaced bytes.
+// snapshotPacket handles one U frame of a snapshot for a Client, the state machine of the receiving end. The frames must come in
+// the order begin, data, end, and move c.state from beforeSnapshot through inSnapshot to streaming. c.next is the number of the
+// first message that will follow.
+//
+// The offsets and the final size are not checked, because the hash reveals any missing or misplaced bytes.
 func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 	p, err := ParseSnapshot(payload)
 	switch s := &c.snapshot; {

@@ -25,8 +25,10 @@ const (
 	refreshWait = 2 * time.Second
 )
 
-// A follower feeds a hub from the archive. It builds the order books of a channel from the recording that a capture is
-// writing, and at each tick of the hub it applies the newly stored messages and reports what they have changed.
+// A follower builds the order books of a channel from the recording that a capture is writing, and feeds them to a hub. The hub
+// is the goroutine that serves the channel's WebSocket clients. At each of its ticks, it calls poll, which applies the newly
+// stored messages and reports what they have changed. poll leaves the changes of each symbol in the topic that hub.touch
+// returns, and the position and the state of the stream in hub.header. The hub then sends both to the clients.
 //
 // It never applies a message beyond a gap that the capture may still fill. If the books turn out to be wrong or of an old
 // recording, poll returns an error, and the hub starts again with a new follower.
@@ -41,7 +43,7 @@ type follower struct {
 	missing uint64    // how many messages the recording lacked then
 }
 
-// openArchive returns the function with which the hub, the goroutine that serves a channel's clients, starts a follower.
+// openArchive returns the function with which the hub starts a follower.
 func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
@@ -50,6 +52,7 @@ func (s *Server) openArchive(channel string) opener {
 			return nil, err
 		}
 		catchUp := func(r *books.Reader) error { return f.catchUp(ctx, r) }
+		// Follow passes the newest books that are at hand to catchUp, and may then share them with the snapshot servers.
 		return f.poll, s.builders.Run(ctx, func() error { return s.Images.Follow(ctx, rec, &f.inUse, catchUp) })
 	}
 }
@@ -157,7 +160,8 @@ func (f *follower) check() error {
 	if v := f.current(); v != f.view {
 		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
 	}
-	// It waits until the count has stopped changing, because a long repair must not disconnect the clients again and again.
+	// Outdated says that messages or instrument definitions which the books lack have been stored since.
+	// The rebuild waits until f.missing has stopped changing, so that a long repair does not disconnect the clients repeatedly.
 	if f.missing == before && f.reader.Outdated() {
 		return errors.New("a hole was repaired or a definition found, so the books are built again")
 	}

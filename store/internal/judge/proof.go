@@ -9,7 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has rule 2: which time is proved, so that no message can have been sent in it unnoticed.
+// This file finds the proved time of a date: the time in which no message can have been sent unnoticed. Rule 2 of the package
+// demands that it covers the trading hours. The input is the Facts of one channel, with a sample of the packets of each take.
 //
 // A take is one run of a sender's numbers. Two of its packets prove the time between them even across an outage, because their
 // numbers show all that was sent. A take that is over shows less, because another one may have run beside it. So an outage
@@ -18,6 +19,10 @@ import (
 //	take S    1 2 3 [ outage ] 7 8 end end [ outage ] end end
 //	take T                                                    1 2 3
 //	proved    ============================            =============
+//
+// The time between two takes is proved only by a confirmed change, in which message 1 of the next take promptly follows the last
+// heartbeat of the old one. addChanges and linkTakes (changes.go) find those, and fill the fields of a take that concern its
+// neighbours. A Times is a period, and a TimeSet a union of periods.
 
 // A day is Facts with what their packets prove.
 type day struct {
@@ -73,7 +78,7 @@ func prove(f Facts) *day {
 	d := proveTakes(f)
 
 	// The pause between two takes is exact only if one clock has timed both sides. So each clock is also tried alone.
-	d.addChanges(d)
+	d.addChanges(d) // The argument supplies the times, here those of all clocks.
 	for _, clock := range f.clocks() {
 		d.addChanges(d.withOnlyClock(clock))
 	}
@@ -183,8 +188,8 @@ func (d *day) addProvedTime(t *take) {
 	for _, r := range t.Repeated {
 		repeated.Add(r.Times)
 	}
-	// The repetitions may pause while another take runs, such as at a step of the clock. That hides nothing,
-	// also if the last one has arrived just before the first message of that take.
+	// The repetitions may pause while another take runs, such as at a step of the clock. That hides nothing. The pause may
+	// begin up to uptime.Brief (a time too short to hide a session) before the first message of that take.
 	for _, other := range d.ordered {
 		repeated.Add(Times{From: other.messages.From - uptime.Brief, To: other.messages.To})
 	}

@@ -22,7 +22,7 @@ func (a *Answer) Add(p moldcast.Piece) bool {
 	if followsHole := p.First > a.Next; followsHole {
 		return false
 	}
-	msgs := Clip(p, ledger.Onward(a.Next)).Msgs
+	msgs := Clip(p, ledger.Onward(a.Next)).Msgs // the messages of p from a.Next on
 	if msgs.Len() > a.Count || len(msgs.Framed()) > a.Size {
 		n := msgs.Fit(a.Count, a.Size)
 		if isEmpty := a.Next == a.First; isEmpty {

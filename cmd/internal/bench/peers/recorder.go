@@ -88,6 +88,7 @@ func (s *benchmark) record(r recorder, tx *sender, l load) step {
 	packets := tx.send(l, func(packets int) { warmPackets, warmCPU = packets, p.cpu() })
 	result := step{rate: float64(packets) / l.length.Seconds(), backlog: p.waitUntilIdle()}
 	receiveCPU, sealCPU := finish(r, p)
+	// Both terms are seconds per packet, and 1e6 turns them into µs.
 	result.cpu = 1e6 * ((receiveCPU-warmCPU).Seconds()/float64(packets-warmPackets) + sealCPU.Seconds()/float64(packets))
 	packetsPerMessage := float64(len(tx.feed.Pieces)) / float64(tx.feed.Messages)
 	notReceived := packets - p.count(r.received)

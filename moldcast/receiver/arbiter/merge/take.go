@@ -21,6 +21,10 @@ import (
 //	5 ms later        4 becomes a gap, and is requested
 //	heartbeat: 8      HighWaterMark is 8, while Head stays 6; 6 and 7 are missing
 //
+// The embedded Extent has those numbers. First is the lowest one that the take expects, and Lowest the lowest that it has stored.
+// Head is one past the highest stored message, and HighWaterMark one past the highest that is known to exist. A discontinuity
+// is a range within which the sender may have restarted unseen. It is proved when the range turns out to be of one run.
+//
 // This file has the life cycle of a Take. Packets enter through Accept (accept.go), and repairs through StoreRepair. Only
 // the goroutine that owns the arbiter may use a Take. Other packages only read its fields.
 type Take struct {
@@ -36,7 +40,7 @@ type Take struct {
 	Ended bool         // The end is confirmed; see ConfirmEnd.
 	claim claim        // the newest heartbeat above the head, or End of Session
 
-	current   bool // see IsCurrent
+	current   bool // It answers the requests for its session name.
 	undecided bool // see IsUndecided
 
 	refused moldcast.Piece // a packet that a full disk has refused; see keepRefused
@@ -143,7 +147,7 @@ func (t *Take) SetCurrent(current bool) {
 	t.Writer.SetCurrent(current)
 }
 
-// Repairing reports whether a gap is open. A take that is only loaded has none.
+// Repairing reports whether a gap is open. A dormant take, which was loaded but never continued, has none.
 func (t *Take) Repairing() bool { return !t.IsDormant() && t.Gaps.Open() > 0 }
 
 // Forget stops requesting and storing the messages below floor.

@@ -12,15 +12,19 @@ import (
 
 // This file asks the sources of repairs whether a sender has restarted. Suppose that a take (the recording of one run
 // of a sender's numbers) holds 1 to 5000, and that packets from 7000 on arrive after a pause. They wait in memory, in a
-// "probation" whose "target" is that take. No message is in both,
-// so nothing can be compared locally. A probe therefore requests 5000 and 7000 from each source:
+// "probation" whose "target" is that take. No message is in both, so nothing can be compared locally. A probe therefore
+// requests 5000 and 7000 from each source:
 //
 //	both are equal to ours    one take holds both, so the probation continues the target
 //	5000 has other bytes      the source holds a later take, so the sender has restarted
-//	no answer, or only one    nothing is known; the requests are repeated for up to 3 s
+//	no answer, or only one    nothing is known; the requests are repeated for 1 s (checkLimit), or 3 s after a pause
 //
-// The Router sends nothing itself. Package fill collects the requests with Checks, and returns the answers with
-// NoteAnswer.
+// A probation pr has its waiting Packets, their range from First to Next, and in pr.data the count of those with messages. The
+// target's Head is one past its highest stored message, and its HighWaterMark one past the highest that is known to exist. A
+// comparison gives a merge.Match: Same, Different, Unknown (nothing to compare) or Pending (ask again later).
+//
+// The Router, which assigns the packets of a session to takes, sends nothing itself. Package fill collects the requests with
+// Checks, and returns the answers with NoteAnswer.
 
 const (
 	checkEvery   = 10 * time.Millisecond // the shortest time between two rounds of requests
@@ -57,8 +61,8 @@ func (r probeResult) lacksTarget() bool {
 	return r.target == merge.Unknown && r.probationAnswers >= serverRounds
 }
 
-// probeSources returns how the sources of pr compare with its target. It is Pending while
-// answers may still arrive.
+// probeSources returns the result of the probe: Same if pr continues its target, Different if the sender has restarted, or else
+// Unknown. It is Pending while answers may still arrive, unless final demands a result now. Pending makes Checks send a round.
 func (pr *probation) probeSources(final bool) merge.Match {
 	if !pr.target.HasMessages() {
 		return merge.Unknown
