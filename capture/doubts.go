@@ -17,6 +17,9 @@ import (
 // it when a later packet or the answer to a request has settled it.
 //
 // A take is one recording of a session. A discontinuity is a doubt whether the sender has restarted between two messages.
+//
+// The Channel reads the sockets, and its arbiter assigns the packets to takes. The type recording is the writer of one take. It
+// embeds a store.Recording, whose AddDoubt and EndDoubt store the doubts, and it reaches its Channel through r.sink.
 
 const (
 	dropsEvery = 50 * time.Millisecond // between two readings of the drop counters of the sockets
@@ -144,7 +147,7 @@ func (r *recording) reportDiscontinuities() {
 		discontinuity := doubts[i].Range
 		text := doubts[i].ExplainDiscontinuity()
 		if outages := r.View().Explain(nil, doubts[i:i+1]); len(outages) > 0 {
-			text += "; " + outages[0].Describe(time.UTC)
+			text += "; " + outages[0].Describe(time.UTC) // An outage of the capture may explain the doubt.
 		}
 		r.log.Warn("possible restart of the sender", "reason", doubts[i].Reason, "cause", text,
 			"do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")

@@ -19,6 +19,10 @@ import (
 //
 // A unit should send if it was received since the trading hours began, or if it is expected. The configuration key `units` lists
 // the expected ones. Without that key, they are those that the archive has of the last trading day.
+//
+// The type check is a Channel at the instant c.now, while its rules of health are evaluated. c.packetsExpected says whether a
+// silence is a problem now, and c.expectedSince is when the trading hours began. This file keeps its state in c.units, and its
+// result becomes c.silentUnits.
 
 // unitState remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
 type unitState struct {
@@ -117,13 +121,14 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 	if c.calendar.Load().Units != nil {
 		return &expectedUnits{cs.ExpectedUnits(c.Name(), today.Date, nil), store.Forever}
 	}
+	// Load the channel's recordings since the last trading day. OwnLines avoids reading the whole audit log.
 	earlier := h.Day(cmp.Or(h.TradingDayBefore(today.Date), today.Date))
 	found, err := c.sink.archive.Load(store.Query{
 		Channel: c.Name(), From: moldcast.StampOf(earlier.Begin), To: now, WithNeighbours: true, Check: store.OwnLines,
 	})
 	if err != nil {
 		c.log.Warn("the units of the last trading day cannot be read, so status may not miss one; set the key units", "err", err)
-		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)}
+		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)} // It is tried again then.
 	}
 	recordings := found.Infos()
 	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)

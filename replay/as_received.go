@@ -71,8 +71,8 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 
 // addressOf returns the addresses to which the raw recording of one line of s goes.
 func (s *Stream) addressOf(raw *store.View) ([]netip.AddrPort, error) {
-	line := lineOf(raw) // 0 is A
-	goesToRecordedGroups := s.recordedLines > 0
+	line := lineOf(raw)                         // 0 is A
+	goesToRecordedGroups := s.recordedLines > 0 // The number of recorded lines is set only for such a stream.
 	switch {
 	case goesToRecordedGroups:
 		return recordedGroups(raw)
@@ -141,6 +141,7 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 
 // viewsNear returns the recordings of a channel, except those that lie more than a day from a period.
 func (l *lineFinder) viewsNear(channel string, from, to moldcast.Stamp) (views []*store.View, err error) {
+	// OwnLines checks the recordings against only their own lines of the audit log, which stays cheap in a large archive.
 	near, err := l.archive.Load(store.Query{Channel: channel, From: from - day, To: to + day, Check: store.OwnLines})
 	if err != nil {
 		return nil, err

@@ -186,7 +186,8 @@ func (r *reader) firstAvailable(q moldcast.Seq) moldcast.Seq {
 	}
 	head = max(head, end, 1)
 	for q = max(q, first, 1); q < head; {
-		err := r.fromArchive(func(cold bool) error { // Reading one message shows whether it is stored.
+		err := r.fromArchive(func(cold bool) error { // cold permits a read from the disk.
+			// Try to read one message of at most one byte. Only the error matters, which shows whether q is in a hole.
 			_, _, err := r.shared.rec.Append(nil, q, 1, 1, cold)
 			return err
 		})

@@ -20,11 +20,11 @@ import (
 // To read, call [Archive.Load] and use the Views that it returns. To write, open the archive with [OpenWriter],
 // and call [Archive.Record]. Any number of processes may read and write one directory at the same time.
 type Archive struct {
-	*settings
-	views   *Registry // the Views that are loaded
-	backend Backend
-	local   *directory // the backend, or nil if that is no directory
-	writer  *writer    // nil unless the archive was opened with OpenWriter
+	*settings           // the options (opts), and the flags closed and isCapture
+	views     *Registry // the Views that are loaded
+	backend   Backend
+	local     *directory // the backend, or nil if that is no directory
+	writer    *writer    // nil unless the archive was opened with OpenWriter
 
 	resident  Resident      // see Archive.Resident
 	decisions decisionCache // see Archive.Decisions
@@ -190,6 +190,7 @@ func (a *Archive) refreshHolds() error {
 	return a.local.audit.read(a.local.disk)
 }
 
+// loggedHold returns the hold that the audit log had for a recording when it was last read, or nil.
 func (a *Archive) loggedHold(recording string) *Hold { return (*a.local.audit.holds.Load())[recording] }
 
 func (a *Archive) write(e *AuditEntry, v *View, line *history.Entry) error {

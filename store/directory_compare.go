@@ -26,6 +26,10 @@ import (
 //	result                                          8 is removed without an entry  they agree
 //
 // So a new difference is only a suspect. It becomes a fault if a second comparison finds it again.
+//
+// A directory is the Backend of an archive on a file system; d.audit is its copy of the log, and d.views has a View for each
+// loaded recording. A comparison leaves its result in the Sealed value of each View, which describes the recording's segments.
+// That value keeps an auditExcerpt (what the log says about the recording), the suspects, and isUnsure if one of them is new.
 
 // An auditLog keeps the content of a directory's whole audit log in memory. The log only grows, so the first read takes all
 // lines, and later reads take the new ones. If the file was replaced, it starts again.
@@ -68,6 +72,7 @@ func (d *directory) loadedAndLogged() []*View {
 // compare compares some loaded recordings with the audit log, and gives each View its differences. It returns the faults that
 // belong to no single recording.
 func (d *directory) compare(views []*View, check Check) (shared Shared, err error) {
+	// With the check OwnLines, the caller is content with the lines of the log that name these recordings.
 	// Once the whole log is read, following it is cheap, and it may know more than the index.
 	mayUseIndex := check == OwnLines && !d.audit.isRead.Load()
 	if mayUseIndex && d.agreeWithOwnLines(views) {

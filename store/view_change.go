@@ -15,7 +15,7 @@ type Change struct{ view *View }
 // no other process on the same directory, places a hold, removes a file or adds a snapshot.
 // So a hold cannot arrive between the check for holds and a deletion.
 func (v *View) Change(fn func(*Change) error) error {
-	env := v.env
+	env := v.env // what all Views of the archive share; env.owner is the Archive, which does the I/O
 	change := func() error {
 		if err := v.refreshWithHolds(); err != nil {
 			return err
@@ -49,7 +49,7 @@ func (c *Change) Append(e history.Entry) error { return c.view.appendLine(e) }
 
 // Audit appends an entry to the audit log, as Archive.Audit does.
 func (c *Change) Audit(e AuditEntry) error {
-	return c.view.env.owner.write(new(c.view.env.stamped(e)), nil, nil)
+	return c.view.env.owner.write(new(c.view.env.stamped(e)), nil, nil) // The nils mean that no manifest gets a line.
 }
 
 // Deletion returns the reason that disk.Dir demands before it deletes a file of the recording on purpose. That reason is

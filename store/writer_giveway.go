@@ -30,7 +30,8 @@ func (r *Recording) GiveWay(notify func()) {
 	})
 }
 
-// giveWay closes the recordings that a capture wants. Each closes on its own goroutine, so that they share one sync.
+// giveWay closes the recordings that a capture wants. The writer, which serves all Recordings of this process, has those that
+// have called GiveWay in w.givingWay, each with its notify. Each closes on its own goroutine, so that they share one sync.
 func (w *writer) giveWay() {
 	for key, notify := range w.givingWay.Range {
 		if r := key.(*Recording); w.dir.disk.Claimed(wantedName(r.Ref())) {

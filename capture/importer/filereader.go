@@ -18,8 +18,8 @@ import (
 // fileReader in a queue, and the one with the earliest packet is next. The first call of read opens the file, so only the files
 // whose periods overlap are open together.
 type fileReader struct {
-	im     *importer
-	file   *file
+	im     *importer // the whole import, with its options and its report
+	file   *file     // what is known of the file; the first pass finds its period, and any damage
 	raw    io.ReadCloser
 	reader *capfile.Reader // nil unless the file is open
 	count  int             // the calls of read
@@ -100,6 +100,7 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 
 // importCaptures is the second pass for one batch of capture files. It merges them by time. A file itself is only roughly
 // in order, so each datagram then passes through im.sorter, which holds back the latest sortWindow of them.
+// The batchReader c takes them from there, parses them, and passes them to their channels.
 func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
 	c := batchReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
 	var queue []*fileReader

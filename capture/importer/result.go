@@ -49,6 +49,7 @@ func (r *Result) describe(v *store.View) {
 }
 
 // finish records the new holes of t, makes it durable and completes its result.
+// A take is a recording that the import has open for writing, and t.result has collected its counters.
 func (t *take) finish() error {
 	for _, o := range t.contributions { // These say which file has added which messages.
 		t.storeContribution(o)
@@ -66,7 +67,9 @@ func (t *take) finish() error {
 		r.dropUnsynced(t.View().Coverage(), t.Unsynced())
 		return fmt.Errorf("%v: %w", t.Ref(), err)
 	}
-	t.failOn(nil) // Even without an error, this fails the import if a capture has taken the recording over.
+	// A capture that has started meanwhile may have closed the recording, to write it itself. failOn checks for that even
+	// without an error, and then stores ErrTakenOver as the failure of the whole import.
+	t.failOn(nil)
 	return nil
 }
 

@@ -19,6 +19,9 @@ import (
 //
 //	site 1    stores 1..100          a standby repeats 3..5 with other bytes
 //	site 2                 copies 1..100                                      inherits the conflict, and cannot settle it
+//
+// A filler completes our recording (f.w) from one source after another. f.held has all our messages. Of the current source f.src,
+// f.added has those that it has supplied in this repair, and f.confirmed the stored ones that it has too, with equal bytes.
 
 // inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
 func (f *filler) inheritDoubts() {
@@ -103,7 +106,8 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	d.Range = d.Range.Intersect(f.w.View().Extent()) // A conflict at the end of a take includes a number that no site can have.
 	for _, lastReceived := range sites {
 		isOnlyACopy := func(q moldcast.Seq) bool {
-			seen, _ := lastReceived(ctx, q+1) // After an error, q counts as not received, so the doubt stays.
+			// This finds what the site's own lines have last delivered below q+1. After an error, q counts as not received.
+			seen, _ := lastReceived(ctx, q+1)
 			hasReceivedIt := seen.First == q
 			return !hasReceivedIt || f.isOurPacket(seen)
 		}

@@ -31,10 +31,12 @@ func (r ForRestore) Sync(ctx context.Context, a *store.Archive, v *store.View) e
 	}
 	calendars, _ := a.Calendars(a.Now(), store.OwnLines) // After an error, the query only lacks the trading hours.
 	c := &channelSync{Sync: s, site: ArchiveSite(v.Archive(), v.Archive().Dir())}
+	// The query says which of their recordings are listed. It reaches 12 hours (newDay) beyond v, because only after such a
+	// silence does the same session name count as another session.
 	c.query = queryFor(calendars, theirs.BaseChannel(), store.Times{From: theirs.From, To: theirs.To + newDay})
 	c.query.Channel = theirs.Channel // Unlike the base channel, this names one unit.
 	err := c.run(ctx)
-	return errors.Join(err, c.failure)
+	return errors.Join(err, c.failure) // c.failure has the errors of single recordings.
 }
 
 // Fill repairs ours with theirs as the only source. Holes and doubts that remain are no error.
@@ -46,6 +48,7 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 		}
 	}
 	src := &archiveSource{theirs.Archive().Dir(), listing.Describe(theirs)}
+	// A Job is one repair. This one gets its recording and its source ready-made, and only runs the step repair.
 	j := &Job{By: r.By, Log: r.Log, Hurry: ctx, ours: ours, oursDir: ours.Archive().Dir(), sources: []source{src}, archives: []*archiveSource{src}}
 	j.Progress = func(string) (func(store.Progress), func()) { return nil, func() {} } // shows nothing
 	report, err := j.repair(ctx, ours.Archive())
@@ -58,6 +61,7 @@ func (r ForRestore) Fill(ctx context.Context, ours, theirs *store.View) error {
 // CopyUnsequenced copies the packets of theirs that have no sequence number, which Sync and Fill do not fetch. Each goes to
 // the one of takes that is nearest to its time.
 func (r ForRestore) CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error {
+	// A channelSync copies one channel from another site. Here it only needs the list of our recordings, pairing.ours.
 	c := &channelSync{Sync: NewSync(takes[0].Archive(), r.By, r.Log), pairing: new(pairing)}
 	for _, v := range takes {
 		c.pairing.ours = append(c.pairing.ours, listing.Describe(v))

@@ -15,6 +15,9 @@ import (
 
 // A server may offer both live books (package live) and snapshots for a channel. Two sets of books would need twice the
 // memory. So the live side follows the recording with one Reader, and Images copies its snapshots (images) from that.
+//
+// Images has one channelBooks for each channel. Its field reader has the books that were built for snapshots alone, under the
+// mutex reading. While its field shared is set, snapshots use the live books instead.
 
 const (
 	sharedPoll = 20 * time.Millisecond
@@ -65,6 +68,7 @@ func (c *channelBooks) detachReader(ctx context.Context, rec *Recording) (*Reade
 		return r, nil
 	}
 	c.drop()
+	// Index stores the missing checkpoints. The zero Start sets no limit, so the Reader begins at the newest one.
 	if err := rec.Index(ctx, Start{}); err != nil {
 		return nil, err
 	}

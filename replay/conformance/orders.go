@@ -63,9 +63,9 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 	if int(q) <= len(f.opening) {
 		return f.opening[q-1]
 	}
-	ns := uint32(q-1) * uint32(time.Second/sampleSize)
-	percent := f.random.IntN(100) // Of the random messages, 35 % add, 25 % modify, 10 % execute and 30 % remove.
-	beginsPacket := q%generatedPacket == 1
+	ns := uint32(q-1) * uint32(time.Second/sampleSize) // That spreads sampleSize messages over the second.
+	percent := f.random.IntN(100)                      // Of the random messages, 35 % add, 25 % modify, 10 % execute and 30 % remove.
+	beginsPacket := q%generatedPacket == 1             // Each packet has generatedPacket messages.
 	endsPacket := q%generatedPacket == 0
 	switch {
 	case beginsPacket:

@@ -24,6 +24,10 @@ import (
 // The times of trades may also go back, so a bar is not finished just because a later trade has been seen. The first pass
 // therefore notes the earliest time that is still to come. With that, the second pass can write bars early, and need not
 // keep the whole day in memory.
+//
+// A tableExporter (x) exports one recording. Its readRange applies the selected messages to the order books, and passes each
+// trade to x.onTrade. x.table is the output file, which keeps the unfinished bars from one recording to the next. Setting
+// x.table.err fails the export.
 
 const (
 	// Finished bars are written after each batch of trades.
@@ -69,7 +73,7 @@ func (o *firstPass) add(t *trade) {
 // amendmentOf finds the later message that breaks or corrects a trade. It also tries the key without a symbol, because
 // Cboe's break names none, and the books cannot add it if the trade is in an earlier take.
 //
-// The key has the kind book.Broken if a later break has the ID of t, even if t is an amendment, for which exists is false.
+// An amendment is no trade, so exists is false if t is one. The key still has the kind book.Broken if a later break has its ID.
 func (o *firstPass) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
 	for _, symbol := range [...]string{t.Symbol, book.NoSymbol} {
 		if key := (amendmentKey{symbol, t.ID, book.Broken}); o.amendments[key].seq > t.Seq {

@@ -47,6 +47,8 @@ type Burst struct {
 func (b Burst) Seqs() moldcast.Range { return moldcast.Range{First: b.FirstSeq, Next: b.LastSeq + 1} }
 
 // A burstFinder reads the packets once, keeps running totals, and passes them to one sliding window for each width.
+// The totals between two packets are a position, with one count for each measure: inPackets, inMessages and inBytes. An interval
+// is two positions, and its amount is their difference. Each window keeps its busiest interval for each measure.
 type burstFinder struct {
 	windows  []burstWindow
 	encoder  *feed.Encoder // rebuilds the venue's datagrams to get their sizes; nil for MoldUDP64
@@ -172,7 +174,7 @@ func (s *interval) burst(width time.Duration, measure int) Burst {
 		Window: width.Seconds(), Most: []string{measureNames[measure]},
 		Time: s.from.time.Time(), FirstSeq: s.from.seq, LastSeq: s.to.seq - 1,
 		Packets: s.amount(inPackets), Messages: s.amount(inMessages), WireBytes: s.amount(inBytes),
-		Mbits:    float64(8*s.amount(inBytes)) / float64(width.Microseconds()),
+		Mbits:    float64(8*s.amount(inBytes)) / float64(width.Microseconds()), // A bit per µs is a Mbit/s.
 		Repaired: s.to.repaired - s.from.repaired,
 		Missing:  uint64(s.to.seq-s.from.seq) - s.amount(inMessages),
 	}

@@ -64,6 +64,7 @@ func (p Position) in(s span.Span) (instant, error) {
 
 // setAnchor returns the first message after the moment, given the first one after its time. It also makes that message the
 // anchor, around which messages are listed, unless the query names another.
+// An answer is the Moment that is being built for a.query, and a.instant is the Position of that query, resolved.
 func (a *answer) setAnchor(afterTime moldcast.Seq) moldcast.Seq {
 	next := min(max(afterTime, a.instant.minNext), a.instant.maxNext)
 	a.anchor = cmp.Or(a.query.Seq, next)

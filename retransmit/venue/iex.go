@@ -21,6 +21,10 @@ import (
 //
 // Over UDP, an answer ends at the venue's limit of messages. Over TCP it may have any length, and is read and sent in
 // parts.
+//
+// The Server answers datagrams, and a conn is one of its TCP connections. Both collect the stored packets of a range in an
+// answer, with s.read. In a Recording, View has the messages, and Served says which of them may be sent, because a replay has not
+// played them all yet. s.count enters the outcome of a request in the statistics, and logs a refusal.
 
 // iexNextRequest is how long a connection stays open after an answer. A further request may be on its way.
 const iexNextRequest = 100 * time.Millisecond
@@ -154,8 +158,8 @@ func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, 
 // serveIEX answers the requests of a TCP connection, and ends when no further request follows promptly.
 func (c *conn) serveIEX() error {
 	var r recovery.IEXRequest
-	var next moldcast.Seq // Ranges must rise across all requests of a connection.
-	wait, hasRequested := stepTime, false
+	var next moldcast.Seq                 // Ranges must rise across all requests of a connection.
+	wait, hasRequested := stepTime, false // The first request may take stepTime, which is much longer than iexNextRequest.
 	for {
 		frame, err := c.read(time.Now().Add(wait))
 		if err == errSilent && hasRequested {

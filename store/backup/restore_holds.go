@@ -15,7 +15,8 @@ import (
 // restored audit log lacks, because they were placed on the bucket or in a source that has diverged from that log. The same
 // name may stand for other messages there, so each hold goes to every recording that may have the held messages.
 //
-// The archive that is being restored is m.result, and m.log is its audit log. "Theirs" is always of a source.
+// A merge is the step of a restore in which the new archive (m.result) is open for changes, and m.log is its audit log. A source
+// is a backup or a bucket from which it is restored, and "theirs" is always of a source. A take is one recording of a session.
 
 // placeHolds gives the hold of a source's recording to each one that may have its messages.
 func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
@@ -23,8 +24,8 @@ func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	if hold == nil {
 		return nil
 	}
-	others := m.around(theirs, 0) // They may be of the same session, and their times overlap.
-	// If the restored log has this hold, it also says which of its recordings are held. Only those that it lacks are left.
+	others := m.around(theirs, 0) // our recordings that may be of the same session, and overlap theirs in time (no margin)
+	// If the restored log has this hold, it decides for all recordings that it lists. Only the unlisted ones stay in others.
 	if m.hasLogged(hold, theirs.Ref()) {
 		others = slices.DeleteFunc(others, func(v *store.View) bool { return m.log.Recordings[v.Ref().String()] != nil })
 	}

@@ -89,7 +89,7 @@ func Open(name string, o Options) (*store.Archive, error) {
 func OpenWriter(dir string, o Options) (*store.Archive, error) {
 	return openDirectory(dir, o, func(dir string, local store.Options) (*store.Archive, error) {
 		c := local.Remote.(*client) // openDirectory has set it.
-		if c.uploader == nil {
+		if c.uploader == nil {      // No URL is set.
 			return store.OpenWriter(dir, local)
 		}
 		if _, err := c.bucket(c.opts.URL); err != nil {
@@ -103,6 +103,7 @@ func OpenWriter(dir string, o Options) (*store.Archive, error) {
 	})
 }
 
+// openDirectory calls open with options whose Remote is a new client, through which the archive reaches its uploaded segments.
 func openDirectory(dir string, o Options, open func(string, store.Options) (*store.Archive, error)) (*store.Archive, error) {
 	o.URL = strings.TrimSuffix(o.URL, "/")
 	if nodePattern.MatchString(path.Base(o.URL)) {

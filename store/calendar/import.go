@@ -19,6 +19,9 @@ import (
 //
 // After the import, its days cannot be told from the earlier ones. So BeforeImport first notes what the archive has, and
 // Store compares with that afterwards. The cost does not grow with the number of recordings.
+//
+// Store works through a writer (w), which appends changes of the hours to the audit log, and keeps its first error in w.err.
+// w.Given has the configured hours, and w.Of(channel) combines them with the stored ones, including those just written.
 type Import struct {
 	archive  *store.Archive
 	source   string

@@ -229,7 +229,7 @@ func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yie
 // beforeJoin returns a HoleError if the caller wants messages that were sent before the capture began to listen. A Cursor
 // would skip them silently. With from 0, the caller wants only what is stored.
 func (r *Recording) beforeJoin(from moldcast.Seq) error {
-	first := moldcast.Seq(r.view.Info().NeverRecorded) + 1
+	first := moldcast.Seq(r.view.Info().NeverRecorded) + 1 // The messages 1..NeverRecorded precede a late join.
 	if from == 0 || from >= first {
 		return nil
 	}

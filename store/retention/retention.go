@@ -82,6 +82,7 @@ type Report struct {
 // writers and readers. The argument by names the user for the audit log. After an error, the report says what was removed
 // until then. If a Guard is delaying the same limits, this call confirms them and ends the delay.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
+	// The filter says which recordings are loaded, which here is all of them.
 	report, err := newPruner(a, r, dryRun, by).prune(ctx, func(*store.CachedInfo) bool { return true })
 	if err != nil || dryRun {
 		return report, err
@@ -100,7 +101,8 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 		p := newPruner(a, r, dryRun, by)
 		p.Removed = last.Removed
 		_, err := p.prune(ctx, func(x *store.CachedInfo) bool {
-			// OnDisk.First is the number of the recording's oldest file, and firstUnloaded the lowest that the last round lacked.
+			// Files are numbered through the whole archive, the oldest first. OnDisk.First is the recording's lowest number, and
+			// firstUnloaded the lowest of any recording that the last round has not loaded, or MaxUint64 if there is none.
 			return isOld(x) || x.OnDisk.First <= last.firstUnloaded
 		})
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)

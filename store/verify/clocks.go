@@ -16,6 +16,9 @@ import (
 //
 // This file reads that from the witnesses of a recording. A witness is the note in which a repair or an import has stored what
 // another site has observed. The parameter node names the node of a bucket that has stored the note, and is "" in a directory.
+//
+// A judge.Clock with only a Node is the clock of that node's or site's own capture. An Owner marks another one, which the node
+// knows only at second hand: that of the venue, or of a peer without a name.
 
 // clockOf returns the clock that has given the times of a witness. A witness without a site name counts as an unknown peer of
 // the node.

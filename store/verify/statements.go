@@ -20,6 +20,10 @@ import (
 // their hashes, and the statements form a chain. Whoever changes messages can also correct the manifest and the audit log, but
 // needs the key to correct a statement. So each listed range is read and hashed again. It must still be there, unless it was
 // pruned.
+//
+// A verifier is one verification of the archive. Its readChain leaves the statements in the field chain. A recordingCheck
+// embeds the verifier, and collects the faults of one recording (k.view) in k.faults. A fault is settled if it was repaired or
+// a user has accepted it, and it is then reported only as a note.
 
 // Statements describes the chain of signed statements. Only an auditor can tell whether its
 // key and its timestamp authority are the right ones.
@@ -175,8 +179,8 @@ func (k *recordingCheck) listedFault(want statement.Stored, problem string) stor
 	return k.fault(statement.Path(want.Statement, statement.TextSuffix), problem).At(want.Range)
 }
 
-// addListed adds a difference from a statement, with the hash that was found. No source can
-// disprove it. Its acceptance ends when the hash changes again.
+// addListed adds a difference from a statement, with the hash that was found. No repair can settle such a fault, so a user
+// must accept it. The hash is part of the fault's ID, so that acceptance ends when the hash changes again.
 func (k *recordingCheck) addListed(want statement.Stored, kind verdict.Kind, found []byte) {
 	f := k.listedFault(want, listedTerms[kind].problem)
 	f.Kind = kind
@@ -231,7 +235,7 @@ func (a *Availability) FateOf(listed statement.Stored) (fate statement.Kind) {
 
 // Forgotten returns the parts of some ranges that are not held, not pruned, and not in a hole.
 func (a *Availability) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
-	kept := ledger.Onward(a.pruned.Bounds().Next) // A prune also ends the holes below it.
+	kept := ledger.Onward(a.pruned.Bounds().Next) // all numbers above the pruned ones; a prune also ends the holes below it
 	for _, r := range ranges {
 		absent := a.held.Missing(r.Intersect(kept))
 		forgotten = append(forgotten, a.holes.Missing(absent...)...)

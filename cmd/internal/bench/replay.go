@@ -13,8 +13,9 @@ import (
 
 // replay is the part "replay" of the benchmark. It replays the feed over the loopback interface twice: at Options.Rate, to
 // measure how late packets are sent, and at top speed.
+// A run has the Options of the benchmark, and r.add appends one figure to its report.
 func (r *run) replay(ctx context.Context) error {
-	a, stored, err := r.openSealed(ctx)
+	a, stored, err := r.openSealed(ctx) // a new archive with one recording of the feed, and the number of its messages
 	if err != nil {
 		return err
 	}

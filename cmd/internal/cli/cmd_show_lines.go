@@ -37,6 +37,7 @@ func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 // printLineSteps prints a row for each step, which is a period of lines.StepSeconds, with the lines side by side.
 func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	if len(lines.Lines) == 0 {
+		// A capture stores the measurements of a second about 2 s later, or 11 s later if a line is silent.
 		term.Fprintf(w, "\nThe lines have no measurements for this period. A running capture stores them up to 11 s later.\n")
 		return
 	}

@@ -18,6 +18,9 @@ import (
 //  1. A command takes its guards from any configuration file, even if it ignores the file's servers.
 //  2. An empty value, as from an unset shell variable, never opens a server.
 //  3. No error repeats a text that may be a secret.
+//
+// A Field is one key of a Config, with its struct tag and its value. A loader is the Config while the file and then the command
+// line are applied to it. It leaves the origin of each value in c.places, and the logins that the file demands in c.logins.
 
 func (f Field) isGuard() bool { return f.tag.Get("guards") != "" }
 

@@ -41,6 +41,7 @@ func DayVerdict(d *verify.Day, zone *time.Location) string {
 // WhatHappened returns the reasons for the verdict of a day, and what else a reader should know of it. It may be empty.
 func WhatHappened(d *verify.Day, zone *time.Location) string {
 	_, findings := Parts(d.Recordings, ShortClause)
+	// findings are the faults of the recordings. "The key hours" in a text is the configuration key for the trading hours.
 	// Each clause begins with "; ". Counted and FullClause return nothing for a zero or an empty list, and the
 	// remaining empty clauses are removed at the end.
 	text := "; " + absenceTexts[d.Absence] + "; " + term.Some(outagesOf(d, zone)) + findings

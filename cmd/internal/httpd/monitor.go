@@ -82,7 +82,8 @@ func (s *archiveMonitor) published() findings {
 // run makes one scan. It publishes twice, because a week of 200 channels takes many seconds to judge after a start,
 // and the other findings should not wait for that.
 func (s *archiveMonitor) run(archive *store.Archive, channels []string) {
-	// After an error, the recordings keep their last known state.
+	// NeedsView spares a large archive the reading of old recordings, except those with a writer, a fault or a hold. After an
+	// error, the recordings keep their last known state.
 	all, _ := archive.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return isRecent(x.Info) }})
 	found := findingsOf(all, channels)
 	found.statements = new(s.evidence.Status(archive))

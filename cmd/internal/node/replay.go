@@ -17,6 +17,9 @@ import (
 // A replay can answer requests and serve snapshots as the venue would, so that a feed handler under test can recover. This
 // file connects the servers to the player. They serve only what has been played so far. Unlike the parts of a node, they
 // all start and stop together.
+//
+// Services is that group of servers. Its method serve binds the sockets for one offer, which has the configuration keys of a
+// channel's servers and the source of their messages. Nothing runs until the caller calls Services.Run.
 
 // OpenReplay binds the servers of a replay, in the protocols of its packets, and enters them in ready.
 // It returns when they can give a snapshot of the first position.

@@ -9,6 +9,10 @@
 // A discontinuity is a range whose boundaries may divide two takes. It is reported before its messages are
 // stored, so a crash cannot lose it.
 //
+// A source is a server that answers requests for missing messages, and a line is one multicast copy of the feed. The neighbours
+// of a gap are the stored messages just below and above it. The head is one past the highest message. Each discontinuity has a
+// reason, such as "source", "skipped" or "late", which says how its messages have arrived.
+//
 // # The rule for all sources
 //
 // One answer comes from one take. So each request includes the stored neighbours of its gap.
@@ -17,7 +21,7 @@
 //	repeats the upper neighbour                                need no discontinuity
 //	repeats the lower one, and closes the hole or its tail     need no discontinuity
 //	repeats a stored message with other bytes                  are not stored
-//	is any other one                                           are stored behind a discontinuity with the reason source
+//	is any other one                                           are stored behind a discontinuity with the reason "source"
 //
 // That discontinuity reaches the upper neighbour, or else the lower one. If the neighbour is in doubt
 // itself, the new discontinuity includes that doubt. Messages inside an open discontinuity need no second one.
@@ -33,7 +37,7 @@
 //   - They arrive within 100 ms of a stored neighbour, or fill a hole within 1 s while their sender continues the take.
 //   - Their sender has just repeated a stored message.
 //
-// Otherwise the discontinuity has the reason skipped above the head, and late in an older hole. It ends
+// Otherwise the discontinuity has the reason "skipped" above the head, and "late" in an older hole. It ends
 // by the rule above, or when one line has delivered both of its sides with equal bytes.
 // For late messages, an equal packet later in their stream counts too. A skip also ends
 // when the lines alone have delivered all of it. Only the command repair ends a conflict.

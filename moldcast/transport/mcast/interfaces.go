@@ -12,7 +12,7 @@ import (
 )
 
 // This file looks up the host's network interfaces, routes and addresses, and explains to an operator why a line (one copy
-// of a feed, on one address) receives nothing.
+// of a feed, on one address) receives nothing. An Inbox holds the lines of one channel.
 
 // Diagnose returns what an operator should check if a line receives nothing.
 func (in *Inbox) Diagnose(line int) string {
@@ -130,8 +130,10 @@ func interfaceWith(addr netip.Addr) net.Interface {
 // its route may have vanished only for the time of an outage.
 func (in *Inbox) IsRerouted(evenIfUsed bool) bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
-		isUsed := l.config.Interface != "" && l.published.Load() > 0 // published counts the datagrams of the line.
-		if !l.isRouted || isUsed && !evenIfUsed {                    // A line is routed if it names no interface.
+		// A line is routed if the user has named no interface. l.config.Interface is then the one that the routing table
+		// selected when the line was opened, or "" if there was no route. l.published counts the datagrams of the line.
+		isUsed := l.config.Interface != "" && l.published.Load() > 0
+		if !l.isRouted || isUsed && !evenIfUsed {
 			return false
 		}
 		source, err := routeSource(l.config.Addr.Addr())

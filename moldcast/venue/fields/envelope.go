@@ -15,6 +15,9 @@ import (
 // The sizes of the packet header and the prefix may be unknown, and the prefix may begin with a length. So bestFraming
 // searches a sample for the first offset that holds a header of the schema. It then tries each way to explain the bytes
 // before that offset, and keeps the one that decodes the most messages.
+//
+// A framing is one such explanation: the size of the packet header (packet.size), that of the prefix, and the place of the
+// length. newSBE makes a Protocol, which is a decoder, from a framing and schemas. Its fitOf decodes a sample, and scores it.
 
 const (
 	maxFirstHeader = 128 // bytes between the known header of a packet and its first SBE header

@@ -22,6 +22,9 @@ import (
 //	add_order       order=7 symbol=AAPL   order 7 now stands for AAPL
 //	order_executed  order=7 trade_id=9    is about AAPL, and so is trade 9
 //	trade_break     trade_id=9            is about AAPL
+//
+// The Protocol decodes each message into entries: its root, and each element of its repeating groups. An entry says where its
+// symbol and its keys lie. A meaning is a symbol with its decimals, and an unknown key has noMeaning, whose symbol is empty.
 type Selector struct {
 	Undecoded uint64 // messages of any type that are unknown or too short
 	Undecided uint64 // messages that were left out, but may be of a selected symbol

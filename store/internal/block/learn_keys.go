@@ -11,6 +11,10 @@ import "slices"
 //
 // A key divides the messages of a shape into three groups: those whose key is new in the block (keyNew), has occurred before
 // (keyKnown), or is that of the previous message (keySame). The members of a group are its messages.
+//
+// The sorter fills these groups for a block, as sorter.groups[shape][state]. An excerpt is a sample of one group. The bytes at
+// one offset of a group's messages form a column, and a reference is the earlier message from which a column is predicted.
+// The result of this file is the key and the flag rarelySame in each shapePlan.
 
 const (
 	// Keys and clocks are searched in the first searchWidth bytes of a message.

@@ -15,6 +15,10 @@ import (
 //
 // The verdicts are, from the best to the worst: complete, intact, unverified and incomplete. The silence of a take is three
 // heartbeat intervals, after which its next packet is overdue.
+//
+// A day is one channel on the judged date. This file only reads it: d.Hours are the trading hours, d.ordered the takes by their
+// first packet, d.proved the times in which no message can have been sent unnoticed, and d.watched those in which a capture was
+// running. Of a take, received is the period of its packets, and lowest the lowest number that a line has delivered or announced.
 
 // limitOf returns the best verdict that a take (one run of the sender's numbers) can have, given the unproved time.
 func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
@@ -51,7 +55,7 @@ func (d *day) judgedHours() Times {
 // unprovedHours returns the times that make the date unverified.
 func (d *day) unprovedHours() (all []Unproved) {
 	judged := d.judgedHours()
-	for _, gap := range d.proved.Missing(Times{To: Forever}) {
+	for _, gap := range d.proved.Missing(Times{To: Forever}) { // all gaps, with their whole length, also outside the hours
 		part := Times{From: max(gap.From, judged.From), To: min(gap.To, judged.To)}
 		if part.From < part.To {
 			all = append(all, d.withCauses(d.unexcusedParts(gap, part))...)

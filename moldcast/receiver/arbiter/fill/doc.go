@@ -5,13 +5,16 @@
 // messages. Where that is impossible, the take gets a discontinuity: a place of possible restart, which a later answer
 // can rule out. That answer is called a proof.
 //
+// A source is a request server, or the recovery stream of another node. A line is one multicast copy of the feed. The head is
+// one past a take's highest message. The neighbours of a gap are the stored messages just below and above it.
+//
 // # Requests
 //
 // Each take has two schedules of package gap. One requests missing messages, with their stored
 // neighbours. The other requests a proof: the part of a discontinuity that no answer has shown. A proof begins when
 // the discontinuity has no hole left. A take that is only loaded, or silent for a minute without an open gap or proof,
-// requests nothing. A venue's own server is only asked about the newest take. What a client requests
-// below the take is requested once, and extends the take if it is answered.
+// requests nothing. A venue's own server is only asked about the newest take. If a client of our own server
+// wants messages from before the take's first one, they are requested once, and an answer extends the take.
 //
 // # Answers
 //
@@ -33,7 +36,8 @@
 //
 // # Retransmissions on a line or in a file
 //
-// These never begin a take. They wait until a line continues the take, and are ignored near a restart
+// These are repeated messages that we have not requested.
+// They never begin a take. They wait until a line continues the take, and are ignored near a restart
 // or far before a late join. They lack the neighbours of our gap. So their sender must repeat a message
 // of the lines at some time. Until then, its packets cannot raise the head, and are stored behind a discontinuity.
 // They also get a discontinuity if the lines are silent. A sender that contradicts the take is not used.

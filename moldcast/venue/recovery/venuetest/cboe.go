@@ -22,6 +22,13 @@ const (
 // Cboe imitates a Gap Request Proxy with one session, for the tests of our client. It reads logins and requests
 // over TCP, and passes the requested messages to Send. Whatever breaks Cboe's rules is noted in Violations.
 // Refused requests count against its quotas. Of a range that it holds in part, it sends that part.
+//
+// The embedded Venue has the mutex, the stored messages of each unit (a part of the feed with its own numbers), the log of
+// events, and the faults that a test has switched on. These are the messages, after their length and type:
+//
+//	Login      session sub-ID [4], user [4], 2 spaces, password [10]
+//	Request    unit u8, first sequence number u32, count u16
+//	Response   the fields of the request, and a status letter
 type Cboe struct {
 	Venue
 	SubID, User, Password string
@@ -171,11 +178,11 @@ func (c *Cboe) request(l *link, m []byte) {
 	if ignored {
 		return
 	}
-	halves := 2 - (number-1)%3
+	halves := 2 - (number-1)%3 // 2, 1, 0, 2, ... for the day's requests 1, 2, 3, 4, ...
 	early := len(data) * halves / 2
 	sendAll(c.Send, data[:early])
 	response := cboeBlock(1, 0, 0, slices.Concat([]byte{10, cboeResponse}, m[2:9], []byte{status}))
-	if number%2 == 0 { // A later version may have other types, and longer messages.
+	if number%2 == 0 { // Add an unknown type (0xee) and an extra byte, as a later version of the protocol may.
 		response = cboeBlock(2, 0, 0, slices.Concat([]byte{3, 0xee, 0, 11, cboeResponse}, m[2:9], []byte{status, 0}))
 	}
 	c.locked(func() { l.write(response) })

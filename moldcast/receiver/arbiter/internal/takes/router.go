@@ -13,6 +13,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
+// This file is the path of each packet through the Router. It relies on these parts of other files:
+//
+//   - r.channel has the current time, the limits and the counters that all sessions of the channel share.
+//   - A probation (probation.go) compares its packets with one take, its target. It counts in different the packets whose bytes
+//     contradict that take, and in rivals the packets that have continued the take since the probation last grew.
+//   - Some feeds have numbers of 32 bits, which roll over. Take.Number converts such a number to the take's own count.
+//   - Near(a, b, n) reports whether at most n packets of a sender lie between two numbers.
+
 // SinkRetry is the pause after an error of the archive.
 const SinkRetry = 100 * time.Millisecond
 
@@ -109,7 +117,7 @@ func (r *Router) Finish() {
 // Route passes a packet to the take of its sender, or to a probation.
 func (r *Router) Route(p *merge.Packet) {
 	if r.channel.Feed.Counts == feed.CountsArrivals {
-		r.routeArrival(p)
+		r.routeArrival(p) // The feed has no sequence numbers, so its datagrams are numbered as they arrive.
 		return
 	}
 	snd := r.senderOf(p)
@@ -173,7 +181,7 @@ func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		}
 	}
 	r.addToProbation(snd, p)
-	r.decide(snd, false)
+	r.decide(snd, false) // Without force, the probation stays if the evidence is not enough yet.
 }
 
 // screen notes the number that p reports. It returns false if p is a heartbeat or an end that must be ignored.
