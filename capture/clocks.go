@@ -9,6 +9,9 @@ import (
 
 // A line may take its packet times from the network card or from a switch (the configuration key `timestamps`) instead of the
 // host. This file reports a line on which those times are missing, or differ from the host's clock.
+//
+// The receiver compares the two clocks for each packet, and c.receiver.Clock returns the results for a line. A check is a
+// Channel during one run of the health rules, and c.cond says which line the current rule is about.
 
 // adviseOnClock warns once for each line whose clock has a notable offset, and suggests the setting that corrects it.
 func (c *Channel) adviseOnClock(line int) {

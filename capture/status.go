@@ -17,6 +17,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+// This file declares the status of a capturing Channel, and collects it from the parts of that Channel: c.receiver has the
+// counters of the feed and its open gaps, c.inbox those of the sockets, and c.sink the recordings to which the messages are
+// written.
+
 // Status is a snapshot of a channel, for the command status, the metrics and the console. It is an element of "channels" in
 // /status and in the stopped event, so its JSON is a stable interface.
 //
@@ -228,12 +232,13 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 	st := new(Status)
 	snapshot := func() {
 		measured := c.receiver.Arbiter.Stats()
+		// The health rules run first, with the newest counters and gaps, so that the problems in the snapshot are up to date.
 		c.lineSamples.note(measured)
 		c.noteGaps(c.clock.Now())
 		c.applyRules(c.clock.Now())
 		*st = c.status(measured)
 	}
-	if c.receiver.Do(ctx, snapshot) {
+	if c.receiver.Do(ctx, snapshot) { // Do runs it in the loop of the channel.
 		return st.withCounts(), nil
 	}
 	select {
@@ -323,7 +328,7 @@ func (c *Channel) status(measured *measure.LineTotals) Status {
 	st.Repair = secondsOf(&st.Measured.Repair)
 	for i := range st.Lines {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
-		l.RecentLoss = l.LossShare(c.lineSamples.older[i])
+		l.RecentLoss = l.LossShare(c.lineSamples.older[i]) // older has the counters of one to two minutes ago.
 		l.Lossy = max(l.RecentLoss, l.TotalLoss()) >= lossyShare
 		if latency := st.Measured.Lines[i].Latency; latency.Packets > 0 {
 			l.Latency = &Latency{latency.Median.Seconds(), latency.Max.Seconds()}

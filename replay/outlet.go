@@ -21,6 +21,11 @@ import (
 //
 // A native stream is sent in the packets of a venue that does not use MoldUDP64. It sends the recorded heartbeats instead
 // of generated ones, and an end only where one was recorded.
+//
+// An impaired line loses, delays or reorders packets on purpose. The conductor has an outlet for each stream, and two
+// deadlines: c.beats says when the stream may need a heartbeat, and c.delays when a delayed packet is due. c.items are the
+// recorded packets that come next, and c.schedule says when they are due. c.player is shared with other goroutines, which send
+// commands and read the status through it.
 
 const (
 	batchSize = 64 // most datagrams of one Send
@@ -73,7 +78,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 		began := c.clock.Now()
 		n, err := o.sender.Send(c.batch[sent:])
 		if n > 0 {
-			c.account(o, items[sent:sent+n], c.dues[sent:], began)
+			c.account(o, items[sent:sent+n], c.dues[sent:], began) // It updates the report and o.window.
 			sent += n
 		}
 		return err

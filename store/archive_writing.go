@@ -19,6 +19,9 @@ import (
 // its bytes, and has a refusal while the disk is full or has failed. Live packets go first: jobs such as a repair pause when
 // the buffer is three quarters full (AwaitRoom), and the lines, which deliver the live feed, only at seven eighths
 // (IsCongested).
+//
+// a.writer is nil in an archive that was opened for reading. a.local is the directory with its locks, a.views has the loaded
+// recordings, and a.tuned has the Options with the changes of Tune.
 
 // Record opens a recording for writing and creates it if necessary. It waits for
 // the scan of left-behind journals that hold this recording. Errors wrap

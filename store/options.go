@@ -27,7 +27,7 @@ const (
 // MaxJournalRuns is the largest number of recordings that one journal holds. One more begins the next journal.
 const MaxJournalRuns = journal.MaxRuns
 
-// FS is a file system. See also disk.Locker and remote.Sockets, which a simulated one can implement.
+// FS is a file system. A simulated one can also provide file locks (disk.Locker) and sockets (remote.Sockets).
 type FS = vfs.FS
 
 // Options configure an Archive. The zero value of a field selects its default. The caller checks the ranges of the numbers.
@@ -130,7 +130,7 @@ func newSettings(o Options) *settings {
 
 func (s *settings) now() moldcast.Stamp { return moldcast.StampOf(s.opts.Clock()) }
 
-// workers implements Archive.Workers.
+// workers returns how many goroutines a job may use. It implements Archive.Workers.
 func (s *settings) workers() int {
 	if s.isCapture {
 		return 1
@@ -140,7 +140,7 @@ func (s *settings) workers() int {
 
 // stamped returns an entry with the time and the node that the audit log stores.
 func (s *settings) stamped(e AuditEntry) AuditEntry {
-	e.Prev = ""
+	e.Prev = "" // The log adds the hash of the previous line.
 	e.Time = s.opts.Clock().UTC()
 	e.Node = s.opts.Node
 	return e

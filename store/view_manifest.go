@@ -59,6 +59,7 @@ func (v *View) readManifest() error {
 	old := v.Sealed().inputs
 	next := old.refreshed(*d, v.ref)
 	if next != old {
+		// replace publishes the new value. It calls the function again if another goroutine was faster.
 		v.replace(func(s Sealed) Sealed {
 			if s.inputs != old { // Another goroutine has read the file too, perhaps later.
 				next = s.inputs.refreshed(*d, v.ref)
@@ -69,7 +70,8 @@ func (v *View) readManifest() error {
 	return next.err
 }
 
-// appendLine adds a line to the manifest, durably, and applies it. It sets the time.
+// appendLine adds a line to the manifest, durably, and applies it. It sets the time. The nil means that the audit log gets no
+// entry.
 func (v *View) appendLine(e history.Entry) error { return v.env.owner.write(nil, v, &e) }
 
 // refreshed returns the inputs with the new lines of the manifest. It lists the folder only at the first call, and when the

@@ -16,6 +16,10 @@ import (
 //
 // The earlier reading is written before the message, so no crash separates them. A note is written only if it makes the state
 // of its run worse.
+//
+// The writeLoop is the one goroutine that appends to the journal. It keeps the readings in loop.readings. Each run has the
+// worst state that it has noted (clock), and whether it has got messages since the last reading (awaitsReading). A note is a
+// record in the journal, which loop.encode prepares for the next write.
 
 const (
 	clockEvery = time.Minute

@@ -12,6 +12,10 @@ import (
 // Importing a file again must add nothing. For messages, the sequence number ensures that. But control packets (heartbeats,
 // ends and unsequenced packets) have no number of their own. So this file recognizes them by a hash, and counts them: if the
 // recording has two equal ones, only the third one in a file is stored.
+//
+// A take is a recording to which the import adds. All takes of a channel share the counts in channel.controls. Before each
+// change of a take, beginChange names the current file in the audit log, and makes t.contribution the summary of what that file
+// has added. failOn ends the whole import if it gets an error.
 
 // maxControls bounds the control packets of a channel that a repeated import recognizes.
 const maxControls = 1 << 23
@@ -56,7 +60,7 @@ func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
 // AddControl stores a control packet unless it is stored already.
 func (t *take) AddControl(m moldcast.ControlPacket) {
 	t.isUsed = true
-	m.Line = t.ownLine(m.Line)
+	m.Line = t.ownLine(m.Line) // The recording may number its lines differently from this import.
 	switch m.Kind {
 	case moldcast.End:
 		// A new end is always stored. A repetition is stored only if the capture has missed it, and is then counted below.

@@ -21,6 +21,10 @@ import (
 //
 // The first and the last packet of a batch (the files that are read together) have neighbours on one side only. They belong to
 // the day of those neighbours if the sequence numbers of their line continue.
+//
+// A channel is the import's state of one feed. Here it holds the packets back in c.waiting, and then passes them to the arbiter
+// with c.offer. That method also notes the time of the packet in c.previous, which is 0 at the beginning of a batch, and its
+// position in c.lastOnLine. c.im is the whole import, whose field err keeps its failure.
 
 const (
 	maxWaiting = 16  // packets; enough to include the next one of the same line

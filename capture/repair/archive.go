@@ -67,6 +67,7 @@ func (s *archiveSource) offered() moldcast.Range { return setOf(s.Held).Bounds()
 
 func (s *archiveSource) Describe(context.Context) *listing.Recording { return s.Recording }
 
+// Edge limits how many messages are compared on each side of a hole.
 func (*archiveSource) Edge() uint64 { return edgeMessages }
 
 func (*archiveSource) Close() {}
@@ -108,6 +109,7 @@ func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) erro
 	return nil
 }
 
+// fetch passes the stored messages of r to fn. Each piece comes with the range that it shows to be of one take.
 func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(answer) error) error {
 	answers := collector{deliver: fn}
 	var previous moldcast.Range

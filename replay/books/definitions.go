@@ -65,6 +65,8 @@ func (c *loopDefinitions) read(parser *mdp.Parser) definitions {
 	distance := func(i store.Info) moldcast.Stamp {
 		return max(0, firstTime(i)-c.at, c.at-lastTime(i))
 	}
+	// This query lists the Info of all recordings, and loads as few of them as it can. Only the chosen loops are then loaded,
+	// without the audit log (FilesOnly).
 	all, _ := c.archive.Load(store.Query{NeedsView: store.NeedsNoView})
 	loops := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return i.LoopOf != feed.CMEName || distance(i) > maxLoopAge })
 	slices.SortStableFunc(loops, func(a, b store.Info) int { return cmp.Compare(distance(a), distance(b)) })
@@ -88,7 +90,7 @@ func (c *loopDefinitions) read(parser *mdp.Parser) definitions {
 // roundAt returns the definitions of a loop near a time, and how many the venue has.
 func roundAt(loop *store.View, at moldcast.Stamp, parser *mdp.Parser) (round definitions, total int) {
 	round = definitions{}
-	near, _ := span.SeqAt(loop, 0, at)
+	near, _ := span.SeqAt(loop, 0, at) // the first packet at or after that time
 	var m mdp.Message
 	// read collects definitions from so many packets on both sides of near, until the round is complete.
 	read := func(packets moldcast.Seq) {
@@ -149,6 +151,7 @@ func (o *Opener) inherit(v *store.View) definitions {
 	found := definitions{}
 	began := firstTime(v.Info())
 	weekBegan := began - (began-saturdayNoon)%week // CME's week begins after Saturday noon.
+	// As in loopDefinitions.read, the query only needs to list the Info of all recordings.
 	all, _ := v.Archive().Load(store.Query{NeedsView: store.NeedsNoView})
 	earlier := slices.DeleteFunc(all.Infos(), func(i store.Info) bool {
 		return i.Channel != v.Ref().Channel || firstTime(i) < weekBegan || firstTime(i) >= began
@@ -169,7 +172,7 @@ func (o *Opener) inherit(v *store.View) definitions {
 		return found
 	}
 	found = rec.definitions.inherited()
-	for _, s := range books.Image(0, 0).Instruments {
+	for _, s := range books.Image(0, 0).Instruments { // The arguments only label the image with a number and a time.
 		found[s.ID] = s.Definition
 	}
 	return found

@@ -206,7 +206,7 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		if !r.HasWrongTime() {
 			r.WrongTimes = 0 // Only the wrong times just before the range may belong to it.
 		}
-		r.Queue(unwatched)
+		r.Queue(unwatched) // This passes m to the books, and moves on to the next message.
 		m, err = r.PeekContext(ctx)
 	}
 	if err != nil && err != io.EOF {

@@ -14,6 +14,9 @@ import (
 
 // This file imitates CME's TCP replay. Each connection carries one request: the client sends a Logon and a range of packet
 // numbers, and the server sends its own Logon, the packets and a Logout.
+//
+// A conn is one client's connection to a Server. c.respond sends a message and ignores a failure, while c.write returns it. The
+// Server has the recordings and the rate limits, and s.count adds the outcome of a request to its statistics.
 
 // cmeNoRequest holds the error for a client that logs on but sends no request, by the schema of the server.
 //
@@ -50,6 +53,7 @@ func (c *conn) serveCME() error {
 	case len(missing) > 0:
 		reason = fmt.Sprintf("some packets are not available; the first is %d", feed.OnWire(missing[0].First))
 	}
+	// The Logout is the server's own message 2, after its Logon.
 	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogout, Seq: 2, Sent: now(), Schema: s.cfg.Options.Schema, Reason: reason})
 	return nil
 }

@@ -45,7 +45,7 @@ func (m *moment) read(a *store.Archive, d disk.Dir) error {
 		disk.AuditFile:    linesOf(d, disk.AuditFile, end),
 		disk.IdentityFile: contentAt(bytes.NewReader(id)),
 	}
-	all, err := a.Load(store.Query{})
+	all, err := a.Load(store.Query{}) // all recordings
 	if err != nil {
 		return err
 	}

@@ -165,7 +165,8 @@ func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, erro
 
 // All answers a query, in the order of the first packets.
 func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ error) {
-	// To is at least 1, because for Load, 0 would mean no limit.
+	// This loads the recordings of the period and those next to it. OwnLines reads only their lines of the audit log, and not
+	// the whole log. To is at least 1, because for Load, 0 would mean no limit.
 	near, err := a.Load(store.Query{Channel: q.Channel, From: q.From, To: max(q.To, 1), WithNeighbours: true, Check: store.OwnLines})
 	if err != nil {
 		return nil, err
@@ -195,6 +196,8 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ e
 		if r.From == 0 || r.From > q.To || max(r.To, until) < q.From {
 			continue
 		}
+		// The collector sets the witnesses of r: its packets next to the borders and to until, and when its capture was
+		// running.
 		c := newCollector(r, site, slices.Concat(q.Borders, []moldcast.Stamp{until}))
 		if !q.IsBrief {
 			if err := c.addPackets(ctx); err != nil {
@@ -314,6 +317,7 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 		return false
 	}
 	r := Describe(v)
+	// The silence must have lasted for a heartbeat interval, plus the time by which the clocks of two sites may differ.
 	since := at - moldcast.Stamp(max(r.Quiet, time.Second)+moldcast.ClockSkew)
 	if hasReceivedWithin(v, since, at) {
 		return false

@@ -137,12 +137,13 @@ func estimate(a *store.Archive, r Rules) (selected, total uint64, err error) {
 	if r.Keep > 0 {
 		r.Keep = max(r.Keep-time.Hour, 0)
 	}
+	// Only the recordings that may be too old need to be loaded. Of the others, all.Cached has a description.
 	all, err := a.Load(store.Query{NeedsView: mayBeTooOld(a, r)})
 	if err != nil {
 		return 0, 0, err
 	}
 	const dryRun = true
-	p := newPruner(a, r, dryRun, "")
+	p := newPruner(a, r, dryRun, "") // It logs nothing, so it needs no name of a user.
 	files := p.addCached(all.Cached) // It adds the size of the recordings that are not loaded to p.BytesBefore.
 	var held, unsealed uint64
 	for _, v := range all.Views {

@@ -180,7 +180,7 @@ func (f Frame) union(o Frame) Frame {
 // Instant returns what a typed time means in s. A time of day lies within the day of s, or else in or near the frame.
 func (s Span) Instant(t Time, f Frame) time.Time {
 	if s.HasDay() {
-		return t.next(s.Day.Begin.Add(-1), s.now)
+		return t.next(s.Day.Begin.Add(-1), s.now) // next searches after an instant, and the beginning itself must count.
 	}
 	return t.From(f.First, f.Last, s.now)
 }
@@ -195,6 +195,8 @@ func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
 		first = s.Instant(l.FromTime, f)
 		begin = first
 	}
+	// after turns a length into a time. until and next give a time of day its date: until by the recording, and next by taking
+	// its first occurrence after first.
 	end := l.ToTime.after(begin)
 	last := end.until(first, f.Last, s.now)
 	leavesDay := false

@@ -19,6 +19,10 @@ import (
 // A cached verdict must not outlive its facts: a repair, a prune or new hours can change it. So each result has a basis, which
 // is a hash of all that the verdict rests on. The basis can be computed again without reading a message, and the result is
 // valid while it is the same.
+//
+// A subject is one channel on one date, and a plan has all subjects of a verification. Of a subject, this file reads the facts
+// that the calendar gives (s.facts), and what the verification has left there: the verdict (s.day), and the messages of each
+// recording that were judged (s.scopes).
 
 const (
 	// resultLayout is a part of each basis, so a new value invalidates all cached results. It must change with the type result,

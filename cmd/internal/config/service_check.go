@@ -11,6 +11,10 @@ import (
 
 // This file checks the servers that a configuration names. Each must suit the protocol of its feed, and no multicast group
 // may have two uses: a server that sent to a venue's line would mix its packets into the feed.
+//
+// A checker wraps a Config, and returns its mistakes as Faults; faultf and Wrong create one for a key. Services are the keys of
+// the servers of one channel, or of the shared servers at the top level. Their Path, such as "channels[2].", precedes the name
+// of a key in a fault.
 
 // checkShared refuses the options of a venue's protocol on the request server at the top level of the file. In a capture and
 // in publish, that server speaks only MoldUDP64.

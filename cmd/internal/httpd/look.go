@@ -49,7 +49,7 @@ func badQueryf(format string, args ...any) error {
 func (c *console) look(ctx context.Context, job func(context.Context) error) (err error) {
 	waiting, cancel := context.WithTimeout(ctx, lookWait)
 	defer cancel()
-	if err := c.looking.Acquire(waiting, 1); err != nil {
+	if err := c.looking.Acquire(waiting, 1); err != nil { // c.looking is a semaphore that admits one look.
 		return fmt.Errorf("the node is reading for other requests; %w", errLater)
 	}
 	defer c.looking.Release(1)

@@ -45,6 +45,7 @@ func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	a.channel.Now = now
 	a.channel.SawEnd = h.isEnding
 	for _, r := range h.sessions {
+		// This creates the session as a first packet would. When its stored takes are loaded, they get r.lines.
 		opened := a.session(&r.first)
 		opened.handedOver = r
 	}

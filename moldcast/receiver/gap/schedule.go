@@ -70,7 +70,7 @@ type part struct {
 	refused  bool             // a stream has reported that it does not hold it
 
 	continues bool // It is the rest after an answer, so the same source gets the next request.
-	search
+	search         // what the requests have tried so far, and which piece to request next (aim)
 
 	// These are for batch servers.
 	batch      *batch // of the last request, or nil
@@ -179,7 +179,7 @@ func New(cfg Config, owner Owner, counters *Counters) *Schedule {
 	for i, src := range cfg.Sources {
 		src.Outstanding = cmp.Or(src.Outstanding, MaxOutstanding)
 		s.sources = append(s.sources, source{Limits: src, server: &cfg.Pace.servers[i]})
-		if !src.Reports {
+		if !src.Reports { // Only a request server does not report the end of a request.
 			s.servers++
 		}
 		s.hasQuota = s.hasQuota || src.Quota != nil
@@ -402,7 +402,8 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		}
 		// The arrival may split p into a lower and an upper rest. An aim says which piece of a part to request next. After
 		// an answer, the requests grow from it in both directions: the lower rest is requested from its end, and the upper
-		// rest may request four times as much as before.
+		// rest may request four times as much as before. aim.end is how many messages before the end of a part its request
+		// begins, and aim.most limits the length of the request. p.answered means that the arrival is the awaited answer.
 		lowerAim := p.aim
 		if p.answered {
 			lowerAim = aim{end: 2 * uint64(p.Next-a.First)}

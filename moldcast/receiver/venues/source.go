@@ -43,6 +43,9 @@ const (
 // The server first sends a response, which accepts or refuses a request, and then the answer with the messages. s.link is
 // the TCP connection, which the channels of one login share along with the venue's quota. It is nil for a protocol on UDP,
 // which has no quota. A spare request is one that is not urgent, and may use only a part of the quota.
+//
+// The embedded Server has what outlives a source: the configuration, the link, the venue's protocol, and the limits that the
+// venue has published. A backoff holds the last failure: its method fail pauses the requests for a while, and stop ends them.
 type source struct {
 	*Server
 	shared  bool           // The answers to the venue's other customers are delivered too. It is false in a repair.
@@ -215,6 +218,7 @@ func (s *source) send(ctx context.Context, req *query) error {
 	return err
 }
 
+// outcomeOf tells package gap what an error of send means for the next try.
 func outcomeOf(err error) gap.Outcome {
 	r, isRefusal := errors.AsType[*refusal](err)
 	switch {

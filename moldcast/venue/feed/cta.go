@@ -65,7 +65,7 @@ func (CTA) Parse(b []byte, p *Packet) error {
 	case be.Uint16(b[ctaChecksumAt:]) != ctaChecksum(b):
 		return errCTAChecksum
 	}
-	last, rest, err := ctaMessages.read(b[ctaHeader:], int(b[9]), p)
+	last, rest, err := ctaMessages.read(b[ctaHeader:], int(b[9]), p) // It adds the messages to p, and returns the last one.
 	isPadded := len(b)%2 == 0 && (len(rest) == 0 || len(rest) == 1 && rest[0] == 0)
 	switch {
 	case err != nil:

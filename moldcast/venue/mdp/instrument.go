@@ -6,6 +6,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file keeps the book of one instrument of CME's feed MDP 3.0. That feed sends price levels: each entry of a message
+// updates one level, and an event is a series of messages that belong together.
+
 // Sides has the MDEntryType of each list of levels: bids, offers, implied bids and implied offers.
 const Sides = "01EF"
 

@@ -116,7 +116,7 @@ func (r *NYSERefresher) Answer(request NYSERefreshRequest, emit func(NYSEPacket)
 	}
 }
 
-// packer returns a packer that appends to packets.
+// packer returns a packer, which fills one packet after the other with messages. It appends them to packets.
 func (r *NYSERefresher) packer(packets *[]NYSEPacket) *packer {
 	return &packer{room: r.room, emit: func(count byte, body []byte) {
 		*packets = append(*packets, NYSEPacket{Count: count, Messages: slices.Clone(body)})
@@ -127,7 +127,7 @@ func (r *NYSERefresher) mappings(symbols []int) (packets []NYSEPacket) {
 	p := r.packer(&packets)
 	for _, symbol := range symbols {
 		for _, notice := range r.image.Symbols[symbol].Notices {
-			if le.Uint16(notice[2:]) == nyseSymbolMapping {
+			if le.Uint16(notice[2:]) == nyseSymbolMapping { // A message begins with its size and its type, of 2 bytes each.
 				p.add(notice)
 			}
 		}
@@ -157,7 +157,7 @@ func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
 	numbers := le.AppendUint32(nil, LastOnWire(r.image.Next))
 	numbers = le.AppendUint32(numbers, symbol.Number)
 	for i := range packets {
-		header := le.AppendUint16(nil, uint16(8+len(numbers)))
+		header := le.AppendUint16(nil, uint16(8+len(numbers))) // the size, which includes these four fields of 2 bytes
 		header = le.AppendUint16(header, nyseRefreshHeader)
 		header = le.AppendUint16(header, uint16(i+1))
 		header = le.AppendUint16(header, uint16(len(packets)))

@@ -57,7 +57,7 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 	switch {
 	case state == afterRequest && typ != typeLogin:
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
-	case mayBeRequest && bytes.HasPrefix(text, []byte(takePrefix)):
+	case mayBeRequest && bytes.HasPrefix(text, []byte(takePrefix)): // This requests the packets of one recording.
 		login, err = readTake(r, text[len(takePrefix):], size-1-len(takePrefix))
 	case mayBeRequest && bytes.HasPrefix(text, []byte(listRequest)):
 		login, err = readListLogin(r, text[len(listRequest):], size-1-len(listRequest))
@@ -77,6 +77,8 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 	return login, logout, err
 }
 
+// parseLogin reads the text fields of a login: a user of 6 bytes, a password of 10, a session of 10, the first wanted sequence
+// number, and an optional timeout in milliseconds.
 func parseLogin(b []byte) (*Login, error) {
 	seq, seqErr := parseNumber(b[26:loginSize])
 	timeout, timeoutErr := parseNumber(b[loginSize:])

@@ -5,6 +5,9 @@ import "github.com/moldtape/moldtape/moldcast"
 // This file stores the fields of a venue's packet header that a replay needs: the send time, the stream offset and the flags.
 // MoldUDP64 has none, but feeds such as IEX do. Each field is predicted from the previous header, and only the error is
 // stored, which is usually 0 or small.
+//
+// The stream offset counts the bytes of all earlier messages, so the size of a packet predicts the next offset. An error may be
+// negative, so zigzag first maps it to a small unsigned number.
 
 // The numbers that describe the header of a packet.
 const (

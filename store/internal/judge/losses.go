@@ -25,6 +25,11 @@ import (
 //
 // A hole is a range of missing messages. A doubt is a possible restart of the sender, or a loss of unknown size. The verdicts
 // are, from the best to the worst: complete, intact, unverified and incomplete.
+//
+// A day has the facts of one date: its period (Date), its trading hours (Hours), those that would apply without a holiday
+// (Usual), and when a capture was running (watched). A take has the times of some of its packets. Its method enclose uses them
+// to find the numbers that may have been sent within a period, and t.hours is that result for the trading hours. This file
+// changes neither the day nor its takes.
 
 // A Scope says which numbers of a take concern a verdict, and what the packets prove about them.
 type Scope struct {
@@ -219,7 +224,7 @@ func (f Facts) Stops() []uptime.Outage {
 // are chosen only if our lines were delivering next to that stop. Otherwise a running capture may have lost them.
 func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Times, isChosen bool) {
 	var before, after Packet
-	skipped = ledger.Onward(1)
+	skipped = ledger.Onward(1) // All numbers, which the packets before and after the stop then narrow.
 	for _, p := range t.Packets {
 		switch {
 		case !p.isOurs(): // A fetched or copied packet says nothing about our lines.

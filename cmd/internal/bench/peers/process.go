@@ -17,6 +17,8 @@ import (
 // This file starts and observes the tools that are compared, moldtape among them. Each is a child process that is pinned to
 // its cores, so that it does not compete with the sender. Its CPU time and memory come from the kernel, so all tools are
 // measured in the same way.
+//
+// No function here returns an error. check and must panic instead, which ends the current part of the benchmark.
 
 // patience limits every wait for a child process.
 const patience = 2 * time.Minute

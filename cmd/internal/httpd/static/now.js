@@ -99,7 +99,10 @@ const dayLink = (recording, text) => h('a', {href: href({view: 'day', recording}
 /** @type {(n: number, tone?: Tone) => Tag} A zero is faint, and any other number has the tone. */
 const counter = (n, tone) => h('span', {class: n === 0 ? 'zero' : tone}, number(n));
 
-/** @type {(channel: api.CapturedChannel) => number} */
+/**
+ * node.rates has the recent rates between two statuses. Until there is one, the rate comes from the status itself.
+ * @type {(channel: api.CapturedChannel) => number}
+ */
 const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
 
 /** @type {(recording: api.Session) => string} durable_seq is the first number that is not yet on disk. */

@@ -64,6 +64,8 @@ type packetCounts struct {
 
 // isBrokenBy reports whether p cannot be part of pr, so that pr must be decided before p is routed.
 func (pr *probation) isBrokenBy(p *merge.Packet) bool {
+	// isFar means that p looks like a restart, or lies implausibly far above pr. isNear means that at most ConfirmPackets
+	// packets lie between the two.
 	isFar := pr.channel.GoesBack(p.First, pr.Next) || pr.channel.Jumps(p.First, pr.Next)
 	isNear := pr.sender.Near(p.First, pr.Next, ConfirmPackets)
 	// A near packet with other bytes breaks pr only if pr is known to be a restart. Until then the stored messages may still
@@ -82,6 +84,7 @@ func (pr *probation) isContradictedBy(p *merge.Packet) bool {
 // After a pause, the real stream waits in a probation too. It must not join damaged packets there, and confirm them.
 func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
+	// p is near the number that was expected in the target, and not near the end of pr.
 	skipsToHead := snd.Near(p.First, pr.expected, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
 	mayRestartAgain := pr.channel.GoesBack(p.First, pr.expected) // The first numbers are near the head of a very short take too.
 	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !mayRestartAgain
@@ -160,7 +163,7 @@ func (pr *probation) agree() {
 func (pr *probation) compareEnds(t *merge.Take) (result merge.Match) {
 	n := min(len(pr.Packets), ConfirmPackets)
 	for _, p := range slices.Concat(pr.Packets[:n], pr.Packets[max(n, len(pr.Packets)-n):]) {
-		result = max(result, t.Compare(&p.Packet))
+		result = max(result, t.Compare(&p.Packet)) // The order is Unknown, Same, Different, Pending.
 	}
 	return result
 }
@@ -170,7 +173,7 @@ func (pr *probation) compareEnds(t *merge.Take) (result merge.Match) {
 func (pr *probation) prolong() {
 	fits := pr.same == 0 || pr.Bytes < maxEqual
 	if pr.channel.Offline && pr.rivalAt == 0 && fits && pr.channel.Now.Sub(pr.began) < continuity.NewDay {
-		pr.due = max(pr.due, pr.channel.Now+1)
+		pr.due = max(pr.due, pr.channel.Now+1) // So the wait is not over yet.
 	}
 }
 
