@@ -56,6 +56,9 @@ func (j *journalFile) faults() (faults []Fault) {
 // A run is filled through Enter: by the writer after each write if the journal is our own, and otherwise by a scan. The seal
 // turns it into the segment with the number of the journal, which then replaces it in the View.
 //
+// The View is what readers see of the recording. Its state, st, has the runs and the segments, and st.ledger sums up all of
+// them: which messages are stored, durable or lost. Notes are the records that are no packets, such as holes and doubts.
+//
 // A damaged record does not say what it held. But the slot (the header of the journal) counts the synced messages of each
 // run, so reconcile can tell what is lost.
 type run struct {

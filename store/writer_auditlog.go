@@ -18,6 +18,10 @@ import (
 //
 // So the log gets an entry "opened" that names the recordings in the journal, and later an entry "sealed" with their
 // segments. A journal that is opened, not sealed and absent is then a fault of exactly those recordings.
+//
+// The writer stores all that one process records, and an openJournal is one journal of the directory. j.runs has its part of
+// each recording, and grows as recordings are added. j.logged and j.sealIsLogged remember what the audit log has already, so
+// that a call can be repeated after a failure.
 
 // logEvery is how often the writer checks for runs (the parts of recordings in a journal) that the audit log lacks.
 const logEvery = 100 * time.Millisecond

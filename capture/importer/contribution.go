@@ -15,6 +15,10 @@ import (
 // A file may be wrong, so a recording (a take) must show which of its messages were imported, from where and by whom. This file
 // stores that provenance. It also keeps an export of the recording from ending a discontinuity, which is a doubt whether the
 // sender has restarted between two messages.
+//
+// A take is a recording that the import has opened. It embeds the store's writer, so AddFill, AddDoubt and the like store a
+// record with the recording. t.channel.file() is the file that is being imported now, t.contribution is the entry of the file
+// that has last changed t, and t.contributions has those of all files that may still add messages.
 
 // A contribution is what one file has added to a take. It is stored twice: marked as unfinished with the first new message,
 // and in full when the file has ended.
@@ -59,7 +63,7 @@ func (t *take) beginChange() error {
 	}
 	t.contributions = append(t.contributions, t.contribution)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
-	t.failOn(err)
+	t.failOn(err) // An error ends the whole import.
 	return err
 }
 

@@ -20,6 +20,11 @@ import (
 //
 // Package continuity has the exact rule. Each answer passes four steps: checkEqual compares it with the stored messages, admit
 // opens a discontinuity if it needs one, storeWanted stores it, and noteShown ends the discontinuities that it rules out.
+//
+// A filler completes one recording, f.w, from the current source, f.src. It keeps three sets of messages: f.held has all that
+// are stored, f.added those that this source has supplied, and f.confirmed those that it has too with equal bytes.
+// f.shownBoundaries and f.proof collect the evidence for prove.go. An error ends only the use of this source, unless it is
+// also put into f.fatal, which ends the repair.
 
 // A target is the holes that one fetch may fill.
 type target struct {

@@ -22,6 +22,12 @@ import (
 //	discontinuity   3 4 5 6 7
 //	answer          3 4 5
 //	answer              5 6 7       after 6 7 alone, the boundary between 5 and 6 would stay in doubt
+//
+// A filler completes one recording, f.w, from one source after the other, and prove runs after the current source, f.src, has
+// filled the holes. f.held has the messages that we store, f.confirmed those that f.src has too with equal bytes, and
+// f.shownBoundaries the boundaries that any source has shown. If the source was chosen from the list of another site's
+// recordings, f.pair describes our recording and theirs. Declared returns the part of a range in which such a recording itself
+// suspects a restart. Discontinuities are ended here, while f.proof is left for the Job, which ends faults with it.
 
 // verifySource verifies a source that is an archive, if it may have to prove something. Its faults then count as doubts, so a
 // damaged source proves nothing there.

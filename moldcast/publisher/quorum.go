@@ -18,6 +18,9 @@ import (
 // what they have on disk. This file receives those acknowledgements, and implements Advanced.Gate: End of Session is held
 // back until K archives hold every message. Meanwhile they can still request what they lack from the publisher's ring,
 // which keeps the newest messages.
+//
+// p.quorum counts the acknowledgements that arrive on the socket p.acks, and p.sender has the ring. p.mu guards both the
+// counts and the ring.
 
 // Errors of a Publisher with Advanced.Gate.
 var (
@@ -114,7 +117,7 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 		case able < q.K && p.cfg.Advanced.GateTimeout > 0 && time.Since(lastProgress) >= p.cfg.Advanced.GateTimeout:
 			return fmt.Errorf("%w after %v without progress", errGateLost, p.cfg.Advanced.GateTimeout)
 		}
-		p.idle(ctx, q.At+gatePoll, nil)
+		p.idle(ctx, q.At+gatePoll, nil) // It sends heartbeats until the next check.
 	}
 	return nil
 }

@@ -49,10 +49,11 @@ const MaxWait = moldcast.Stamp(10 * time.Second)
 const maxJump = moldcast.Stamp(steady.Tolerance)
 
 // arrivalTime returns the time at which the next message counts by Arrival. It is never before r.Clock, the time of the
-// messages so far.
+// messages so far. A message has two times of this host, which differ if it was repaired: m.Recorded is where the recording
+// places it among its neighbours, and m.Arrival is when it really came.
 func (r *Reader) arrivalTime() moldcast.Stamp {
 	m := r.message()
-	due := m.Recorded // The recording places a repaired message where it belongs, and m.Arrival says when it really came.
+	due := m.Recorded
 	// A time is suspect if it is far ahead of the following packet, or of the previous one if none follows.
 	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
 	if mayBeOutlier {
@@ -95,7 +96,7 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
 	// The search must not be for a time before the first message. If the clock was set back later, SeqAt would find that
 	// time after the step, where a Reader, whose clock never goes back, does not reach it.
-	first, _ := span.TimeOf(rec.view, 0) // If it fails, SeqAt fails too.
+	first, _ := span.TimeOf(rec.view, 0) // the time of the first message; if this fails, SeqAt fails too
 	next, err := span.SeqAt(rec.view, 0, max(first, at-MaxWait))
 	if err != nil {
 		return 1 // The Reader reports the error if it concerns the result.

@@ -18,6 +18,9 @@ import (
 // A Reader that builds the books of 10:00 stops at the first later message. That is right only if no message further on has
 // a time before 10:00 again. Checking this means reading the rest of the recording, which is too slow for each query. So
 // the recording is divided into stretches, each stretch is scanned once, and the results are cached beside the checkpoints.
+//
+// Checkpoints are saved books, from which a Reader can start. A Recording gives access to the books of one stored recording,
+// rec.view. A failure to cache a result fails no query: it is left in rec.NotStored, for the caller to report.
 
 const (
 	timesLabel = "times" // names the file in the cache
@@ -108,7 +111,7 @@ func (rec *Recording) scanStretch(ctx context.Context, s stretch) (stretchTimes,
 	result.Stretch.Messages = 0
 	finder := disputeFinder{ofStream: map[uint64]moldcast.Stamp{}}
 	err := rec.eachMessage(ctx, s.seqs(), func(r *Reader, m Message) {
-		if r.message().IsLast() {
+		if r.message().IsLast() { // At CME, one sequence number has several messages, and counts once.
 			result.Stretch.Messages++
 		}
 		finder.add(r, m)

@@ -35,6 +35,9 @@ func never() bool { return false }
 //
 // A slow program must not fail, so no wait has a fixed length. Each lasts until there has been no progress in any of these
 // for some time.
+//
+// The embedded history collects the outcome of the run. Its failNow ends the run as failed, abandon ends it without a verdict,
+// and isOver reports either. The suite has the settings, and what earlier scenarios have shown about the program.
 type handler struct {
 	*history
 	suite    *suite
@@ -143,7 +146,7 @@ func (h *handler) watchProcess() {
 // faults of the scenarios, so losses from --impair or from a full socket raise the limit. Snapshots do not count, because a
 // handler may request each symbol alone.
 func (h *handler) allowedRequests() int {
-	const perPacket = 4
+	const perPacket = 4 // further requests for each packet that may be lost
 	allowed := h.suite.MaxRequests + perPacket*h.excusedPackets + h.requests.seen.snapshots
 	if h.sockets.dropped() > 0 {
 		allowed += perPacket * h.sockets.totalSent() // A handler may discard all that follows a gap.

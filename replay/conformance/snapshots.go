@@ -17,6 +17,10 @@ import (
 
 // This file decides which snapshot services a conformance test offers to the handler, and supplies their order books. A
 // handler that builds books may start from a snapshot, or recover from a gap with one.
+//
+// The handler is the program under test, and the suite is the state that all scenarios share. s.View is the recording from
+// which their messages come, and s.command is the handler's command line, in which placeholders stand for the addresses of the
+// servers. offerSnapshots leaves its decision for the scenarios in s.snapshotParameters and s.expectsSnapshots.
 
 // snapshotNames has, for each kind of snapshot service, the placeholders that give the handler its addresses.
 var snapshotNames = map[recovery.SnapshotService][]parameter{
@@ -47,7 +51,7 @@ func (s *suite) imagesForServers() Images {
 	if s.snapshotService() == recovery.SnapshotRefresh {
 		// NYSE's refresh has no packet if it has no symbols, so a handler would wait for ever. A snapshot therefore always
 		// includes the first messages of the day, which map the symbols. The faults come later.
-		const opening = 20
+		const opening = 20 // messages, but at most a fifth of s.sample, the tape of most scenarios
 		images.earliest = s.View.Extent().First + moldcast.Seq(min(opening, s.sample.Len()/5))
 	}
 	return images

@@ -15,7 +15,9 @@ import (
 // the feed with its own numbers. The connection carries only the status of the request. The messages go to the unit's
 // multicast answer group, where all clients receive them.
 //
-// The spin server (spin.go) shares the login and the message loop.
+// A conn is the connection of one client. Its server has what all clients share: the recordings, the logins with their quotas,
+// and the statistics, to which count and countSnapshot add each request with its error. The spin server (spin.go), which sends
+// snapshots of the open orders, shares the login and the message loop.
 
 const cboeSilence = 10 * time.Second // two missed heartbeats of a client
 
@@ -71,7 +73,7 @@ func (c *conn) serveCboe() error {
 func (c *conn) converseCboe(first []recovery.Message, handle func(recovery.Message), beat func()) error {
 	handleAll := func(messages []recovery.Message) {
 		for _, m := range messages {
-			if other, ok := m.(recovery.CboeOther); ok {
+			if other, ok := m.(recovery.CboeOther); ok { // It counts as a refused request, which has no range.
 				c.server.count(c.host, moldcast.Request{}, unknownRequest(fmt.Sprintf("type %#02x", other.Type)))
 			}
 			handle(m)

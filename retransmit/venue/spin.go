@@ -61,7 +61,7 @@ func (s *spinSession) handle(message recovery.Message) {
 	case recovery.CboeSpinRequest:
 		if status, err := s.answer(m); err != nil {
 			c.server.countSnapshot(c.host, err)
-			c.send(m.AppendResponse(nil, 0, status))
+			c.send(m.AppendResponse(nil, 0, status)) // A refusal announces 0 orders.
 		}
 		c.postponeBeat()
 	case recovery.CboeRequest:
@@ -84,7 +84,7 @@ func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, e
 	// The answer is the oldest offered image that includes the requested message.
 	includes := func(m moment) bool { return m.last() >= r.Last }
 	if !slices.ContainsFunc(s.offered, includes) { // The client is ahead, so wait for the next offer.
-		_ = mcast.Sleep(c.ctx, time.Until(c.beatDue)) // The next read notices the end.
+		_ = mcast.Sleep(c.ctx, time.Until(c.beatDue)) // If the server stops meanwhile, the next read notices that.
 		s.offer()
 	}
 	i := slices.IndexFunc(s.offered, includes)

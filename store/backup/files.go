@@ -21,6 +21,10 @@ import (
 // This file copies the files of each recording (segments, snapshots and the manifest that lists them), and the signed
 // statements. A backup must not spread damage. So each file is checked before it is copied, and a damaged one only becomes a
 // fault in the report. The copy then keeps the good form that it may have from an earlier backup.
+//
+// A job is one backup. It reads the directory j.from, the original, and j.to is the copy. j.to.add only stages a file, and the
+// caller commits all of them at once. r.sealed describes the files of a recording as they were at one moment. Damage goes into
+// j.report.Faults and the job continues, while a returned error ends the attempt.
 
 func (j *job) addFault(r recording, file, problem string) {
 	j.report.Faults = append(j.report.Faults, store.NewFault(r.view.Ref(), file, moldcast.Range{}, problem))

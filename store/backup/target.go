@@ -141,7 +141,7 @@ func staged(name string) string { return path.Join(stageDir, name) }
 // has reports whether the copy has a file, or gets it with the commit.
 func (t *target) has(name string) bool { return t.added[name] || !t.dir.Missing(name) }
 
-// add puts a file into the commit.
+// add puts a file into the commit. c is the source of its bytes, which can be read several times.
 func (t *target) add(ctx context.Context, name string, c content) error {
 	t.added[name] = true
 	if t.isStaged(ctx, name, c) {

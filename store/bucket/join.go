@@ -24,6 +24,10 @@ import (
 //
 // Parts that differ in a message are never joined. The rank of a part is its place in the order of compareParts, the first
 // upload first.
+//
+// A backend lets an Archive read a bucket, and show is the last step of its refresh. It reads the parts from c.checked, the
+// last listing, and publishes each take as a View in c.views. c.shown and c.groupings keep the result for the next refresh. A
+// seal is the small object that describes one segment, so it can be read without the messages.
 
 // A take is one recording of the bucket, which consists of the parts of one or more nodes.
 type take struct {
@@ -54,7 +58,7 @@ func (c *backend) show() error {
 			delete(c.shown, v)
 		}
 	}
-	findings := findingsIn(c.checked.listing)
+	findings := findingsIn(c.checked.listing) // the objects in which verifications have stored their faults
 	for ref, t := range takes {
 		sealed := c.sealedOf(t.parts)
 		sealed.Differences = c.differencesOf(ref, t.parts)

@@ -19,6 +19,11 @@ import (
 //
 // A verdict can change later, such as by a repair or by corrected hours. The next statement then has a new line for that day,
 // and the newest one counts.
+//
+// A signer is one call of Sign. s.chain has what the earlier statements say, and s.next is the statement that is being
+// written. Its Accounts, one for each changed recording, are there already, and this file adds its Hours. The last two methods
+// belong to an export for an auditor: x.hours has the signed lines, x.Problems says why the export falls short, and x.Notes
+// only inform.
 
 // maxNamed limits the recordings that a line about hours names, so that it stays below the 64 KiB that readers accept.
 const maxNamed = 300

@@ -24,6 +24,10 @@ import (
 //
 // One archive may hold the times of several sites, because repairs and imports copy them. Their clocks differ, so the
 // collector keeps one siteEvidence for each site, and never mixes the times of two.
+//
+// The entry is a Recording, which describes one of our recordings to another site. finish puts what this site has seen into
+// its field Witness, and what it knows of other sites into Relayed. A store.Observation is one received packet: its numbers,
+// its time, and the number of the file that stores it.
 type collector struct {
 	recording *Recording
 	parts     []store.Part     // one for each node that has a copy, with the name of its site; see PartsOf
@@ -59,8 +63,8 @@ func (c *collector) evidenceOf(site string) *siteEvidence {
 func (c *collector) addPackets(ctx context.Context) error {
 	var preferred moldcast.Set // the messages of the earlier parts, whose copies a reader of a bucket prefers
 	for _, part := range c.parts {
-		other := OtherTimesOf(part.View) // the messages that this node's own clock has not timed
-		own := other.Copied.Missing(part.View.Coverage()...)
+		other := OtherTimesOf(part.View)                     // the messages that this node's own clock has not timed
+		own := other.Copied.Missing(part.View.Coverage()...) // the stored messages that are not in Copied
 		c.evidenceOf(part.Node).include(store.Witness{Timed: own}, &preferred)
 		// The clock of an imported file counts as an unnamed site. Times that an import has invented belong to no site.
 		timedByFiles := other.Invented.Missing(other.Imported.Ranges()...)

@@ -31,7 +31,7 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 	if err != nil {
 		return r, err
 	}
-	due, err := a.DueHolds([]*store.View{v}) // These cover the recording, as the hold of its date does, but are not placed yet.
+	due, err := a.DueHolds([]*store.View{v}) // holds that cover it, such as one of its date, but are not placed on it yet
 	if err != nil {
 		return r, err
 	}

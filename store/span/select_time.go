@@ -14,6 +14,10 @@ import (
 // This file is the part of Select for the names that mean a time, such as "latest" or "itch/yesterday". The directories of
 // an archive are named by sessions and not by dates, so byTime loads the recordings that could be meant (the candidates),
 // and chooses among them by their times. select_day.go has the rules for a date.
+//
+// A selector is one call of Select. It collects the selected recordings (add, addDay) and the rest of s.result. s.Check says
+// how much of the audit log is compared with the files: all of it (WholeLog), or only the lines about the loaded recordings
+// (OwnLines).
 
 // byTime selects the recordings that "[CHANNEL/]WORD" means. The word is "latest", "today", "yesterday" or a date.
 func (s *selector) byTime(name string) error {
@@ -22,8 +26,8 @@ func (s *selector) byTime(name string) error {
 	isShadowed := findErr == nil || errors.Is(findErr, store.ErrAmbiguous)
 	channel, word := store.SplitName(name)
 	if word == "today" {
-		// A session that is called "today" wins over the date, because the archive prints its name without a take (@1). One that
-		// is called "latest" is always printed with its take.
+		// A printed name must work as input. A session that is called "today" is printed without its take (@1), so it must win
+		// over the date. One that is called "latest" is always printed with its take, so there the time can win.
 		if isShadowed {
 			return s.byName(name)
 		}
@@ -96,10 +100,12 @@ func (s *selector) loadCandidates(channel, word string) ([]candidate, error) {
 	switch {
 	case s.Check == store.WholeLog:
 		var found store.Recordings
-		found, err = s.load(store.Query{NeedsView: store.NeedsNoView})
+		found, err = s.load(store.Query{NeedsView: store.NeedsNoView}) // It describes all recordings, from a cache where it can.
 		all = found.Infos()
 		s.result.All = all
 	case word == "latest":
+		// The period lies at the end of time. Only live recordings reach into it, but its neighbours include the newest
+		// recording.
 		all, err = s.loadAround(channel, store.Forever, store.Forever)
 	case word == "yesterday":
 		all, err = s.loadSinceLastTradingDay(channel)
@@ -124,7 +130,8 @@ func (s *selector) loadSinceLastTradingDay(channel string) ([]store.Info, error)
 	return s.loadAround(channel, begin, end)
 }
 
-// loadAround describes at least the recordings of a channel that may have a part in a period, or may have lost one.
+// loadAround describes at least the recordings of a channel that may have a part in a period, or may have lost one. So it
+// also has the neighbours of the period, such as the last recording before it.
 func (s *selector) loadAround(channel string, from, to moldcast.Stamp) ([]store.Info, error) {
 	found, err := s.load(store.Query{Channel: channel, From: from, To: to, WithNeighbours: true, Check: store.OwnLines})
 	return found.Infos(), err
@@ -136,6 +143,7 @@ func (s *selector) loadNearDay() error {
 	if s.Check != store.WholeLog {
 		return nil
 	}
+	// candidatesOf has left the times of the recordings in s.times, and addDay the bounds of the day in s.period.
 	near := store.Near(s.times, s.period)
 	maps.Copy(near, s.selected)
 	_, err := s.load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return near[x.Ref()] }})

@@ -25,6 +25,9 @@ import (
 // A capture appends to a journal, which is later sealed into a segment. A segment contains its own description, the seal, and
 // the recording's manifest has a copy of that and the file's hash. Files may be sealed or pruned during the check. That is no
 // fault, so a file that has become stale is skipped.
+//
+// The embedded verifier is the verification of the whole archive, and its report gets the result. A fault is settled if a
+// repair has ended it or a person has accepted it. It then has its ID in sealed.Settled, and appears only as a note.
 type recordingCheck struct {
 	*verifier
 	view   *store.View
@@ -43,7 +46,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	isShared := func(f store.Fault) bool { return f.Session == "" }
 	own := slices.DeleteFunc(slices.Clone(k.sealed.Differences), isShared)
 	v.SetFindings(slices.Concat(own, k.faults))
-	if c.storesFindings {
+	if c.storesFindings { // The manifest gets the faults, so that later commands know them.
 		v.StoreFindings()
 	}
 	summary := v.Summary()
@@ -123,7 +126,7 @@ func (k *recordingCheck) checkSegment(ctx context.Context, f store.File) error {
 		return err
 	}
 	k.report.Segments++
-	want := f.Hash
+	want := f.Hash // as it was stored when the segment was sealed; empty if that is not known
 	if found.SHA256 != want {
 		k.report.segments[f.Name] = f.Bounds.Seqs() // A repair must compare these messages with a source.
 	}
@@ -178,7 +181,7 @@ func (k *recordingCheck) checkNodes(ctx context.Context) error {
 	parts := k.view.Parts()
 	for i, x := range parts {
 		for _, y := range parts[:i] {
-			switch result, err := compare.Views(ctx, x.View, y.View, ledger.Onward(0)); {
+			switch result, err := compare.Views(ctx, x.View, y.View, ledger.Onward(0)); { // That range has all numbers.
 			case errors.Is(err, store.ErrUnavailable):
 				return err
 			case err != nil:

@@ -100,15 +100,15 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 	files, dir := strings.Join(e.files.names, " "), here.Dir()
 	_ = e.printResult(report, func(w io.Writer) { report.print(w, e.zone, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
 	if report.Outcome != compare.Same {
-		return errReported
+		return errReported // The report has said why, so only the exit code is left to set.
 	}
-	return e.checkFiles()
+	return e.checkFiles() // If this side was read from capture files, a cut or damaged one fails the command.
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
 func selectPairs(ctx context.Context, e *env, ours, theirs site) ([]compare.Pair, error) {
 	for _, s := range []*site{&ours, &theirs} {
-		all, err := s.Load(store.Query{})
+		all, err := s.Load(store.Query{}) // all recordings
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Dir(), err)
 		}

@@ -24,6 +24,10 @@ import (
 
 // This file opens the ports that may need passwords and TLS: HTTP, and recovery streams, which send long ranges of messages
 // over SoupBinTCP. It also has the event that lists all open addresses. The servers of requests and snapshots are in services.go.
+//
+// Services are servers that start and stop together. Opening one only binds its socket. Its work is left in s.Tasks, which run
+// later, its address in s.ready, and in s.updates what a reload of the configuration must call. Config.Wrong turns an error
+// into a fault of the named key.
 
 // Ready is the event that a command prints when its sockets are open. Scripts wait for it, and learn from it which ports
 // were chosen.
@@ -75,7 +79,8 @@ func ListenRequests(keys config.Requests, archive *store.Archive, log *slog.Logg
 	return s.listenMold(netip.MustParseAddrPort("127.0.0.1:0"), retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, log)})
 }
 
-// streamPart returns the server of recovery streams. keys.Streams, its address, must be set.
+// streamPart returns the server of recovery streams as a part of the node, which opens, fails and stops without the others. A
+// reload replaces it if its settings change. keys.Streams, its address, must be set.
 func streamPart(c *config.Config, keys config.Services, catalog *retransmit.Catalog) part {
 	return part{
 		channel: keys.Channel, name: "recovery_listen", kind: health.NotServing,

@@ -16,6 +16,11 @@ import (
 //
 // A part first settles, which means that it waits for another line of the feed. It is then ready, requested and resting in
 // turn. A lost part was reported to the owner, but is still requested now and then.
+//
+// The Schedule has the missing ranges of one recording. s.parts holds all of them, s.queue the ready ones, and s.timers the
+// others, by p.due. These are sorted trees, so a part is changed between s.remove and s.insert. Nothing is sent here: s.owner
+// sends the requests, and is told of the losses. p.tries counts the tries since the last progress, and p.deadline is when
+// Config.Timeout ends for p.
 
 const (
 	minRetry   = 2 * time.Millisecond
@@ -112,7 +117,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		return false
 	}
 	if source >= 0 && !s.sources[source].Reports {
-		s.prepare(now, p, source)
+		s.prepare(now, p, source) // It may split a long part, so that both halves are requested in parallel.
 	}
 	s.remove(p)
 	defer s.insert(p)
@@ -152,8 +157,8 @@ func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
 // choose returns the request server or stream for p, or -1. It also reports
 // whether the queue must wait for outstanding requests.
 func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool) {
-	start := s.preferred
-	if p.tries > 0 && !p.continues {
+	start := s.preferred             // the source that has answered last
+	if p.tries > 0 && !p.continues { // A retry goes to the next source. p.continues marks the rest after a short answer.
 		start = p.source + 1
 	}
 	chosen = -1
@@ -183,6 +188,7 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 // isLong reports whether p should go to a stream first. That is so if it has many messages, or spans so much time that
 // their original times matter. Only a stream delivers those times.
 func (s *Schedule) isLong(p *part) bool {
+	// p.before and p.after are the times of the stored messages around p, or 0.
 	isOutage := p.before != 0 && time.Duration(p.after-p.before) > longGap
 	return isOutage || p.Len() > s.cfg.Threshold
 }
@@ -206,7 +212,8 @@ func (p *part) becomeRequested(source int) {
 	p.requests++
 }
 
-// request sends a request for p to a request server or a stream.
+// request sends a request for p to a request server or a stream. The request includes the stored message on each side of p, so
+// that the owner can check that the source has the same messages as we do.
 func (s *Schedule) request(p *part, source int) {
 	src := &s.sources[source]
 	p.becomeRequested(source)
@@ -217,9 +224,10 @@ func (s *Schedule) request(p *part, source int) {
 		r.Next = max(p.Next, min(neighbours.Next, stored.Next))
 	}
 	if !src.Reports {
-		r = s.aimed(p, r)
+		r = s.aimed(p, r) // It cuts r to the server's limits, and to the piece that search.go tries next.
 		p.due = p.sent.Add(min(src.server.timeout(), reviewEvery))
 	}
+	// The part remembers its recent requests, for judging the answer.
 	if r.First != p.last.First {
 		p.earlierFirst = p.last.First
 	}
@@ -244,7 +252,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 		return
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)                    // Every source has reported that it lacks p.
-	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused // No quota is about to allow a request.
+	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused // No quota allows a request now or soon.
 	// Three tries are needed besides the timeout. Otherwise a process that was suspended would give up at once.
 	hasTimedOut := expired && p.tries > 2
 	if hasTimedOut || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
@@ -268,10 +276,10 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 // peer that returns from an outage gets a new Timeout, because it must first repair what it has missed itself.
 func (s *Schedule) endOfPatience(p *part) moldcast.Instant {
 	latest := p.deadline.Add(s.cfg.Patience)
-	if !p.refused {
+	if !p.refused { // No stream has reported that it lacks p.
 		return latest
 	}
-	afterOutage := min(p.failed.Add(s.cfg.Timeout), latest)
+	afterOutage := min(p.failed.Add(s.cfg.Timeout), latest) // p.failed is when a stream last failed to reply.
 	return max(p.deadline, afterOutage)
 }
 

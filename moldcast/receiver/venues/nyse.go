@@ -12,6 +12,9 @@ import (
 // This file is the client of NYSE's request server. A request goes over TCP, where the server accepts or refuses it. The
 // messages arrive on a multicast group, which source.go reads. A request must name the product and the channel. They come
 // from the configuration, or else from the sequence reset with which the recording begins.
+//
+// A source fetches the gaps of one channel. s.link is the TCP connection and the quota, which all channels of one login share.
+// s.backoff pauses this channel alone after a failure, and s.pending has the requests that wait for their messages.
 
 var errNoNYSEChannel = errors.New("the recording lacks the reset that names its product and channel; add ,product=N,channel=N to the address")
 
@@ -49,9 +52,10 @@ func requestNYSE(ctx context.Context, s *source, req *query) error {
 		channel, isKnown = learn(s, req, func(p moldcast.Piece) (recovery.NYSEChannel, bool) { return recovery.NYSEChannelOf(p.Msgs.Next()) })
 	}
 	if !isKnown {
-		s.backoff.fail(errNoNYSEChannel, freeBackoff)
+		s.backoff.fail(errNoNYSEChannel, freeBackoff) // The pause is short, because this failure has cost no login.
 		return errUnsent
 	}
+	// A spare request is not urgent, and may use only a part of the quota.
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		request := recovery.NYSERequest{Header: nyseHeader(c), First: uint32(req.First), Last: uint32(req.Next - 1), SourceID: c.login.User, Channel: channel}
 		c.send(request)

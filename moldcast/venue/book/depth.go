@@ -5,6 +5,9 @@ package book
 // are. A book is degraded, and has a Fault, if it may differ from the venue's.
 //
 // DEEP groups its updates into events, which take effect as a whole. A flag marks the last update of each.
+//
+// A Change sets the size of one price level, and the size 0 removes the level. l.setLevel applies it, and adds it to the
+// result that the lane reports for the message. b.halts has a bit for each reason why the symbol does not trade.
 
 const (
 	deepEventComplete = 0x01 // in the flags of a price level update

@@ -59,6 +59,8 @@ func (m *Message) Total() int { return int(m.int("TotNumReports")) }
 // Definition returns a copy of the message's content.
 func (m *Message) Definition() Definition {
 	depths := map[string]int{} // by feed type
+	// A message has fixed fields, m.block, and a list of entries of m.width bytes each. Its template says where the fields
+	// are. In a definition, each entry gives the depth of one feed type.
 	for e := range slices.Chunk(m.entries, m.width) {
 		depths[m.template.entry.feedType.Text(e)] = min(int(uint8(m.template.entry.depth.Int(e))), MaxDepth)
 	}

@@ -13,6 +13,11 @@ import (
 // This file has the part of a comparison that only a directory needs, because a bucket has no journals and no manifests. It
 // finds journals that were deleted before their seal (which rewrites them as segments), and recordings whose whole folder was
 // deleted. A segment has the number of the journal from which it was made.
+//
+// A Comparison holds the differences between the files of one recording and the audit log, and the Input is what is known of
+// both. Compare has already filled c.Segments. c.report enters a difference in c.Suspects, and makes it a fault only if the
+// previous comparison has seen it too, because a seal or a prune may be halfway done. l.unsealed has the journals that the log
+// shows as opened but not as sealed, each with its recordings.
 
 // A Folder is what a directory knows about a recording, besides its segments. Log.FolderOf sets the private fields, and the
 // caller sets the others.

@@ -73,16 +73,16 @@ func byGivenTimes(f Facts) Result {
 	// after the close, or the venue has retired the unit.
 	isDue := f.IsExpected || f.reachesHours()
 	if !isDue {
-		f.Hours, f.Usual = Times{}, Times{}
+		f.Hours, f.Usual = Times{}, Times{} // Usual has the hours that the date would have if it were no holiday.
 	}
-	d := prove(f)
+	d := prove(f) // d is the facts with what their packets prove: the takes, and the proved time.
 
 	r := Result{Hours: f.Hours}
 	switch {
 	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded): // A period that a user names is always judged.
 		r.Unproved = append(d.unprovedHours(), f.hidden...) // f.hidden has the outages that a step of a clock hides.
 		r.checkLines(f)
-	case !d.hasHours():
+	case !d.hasHours(): // From here on, nothing was recorded, and r.Absence says why.
 		r.Absence = Closed
 	case f.Now < f.Hours.From:
 		r.Absence, r.Verdict = NotBegun, verdict.Intact
@@ -90,6 +90,8 @@ func byGivenTimes(f Facts) Result {
 		r.Absence, r.Verdict = NotRecorded, verdict.Incomplete
 	}
 	for _, t := range d.takes {
+		// The scope says which numbers of the take belong to the date and its hours. Its Limit is the best verdict that the
+		// unproved time still allows.
 		scope := d.scopeOf(t)
 		scope.Limit = d.limitOf(t, r.Unproved)
 		r.MayBeMisdated = r.MayBeMisdated || t.mayBeMisdated()

@@ -60,7 +60,7 @@ func (t Timing) String() string {
 // Timings has one entry for each source and offset, in the order of their first use.
 type Timings []Timing
 
-// With returns the sum of all and more. It does not change all, because notes share their lists.
+// With returns the sum of all and more. It does not change all, because copies of a Notes value share that slice.
 func (all Timings) With(more ...Timing) Timings {
 	for _, t := range more {
 		all = slices.Clone(all)

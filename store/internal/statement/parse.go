@@ -143,7 +143,8 @@ func (p *parser) hours() bool {
 	return groups != nil
 }
 
-// accountLine reads "# KIND RECORDING RANGE TEXT", and the hashes of a stored range.
+// accountLine reads "# KIND RECORDING RANGE TEXT", and the hashes of a stored range. An account is what the statement says
+// about one recording.
 func (p *parser) accountLine() bool {
 	words := append(strings.SplitN(p.line, " ", 5), "") // The added word stands for a missing TEXT.
 	if len(words) < 5 || words[0] != "#" {

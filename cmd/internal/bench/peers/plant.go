@@ -19,6 +19,10 @@ import (
 // This file measures what many channels cost. A plant is a site that receives many channels, each on two lines. The same
 // packet rate is spread over 1, 20 and 200 channels, and the figures of a capture and a replay are compared with each other
 // and with tcpdump. The limits are goal 11 in main.go.
+//
+// The benchmark is one run of this program. s.add appends a row to its table of results, s.notef adds a remark, and s.length
+// is the length of one run, with which all times and amounts grow. A venue is a simulated exchange that counts what it has
+// sent, and a process is a recorder that was started. check and must end this part of the benchmark after an error.
 
 const (
 	plantChannels = 200
@@ -224,6 +228,7 @@ func (s *benchmark) sendPlant(v *venue, l load, tick func(time.Duration)) {
 func (s *benchmark) cores(v *venue, p *process, rate float64) float64 {
 	var warmCPU time.Duration
 	var warmPackets int
+	// The load lasts 7 lengths of a run. The first 3 are the warm-up, whose CPU time and packets are subtracted.
 	s.sendPlant(v, load{rate, 7 * s.length}, func(elapsed time.Duration) {
 		if isWarmUp := elapsed < 3*s.length; isWarmUp {
 			warmCPU = p.cpu()

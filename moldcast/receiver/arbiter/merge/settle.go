@@ -17,6 +17,9 @@ import (
 //
 // A line is one of the redundant copies of the feed, and a take is the recording that they are merged into. A sender follows
 // the take while its packets continue it. Take.lineWaits is empty unless several lines carry the same numbers.
+//
+// t.Gaps is the schedule of requests. It keeps the settling ranges with their timers, and calls awaits when a timer ends.
+// t.channel has the current time and the settings that all takes of the channel share.
 
 // A skipped message may be out of order for this long, with one line or with several.
 const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
@@ -78,7 +81,7 @@ func (t *Take) settle() {
 	if waitsInFull || t.expectsLine() {
 		return
 	}
-	passed := t.HighWaterMark
+	passed := t.HighWaterMark // one past the highest message that is known to exist
 	for _, snd := range t.senders {
 		if t.FollowedBy(snd) {
 			passed = min(passed, snd.passed)

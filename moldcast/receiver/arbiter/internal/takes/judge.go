@@ -20,6 +20,11 @@ import (
 // A take is the recording of one run of a sender's numbers. The established stream is the one that has delivered the target
 // so far. A rival is a packet of that stream on the line of the probation, and speaks against a restart. A probe requests a
 // message of the target and one of the probation from the sources of repairs, to see whether one take holds both.
+//
+// The probation has collected the evidence while it waited: pr.First and pr.Next bound its numbers, pr.expected is the number
+// that its sender would have sent next in the target, and pr.data and pr.different count its packets with messages and those
+// that contradict stored ones. In the target, Head follows the highest stored message, and HighWaterMark the highest one that
+// is known to exist. Controls are packets without messages: heartbeats and ends of the session.
 
 const (
 	// takeoverWait is how long a stream must pause before an announced reset replaces it.
@@ -78,6 +83,8 @@ func (e evidence) orUnopposed() evidence {
 func (pr *probation) weighEvidence(force bool) (e evidence) {
 	e.forced = force
 	e.final = force || pr.channel.Now >= pr.due || pr.rivals >= ConfirmPackets || pr.isOutvoted()
+	// A rival just after the probation began may only have been reordered, so it does not count. pr.rivalAt is the time of the
+	// last one.
 	e.unopposed = e.final && pr.rivals == 0 && pr.rivalAt.Sub(pr.began) < continuity.ReorderWindow
 	switch {
 	case pr.streak >= ConfirmPackets:
@@ -103,7 +110,7 @@ func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 		restart.confirmed = isOnSecondLine || e.orUnopposed().confirmed || pr.continuesReset()
 	}
 	switch {
-	case pr.isOutvoted() && !pr.followsTarget:
+	case pr.isOutvoted() && !pr.followsTarget: // It has no messages, a rival has arrived, and its sender did not follow the target.
 		return pr.judgeOutvoted(e)
 	case pr.endsTarget():
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
