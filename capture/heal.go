@@ -360,10 +360,11 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 			last[site] = max(last[site], r.To)
 		}
 	}
-	// The lead of the peer grows while only our lines are silent.
+	// The lead of the peer grows while only our lines are silent. It is truncated below, so that jitter does not change the state.
 	lead := max(time.Duration(last[them]-last[us]), 0)
 	// The peer can cover our last outage only when it has a packet from after our start, even if its clock is ahead.
 	hasPassedStart := last[them] > c.started()+highestOffset(ours)
+	// c.silences counts the silences of our lines that have ended. The peer may have what was sent during them.
 	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load(), hasPassedStart)
 }
 
@@ -405,10 +406,12 @@ func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*
 		return err
 	}
 	now := c.clock.Wall()
-	calendars, _ := s.Archive.Calendars(now.Time(), store.OwnLines) // Without hours, the evidence is only less exact.
+	// This reads the trading hours, without reading the whole audit log. If it fails, the evidence is only less exact.
+	calendars, _ := s.Archive.Calendars(now.Time(), store.OwnLines)
 	search := func(from moldcast.Stamp) error {
 		return s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), store.Times{From: from, To: now + oneDay})
 	}
+	// The search begins a day before the last success or change, but at most a week ago.
 	err = search(max(min(t.synced, now)-oneDay, now-longestReach))
 	if err == nil {
 		t.synced = now

@@ -24,7 +24,7 @@ const (
 // Other goroutines reach it only through Player.commands, and see its progress in Player.status.
 //
 // Times of type Instant are real time, and those of type Stamp are recorded time. This file has the loop, and outlet.go has
-// the sending for a single stream.
+// the sending for a single stream. Each stream has a window, which tracks what it has published, in order to answer requests.
 type conductor struct {
 	player   *Player
 	cfg      *Config
@@ -202,7 +202,7 @@ func (c *conductor) runOnce() (done bool, err error) {
 		return true, nil
 	default:
 		c.status.Loop++
-		c.player.newWindows(c.status.Loop) // A window tracks what a stream has published, in order to answer requests.
+		c.player.newWindows(c.status.Loop)
 		c.beginLoop(now)
 	}
 	return false, nil

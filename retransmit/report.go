@@ -114,10 +114,10 @@ type ServedSession struct {
 	Take       int           `json:"take"` // numbers the runs of the session; a restart of the sender begins the next
 	State      store.State   `json:"state"`
 	Verdict    store.Verdict `json:"verdict"`
-	FirstSeq   moldcast.Seq  `json:"first_seq"`
-	NextSeq    moldcast.Seq  `json:"next_seq"`
-	DurableSeq moldcast.Seq  `json:"durable_seq"`
-	HeadSeq    moldcast.Seq  `json:"head_seq"`
+	FirstSeq   moldcast.Seq  `json:"first_seq"`   // the first message that is not pruned; it may be missing
+	NextSeq    moldcast.Seq  `json:"next_seq"`    // the first missing message, or else HeadSeq
+	DurableSeq moldcast.Seq  `json:"durable_seq"` // each lower message is on disk, or its loss is
+	HeadSeq    moldcast.Seq  `json:"head_seq"`    // one past the highest stored message
 	Messages   uint64        `json:"messages"`
 	Holes      int           `json:"holes"`               // missing ranges, including OpenGaps
 	OpenGaps   int           `json:"open_gaps,omitempty"` // missing ranges that a capture still requests

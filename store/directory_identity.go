@@ -11,13 +11,16 @@ import (
 
 // The file archive.json has the ID of an archive, and the highest number that a journal has had. This file creates it for a
 // new archive, and replaces it if it is damaged or missing. Package identity calls newIdentity in both cases.
+//
+// A directory is an archive on a file system. A writer appends to numbered journals, which are later rewritten as segments.
+// d.journals and d.views have the journals and recordings that are loaded, and d.audit has the log of all changes.
 
 // newIdentity writes an identity with a new ID. A segment gets the number of its journal, so no number may be used twice. The
 // last number is therefore recovered from the journals, the segments and the audit log. Unless the archive is new, the loss
 // of the old file is logged as damage.
 func (d *directory) newIdentity() (identity.Identity, error) {
 	id := identity.New()
-	if _, err := d.Load(nil, FilesOnly); err != nil {
+	if _, err := d.Load(nil, FilesOnly); err != nil { // This loads all recordings, and does not compare them with the audit log.
 		return id, err
 	}
 	for _, j := range d.journals.all() {

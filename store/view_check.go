@@ -14,6 +14,10 @@ import (
 // This file reads a whole file of a recording to find damage, for a verification. An ordinary read checks only the blocks
 // that it needs, and may be answered from a cache. A check avoids the caches, and then corrects the View in both directions:
 // damaged messages become holes, and those of a restored file become readable again.
+//
+// A File is either a storedSegment, which is sealed, or a run, which is the recording's part of a journal that is not sealed yet.
+// The View is the recording as its readers see it. s.Ranges lists the messages that a segment should have, and st.ledger.Held
+// those that any file of the recording has intact.
 
 // Checked is what File.Check has found in a file.
 type Checked struct {
@@ -72,7 +76,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 			}
 		}
 	})
-	s.noteRead()
+	s.noteRead() // The known damage is now that of the present file.
 	return c, nil
 }
 

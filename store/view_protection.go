@@ -37,7 +37,8 @@ func (p Protection) Err() error {
 	return cmp.Or(p.Damaged, ErrOnHold)
 }
 
-// Protection returns what the last refresh has found. Only within Change is it certain.
+// Protection combines the recording's manifest (v.Sealed) with the audit log, as they were last read. Another process may place
+// a hold at any time, so the result is certain only within View.Change, which holds the lock.
 func (v *View) Protection() Protection {
 	s := v.Sealed()
 	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}

@@ -10,6 +10,10 @@ import (
 // This file notices when a writer cannot do its work: the disk is full, a write hangs, or somebody has deleted its files. The
 // goroutine that appends never touches the disk, so it would see none of that by itself. A capture polls Archive.Health for
 // its status and its alerts.
+//
+// A writer appends the packets of this process's recordings to a journal, and its sealer turns finished journals into segments.
+// The checks below leave their result in w.gate, which admits each appended message. Refuse stops the messages until there is
+// room again, and Fail stops them for good. Health.Err shows both.
 
 // Health says whether a writer stores and seals its messages. [Archive.Health] returns it.
 type Health struct {

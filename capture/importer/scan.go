@@ -29,8 +29,11 @@ func (scan fileScan) has(dst netip.AddrPort) bool {
 	return found
 }
 
-// scanFile adds each datagram of f to the Survey, and notes the times of f. Damage only ends the scan of this file, and the
-// second pass reports it.
+// scanFile adds each datagram of f to the Survey in s. Damage only ends the scan of this file, and the second pass reports it.
+//
+// It also leaves times in f for the second pass. firstTime is that of the first datagram of any kind, and began that of the
+// first message of a feed. days has the UTC midnights before its packets. f.period and f.lines are only reset here, because it
+// is not known yet which flows are feeds.
 func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan, error) {
 	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]capfile.Fault{}}
 	type destination struct {

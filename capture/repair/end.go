@@ -21,12 +21,20 @@ import (
 //
 // A source is paired if it is a recording from the list of another site, which was matched with ours beforehand. f.pair then
 // describes both recordings. "Loss" here means a doubt that packets were lost whose numbers nobody has seen.
+//
+// The filler completes one recording, which holds one take: one run of a sender's numbers. f.w writes that recording, f.held has
+// its stored messages, and f.src is the source in use. f.compare checks stored messages against the source, and adds the equal
+// ones to f.confirmed. This file leaves its result in the recording: f.w.Expect(n) says that the messages below n exist.
+//
+// A listing.Recording describes either side. Its Extent has the messages that should be stored, Held those that are, and From
+// and To are the times of its first and last packet. Declared returns its possible restarts between the messages of a range,
+// so the callers Widen a range by one message at each end to include its edges.
 
 // findEnd learns what follows the last known message. Blind requests to a venue's server cost quota, so they need a known
 // loss.
 func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
-	_, isFileLost := f.verified.Needs()
+	_, isFileLost := f.verified.Needs() // according to the verification before the repair
 	hasLoss := isFileLost || slices.ContainsFunc(v.Info().Doubts, isLoss)
 	if err := f.withdrawEarlyEnd(ctx); err != nil {
 		return err
@@ -92,7 +100,7 @@ func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
 	if f.isPaired() {
 		theirs := f.pair.theirs
 		mayHaveRestarted := !theirs.Declared(moldcast.Only(end).Widen()).Empty()
-		isOfSameTime := overlap(f.pair.ours, theirs) >= -skew
+		isOfSameTime := overlap(f.pair.ours, theirs) >= -skew // A negative overlap is a pause, and the two clocks may differ by skew.
 		return theirs.Extent.Next > end && isOfSameTime && (isNewest || !mayHaveRestarted)
 	}
 	if !isNewest {
@@ -192,7 +200,7 @@ func (f *filler) extendForwards(ctx context.Context) error {
 			return err
 		}
 		next := f.held.Bounds().Next
-		isBehind, err = f.sourceHas(ctx, next+(next-from))
+		isBehind, err = f.sourceHas(ctx, next+(next-from)) // This turn has fetched next-from messages.
 		if err != nil {
 			return err
 		}

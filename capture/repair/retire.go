@@ -26,6 +26,13 @@ import (
 //	2. the take that has a common message with its part
 //	3. a new recording for its part
 //	4. within a doubt: the take of its neighbour, or else a new recording
+//
+// A pairing has matched our recordings of a channel (s.ours) with those of another site (s.theirs), and has set the redundant
+// ones aside. A channelSync acts on that result (c.pairing), and writes to c.Archive.
+//
+// A listing.Recording describes a recording of either site. From and To are the times of its first and last packet. Held has its
+// stored messages, and Extent those that should be stored. Declared returns its doubts between the messages of a range. Its
+// witnesses say what each site has observed, such as heartbeats. The clocks of two sites may differ by skew.
 
 // partsOf cuts a redundant recording wherever its take may change: at its doubts, and where a take of the other site begins.
 // The parts become sources, because they may have messages that the other site lacks.
@@ -39,7 +46,7 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 		q, _ := span.SeqAt(redundant.View, 0, r.From) // our message when r began; the later comparison reports a read error
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
 		if beginsWithin && !hasOnlyJoined(redundant, r, q) {
-			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
+			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1}) // Like a doubt, it has the last message before the cut and the first after it.
 		}
 	}
 	for _, r := range cuts.Missing(redundant.Extent) {
@@ -102,6 +109,7 @@ func narrow(ctx context.Context, v *store.View, doubted moldcast.Range) moldcast
 	if open.Len() == 0 {
 		return moldcast.Range{}
 	}
+	// The range begins with the message before the first open boundary.
 	return moldcast.Range{First: open.Bounds().First - 1, Next: open.Bounds().Next}
 }
 
@@ -129,7 +137,7 @@ func partOf(redundant *listing.Recording, r moldcast.Range) *listing.Recording {
 	origin, _, _ := strings.Cut(originOf(redundant), listing.PartMark) // A part of a part keeps the origin, whose copies are limited.
 	part.CopyOf = fmt.Sprint(origin, listing.PartMark, part.Extent.First)
 	part.Site = store.ThisSite
-	part.Relayed = withoutUptimes(part.Witnesses())
+	part.Relayed = withoutUptimes(part.Witnesses()) // When a capture was running holds only for the whole take.
 	part.Witness = store.Witness{Site: store.ThisSite}
 	return &part
 }

@@ -49,7 +49,8 @@ func (p *Point) addBook(s *books.Stepper) {
 	p.Degraded = s.Book().Fault != ""
 }
 
-// beginPrices adds the book at the beginning of the period.
+// beginPrices adds the book at the beginning of the period. A walk reads the messages from w.From to w.To once, and w.stepper
+// applies each to the book of the symbol. The Points collect in w.Prices, and w.priceStep is the step of the last one.
 func (w *walk) beginPrices() {
 	w.Prices = []Point{newPoint(w.From)}
 	w.Prices[0].addBook(w.stepper)

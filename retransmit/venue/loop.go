@@ -75,7 +75,8 @@ func (l *Loop) sendRound(ctx context.Context) error {
 		return nil
 	}
 	v := present.view
-	sample, err := v.SampleAt(present.next-1, 1) // The newest message shows the version of the feed's schema.
+	// This reads the one message before the present position, because it shows the version of the feed's schema.
+	sample, err := v.SampleAt(present.next-1, 1)
 	if len(sample) == 0 {
 		return err
 	}
@@ -89,8 +90,9 @@ func (l *Loop) sendRound(ctx context.Context) error {
 		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(image.Next-1, 1)),
 	}
 	snapshots := round.Prices
-	// Orders has both kinds of books, which a handler of single orders needs to start. A handler of prices may fail on a book
-	// of orders, but it has no book of the placeholder. So here both kinds can share one group.
+	// round.Prices has the books of price levels. round.Orders adds empty books of single orders, which some handlers need to start,
+	// and on which a handler of prices may fail. But no handler keeps a book for the placeholder, so without a schema the group
+	// Snapshots can carry both kinds.
 	if v == l.schemaless {
 		snapshots = round.Orders
 	}

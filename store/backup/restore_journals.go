@@ -19,6 +19,10 @@ import (
 // This file restores journals, which hold the newest messages until they are sealed into segments. Only backups have them, and
 // each has a journal as long as it was at that time. If the restored audit log has not sealed a journal, its longest copy is
 // restored. If it has, an old copy may still save messages whose segments no source has.
+//
+// A restoration builds a new archive, r.to, from several sources. r.log is the restored audit log, which says which journals
+// were sealed. A segment has the number of its journal, so r.lastJournal tracks the highest number in use, and the new archive
+// continues above it. What cannot be restored becomes a fault in r.report. A restoredRecording is that state for one recording.
 
 // A journalCopy is a journal of a backup.
 type journalCopy struct {
@@ -84,7 +88,7 @@ func (r *restoredRecording) blocksItsJournal(ctx context.Context, c segmentCopy)
 	if isOfOtherJournal := c.Info.Journal != header.Magic; isOfOtherJournal {
 		return true
 	}
-	sum, _, _ := fileOf(c.source.dir, r.ref.File(disk.SegmentName(number))).hash(ctx, math.MaxInt64)
+	sum, _, _ := fileOf(c.source.dir, r.ref.File(disk.SegmentName(number))).hash(ctx, math.MaxInt64) // of the whole file
 	isDamaged, isUploaded := sum != c.Info.SHA256, c.Upload.URL != ""
 	return isDamaged && !isUploaded // The number of an uploaded segment must not be used again.
 }

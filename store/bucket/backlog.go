@@ -7,7 +7,8 @@ import (
 )
 
 // This file tells status and monitoring how far the uploads of a node lag behind. It only reads memory, so it also answers
-// while the bucket is down.
+// while the bucket is down. The uploader copies the sealed segments of an archive to the bucket. u.started says that it runs in
+// the background, and u.lastFailure has the error of its last attempt, or nil.
 
 // Backlog describes the sealed segments that the bucket does not hold yet.
 type Backlog struct {

@@ -23,6 +23,8 @@ import (
 //
 // Each listing builds the parts anew. check.go compares each with the audit log of its node, and join.go decides which of them
 // form one recording. This file has what they need to know about a part, and turns joined parts into the files of a View.
+//
+// "The store" is the object store, such as S3. A segment is a sealed file of messages, and a View is a recording as readers see it.
 type part struct {
 	node, dir string
 	ref       store.Ref          // with the take number of that node
@@ -43,8 +45,9 @@ type listedSegment struct {
 	versions []s3.Object // oldest first; none if it is missing or pruned
 }
 
-// findObjects completes a part after its comparison. confirmed is the time at which the store received
-// the first audit entry about its upload, or 0. That time remains if the seals are lost or uploaded again.
+// findObjects fills p.segments and p.stored from l, which has the versions of each key, oldest first. confirmed
+// is the time at which the store received the first audit entry about the upload of the part, or 0. That time remains if
+// the seals are lost or uploaded again.
 func (p *part) findObjects(l listing, seals map[s3.Object]*sealObject, confirmed int64) {
 	p.stored = cmp.Or(confirmed, math.MaxInt64) // Without any time, the part ranks last.
 	for _, s := range p.Segments {

@@ -18,6 +18,10 @@ import (
 //
 // A subject is the channel and date that is judged. A take is one of its recordings, and a part is the judge's result for one
 // take. A hole is a range of missing messages, and is excused if the user chose not to record it.
+//
+// A factReader holds the loaded recordings (r.all, r.channels), and this file leaves its result in s.day of the subject. In a
+// part, DateSeqs are the messages that may have been sent on the date, and HoursSeqs those within the trading hours. HasStart
+// and HasEnd say that a packet, or a confirmed change of take, proves that side of the hours.
 
 // Day is the result for one channel on one date. If a feed is divided into units, each counts as a channel.
 type Day struct {
@@ -147,7 +151,7 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 // addPart adds the judged part of one recording to s.day. It counts each missing message by why it is missing, and by whether
 // it lies within the hours.
 func (r *factReader) addPart(s *subject, v *store.View, part judge.Part) {
-	d, all := &s.day, ledger.Onward(1)
+	d, all := &s.day, ledger.Onward(1) // all sequence numbers
 	s.scopes = append(s.scopes, takeScope{v.Ref(), part.Scope})
 	recording := s.recordingOf(v, r.summaryOf(v), part)
 	inside := countLost(part.Holes, part.HoursSeqs)

@@ -110,7 +110,8 @@ func newReport() Report {
 	return Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}}
 }
 
-// verifier is one verification.
+// A verifier is one verification. Its method run reads the signed statements into chain. Then checkRecording (recording.go)
+// reads each recording, and adds it to report. Last, run adds the faults that belong to no recording.
 type verifier struct {
 	archive *store.Archive
 	chain   *statement.Chain

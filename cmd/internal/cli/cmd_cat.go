@@ -62,6 +62,7 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	}
 	c.Symbols = symbols
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
+	// This opens the archive. If the arguments are capture files, it imports them into a temporary one.
 	err = c.withSource(ctx, sourceNames{names: args, needed: args}, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
 	switch {
 	case errors.Is(err, syscall.EPIPE):
@@ -69,15 +70,15 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	case err != nil:
 		return err
 	}
-	return c.checkFiles()
+	return c.checkFiles() // It fails if such a capture file was cut or damaged.
 }
 
 func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
 	c.output = inspect.NewCat(a, c.stdout.w)
 	c.seen = map[store.Ref]bool{}
 	c.Follow = c.Follow && c.beginFollowing(a, names)
-	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
-	isEarly := c.Follow && errors.Is(err, store.ErrNotFound) // The recording may still begin.
+	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart) // Apart: each whole recording resolves 09:30 or +5s for itself.
+	isEarly := c.Follow && errors.Is(err, store.ErrNotFound)      // The recording may still begin.
 	if err != nil && !isEarly {
 		return err
 	}
@@ -139,7 +140,7 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 		cfg.Since = since
 	}
 	if s.Seqs.Next >= s.Head { // The range may end in the future.
-		cfg.Range.Next = c.numbers().Next
+		cfg.Range.Next = c.numbers().Next // Only --to-seq limits the numbers.
 		cfg.Until = until
 	}
 	return nil

@@ -29,6 +29,9 @@ import (
 // type of message, or trades, quotes and the like from the order books. Each span, the selected part of one recording,
 // becomes one part of the table. Spans that lack the symbol or the time are left out, and c.omissions keeps track
 // of them. A table selects by one of two clocks: the arrival of a packet, or the venue's time in its messages.
+//
+// An exportCommand has the flags, and o is one output file with its spans. For the closing notes of the command, this file
+// updates c.degraded, and c.unknown, which has the names of --symbol that no table has had so far.
 
 func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 	cfg := export.TableConfig{

@@ -10,6 +10,7 @@ import (
 
 // With a configuration file, capture and retransmit read it again at SIGHUP. This file receives the signal and loads the
 // file; package node applies it. A wrong file is reported, and the node continues with the earlier one.
+// An env is the state that all commands share. e.load reads the file, and e.use makes the result e.cfg and adjusts the log to it.
 
 // reloadOnHangup makes SIGHUP reload the configuration instead of stopping the command, also under nohup. The channel buffers
 // one signal, so any number of them during a reload cause one more reload.

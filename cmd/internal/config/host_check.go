@@ -27,6 +27,7 @@ import (
 // that are affected, because recording matters more, and what is missing may appear later.
 
 // hostFaults collects what the host lacks. It lists each cause once, however many channels it affects.
+// The checker embeds the Config, so h.Channels, h.URL and the like are the user's settings.
 type hostFaults struct {
 	checker
 	found Faults
@@ -138,7 +139,7 @@ func (h *hostFaults) checkServerFiles() {
 	_, err := retransmit.ServerTLS(h.RecoveryTLSCert, h.RecoveryTLSKey)
 	h.passes("recovery_tls_cert", err)
 	if h.RecoveryUsers != "" {
-		_, err := retransmit.ReadUsers(h.RecoveryUsers, nil)
+		_, err := retransmit.ReadUsers(h.RecoveryUsers, nil) // Nobody logs in here, so it needs no log.
 		h.passes("recovery_users", err)
 	}
 	for _, s := range h.Services() {

@@ -19,6 +19,9 @@ import (
 
 // Server is the node of "moldtape retransmit". It records nothing, and serves an archive that another process may write.
 // With the key relay, it instead passes on the live books of another node.
+//
+// The embedded node runs parts, which are servers and background jobs. The Server only decides which parts there are (plan).
+// The node opens them, retries those that fail, and applies reloads. A catalog selects the recordings that a server offers.
 type Server struct {
 	*node
 	selection Selection
@@ -82,6 +85,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 		return nil, err
 	}
 	s := n.selection
+	// keys are the settings of the servers at the top level of the configuration, and shared is what those servers offer.
 	keys, catalog := c.Shared(), n.catalogOf(s.Channels...)
 	keys.Feed = cmp.Or(s.Feed, keys.Feed)
 	shared := n.offerOf(keys, catalog, s.Session)
@@ -123,7 +127,9 @@ func (n *Server) checkSelection(keys config.Services, catalog *retransmit.Catalo
 	case !keys.IsSet() || len(s.Channels) != 1:
 		return usagef("--feed and snapshots need exactly one --channel NAME, with --listen ADDR, --snapshot-listen ADDR or --snapshot-group G:P")
 	}
-	if s.Session != "" { // These servers cannot load a recording when it is requested.
+	// These servers cannot load a recording when it is requested, so the whole channel is loaded now. OwnLines checks it against
+	// only its own lines of the audit log.
+	if s.Session != "" {
 		if _, err := n.Archive.Load(store.Query{Channel: s.Channels[0], Check: store.OwnLines}); err != nil {
 			return err
 		}

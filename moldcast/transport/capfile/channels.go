@@ -15,7 +15,8 @@ import (
 // a known feed, and a channel is the streams that carry the same messages.
 //
 // A whole day of messages does not fit into memory. So the Survey keeps a sample of hashes for each session of each flow,
-// and Survey.Channels compares those after the file has been read. The samples of a stream f are f.best.sessions.
+// and Survey.Channels compares those after the file has been read. The samples of a stream f are f.best.sessions,
+// keyed by session name and unit. s.order lists all flows of a Survey.
 //
 // A retransmission group (Flow.Resends) is a stream on which the venue only repeats messages on request. A dated feed has
 // no session names, so its sessions are told apart by their unit, the venue's number for one series of sequence numbers.
@@ -33,7 +34,7 @@ type sample struct {
 	hashes        map[moldcast.Seq]timedHash // of the first message with each number
 	occurrences   map[messageID]occurrence   // where those messages first appeared, and also later ones that reuse their numbers
 	messages      uint64                     // counts all messages, sampled or not
-	runs          []run                      // the stretches of consecutive numbers, which complements compares
+	runs          []run                      // the stretches of consecutive numbers, which show whether two flows are Complementary
 	packetKinds
 }
 
@@ -46,7 +47,8 @@ type timedHash struct {
 func (s *sample) add(p *moldcast.Packet, seen occurrence) bool {
 	r := p.Range()
 	s.bounds = moldcast.Range{First: moldcast.MinNonZero(s.bounds.First, r.First), Next: max(s.bounds.Next, r.Next)}
-	beforeMultiple := (r.First - 1) | (s.stride - 1) // one less than the first multiple of stride from r.First on
+	// This is one less than the first multiple of stride from r.First on: 15 for a First of 13 to 16, and a stride of 4.
+	beforeMultiple := (r.First - 1) | (s.stride - 1)
 	if beforeMultiple >= r.Next-1 {
 		return false // The packet ends before the next multiple.
 	}
@@ -70,6 +72,7 @@ func (s *sample) keep(m messageID, seen occurrence) {
 	}
 	if len(s.occurrences) < maxOccurrences {
 		first := cmp.Or(s.occurrences[m], seen)
+		// A message that comes again later than a line can lag, like daily reference data, is useless for comparing clocks.
 		first.isRepeated = apart(first.at, seen.at) > maxClockError
 		s.occurrences[m] = first
 	}

@@ -212,8 +212,9 @@ func (s *Conn) readAddresses() (sender, group netip.AddrPort, err error) {
 		udp := from.(*unix.SockaddrInet4)
 		return netip.AddrPortFrom(netip.AddrFrom4(udp.Addr), uint16(udp.Port)), s.local, nil
 	}
-	ipHeaderSize := ip[0] & 15 * 4
+	ipHeaderSize := ip[0] & 15 * 4 // The low four bits count words of 4 bytes.
 	ports := ip[ipHeaderSize:]
+	// The IP header has the source address at 12, and the destination at 16. The UDP header begins with their two ports.
 	sender = netip.AddrPortFrom(netip.AddrFrom4([4]byte(ip[12:])), binary.BigEndian.Uint16(ports))
 	group = netip.AddrPortFrom(netip.AddrFrom4([4]byte(ip[16:])), binary.BigEndian.Uint16(ports[2:]))
 	return sender, group, nil

@@ -16,6 +16,10 @@ import (
 //
 // Each book still gets its messages in order. A message that changes all books flushes the queue first. Apply is the plain
 // way, which changes the book at once.
+//
+// Books holds the order books of one feed. Its method route applies at once what a message means for all books, describes that
+// in bs.event, and returns the one book that is left to change, or nil. An Event tells the caller what a message has changed.
+// Before, Watch and Flushed are the caller's callbacks. maxOrders bounds the open orders of all books together.
 
 // MaxQueued is the most messages of one Flush.
 const MaxQueued = 1 << 19

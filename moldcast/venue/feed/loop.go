@@ -72,6 +72,9 @@ func littleIs(offset, width int, values ...uint64) condition {
 
 // loopSignsOf has the venues that send snapshots to a group. HKEX and Euronext mark only the end of a round,
 // and their numbers are unique, so their loops are ordinary recordings.
+//
+// In each littleIs, the first two numbers are the offset and the width of a field in the datagram. The others are the venue's
+// own codes for its templates, types or flags.
 var loopSignsOf = map[string]*loopSigns{
 	// The templates below 45 are those before version 9.
 	CMEName: {

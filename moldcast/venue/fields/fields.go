@@ -50,7 +50,7 @@ type Protocol struct {
 	schemas []*Schema
 }
 
-// A message is a row of a table. Its fields follow the type without padding.
+// A message describes one type of message in the table of a protocol, such as itch.go. Its fields follow the type without padding.
 type message struct {
 	code   byte
 	name   string
@@ -112,7 +112,7 @@ func newProtocol(p Protocol, header []field, table []message) *Protocol {
 	return &p
 }
 
-// compile gives each field of a message its offset.
+// compile gives each field of a message its offset. The result is a layout, which has a slot for each value that is shown.
 func (p *Protocol) compile(m message) *layout {
 	l := &layout{name: m.name, code: uint64(m.code), size: p.typeAt + p.typeSize}
 	for _, f := range m.fields {

@@ -94,6 +94,9 @@ func (t *Table) addColumns(l *layout, path string) {
 
 // Rows calls visit for each row of the message that the table's Selector is visiting. A row has a
 // value for each column, and is valid only during the call. A message that is not decoded has no row.
+//
+// The Selector has already decoded m into a tree of entries, each a layout with its bytes. The root is the message itself, and
+// the contents of an entry are its repeating groups.
 func (t *Table) Rows(m *Message, visit func(row []Value)) {
 	d := &t.selector.decoded
 	if d.problem != "" {

@@ -102,7 +102,7 @@ func openUpstream(upstream *Upstream) opener {
 			return nil, fmt.Errorf("upstream: %.300v", err)
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		r := &relay{frames: make(chan *Frame, maxUnanswered)}
+		r := &relay{frames: make(chan *Frame, maxUnanswered)} // as many frames as a node sends beyond the last pong
 		go func() {
 			r.err = fmt.Errorf("upstream: %.300v", r.read(ctx, conn)) // An error of JSON can repeat a huge value.
 			close(r.frames)
@@ -152,6 +152,8 @@ func (r *relay) poll(h *hub) error {
 	return nil
 }
 
+// apply enters the books and trades of a frame into the hub. h.touch returns the topic of a symbol, and marks it for the clients
+// in this tick. h.listed has all topics so far.
 func (r *relay) apply(h *hub, f *Frame) error {
 	for _, u := range f.Books {
 		t := h.touch(u.Symbol)

@@ -17,6 +17,10 @@ import (
 // describe the columns, and a pool, for bytes that zstd compresses together.
 //
 // The block includes the shapes and the rules, so the Decoder reverses these steps without the Plan.
+//
+// The body of a message is what follows its length and first byte. Bodies are subtracted in words of 8 bytes, and the matrix
+// transposes them. The Builder writes to b.out. The Decoder reads from d.in, which keeps the first failure in its field err, so
+// that the single reads return no error.
 
 // writeMessages writes the shapes, the group of each message, the rows,
 // and the columns of each group.
@@ -108,7 +112,7 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 		g.height = bytes.Count(d.groupOf, []byte{byte(i + 1)}) // Groups are numbered from 1, because 0 is asRow.
 		size += g.height * (bodyOffset + g.width())
 		messages += g.height
-		words += wholeWords(g.height) * g.words()
+		words += wholeWords(g.height) * g.words() // The matrix rounds the number of rows up to a multiple of 8.
 	}
 	if size != h.size || messages != h.messages {
 		r.fail("it has %d messages in %d bytes, but declares %d in %d", messages, size, h.messages, h.size)

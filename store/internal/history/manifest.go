@@ -18,6 +18,9 @@ import (
 
 // This file has the manifest of a recording: the log in its folder that lists its segments, with their uploads and removals,
 // and its hold and snapshots. A reader learns all about a recording from it without opening a segment.
+//
+// A segment is an immutable file of messages, and a hold forbids deleting the recording. Each line has the hash of the line
+// before. Follow reads the new lines, and its Chain keeps the offset and the breaks: the places where a line is damaged or missing.
 
 // Entry is one line of a manifest. Exactly one member besides Time is set.
 type Entry struct {

@@ -13,8 +13,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// Check reports whether a record with a right checksum is also valid in a journal, and decodes its notes. An invalid one was
-// written by a later version, or by a faulty program.
+// Check reports whether a record with a right checksum is also valid in a journal, and decodes its notes. Notes are
+// what is stored besides packets, such as the reasons for holes. An invalid record was written by a later version, or by a
+// faulty program.
 func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:

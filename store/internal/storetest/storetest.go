@@ -252,6 +252,7 @@ func Virtual(t *testing.T, d *Disk, test func(*testing.T, *store.Archive, *store
 func PruneOldest(a *store.Archive) retention.Report {
 	const dryRun, forReal = true, false
 	size := Must(retention.Prune(Ctx, a, retention.Rules{}, dryRun, "test")).BytesBefore
+	// A negative Keep sets no limit of age.
 	return Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(size) - 1}, forReal, "test"))
 }
 

@@ -64,6 +64,7 @@ func (f *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.TakeWrite
 	rp.take = merge.NewTake(f.channel, name, rec, rp)
 	gaps := f.channel.Gap
 	proofs := gap.Config{Sources: gaps.Sources, Threshold: gaps.Threshold, Pace: gaps.Pace, Seed: gaps.Seed, OldestFirst: true, Boundaries: true}
+	// The proofs are requested and retried like gaps, in a schedule of their own. Its counters are discarded.
 	rp.proofs = gap.New(proofs, prover{rp}, new(gap.Counters))
 	f.repairers = append(f.repairers, rp)
 	return rp.take

@@ -16,6 +16,13 @@ import (
 // discontinuity is a place where the sender may have restarted. It is always recorded before the messages behind it, so
 // that a crash cannot leave those messages looking trustworthy. A Sender is one address on one line, and a line is one of
 // the redundant copies of the feed.
+//
+// A Take is the open recording of one run of a sender's numbers. Each number from t.First up to t.HighWaterMark is either stored
+// through t.Writer, or listed in t.Gaps, from where it is requested. t.Discontinuities lists the possible restarts, and
+// t.Continuity decides when one opens or is ruled out. t.channel has the settings, the counters and the current time.
+//
+// A Sender has its own position in the take. snd.high is one past its highest message, and snd.reached also counts its heartbeats.
+// snd.newest and snd.passed are the first numbers of its last packet and of the one before.
 
 // Accept stores the new messages of a packet that the router has assigned to t. It returns false if the packet does not
 // continue the take, because it has no number or contradicts stored messages.
@@ -25,7 +32,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		return false
 	}
 	ch := t.channel
-	ch.File = p.File
+	ch.File = p.File // An import reads this to learn from which file the stored packet is.
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.Head {
 		same, different = t.Writer.CompareRecent(p.First, p.Msgs)
@@ -71,9 +78,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	if p.Last && p.Range().Next >= t.Head { // Its last message ends the session.
 		t.acceptControl(snd, p.control(moldcast.End, p.Range().Next, nil))
 	}
-	t.noteSender(snd, stored > 0)
-	t.measure(p, stored)
-	if t.Gaps.Settling() { // Some messages are missing, but may only be out of order.
+	t.noteSender(snd, stored > 0) // It may become the address that gets our requests.
+	t.measure(p, stored)          // for the statistics of the line
+	if t.Gaps.Settling() {        // Some messages are missing, but may only be out of order.
 		t.settle()
 	}
 	return true
@@ -120,7 +127,7 @@ func (t *Take) checkContinuity(snd *Sender, p *Packet, onLine *continuity.Packet
 	}
 	t.noteSeqRegression(snd, p, equal)
 	if mayHaveRestarted := t.Continuity.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
-		t.Distrust()
+		t.Distrust() // Each source of repairs must now repeat a stored message before it is trusted again.
 	}
 }
 
@@ -256,6 +263,7 @@ func (t *Take) StoreRefused() {
 // when they were sent, so moldcast.Hole.Place gives them times that fit between their stored neighbours.
 func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	hole := t.Gaps.Hole(p.First)
+	// A skew is how far the clock of a card or a switch, whose times are stored, is ahead of the host's.
 	p.Skew = hole.Skew
 	p.Arrival += hole.Skew
 	hole = hole.WithSkew(0)

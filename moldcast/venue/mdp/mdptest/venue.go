@@ -104,7 +104,12 @@ func pack(values ...any) (b []byte) {
 	return b
 }
 
-// message puts the header of schema 1, version 13 before the fixed fields and the repeating groups.
+// message puts the header of schema 1, version 13 before the fixed fields and the repeating groups. The header has
+// 10 bytes: the size of the message, that of the fixed fields (block), the template, the schema and the version.
+//
+// The callers build their fields by hand, at the offsets of schema.xml. A group begins with the size of an entry (2 bytes) and the
+// number of entries (1 byte). So {32, 0, 0} is an empty group with entries of 32 bytes. [8]byte{24} is an empty group of orders,
+// which has a longer header.
 func message(template uint16, block, groups []byte) []byte {
 	return pack([]uint16{uint16(10 + len(block) + len(groups)), uint16(len(block)), template, 1, 13}, block, groups)
 }

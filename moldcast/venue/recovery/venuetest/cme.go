@@ -17,6 +17,9 @@ const (
 // CME imitates the TCP replay service of one MDP 3.0 channel, for the tests of our client. A client sends FIX messages,
 // whose tag 35 is the type: a Logon (A), one request (V) and a Logout (5). Whatever breaks CME's rules is noted in
 // Violations. It skips the packets that it lacks.
+//
+// The embedded Venue has the stored packets, the faults that a test has set, and the log of events. CME has only one series of
+// numbers, which is c.unit(0). Its method unwrap extends a 32-bit number from the wire to 64 bits. A link is one connection.
 type CME struct {
 	Venue
 	User, Password string
@@ -96,6 +99,7 @@ func (c *CME) read(l *link, want string) map[string]string {
 	return nil
 }
 
+// login checks the user (tag 553) and the password (tag 554).
 func (c *CME) login(l *link, fields map[string]string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,7 +127,7 @@ func (c *CME) replay(l *link, fields map[string]string) {
 		return
 	}
 	s := c.unit(0)
-	held, _ := c.pack(0, s.unwrap(uint32(first)), count, packing{messages: 1})
+	held, _ := c.pack(0, s.unwrap(uint32(first)), count, packing{messages: 1}) // one piece for each stored packet of the range
 	switch {
 	case c.ignoresRequests(): // It sends nothing.
 	case fields["1180"] != strconv.Itoa(c.Channel):
@@ -151,7 +155,8 @@ func (c *CME) logout(l *link, reason string) {
 	l.write(c.admin(2, cmeLogout, text))
 }
 
-// admin returns the frame of a Logon or Logout.
+// admin returns the frame of a Logon or Logout. Its packet has the number and the time, and then one message, whose header of 10
+// bytes is the five fields below.
 func (c *CME) admin(number uint32, template int, body []byte) []byte {
 	schema, version := 1, 13
 	if !c.CoreSchema {
