@@ -45,6 +45,7 @@ type item struct {
 //	 │ missing, if any │ rest │ unread pieces of src │
 //
 // The read-ahead goroutine owns the tracks. native.go has the methods for other feeds than MoldUDP64.
+// The embedded Stream is the caller's description of what to play: its Range of messages, and how to open the recording.
 type track struct {
 	*Stream
 	index      int

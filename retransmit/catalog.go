@@ -28,8 +28,8 @@ import (
 // recordings. A line copy is a raw recording of only line A or B, which is kept beside the channel's repaired recording.
 // A store.View is an open recording.
 //
-// Catalog implements Sessions and Recordings, and it is safe for concurrent use. It lists the recordings that a Follower
-// has loaded, and loads older ones when a client names them.
+// Catalog implements Sessions and Recordings, and it is safe for concurrent use. It lists the recordings that are in memory
+// (Archive.Resident), where a Follower loads them in the background. It loads older ones when a client names them.
 type Catalog struct {
 	// Channels returns the channels that are served; an empty list means all. Captured returns the channels that this process
 	// captures. A node whose channels can change replaces both functions before it uses the Catalog. They must not block.
@@ -113,7 +113,7 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
 		return c.listed(ref)
 	}
-	// In a Query, the end 0 would mean no limit.
+	// The end is at least 1, because 0 would mean no limit. OwnLines saves reading the whole audit log.
 	period := store.Query{From: max(t.From, t.To-longestTake), To: max(t.To, 1), Check: store.OwnLines}
 	_, _ = c.archive.Load(period) // It loads more candidates. If the archive cannot be read, the Follower logs that.
 	isNamedByDate := framing.IsDated(t.Feed)

@@ -22,7 +22,8 @@ func (a *Archive) Hold(r Ref, reason, by string) error {
 	if !a.views.view(r).Activity().Redundant {
 		return nil
 	}
-	if _, err := a.Load(Query{Channel: r.Channel, Check: OwnLines}); err != nil { // This loads the recordings that have replaced it.
+	// Load the channel, which has those recordings. OwnLines checks them against only their own lines of the audit log.
+	if _, err := a.Load(Query{Channel: r.Channel, Check: OwnLines}); err != nil {
 		return err
 	}
 	return a.PlaceDueHolds(a.views.Views())
@@ -50,7 +51,7 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 	if err := checkReason(e.Reason); err != nil {
 		return err
 	}
-	v, err := a.LoadOne(r, FilesOnly)
+	v, err := a.LoadOne(r, FilesOnly) // This finds the recording without reading the audit log.
 	if err != nil {
 		return err
 	}

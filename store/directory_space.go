@@ -11,6 +11,9 @@ import (
 
 // This file measures the free space of a directory, and makes sure that cache files (package cache) use only space that no
 // message needs. They can be computed again, so they are deleted before a capture has to refuse a message.
+//
+// A directory is an archive on a file system. Its reserve is Options.MinFree, the space that must stay free; d.tuned has the
+// current value. Each check leaves the free bytes that it has measured in d.free.
 
 // These limits apply to the headroom: the free space above the reserve and its margin, in multiples of the default reserve (at
 // most 1 GiB). Cache files are deleted below the first limit, and may be stored above the second. Between the two nothing is

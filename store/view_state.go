@@ -27,6 +27,9 @@ const (
 //	a repair stores 400..499 in journal 9       Held is 1..1000, and locate prefers the new copy
 //
 // So whoever loses a copy calls recount, which looks for the others.
+//
+// A journal is the file to which a writer appends, and sealing compresses it into immutable segments. The embedded Sealed lists
+// those segments, and its field places finds their ranges by sequence number. Each segment has its own set of damaged messages.
 type viewState struct {
 	*Sealed
 	runs             []*run               // each is its part of one unsealed journal; the slice is replaced, never changed

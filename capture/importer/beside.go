@@ -18,6 +18,9 @@ import (
 // This file handles the import of a session that a running capture is writing. A recording has only one writer. So the packets
 // of that session go to a temporary archive. At the end, that archive is the source of a repair, which passes the difference
 // to the capture through its socket.
+//
+// The importer (im) runs one import into im.archive, and collects results and faults in im.report. It has a channel for each feed,
+// and a take for each recording that it has opened. channel.captured maps each diverted session to the capture's recording.
 
 // ErrTakenOver means that a capture has started, and needs a recording of the import. Importing the files again adds the rest.
 var ErrTakenOver = errors.New("a capture has taken the recording over; run the import again")
@@ -81,7 +84,8 @@ func (t *take) repairLiveRecording(ctx context.Context) {
 		return list, err
 	}
 	s := repair.NewSync(im.archive, im.By, im.Log)
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // The repair also works without trading hours.
+	// OwnLines reads the trading hours without the rest of the audit log. After an error, the repair works without them.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines)
 	if err := s.Channel(ctx, site, calendars, t.channel.name, theirs.Times); err != nil {
 		im.report.faultf("", "%v: %v", t.Ref(), err)
 	} else if len(s.Results) == 0 {

@@ -20,6 +20,9 @@ import (
 //
 // In the real archive, the mix has already attracted packets of both takes. So the files are imported again into a temporary
 // archive, where only their own packets decide. That is then the source of a repair, which does the split.
+//
+// The importer runs one import: im.takes are the recordings that it has opened, and im.report is its result. A take knows the
+// messages that it had before the import (heldBefore), and how many faults of the report are conflicts with it (refusals).
 
 // mayBeMixed reports whether t is older than the import, and the files have another take of its session at the same time.
 func (t *take) mayBeMixed() bool {
@@ -50,7 +53,7 @@ func (im *importer) splitMixed(ctx context.Context) error {
 	}
 	defer again.removeTemporary()
 	again.archive = again.temporary
-	err := again.secondPass(ctx)
+	err := again.secondPass(ctx) // This stores the packets. The first pass, which finds the channels, is not repeated.
 	for _, t := range again.takes {
 		err = errors.Join(err, t.finish())
 	}
@@ -63,7 +66,8 @@ func (im *importer) splitMixed(ctx context.Context) error {
 		paths = append(paths, f.path())
 	}
 	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
-	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines) // The repair also works without trading hours.
+	// OwnLines reads the trading hours without the rest of the audit log. After an error, the repair works without them.
+	calendars, _ := im.archive.Calendars(im.archive.Now(), store.OwnLines)
 	for _, t := range mixed {
 		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
 	}

@@ -1,4 +1,5 @@
-// Package remote lets a repair write a recording that a capture has open. It also asks a capture for a seal.
+// Package remote lets a repair write a recording that a capture has open. It also asks a capture to seal its journal,
+// which compresses it into segments.
 //
 // A recording has one writer. So the repair fetches and judges the messages in its own process,
 // with its own sources and permissions, and passes only its changes to the capture. Each channel has a

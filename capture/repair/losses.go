@@ -19,6 +19,10 @@ import (
 // This file keeps such losses. Holes between messages need no care, because the new recordings have them too. A lost beginning
 // becomes a hole of its take. A lost end that no take accounts for gets a recording that consists only of the hole,
 // called a kept end.
+//
+// A channelSync runs the repair of one channel, and its pairing has sorted our recordings into takes (ours) and redundant ones.
+// A listing.Recording describes one: From and To are the times of its first and last packet, and Extent has the numbers that it
+// should hold. A doubt is a stored note that the sender may have restarted within a range.
 
 // A lostEnd says that some take has reached a number, although its last messages were not stored.
 type lostEnd struct {
@@ -35,8 +39,8 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		return []lostEnd{{next: r.Extent.Next, Times: r.Times}}
 	}
 	since := r.From
-	// Such a doubt marks a hole that a source has filled without any comparison. The first one may cover only the messages
-	// before our capture started, which are no loss, unless a full disk has refused them.
+	// A doubt with the reason Replaced marks a hole that a source has filled without any comparison. The first one may cover
+	// only the messages before our capture started, which are no loss, unless a full disk has refused them.
 	for i, d := range filter(r.View.Info().Doubts, isReplaced) {
 		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
@@ -49,7 +53,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 	endsWithHole := next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First)
 	if endsWithHole {
 		showsNext := func(seen store.Observation) bool { return seen.Next >= next }
-		isCopy := r.CopyOf != ""
+		isCopy := r.CopyOf != "" // A repair has created it from the list of a source.
 		hadFullDisk := listing.RefusedTime(r.View) != 0
 		isUntimed := isCopy && !hadFullDisk && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
 		ends = append(ends, lostEnd{next: next, Times: store.Times{From: r.To, To: r.To}, isUntimed: isUntimed})
@@ -101,7 +105,7 @@ func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recordi
 			continue
 		}
 		err := withWriter(ctx, c.Dial, take.View, func(_ context.Context, w writer) error {
-			w.Start(redundant.Extent.First)
+			w.Start(redundant.Extent.First) // The numbers from there up to its first message become a hole.
 			return nil
 		})
 		if err != nil {

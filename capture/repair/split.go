@@ -23,7 +23,9 @@ import (
 //     theirs.
 //   - Our unsequenced packets, which have no number and so cannot be requested. They are copied into the take of their time.
 //
-// This file keeps both.
+// This file keeps both. It adds methods to three types. A pairing has compared our recordings with theirs: compared has each
+// pair, and redundant those of ours that must be replaced. A filler writes one new recording, and takes our packets from its
+// pair.originals. A channelSync runs the repair of one channel.
 
 // An original is a redundant recording that may have our own packets of one of their takes.
 type original struct {
@@ -133,7 +135,8 @@ func (s *pairing) hidesOurTimes(ctx context.Context, r *listing.Recording) bool 
 	})
 }
 
-// takesBeside returns our recordings that may replace a redundant one.
+// takesBeside returns our recordings that may replace a redundant one: those of its session that overlap it in time, or are less
+// than newDay apart from it (a negative overlap is a pause). After a longer pause, the session name counts as reused.
 func (s *pairing) takesBeside(redundant *listing.Recording) []*listing.Recording {
 	return filter(s.ours, func(r *listing.Recording) bool {
 		return haveOneSession(r, redundant) && overlap(r, redundant) > -newDay

@@ -26,6 +26,9 @@ import (
 // a peer how far the session has come.
 //
 // All of it runs on its own goroutine, and reaches the state of the Listener only through Receiver.Do.
+// That state is mainly l.take, which buffers the messages of the sender's current run and passes them to the application in order.
+// Nothing below l.take.next is requested any more. The arbiter merges the lines and requests the gaps, and l.fail ends the
+// Listener with an error, unless that is nil.
 
 const (
 	snapshotTries = 20
@@ -161,7 +164,7 @@ func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 	if d.first < d.next { // An earlier try has had a snapshot, and has stopped the requests for the messages below it.
 		l.fail(errors.New("the recovery servers no longer have a snapshot"))
 	}
-	d.advance(moldcast.Range{Next: d.first})
+	d.advance(moldcast.Range{Next: d.first}) // All below first counts as done, so the buffered messages from there on are delivered.
 	l.forgetDelivered()
 }
 

@@ -14,7 +14,7 @@ type Message struct {
 	Seq     moldcast.Seq
 	Time    moldcast.Stamp // by Recording.Clock; for a hole or a wrong time, the latest time before it
 	Venue   moldcast.Stamp // like Time, but always by the venue's clock
-	Arrival moldcast.Stamp
+	Arrival moldcast.Stamp // when its packet was received; 0 for a hole
 	Hole    *moldcast.Hole // nil for a message
 }
 
@@ -39,8 +39,8 @@ type Reader struct {
 
 	rec        *Recording
 	began      Checkpoint // where the Reader has started
-	ahead      lookahead
-	next       Message // Its Seq is always valid, and the rest only if peeked is set.
+	ahead      lookahead  // the decoded messages from next on, in a ring whose oldest index is first, and the holes among them
+	next       Message    // Its Seq is always valid, and the rest only if peeked is set.
 	peeked     bool
 	isInPacket bool   // Some parts of the CME packet next.Seq are applied, and others are not yet.
 	missing    uint64 // messages below next.Seq that were not applied
@@ -219,8 +219,8 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 		e := r.ahead.at(r.ahead.first)
 		own := r.by.Of(e)
 		inRange := e.Seq < end && own < before
-		isSteady := e.Time >= r.venue && own >= r.Clock && own-r.Clock <= maxJump
-		mayBeAwaited := r.maxWait > 0 && e.Arrival > own // It arrived late, so arrivalTime must decide when it counts.
+		isSteady := e.Time >= r.venue && own >= r.Clock && own-r.Clock <= maxJump // Otherwise Peek must check the time.
+		mayBeAwaited := r.maxWait > 0 && e.Arrival > own                          // It arrived late, so arrivalTime must decide when it counts.
 		if !inRange || !isSteady || mayBeAwaited || !r.Books.QueueLocal(e, watched) {
 			break
 		}

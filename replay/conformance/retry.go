@@ -13,6 +13,10 @@ import (
 //	runScenario        once with the fault after the handler's start, and once during it
 //	runFairly          again if the host, or our guess of CME's schema, may have caused a failure
 //	runWithReference   first a run without faults, if the output is compared with that
+//
+// The suite is the state that all scenarios share. What these functions learn about the handler stays there for the later runs:
+// unreadLimit, schema, isSchemaSettled and cleanOutput. A plan is a scenario with its tape, the messages to send. A finished run
+// has its verdict in result, and its handler has what was observed: the requests, and how many bytes of the output have matched.
 
 // runScenario sends the fault after the handler's start. If that passes, and the handler was slow to start, it sends the
 // fault again during the start. It returns the run that decides the verdict.

@@ -17,7 +17,10 @@ import (
 // that reaches the end. So the exports of adjacent ranges lose no control packet. If a range was selected by a date or by
 // times, the time of the control packet decides at its borders: Config.Since and Config.Until bound it, unless they are 0.
 //
-// exporter.encoder is nil if the file does not get the venue's own packets. The control packets are then only counted.
+// An exporter copies the messages Range of one recording (view) to a file (writer), and counts what it writes in report.
+// openVenue gives it controls, which reads the control packets in order, and encoder, which rebuilds the venue's datagrams.
+// The encoder is nil if the file does not get the venue's own packets. No control packet is written then, and the report counts
+// the omitted unsequenced ones, which carry data.
 
 // Native reports whether the export of a feed has the venue's own packets, with its control packets.
 func (c *Config) Native(f moldcast.Feed) bool {

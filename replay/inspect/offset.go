@@ -34,7 +34,7 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 	clock := venueClock{feed: v.Feed().Name}
 	clock.protocol, clock.calendar = s.detect(v.Feed())
 	var medians []float64
-	for _, pieces := range s {
+	for _, pieces := range s { // Each of the three places has some packets.
 		var offsets []float64
 		for _, p := range moldcast.Below(pieces, in.Next) {
 			// The last message of a packet has waited least for the packet to be sent. A repaired packet was filled in

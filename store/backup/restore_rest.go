@@ -15,6 +15,10 @@ import (
 // A restore must lose no message that any source has. But a repair refuses messages that it cannot show to be of one of our
 // takes. This file is the last resort for those: it finds what no restored recording accounts for, and stores it in a new
 // take. A take is one recording of a session; "theirs" is a take of a source, and "ours" is a restored one.
+//
+// A merge is a running restore, and m.result is the archive that it builds. An addition is one take of a source, and its
+// wanted numbers are those that no restored file accounts for. A hole is a range that a take lacks. A doubt is a stored
+// warning that a take may mix two runs of the sender.
 
 // keepRest stores the wanted messages that none of the takes has in a new take. It relies on no repair. The new take has a
 // doubt, and a hole for what cannot be read, so its date cannot be complete.
@@ -30,7 +34,7 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 	if len(rest) == 0 {
 		return nil
 	}
-	if err := m.to.space.claimAfresh(bytesOf(x.theirs, rest)); err != nil {
+	if err := m.to.space.claimAfresh(bytesOf(x.theirs, rest)); err != nil { // The disk must have room for the copy.
 		return err
 	}
 	w, err := m.result.RecordNew(x.theirs.Ref().Channel, x.theirs.Ref().Session)
@@ -77,7 +81,9 @@ func (m merge) known(ctx context.Context, ours, theirs *store.View, wanted []mol
 	})
 	// Coverage is read only now, because the comparison removes from it the damage that it finds.
 	known := without(ours.Coverage(), []moldcast.Range{differing})
-	if !areNear(ours, theirs, 0) { // The holes and prunes of a take from another time say nothing about theirs.
+	// With the margin 0, the times of the two must overlap. The holes and prunes of a take from another time say nothing
+	// about theirs.
+	if !areNear(ours, theirs, 0) {
 		return known, err
 	}
 	// What theirs lacks within the extent of ours is either held or reported as a hole there.

@@ -14,6 +14,10 @@ import (
 // This file has the first contact of an uploader with its bucket, after a start or with a new node ID. The uploader announces
 // the node by creating NODE/archive.json, which also proves that it may write. Then it lists the node's objects once, and finds
 // the segments that the manifests call uploaded but the bucket lacks. Those are uploaded again.
+//
+// The uploader copies the segments of a local archive (a node) to the bucket, below the node's ID. A manifest is the local list of
+// a recording's segments. connect leaves the bucket and the ID in the uploader for the uploads that follow, and the lost segments
+// in lostByBucket.
 
 // Probe proves that Options.URL can be written and listed. It does nothing without that URL.
 func Probe(ctx context.Context, a *store.Archive) error {
@@ -91,6 +95,7 @@ func loadIncomplete(a *store.Archive, l listing) error {
 	}
 	const objectsPerSegment = 2
 	lacksObject := func(x *store.CachedInfo) bool { return objects[x.Ref()] != objectsPerSegment*x.Sealed }
+	// NeedsView selects the recordings to open by their cached descriptions, and FilesOnly skips the audit log.
 	_, err := a.Load(store.Query{NeedsView: lacksObject, Check: store.FilesOnly})
 	return err
 }

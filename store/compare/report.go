@@ -46,7 +46,7 @@ type Result struct {
 	OnlyThere Spans       `json:"only_there"`
 	Neither   Spans       `json:"neither"`
 	First     *Difference `json:"first_difference"`
-	Lead      *Lead       `json:"lead"` // nil if no equal message has two measured times
+	Lead      *Lead       `json:"lead"` // which site received the messages earlier; nil if no equal message has two measured times
 
 	// SharedSegments counts the files that one side has copied from the other.
 	SharedSegments int `json:"shared_segments"`

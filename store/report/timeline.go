@@ -137,7 +137,7 @@ func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
 // There are no steps if neither the window nor the recording has times.
 func (t *Timeline) divide(w Window) {
 	if t.FirstTime != nil {
-		end := t.LastTime.Add(1)
+		end := t.LastTime.Add(1) // The end of a window is excluded, so it lies 1 ns after the last message.
 		w.From = cmp.Or(w.From, *t.FirstTime)
 		w.To = cmp.Or(w.To, end)
 	}

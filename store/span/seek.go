@@ -58,7 +58,8 @@ func firstAfterStepBack(v *store.View, t moldcast.Stamp) moldcast.Seq {
 	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance { // t is not clearly before the first message.
 		return 0
 	}
-	seq, _ := FirstWithin(v, v.Extent(), 0, t+1) // The ordinary search reports an error if it concerns the result.
+	// Find the first message with a time up to t. If an error concerns the result, the ordinary search reports it.
+	seq, _ := FirstWithin(v, v.Extent(), 0, t+1)
 	if corrected, _ := TimeOf(v, seq); corrected > t {
 		return 0 // It is an outlier.
 	}

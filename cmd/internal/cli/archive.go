@@ -21,6 +21,9 @@ import (
 // This file has the steps that commands share to use the archive: open it with the configured options, find the recordings
 // that the user's names mean, run a job on each, and seal and upload what was written. The archive may be a directory or a
 // bucket.
+//
+// env is what every command gets: the configuration (cfg), the user's time zone, and the output. Its methods notef and remarkf
+// write to stderr, and remarkf hides a line that has been repeated for many recordings.
 
 // storeOptions completes the options of a local archive with the settings that all commands share: the log, the trading hours,
 // and those for a bucket.

@@ -63,8 +63,8 @@ moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin 
 }
 
 func (c *conformanceCommand) run(ctx context.Context, names []string) error {
-	c.fileFlags.Feed = c.Feed // This command has its own --feed, which also applies to capture files.
-	_, err := framingOfFiles(c.cfg, c.Feed)
+	c.fileFlags.Feed = c.Feed               // This command has its own --feed, which also applies to capture files.
+	_, err := framingOfFiles(c.cfg, c.Feed) // This only checks the name of the feed.
 	switch {
 	case c.List:
 		return c.printResult(conformance.Scenarios(), printScenarios)
@@ -105,7 +105,7 @@ func (c *conformanceCommand) findSpan(a *store.Archive, name string) (found span
 	if err != nil {
 		return found, err
 	}
-	spans, err = c.eachSpan(spans, c.checkSpan)
+	spans, err = c.eachSpan(spans, c.checkSpan) // This drops the spans without a selected message.
 	if err != nil {
 		return found, err
 	}

@@ -96,6 +96,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	c.checksLogs = true // A bucket must read its audit logs anew, because its cache would hide their damage.
 	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		request.Names = names
+		// If the names are capture files, withSource has imported them, and c.files has their names and what was unreadable.
 		for _, f := range c.files.faults {
 			request.Faults = append(request.Faults, store.Fault{File: cmp.Or(f.File, c.files.names[0]), Problem: f.Reason})
 		}
@@ -126,7 +127,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	}
 	for _, recording := range r.Recordings {
 		if recording.Messages == 0 {
-			c.noteEmpty(c.ranges(), recording.View(), byArrival)
+			c.noteEmpty(c.ranges(), recording.View(), byArrival) // The typed times may have meant the venue's clock.
 		}
 	}
 	if c.Hash {

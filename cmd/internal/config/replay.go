@@ -15,6 +15,7 @@ import (
 // Factor is a multiple of a speed. The word max is +Inf.
 type Factor float64
 
+// init registers the parser of a Factor, with its placeholder for the help and the form that an error asks for.
 func init() {
 	addKind("X", "0.001..1000, or max", func(s string) (Factor, bool) {
 		if s == "max" {

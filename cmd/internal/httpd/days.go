@@ -58,8 +58,8 @@ var meanings = map[verify.State]meaning{
 	verify.State(verify.Closed):      {"no trading", "idle", "It is a weekend or a holiday.", nil},
 }
 
-// serveDays makes the time of the last stored verdict a part of the URL, which is the key of the shared answers.
-// So a user who has just run `verify` sees its result, and not an older answer.
+// serveDays answers through console.shared, which caches each answer for a while under its URL. It first adds the time of the
+// last stored verdict to that URL. So a user who has just run `verify` sees its result, and not an older answer.
 func (c *console) serveDays(w http.ResponseWriter, r *http.Request) {
 	r = r.Clone(r.Context())
 	r.URL.RawQuery += fmt.Sprintf("&stored=%d", cache.VerdictsModified(c.Archive))

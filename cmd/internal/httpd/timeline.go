@@ -22,6 +22,8 @@ import (
 // This file serves /timeline, the data of the console's charts: the messages, holes and repairs in each step of a window.
 // The archive has these counts for each second, so most windows are cheap. Only a short window
 // needs finer steps, for which the messages themselves are read.
+//
+// The console is the HTTP server of the web page. A span is the recording that a request names, or one day of it.
 
 // timelineAnswer is the answer of /timeline.
 type timelineAnswer struct {

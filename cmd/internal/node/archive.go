@@ -16,6 +16,9 @@ import (
 // serve all channels, and below a channel, which serve only that one. Each becomes a part, which the node starts and
 // replaces on its own. An offer says which recordings a group of servers answers from. "Keys" are the settings of the
 // configuration, and a catalog finds the recordings of some channels by their session names.
+//
+// A node is the running process, with its Archive and, if it captures, a recorder. Its follower loads the archive in the
+// background. The function open of a part adds sockets and tasks to a Services value, and starts nothing yet.
 
 // archiveParts returns the servers of the top level, those of each channel, and the jobs that they need. The top level answers
 // requests from the offer shared. Its recovery streams, which send long ranges over TCP, read the catalog streamed.

@@ -84,8 +84,9 @@ type Config struct {
 	// NoLines says that all gaps are known at the start, and that only the sources can fill them.
 	NoLines bool
 
-	// Boundaries is for a schedule of proofs. Each number then stands for the boundary between that message
-	// and the one before it, so a request is useless without its lower neighbour.
+	// Boundaries is for a schedule that requests stored messages again, to rule out a restart of the sender between them.
+	// Each number then stands for the boundary between that message and the one before it, so a request is useless without
+	// its lower neighbour.
 	Boundaries bool
 
 	// Awaited, if set, is called when the settle time of a range is over. If it reports that

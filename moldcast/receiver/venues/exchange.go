@@ -47,7 +47,8 @@ type lap struct {
 	offset moldcast.Seq // is added to get the numbers of the recording
 }
 
-// lapsOf divides a range at the roll-over. NYSE and CME cannot name a range that crosses it.
+// lapsOf divides a range at the roll-over, because NYSE and CME cannot name a range that crosses it. On the wire, 1 follows
+// feed.Lap, the highest number, while a recording continues to count.
 func lapsOf(r moldcast.Range, rollsOver bool) (laps []lap) {
 	if !rollsOver {
 		return []lap{{wire: r}}

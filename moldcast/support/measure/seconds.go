@@ -13,6 +13,9 @@ import (
 // This file divides the measurements of the redundant lines into seconds, which are stored with the recording. A second
 // stands for the messages that first arrived in it, on any line. It stays open until each line has delivered or lost them,
 // or for about 10 s. So a slow line counts as late for that second, and not as lossy.
+//
+// Lines (lines.go) sees every packet, including the duplicates, and calls the methods here. It keeps the open seconds in the ring
+// ls.seconds, and each line has its counts for them at the same index of a ring of its own. A closed second goes to cfg.Report.
 
 const (
 	maxOpen    = 16  // the most seconds that wait for a line
@@ -105,7 +108,7 @@ func (ls *Lines) second(number uint) *openSecond { return &ls.seconds[number%max
 func (ls *Lines) extend(p *Arrival) {
 	s := ls.second(ls.opened - 1)
 	// Sockets are read in batches, so a stamp may fall into the second before s. Only a larger step back opens a new second.
-	ahead := p.Stamp/1e9 - s.from/1e9
+	ahead := p.Stamp/1e9 - s.from/1e9 // in whole seconds; stamps are nanoseconds
 	if noneIsOpen := ls.closed == ls.opened; noneIsOpen || ahead > 0 || ahead < -1 {
 		s = ls.open(p.Stamp, cmp.Or(s.Next, p.Range.First))
 	}

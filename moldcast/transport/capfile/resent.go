@@ -8,6 +8,10 @@ import (
 // Some venues answer requests for lost packets on a multicast group of their own, and set a flag in those packets. A
 // capture file may contain such a retransmission group. It must not pass for a line, which carries the live feed. This file
 // tells the two apart by the kinds of packets that the Survey has seen. Any other stream is a line.
+//
+// A Survey is the first pass over the file. A Flow is the datagrams to one address, and it is a stream if they fit a known packet
+// format. Flow.best is that format, and has one sample for each session. A sample embeds packetKinds. Its hashes, runs and bounds
+// describe the messages seen so far, and later show which flows carry the same channel.
 
 // packetKinds records which kinds of packets a flow has in one series of sequence numbers.
 type packetKinds struct {

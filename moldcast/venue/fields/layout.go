@@ -10,7 +10,7 @@ import (
 // This file decodes a message by its layout. It extracts no value, but only finds the bytes of each block, so that a caller
 // can read just the fields that it needs. The terms are:
 //
-//	layout  the description of a message type, compiled from a table or from an SBE schema
+//	layout  the description of a message type, compiled from a table or from a schema of SBE (Simple Binary Encoding)
 //	slot    one field of a layout, with its offset (value.go)
 //	part    a repeating group or a field of variable length, which only SBE has
 //	entry   a layout together with the bytes of one message, or of one element of a group

@@ -91,8 +91,8 @@ func (h *history) addMessage(l *referencePositions, shape int, body uint32) {
 	l[lastOfKeyAndShape], *both = *both, body
 }
 
-// A predictor applies the rules of one word of the body at once. For each
-// reference it has a mask of the bytes that use it.
+// A predictor predicts one word (eight bytes) of the body at once. The plan of the block has a rule for each byte, which names
+// its reference. For each reference, the predictor has a mask of the bytes that use it.
 type predictor [references]uint64
 
 func appendPredictors(dst []predictor, rules []rule) []predictor {
@@ -128,7 +128,8 @@ func (p *predictor) predict(w windows, offset uint8) uint64 {
 		w.ofKeyAndShape.word(offset)&p[lastOfKeyAndShape]
 }
 
-// subtract stores the differences between the body of m and its prediction.
+// subtract stores the differences between the body of the message m and its prediction. m has the positions in buf of that body
+// and of its references, and there is one predictor for each word of the body.
 func subtract(differences, buf []byte, m *member, predictors []predictor) {
 	body, references := windowAt(buf, m.body), m.referenceAt.windows(buf)
 	for i := range predictors {

@@ -2,8 +2,9 @@ package judge
 
 import "slices"
 
-// This file has the second half of rule 2: a confirmed change proves the time between two takes (two runs of the sender's
-// numbers). After a reset or a change of session the numbers begin again, so they cannot show that nothing lies between:
+// A date is complete only if its trading hours are covered by proved time, in which no message can have been sent unnoticed
+// (rule 2 of the package). This file proves the time between two takes, which are two runs of the sender's numbers. After a
+// reset or a change of session the numbers begin again, so they cannot show that nothing lies between:
 //
 //	old take    ... 98 99 heartbeat(next is 100)
 //	next take                                     1 2 3 ...
@@ -11,7 +12,10 @@ import "slices"
 // The heartbeat confirms that 99 was the last message. If message 1 follows promptly, while a capture is receiving, then
 // nothing was lost at the change.
 //
-// Time is proved if no message can have been sent in it unnoticed. A day holds the takes of one date and its proved time.
+// A day holds the takes of one date (ordered has them by time), and the times at which a capture was receiving. This file adds
+// to day.proved, and sets successors, hasNext, hasPrevious and closesASide of the takes, for the verdict. take.hours says
+// whether a take has a packet within the trading hours (hasPacket), and whether its own packets bound its numbers at the
+// open (hasStart) and at the close (hasEnd).
 
 // addChanges finds each pair of takes between which no message can lie, and adds the time between them to the proved time. It
 // reads the times from timed, which is d itself, or the same takes with the packets of only one clock. It tries all pairs,

@@ -17,6 +17,9 @@ import (
 
 // This file has the long captures of a plant, which is a site with hundreds of channels. They show what short runs cannot:
 // whether memory grows, whether sealing keeps up, and whether all channels end complete after packet loss and a kill -9.
+//
+// A benchmark collects the figures and notes of the result table. A venue is a simulated exchange, and sendPlant lets it send at
+// a rate for some time, while it calls back with the elapsed time. withPlantGoal gives a figure the limit that it must meet.
 
 // A captureMonitor follows the memory and the journals of a long capture from outside. A capture appends to a journal,
 // and later seals it, which compresses it into segments. A journal is finished when a later one exists, and sealed when its
@@ -104,7 +107,7 @@ func (s *benchmark) longCapture(v *venue, length time.Duration) {
 func (s *benchmark) endurance() {
 	pinSelf(bothCores)
 	length := cmp.Or(s.duration, 20*time.Minute)
-	v := newStep(newSender(s.generate(small)), plantChannels)
+	v := newStep(newSender(s.generate(small)), plantChannels) // a venue, and the empty directory "step" for the capture
 	defer unix.Close(v.tx.fd)
 	defer removeAll("step")
 	v.loss = 0.001

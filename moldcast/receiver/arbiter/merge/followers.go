@@ -11,6 +11,9 @@ import (
 // line, and a line is one of the redundant copies of the feed (A and B). A sender follows a take while its packets
 // continue that take, and stops counting after three silent heartbeat intervals. The followers decide whether a take is
 // still live, and whether a missing message may still arrive on a slower line.
+//
+// t.senders lists every sender that has followed t. Each Sender has the take that it follows now (take), and the time at which it
+// last continued that (active). t.channel has the current time, and its method Recent applies the limit of three intervals.
 
 // FollowedBy reports whether snd has continued t recently.
 func (t *Take) FollowedBy(snd *Sender) bool { return snd.take == t && t.channel.Recent(snd.active) }
@@ -46,9 +49,11 @@ func (t *Take) SendersOn(line int) []*Sender {
 	return found
 }
 
-// reportAddress stores the address of snd when it first delivers a packet to t. A later process trusts the stored
-// addresses. So a heartbeat counts only if it has the take's next number (Head), and no unexplained change of address has
-// happened there. After a restart of this node, such an address must still count as new, to raise the same doubt again.
+// reportAddress stores the address of snd in the recording when it first delivers a packet to t.
+//
+// A new address may mean that the feed has restarted, and a later process trusts the stored addresses as known. So a heartbeat
+// stores its address only if it has the take's next number (Head). It does not if another address has taken over at that number
+// without an explanation (unsureHead). That address must still be new to a later process, which then raises the same doubt.
 func (t *Take) reportAddress(snd *Sender, p *Packet) {
 	if snd.reportedTo == t {
 		return

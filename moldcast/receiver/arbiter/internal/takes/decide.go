@@ -23,6 +23,11 @@ import (
 //
 // pr.same, pr.different and pr.fills count the packets of a probation that equal stored messages of the target, contradict
 // them, or fit a hole. The channel is Offline in an import of files.
+// pr.expected is the number that the sender would have sent next in the target.
+//
+// The Router assigns the packets of one session to its open Takes, and each of its senders has at most one probation. The Head of
+// a take is one past its highest stored message, and its HighWaterMark one past the highest that is known to exist. A take is
+// dormant until a sender continues it. Take.Number converts a number to the take's own, which differs only after a roll-over.
 
 const (
 	// undecidedAfter is longer than most decisions take.
@@ -161,6 +166,7 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Pending:
 			pending = true
 		case merge.Unknown: // t holds none of these numbers.
+			// t is receiving on other lines only, and may have begun with the same restart.
 			begun := (restarted || t.Began >= pr.began) && r.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
 			expected := restarted && (r.Awaited(t) || pr.hasNextMessageOf(t))
 			if found == nil && newer && (begun || expected) {
@@ -237,7 +243,7 @@ func (r *Router) reject(snd *sender) {
 func (r *Router) move(snd *sender, t *merge.Take) {
 	pr := snd.probation
 	packets := r.endProbation(snd)
-	high := t.Number(pr.First)
+	high := t.Number(pr.First) // snd joins t, as if it had sent the messages below high.
 	if t.IsDormant() && t.HasMessages() {
 		high = t.Head
 	}
