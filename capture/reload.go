@@ -20,6 +20,9 @@ import (
 //   1. open: the successors open their lines, and their inboxes begin to buffer packets.
 //   2. admit: the change is refused if it would leave a channel without a working line. Nothing has stopped so far.
 //   3. replace: the old channels stop and close their recordings, and the successors continue those.
+//
+// A line is one copy of a feed, such as A or B. The sockets belong to n.hub, which all channels share, so an unchanged line stays
+// open throughout. The hub puts the packets into the inbox of each channel.
 
 // Reload gives the node these channels. It replaces only those that have changed, have failed, have another route or are refused
 // by their venue. Their unchanged lines lose no packet. It returns the last status of each channel that it has stopped.
@@ -95,7 +98,7 @@ func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool)
 		}
 	}
 	replaced := slices.DeleteFunc(slices.Clone(n.Channels()), func(c *Channel) bool { return slices.Contains(kept, c) })
-	added, err := n.open(wanted, len(cfgs) > 1, replaced)
+	added, err := n.open(wanted, len(cfgs) > 1, replaced) // With several channels, an error names the one that has failed.
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +116,7 @@ func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool)
 			all[i] = kept.Named(cfg.Channel)
 		}
 	}
-	n.use(all)
+	n.use(all) // From now on, n.Channels returns the new list.
 	return replaced.Status(context.Background())
 }
 
@@ -220,7 +223,7 @@ func (c *Channel) continueWatch(old *Channel) {
 	case old.watchKey() == c.watchKey():
 		c.hasOpened = true
 		c.watchStart.Store(int64(old.started()))
-		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
+		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover) // The handover has the sessions that were open at the stop.
 	default: // A new watch begins. If the two overlapped, that would look like a clock that was set back.
 		c.watchStart.Store(int64(max(old.watchEnd, c.started())))
 	}

@@ -16,6 +16,9 @@ import (
 // An ordinary reader keeps them in memory. Only a verification stores them, and then every process shows them. A finding must
 // also end when somebody restores the file. So each segment remembers up to which time its damage is known (damageAsOf), and
 // a refresh hashes a damaged file again if it was written after that time.
+//
+// A View is what readers see of one recording, and viewState is the part of it that its mutex guards. st.findings lists the
+// faults. markDamaged and markIntact update a segment's set of damaged messages, and with it the holes of the recording.
 
 // SetFindings replaces the faults that this process has found by reading the recording. Messages that they call unreadable
 // become holes, and the holes of earlier findings end. A verification calls it after it has read all files.

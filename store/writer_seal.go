@@ -21,6 +21,9 @@ import (
 //
 // The journal is removed last, after every segment was compared with it, is listed in its manifest, and is in the audit log.
 // So a crash at any point loses nothing, and any later writer repeats the seal.
+//
+// An openJournal has the runs of the file, and j.dir is the archive's directory, with the options and the audit log. Each run
+// has the View of its recording. That reads and appends to the manifest, the list of the recording's segments.
 
 // claim takes the lock of a journal that was left behind, and scans it. It
 // returns ErrLocked if a process still writes or seals the journal.
@@ -124,6 +127,7 @@ func (r runSeal) seal(ctx context.Context, m *background.Meter) error {
 	if err != nil {
 		return err
 	}
+	// Replace overwrites a file only with a reason. Here it refuses if protectUnlisted has failed.
 	if err := dir.Replace(temp, name, disk.Copied(r.protectUnlisted(name, s.Summary))); err != nil {
 		return err
 	}
@@ -234,7 +238,7 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	var sealed ledger.Places[*storedSegment]
 	r.view.locked(func(st *viewState) { sealed = st.places })
-	// Usually all pieces lie above the earlier segments.
+	// Near finds the earlier segments that may have a part of a range. Usually none reaches up to the first piece.
 	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
 		return pieces
 	}

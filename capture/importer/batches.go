@@ -61,13 +61,14 @@ func (b *batch) endsBefore(f *file) bool {
 	return slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return f.lines[line].to > b.lines[line].to })
 }
 
-// batchesOf divides files into batches, and keeps their order as far as possible.
+// batchesOf divides files into batches, and keeps their order as far as possible. An import reads its files twice. s is the
+// result of the first pass, which has found the lines and their times, and the second pass stores the batches.
 func (s *streams) batchesOf(files []*file) (batches []*batch) {
 	newest := slices.Repeat([]*batch{{}}, len(s.families)) // for each family (see below), the batch that a further file may continue
 	for _, f := range files {
 		family := s.families.find(f.family)
 		previous := newest[family]
-		// The lines that are read last have only estimated times, because their clock was wrong.
+		// Some lines with a wrong clock are read in an extra round, after all others. Their times are only estimates.
 		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsLastLines
 		if showsLines && previous.isContinuedBy(f) {
 			previous.add(f)
@@ -99,7 +100,8 @@ func (parents families) join(i, j int) {
 	parents[max(i, j)] = min(i, j)
 }
 
-// placeFiles sets the families, and the streams and the period of each file.
+// placeFiles prepares batchesOf: it sets the families, and the streams and the period of each file. s.targets has the channel
+// and the line of each stream, and s.scans says for each file when it has datagrams to each address.
 func (s *streams) placeFiles() {
 	flows := s.Flows()
 	s.families = make(families, len(flows)+1) // A file without a flow has family 0, which must exist.

@@ -18,6 +18,9 @@ import (
 
 // This file imports message files: BinaryFILE and ndjson. They hold single messages, but the arbiter, which stores them,
 // takes packets. So a packer combines the messages into MoldUDP64 packets, and supplies the numbers and times that the file lacks.
+//
+// The importer is the state of the whole import. im.nextSeq is the number for the next message that has none, and with --session
+// it continues from file to file. Bad content becomes a fault in im.report, while a returned error ends the import.
 
 // packMTU limits the packets that are built from a BinaryFILE, which has no packet boundaries.
 const packMTU = 1500

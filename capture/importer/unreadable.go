@@ -26,7 +26,8 @@ var noCapture = regexp.MustCompile(`(?i)^(` +
 // aliasName matches the usual names of a link to the newest of the other files.
 var aliasName = regexp.MustCompile(`(?i)^(latest|current)$`)
 
-// leaveOut reports an input that cannot be read.
+// leaveOut adds an input that cannot be read to the report. It also keeps the cause in im.unreadable, for the error that the
+// import returns if it cannot do without that input.
 func (im *importer) leaveOut(name string, err error) {
 	base := filepath.Base(name)
 	isStaleAlias := aliasName.MatchString(base) && errors.Is(err, fs.ErrNotExist)

@@ -36,7 +36,7 @@ type Result struct {
 	Messages      uint64            `json:"messages"` // stored
 	Compared      uint64            `json:"compared"` // stored messages that a source was found to match
 	Filled        []store.Fill      `json:"filled"`
-	Proved        []moldcast.Doubt  `json:"proved,omitempty"`
+	Proved        []moldcast.Doubt  `json:"proved,omitempty"` // the doubts that a source has ruled out
 	Remaining     moldcast.HoleList `json:"hole_list"`
 	NeverRecorded uint64            `json:"never_recorded"` // the messages 1..NeverRecorded precede the recording
 
@@ -147,7 +147,7 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 		earlier := f.Messages
 		err := f.useSource(ctx, src)
 		if hasAdded := f.Messages > earlier; hasAdded || err == nil { // What a failed source has added stays.
-			err = errors.Join(err, f.storeOffsets(ctx, hasAdded))
+			err = errors.Join(err, f.storeOffsets(ctx, hasAdded)) // the offsets of the source's clocks
 		}
 		if f.fatal == nil {
 			f.fatal = ctx.Err()
@@ -160,7 +160,7 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 			f.log.Warn("a source has failed", "recording", w.Ref(), "err", err)
 		}
 	}
-	f.noteEndMessage()
+	f.noteEndMessage() // In some feeds, the last message announces the end of the session.
 	f.Remaining = f.remaining(before.HighWaterMark)
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.fatal == nil && f.NeverRecorded > 0 && f.otherTakeErr != nil {
@@ -186,7 +186,8 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	p, isPaired := src.(pair)
 	f.src = cmp.Or(p.source, src) // A pair wraps the source that reads its messages.
 	f.pair = p
-	// Before our first message, only the times and numbers of heartbeats can show the take.
+	// Before our first message, only the times and numbers of heartbeats can show the take: both recordings are of the same
+	// time, or one continues the numbers of the other.
 	f.isSameTake = isPaired && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
 	if f.isSameTake && !f.beginning.IsUnwanted {
 		f.w.Start(p.theirs.Extent.First)
@@ -198,7 +199,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.theirLastTime = 0
 	f.loadDiscontinuities()
 	defer f.reportFills()
-	defer f.storeTimed()
+	defer f.storeTimed() // It records which site's clock has timed the added messages.
 	if err := f.verifySource(ctx); err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 		f.isSameTake = true
 		return f.adoptEvidence(ctx)
 	}
-	defer f.inheritDoubts() // It runs after a failure too, because the messages that were added stay.
+	defer f.inheritDoubts() // The source's doubts about the added messages become ours, even after a failure.
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {
 		f.otherTakeErr = endErr
@@ -271,8 +272,8 @@ func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
 	if hasQuota := size != edgeMessages; !hasQuota {
 		return edgesOf(missing, common, moldcast.Seq(size))
 	}
-	// A venue's own server has a quota, so only the first hole gets its edges. So few messages may be equal on each day, so the
-	// highest common ones are compared too.
+	// A venue's own server has a quota, so only the first hole gets its edges. These few messages could be the same on every
+	// day, so the highest ones that both sides have are compared too.
 	few := setOf(edgesOf(missing[:1], common, moldcast.Seq(size)))
 	few.Add(lastOf(common, size))
 	return few.Ranges()

@@ -13,6 +13,10 @@ import (
 // This file decides when a gap is given up, and reports the loss. An ordered delivery stands still behind a gap, so it
 // should not wait in vain. With a source of repairs, a gap is given up when its requests have timed out. Without one, only
 // another line can still fill it, so it is given up 100 ms after all lines have passed it.
+//
+// A Listener has one delivery, l.take, which passes the messages to the application and buffers those behind a gap. d.done has
+// the messages that are delivered, buffered or given up, and d.next is the first one that is still wanted. An ordered delivery
+// has passed on each message below d.passed, or its loss. A loss goes to Config.OnLoss, and an error in l.err ends Run.
 
 // A passage notes that all lines had passed the gaps below a number at an instant. A line has passed a gap when it has
 // delivered a higher number.

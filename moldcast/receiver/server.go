@@ -18,6 +18,9 @@ import (
 // This file is the client of MoldUDP64 request servers. All servers share one UDP socket. The requests of one poll are
 // sent in one system call, and the answers arrive through the inbox like the packets of a line. So this kind of source
 // needs no goroutine, and package gap does all retries.
+//
+// Sources connects a consumer, which stores the messages, to all its sources of repairs. One goroutine owns it. That goroutine
+// calls Receive for each answer, then delivers the answers in s.waiting again, and then sends s.outbox.
 
 // String returns the address as it is configured.
 func (s Server) String() string {
@@ -114,7 +117,7 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 		s.counters.Malformed++
 		return
 	}
-	s.answer[0] = fill.Answer{Packet: *p, Source: source}
+	s.answer[0] = fill.Answer{Packet: *p, Source: source} // The array is reused, to avoid an allocation.
 	waitsForDisk := s.consumer.Deliver(now, s.answer[:]) == fill.Repeat
 	if waitsForDisk && len(s.waiting) < maxWaiting {
 		kept := s.answer[0]

@@ -43,7 +43,7 @@ func Open(v *store.View) (*Recording, error) { return (*Opener)(nil).Open(v) }
 // Open finds the protocol of a recording. Errors wrap ErrNoBooks, perhaps with book.ErrNoSchema,
 // or io.EOF if it has no message yet.
 func (o *Opener) Open(v *store.View) (*Recording, error) {
-	sample, err := v.SampleAt(0, 1)
+	sample, err := v.SampleAt(0, 1) // the first packet that can be read
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	for ref := rec.Ref(); ; {
 		ref.Take++
-		v, err := rec.view.Archive().LoadOne(ref, store.FilesOnly)
+		v, err := rec.view.Archive().LoadOne(ref, store.FilesOnly) // without reading the audit log
 		if errors.Is(err, store.ErrNotFound) {
 			return nil, nil
 		}

@@ -159,6 +159,7 @@ func (s *suite) open() (err error) {
 	if err != nil {
 		return err
 	}
+	// A MinFree of one byte replaces the default reserve, so that the tapes can be stored on a nearly full disk.
 	s.archive, err = store.OpenWriter(filepath.Join(s.dir, "tapes"), store.Options{Batch: true, MinFree: 1})
 	if err != nil {
 		return err

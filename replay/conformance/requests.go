@@ -19,6 +19,9 @@ import (
 // The servers are moldtape's real ones. This package may not import package retransmit, so it describes them as a Service,
 // and Config.Serve opens them. They call back for each request, which lets a scenario count it, delay its answer, or drop
 // the answer.
+//
+// The handler is the program under test, and a run is one start of it. The run's suite knows which services the feed offers,
+// and on which groups. Each session has a window, which tracks the messages that were sent, lost and resent.
 
 // Service describes the servers of one scenario. They listen on Loopback, and
 // have no limits on rates or quotas.
@@ -68,7 +71,7 @@ type Request struct {
 	IsSilence        bool // This is no request: a connection has ended while the server was waiting for a message.
 }
 
-// serve starts the servers. The address of one that does not exist is empty.
+// serve starts the servers, which r.closers stops at the end of the run. The address of one that does not exist is empty.
 func (r *run) serve() (requests, snapshots string, err error) {
 	s := r.suite
 	if !s.hasServer() {

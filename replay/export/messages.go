@@ -67,6 +67,7 @@ func (w *messageWriter) write(ctx context.Context, t *table) error {
 			return err
 		}
 	}
+	// t.add keeps a failure to write in t.err, which then ends the loop.
 	err := w.messages.Each(ctx, noteHole, func(values []fields.Value) error {
 		w.cells.set(w.columns, values)
 		t.add(w.cells.row)
@@ -88,7 +89,8 @@ var cellTypes = [...]cellType{
 }
 
 // A messageRow turns the values of a message into cells. Any field may be null, and 0 is a valid value. So each number is
-// followed by a second one, which is 1 if the field is present.
+// followed by a second one, which is 1 if the field is present. A row has a list of texts and a list of numbers, and a column's
+// index and presence are its places in those.
 type messageRow struct{ row row }
 
 // columnFor finds or adds the column of a field. Feeds share a column if the name and the type are the same. If only the

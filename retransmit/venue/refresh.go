@@ -20,6 +20,9 @@ import (
 //
 // NYSE has no message that withdraws an acceptance. So a request is first checked against the symbols of the latest image,
 // which is the state of all books at one message.
+//
+// A nyseSession serves one client's connection. All of them share the Server, whose field refreshes is the group with its queue.
+// countSnapshot adds the outcome of a request to the server's statistics.
 
 const maxRefreshes = 8192 // in the queue; a client may request each symbol alone
 
@@ -102,7 +105,7 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 		}
 		return s.accounts.spendRefresh(login, r)
 	}
-	rec, err := n.admit(r.Base, spend)
+	rec, err := n.admit(r.Base, spend) // It finds the recording, and calls spend to charge the quota.
 	if err == nil {
 		err = s.checkRefresh(c.life, r, rec.present())
 	}
@@ -132,7 +135,8 @@ func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest
 	return s.refreshes.lastError() // Nothing is accepted while sending to the group fails.
 }
 
-// withRefreshImage is withImage, but it also keeps the symbolIndex for later requests.
+// withRefreshImage passes the books of the moment m, or of a later one, to use. It also keeps their symbolIndex for later
+// requests. The image serves the whole group, so withImage gets no client that it could close for being slow.
 func (s *Server) withRefreshImage(ctx context.Context, m moment, use func(*book.Image)) (symbols *symbolIndex, err error) {
 	err = s.withImage(ctx, m, nil, func(image *book.Image) error {
 		symbols = &symbolIndex{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}

@@ -17,12 +17,16 @@ import (
 // The messages may have been imported again after the prune, into another take (recording of that session). Restoring
 // the file would then store them twice. So such a file stays pruned, and the other take gets only the messages that it lacks.
 //
-// A restoredRecording sorts its messages into three lists: those of segments that stay pruned are deleted, those of pruned
-// files that come back are returned, and all that need no further copy are secured.
+// A restore reads several sources, which are states of one archive at different times, and builds the new archive in a folder
+// called the stage. r.log is the restored audit log, and r.recorded what that says of this recording. A foundSegment has the
+// copies of one segment in all sources, and r.list enters it in the manifest that will be written.
+//
+// A restoredRecording keeps three lists of messages. r.deleted has those of the segments that stay pruned, r.returned those of
+// the pruned files that come back, and r.secured all that need no further copy.
 
 // wasUnpruned reports whether an earlier restore has undone the pruning of a segment, and a source still has it.
 func (r *restoredRecording) wasUnpruned(x foundSegment) bool {
-	isItsLine := func(e store.AuditEntry) bool { return e.File == x.name }
+	isItsLine := func(e store.AuditEntry) bool { return e.File == x.name } // the entry that unprune has written
 	return len(x.files) > 0 && slices.ContainsFunc(r.log.actions[r.ref.String()], isItsLine)
 }
 
@@ -86,6 +90,7 @@ func (r *restoredRecording) canReturn(ctx context.Context, x foundSegment) (bool
 	}
 	var isHeld bool
 	file := looseFile{r.ref, x.name, contentOf(best)}
+	// A comparison needs a View, so the best copy is opened as the only file of a temporary archive.
 	err = r.withAlone(ctx, file, func(v *store.View) (err error) {
 		isHeld, err = r.isHeldAgain(ctx, v, file)
 		return err
@@ -134,7 +139,7 @@ func (r *restoredRecording) returnedTakes() (takes []*restoredRecording) {
 	return takes
 }
 
-// viewIn reads the files that the recording has got so far.
+// viewIn loads the recording from the stage, with the files that were restored so far. It first writes their manifest.
 func (r *restoredRecording) viewIn(ctx context.Context, stage *store.Archive) (*store.View, error) {
 	if !r.isListed {
 		if err := r.addManifest(ctx); err != nil {
@@ -145,7 +150,8 @@ func (r *restoredRecording) viewIn(ctx context.Context, stage *store.Archive) (*
 	return stage.LoadOne(r.ref, store.FilesOnly)
 }
 
-// isHeldAgain reports whether another recording has messages of a pruned file, as after a second import. It leaves such a file to mergeOverlaps.
+// isHeldAgain reports whether another recording has messages of a pruned file, as after a second import. It adds such a
+// file to r.overlaps, for mergeOverlaps.
 func (r *restoredRecording) isHeldAgain(ctx context.Context, pruned *store.View, file looseFile) (bool, error) {
 	others := r.otherTakes()
 	if takes := r.returnedTakes(); len(takes) > 0 {
@@ -191,6 +197,7 @@ func (r *restoration) mergeOverlaps(ctx context.Context) error {
 	return r.mergeFiles(ctx, r.overlaps, func(m merge, pruned *store.View) error { return m.addOverlap(ctx, pruned) })
 }
 
+// addOverlap stores those messages of one pruned file that the restored archive, m.result, still lacks.
 func (m merge) addOverlap(ctx context.Context, pruned *store.View) error {
 	same, err := sharingMessages(ctx, pruned, takesOf(m.result, pruned.Ref()))
 	if err != nil {

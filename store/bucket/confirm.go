@@ -17,6 +17,9 @@ import (
 // tells the uploader that the segment is done.
 //
 // Confirmations are batched, so that a long backlog adds few lines to the audit log.
+//
+// The uploader copies a local archive to u.bucket, into the folder u.node. It has no queue: each of its passes finds what is
+// left to do in the manifests, which list the segments of each recording. So an unconfirmed segment is simply sent again.
 
 // While a long backlog is sent, the uploads are confirmed at this interval.
 const confirmEvery = 10 * time.Second

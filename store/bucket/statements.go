@@ -21,6 +21,10 @@ import (
 // This file uploads the signed statements of a node, and reads them from a bucket. A statement is a signed list of the hashes
 // of stored messages; see package evidence. Its files lie in the node's folder under their local names. They are never
 // replaced, so a local file that differs from its object is an error.
+//
+// The reading side is the backend, which shows a bucket as an archive. Its last refresh has left the audit log of each node in
+// c.logs, and all objects in c.checked.listing, which maps a key to its versions. c.shows is false for the other nodes if the
+// user has selected one.
 
 // A statementCopy uploads the statements of one node. It belongs to one goroutine.
 type statementCopy struct {

@@ -114,7 +114,7 @@ func DescribeFills(fills []store.Fill) string {
 // Show describes one recording in detail. It reads the seals.
 // Errors wrap store.ErrNotFound for an unknown recording.
 func Show(a *store.Archive, r store.Ref) (Detail, error) {
-	v, err := a.LoadOne(r, store.OwnLines)
+	v, err := a.LoadOne(r, store.OwnLines) // Of the audit log, this reads only the lines that name the recording.
 	if err != nil {
 		return Detail{}, err
 	}

@@ -15,6 +15,8 @@ import (
 //
 // Two kinds of recordings are usually not meant. A void one is deleted, redundant, or from an unknown sender. A line copy is a
 // raw recording of one line (A or B), which has a channel name of its own, beside the recording of the merged lines.
+//
+// A selector is the state of one call of Select. It embeds the Request, and has the trading hours of all channels.
 type candidate struct {
 	store.Info
 	firstDate, lastDate string        // both are empty if the recording has no times

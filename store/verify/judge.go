@@ -26,6 +26,9 @@ import (
 //
 // A name of a recording needs no subject, because the recording is judged as a whole. A date does: its trading hours may span
 // several recordings, a part of one, or none at all.
+//
+// The field facts of a subject has what the calendar says of it, and its field day gets the result, as a row of Report.Days.
+// Report.shared has the faults that belong to no recording, and Report.sum computes the totals again after each change.
 
 // A Request says what a verdict is about.
 type Request struct {
@@ -88,7 +91,7 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 	r.shared = append(r.shared, q.Faults...)
 	r.sum()
 	if len(q.Names) == 0 {
-		r.leaveOutVoid()
+		r.leaveOutVoid() // Void recordings, such as that of a stray packet, must not spoil the verdict on the whole archive.
 	}
 	if q.Period == nil && len(r.Days) > 0 {
 		p.storeResults(r)
@@ -138,7 +141,7 @@ func (p *plan) addName(name string) error {
 		day.HasRecordings = day.HasRecordings || p.OnlyHours // A signed statement must not miss a day before the first capture.
 		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs())
 	}
-	if p.Period != nil { // addPeriods makes the subjects. Of these here, only the channels without a recording are needed.
+	if p.Period != nil { // addPeriods makes the subjects. Of the date's subjects, only those without a recording are needed.
 		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }
 		p.unrecorded = append(p.unrecorded, slices.DeleteFunc(subjects, mayBeRecorded)...)
 		subjects = nil
@@ -246,7 +249,7 @@ func (p *plan) subjectOf(channel string, period Period) *subject {
 	}
 }
 
-// verify reads each recording once.
+// verify reads each recording of the plan once, and reports its damage.
 func (p *plan) verify(ctx context.Context) (Report, error) {
 	refs := slices.Clone(p.whole)
 	for _, s := range p.subjects {
@@ -327,6 +330,7 @@ func (p *plan) daysOfPeriods(reader *factReader, days []*Day) []*Day {
 		v := reader.all.View(s.takes[0])
 		if day := p.selection.DaysOf(v.Info())[0]; day.Date != "" {
 			s.day.Date = day.Date
+			// The messages that are lost outside the period are those of the whole date, less those of the period.
 			s.day.MissingOutside = missingOn(day, reader.channels[s.day.Channel])
 			s.day.MissingOutside -= min(s.day.Missing, s.day.MissingOutside)
 			days = append(days, &s.day)

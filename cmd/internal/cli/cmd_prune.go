@@ -60,6 +60,7 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 // checkWithinDate refuses to delete a recording that was named by a date, if it also has messages of other dates. Both the
 // trading hours and the zone of --tz must put all of it on that date.
 func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
+	// The name is resolved again to learn which date it means. That needs no audit log, so FilesOnly skips it.
 	s, err := span.Select(v.Archive(), span.Request{Names: []string{name}, Now: c.zone.Now(), Check: store.FilesOnly})
 	if err != nil || len(s.Days) == 0 { // Without Days, the name is no date.
 		return err

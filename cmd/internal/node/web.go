@@ -16,6 +16,9 @@ import (
 
 // This file makes the HTTP port a part of the node, that is, a server that opens and fails on its own. Package httpd has the
 // pages. The code here gives them the node's status, and keeps the port and its WebSocket clients open across a reload.
+//
+// Opening a part fills its Services, but starts nothing: s.Tasks gets the functions that will serve, and s.updates those that
+// apply a reloaded configuration to the running server. A change of the part's settings text replaces the server instead.
 
 // A site is what the HTTP port of a node shows.
 type site struct {
@@ -29,7 +32,7 @@ func (n *node) liveBooksOf(catalog *retransmit.Catalog) func(*Services) {
 	return func(s *Services) {
 		s.live = live.New(live.Config{Current: catalog.Current, Opener: s.opener, Images: s.books, Clients: s.config.LiveClients, Log: s.log})
 		s.addJob(s.live.Run)
-		n.awaitArchive(s)
+		n.awaitArchive(s) // The job must not start before the archive is loaded, or it would reject sessions that exist.
 	}
 }
 

@@ -17,6 +17,10 @@ import (
 // The free alternatives are a slower line (another copy of the live feed) and the other sources: request servers and
 // recovery streams. A spare request is not urgent, and may use only a part of a quota. The values of Access go from best
 // to worst: Granted, Paused (briefly), Spent (for long), Down.
+//
+// The Schedule holds the parts of one recording. Its owner knows what is stored, and sends the requests. A part is ready for a
+// request, requested, or resting until its next try. p.tries counts its tries at any source since the last progress, and
+// p.batchTries those at batch servers. A lost part was reported as lost, but is still requested now and then.
 
 // MaxTries is how often a gap without progress is requested from sources with a quota.
 const MaxTries = 3
@@ -37,7 +41,7 @@ func (src *source) retryWait(tries int) time.Duration {
 	case src.Quota != nil:
 		return 4 * time.Second
 	}
-	return Backoff(time.Second, time.Hour, tries-2)
+	return Backoff(time.Second, time.Hour, tries-2) // 1 s after the second try, and then longer each time
 }
 
 // A batch is an outstanding request.
@@ -151,9 +155,9 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 		hole := s.HoleAround(p.Range)
 		lowest, highest = hole.First-1, hole.Next
 	}
-	oldest := src.oldest(s.head)
+	oldest := src.oldest(s.head) // The server holds nothing below it.
 	// There are two candidates of at most MaxMessages: one ends with the upper neighbour, and one begins with the lower.
-	// A proof (Config.Boundaries) needs the lower one.
+	// With Config.Boundaries, the requests serve to rule out a restart, and that needs the lower one.
 	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
 	hasUpper := !s.cfg.Boundaries && upper.First < p.Next && stored.Contains(highest)
@@ -176,7 +180,7 @@ func (s *Schedule) HoleAround(r moldcast.Range) moldcast.Range {
 }
 
 // requestBatch requests p, together with the waiting parts that fit into the same request. The caller has removed p from
-// the trees.
+// the sorted trees of the Schedule, so its state may change.
 func (s *Schedule) requestBatch(now moldcast.Instant, p *part, source int) {
 	src := &s.sources[source]
 	b := batch{requested: s.rangeFor(p, src), parts: p.Range}
@@ -206,7 +210,7 @@ func (p *part) joinBatch(now moldcast.Instant, source int, b *batch) {
 	p.batch = b
 }
 
-// finishBatch is Finish for a batch server. r is a whole request.
+// finishBatch handles the end of the request r at a batch server. Each of its parts that is still missing is scheduled again.
 func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Range, outcome Outcome) {
 	src := &s.sources[source]
 	i := slices.IndexFunc(src.batches, func(b *batch) bool { return b.requested == r })
@@ -231,7 +235,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 			p.countTry(src, outcome)
 		}
 		p.tries = max(p.tries, 1)
-		s.rest(now, p, minRetry, p.tries-1)
+		s.rest(now, p, minRetry, p.tries-1) // The pause doubles with each try.
 	})
 }
 

@@ -33,7 +33,7 @@ type connection struct {
 	life      context.Context // Its cause says why the connection has ended.
 	end       context.CancelCauseFunc
 	running   sync.WaitGroup
-	responses chan recovery.Message // see listen
+	responses chan recovery.Message // from listen to await; it is closed when the connection has ended
 }
 
 func newConnection(socket net.Conn, login recovery.Login) *connection {

@@ -80,7 +80,8 @@ type Options struct {
 //
 // It joins three stages: Decompress, a framer that cuts pcap or pcapng into frames, and the Decoder that finds the datagram
 // in a frame. A damaged datagram is delivered with its Fault, so that the caller can account for it. Only damage to the
-// structure of the file ends the reading.
+// structure of the file ends the reading. Frames that were skipped, or whose time was corrected, are counted in the Decoder's
+// notes, which [Reader.Notes] returns.
 type Reader struct {
 	*Decoder
 	in      input

@@ -12,8 +12,12 @@ import (
 // all books. It runs in sequence order on one goroutine. The change of the book itself follows later (change.go).
 //
 // Venues name the book in different ways. ITCH and NYSE give a number that an earlier message has tied to a symbol, and IEX
-// gives the symbol. Most messages of PITCH give only an order or a trade, whose symbol owners remembers. If the book cannot
-// be found, any book may have missed a change, so all are marked as degraded.
+// gives the symbol. Most messages of PITCH give only an order or a trade, whose symbol bs.owners remembers. If the book
+// cannot be found, any book may have missed a change, so all are marked as degraded.
+//
+// Books holds all books of one feed, and bs.day what is known about all of them, including those that appear later. The op of a
+// message is its meaning at any venue. The rule of its type says where its fields are: r.key.of(m) reads the key, and a field
+// that the type lacks reads as 0.
 
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
 // Each key has a slot in Books.listings. The slot 0 is for unknown orders and trades, and for keys beyond the limit.
@@ -45,7 +49,7 @@ func (bs *Books) route(m *Message) *Book {
 	if b == nil {
 		return nil
 	}
-	bs.Before(b)
+	bs.Before(b) // This callback lets the caller see the book before it changes.
 	return b
 }
 
@@ -190,8 +194,8 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 	return int(slot % uint64(len(bs.listings))) // The remainder keeps a slot from a damaged checkpoint in range.
 }
 
-// Preload reads the memory that is needed to find the books of some messages, as lane.preload does.
-// It has no effect but speed.
+// Preload reads the memory that is needed to find the books of some messages, so that it is in the processor's cache by then.
+// It has no effect but speed. The sum is stored only to keep the compiler from dropping the reads.
 func (bs *Books) Preload(messages []Message) {
 	switch {
 	case bs.venue.keyIsSlot:

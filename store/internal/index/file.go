@@ -13,9 +13,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// This file stores an Index in the file "index", which is only a cache. That has two parts: the locations say where each
-// recording and its lines in the audit log are, and the infos describe each recording. Each part has its own checksum, so a
-// command that needs only the locations reads only those.
+// This file stores an Index in the file "index", which is only a cache. An Index spares a command from reading the whole audit
+// log. It has an entry for each recording, and x.lines has the offsets of that recording's lines in the log. x.Position says
+// how far the log was read, and Update reads the rest.
+//
+// The file has two parts: the locations are the Index itself, and the infos describe each recording. Each part has its own
+// checksum, so a command that needs only the locations reads only those.
 //
 //	size       8 bytes: the length of the locations
 //	locations  a line of JSON, the entries as they lie in memory, the offsets of their lines, and a CRC-32C

@@ -40,7 +40,8 @@ var (
 	}
 )
 
-// day measures goal 9. Other load only adds to a wall time, so each figure is the best of its runs.
+// day measures goal 9: each job stays within its limit, and is 1.7 times as fast on two cores as on one. Other load only adds
+// to a wall time, so each figure is the best of its runs.
 func (s *benchmark) day() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile+"*", dayArchive)

@@ -130,7 +130,7 @@ function panel(report, measure, {x, width}, panelY) {
   const decades = spreads.flatMap(spread => [spread.median_seconds, spread.max_seconds]).map(decadeOf);
   const lowest = Math.floor(Math.min(...decades));
   const highest = Math.max(lowest + 1, Math.ceil(Math.max(...decades)));
-  const interval = Math.ceil((highest - lowest) / 5);
+  const interval = Math.ceil((highest - lowest) / 5); // The axis gets at most six ticks.
   const ticks = Array.from({length: Math.floor((highest - lowest) / interval) + 1}, (_, i) => lowest + i * interval);
   const top = panelY + titleHeight;
 
@@ -217,6 +217,7 @@ export function secondsCard(report) {
   const title = 'The lines, second by second';
   const {lines} = report;
   if (lines.length === 0) {
+    // A capture stores a second when all lines have passed it, and waits about 11 s for a silent line.
     return card(title, null, empty('This period has no measurements. A running capture stores them up to 11 s later.'));
   }
   const measures = measuresOf(report);

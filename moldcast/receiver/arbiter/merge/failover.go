@@ -20,6 +20,10 @@ import (
 //	line B   10.0.1.1: … 498 499   silence   10.0.1.2: 500 501 …
 //
 // A restarted sender would have sent 1 to 499 first, and both lines would have had to lose exactly those.
+//
+// A Sender is one address on one line, and snd.reached is the number up to which it has delivered or announced messages. The Take
+// collects the evidence in t.failover. t.unsureHead is the head at which a discontinuity is still to be opened, or 0, and
+// t.Discontinuities has the open ones. Ending one of those declares that the sender has not restarted there.
 
 // A failover is the latest change of address that needs a proof.
 type failover struct {

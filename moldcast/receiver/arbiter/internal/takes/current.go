@@ -20,6 +20,15 @@ import (
 //
 // A sender is one address on one of the feed's redundant lines. It follows a take while its packets continue that take.
 // "Recent" means within three heartbeat intervals.
+//
+// The Router of a session has its open takes, oldest first, and its senders. It keeps a packet that fits no take in its
+// sender's probation, until later packets show what it is. The rules below compare these times of a take:
+//
+//	Began                  when it was created or loaded
+//	ActiveAt               when a sender last continued it, if only with a heartbeat
+//	StoredAt               when a line last delivered a new message
+//	FirstStamp, LastStamp  the wall-clock times of its first and its newest numbered packet
+//	HeadStamp              the wall-clock time of its highest message
 
 // Elect changes the current take if another one replaces it.
 func (r *Router) Elect() {
