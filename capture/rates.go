@@ -12,7 +12,10 @@ import (
 )
 
 // This file derives recent figures from counters that only grow: the rate of a channel, the recent loss of each line, and how
-// long messages wait until they are durable. Status and the rules read them.
+// long messages wait until they are durable. Channel.Status and the rules that detect problems read them.
+//
+// A Channel is the running capture of one feed. Its arbiter, which merges the redundant lines, has the counters, and c.samples
+// has their values of the last four seconds.
 
 // Rate is the average per second over the last four seconds.
 type Rate struct {
@@ -48,12 +51,12 @@ func (s *lineSamples) rotate(now moldcast.Instant, arb *arbiter.Arbiter) {
 	}
 	s.due = now.Add(time.Minute)
 	s.older = s.newer
-	s.note(arb.Stats())
+	s.setLatest(arb.Stats())
 	s.newer = s.latest
 }
 
-// note sets the latest counters. Only rotate and Channel.Status call it, because the totals are too costly for each review.
-func (s *lineSamples) note(totals *measure.LineTotals) {
+// setLatest sets the latest counters. Only rotate and Channel.Status call it, because the totals are too costly for each review.
+func (s *lineSamples) setLatest(totals *measure.LineTotals) {
 	for i := range min(len(totals.Lines), MaxLines) {
 		s.latest[i] = totals.Lines[i].LineCounters
 	}
@@ -87,7 +90,7 @@ type lagPoint struct {
 // note drops the points whose messages are durable by now, and may add one. Points are an eighth of the lag apart, so that even
 // a lag of a year needs fewer than 200.
 func (l *lag) note(now moldcast.Instant, rec *store.Recording) {
-	_, durable, head := rec.Watermarks()
+	_, durable, head := rec.Watermarks() // The messages from durable to head-1 are those that may not be on disk yet.
 	l.due = now.Add(10 * time.Millisecond)
 	l.points = slices.DeleteFunc(l.points, func(p lagPoint) bool { return p.head <= durable })
 	if n := len(l.points); n == 0 || now.Sub(l.points[n-1].at) >= l.age(now, durable)/8 {

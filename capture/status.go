@@ -233,7 +233,7 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 	snapshot := func() {
 		measured := c.receiver.Arbiter.Stats()
 		// The health rules run first, with the newest counters and gaps, so that the problems in the snapshot are up to date.
-		c.lineSamples.note(measured)
+		c.lineSamples.setLatest(measured)
 		c.noteGaps(c.clock.Now())
 		c.applyRules(c.clock.Now())
 		*st = c.status(measured)

@@ -15,7 +15,7 @@ import (
 //
 // A replay may have one set of request servers that all channels share, and further sets for single channels. Before the
 // start, AssignServers gives each stream its set, and checks that no request can be ambiguous. During the replay, Served
-// finds the RetransmitWindow that answers a request.
+// finds the RetransmitWindow that answers a request. That window is the part of one stream that receivers may request.
 //
 // Several streams may have the same channel and session name, because a restart of the recorded sender begins a new take.
 // Then the one that has sent last answers.

@@ -14,6 +14,10 @@ import (
 // message that it needs. After a restart, it requests that snapshot in the login of a recovery stream, and then gets only
 // the later messages. The server treats the snapshot as opaque bytes. The venues' snapshots of order books are in package
 // venue.
+//
+// A reader is the server's state for one client, and r.shared.rec is the recording that its login has named. r.accept answers
+// the login, and sets the message with which the stream begins after the snapshot. r.fromDisk runs a read when it is this
+// client's turn at the disk. A failure is not returned: r.end, or a failed r.write, ends the client's stream.
 
 // Snapshot is an open snapshot of an application's state.
 type Snapshot interface {

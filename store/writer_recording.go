@@ -39,7 +39,8 @@ const (
 // AddDoubt), and notes (such as AddHole and AddFill). After Close, those methods do nothing.
 //
 // The ledger of the View tracks the sequence numbers. Its Head is one past the highest stored message, and its HighWaterMark
-// is one past the highest that is known to exist. The tail of the View has the packets in memory.
+// is one past the highest that is known to exist. The tail of the View has the packets in memory. The writer runs the
+// write loop for all recordings of the archive, and its gate decides whether there is room for another packet.
 type Recording struct {
 	view   *View
 	writer *writer
@@ -109,7 +110,7 @@ func (r *Recording) Close() error {
 	if wasClosed {
 		return nil
 	}
-	_, isRepair := r.writer.givingWay.Load(r)
+	_, isRepair := r.writer.givingWay.Load(r) // It lists the recordings that close when a capture wants them.
 	// The end of a recording gets the journal sealed soon. But a repair within a capture shares that journal with all channels.
 	if !isRepair {
 		r.writer.noteEnd()

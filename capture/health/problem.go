@@ -25,7 +25,8 @@ type Problem struct {
 	Text      string    `json:"text"`
 }
 
-// HasLasted reports whether p is old enough to be reported.
+// HasLasted reports whether p is old enough to be reported. Each Kind has a Class, which gives that age (Patience), and also
+// the severity, the title and the advice.
 func (p Problem) HasLasted(now time.Time) bool {
 	return max(now.Sub(p.Since), 0) >= p.Kind.class().Patience
 }
@@ -107,6 +108,7 @@ func groupOf(problems []Problem) Group {
 	}
 	title := class.Title
 	if first.Cause != "" && len(g.Cases) > 1 {
+		// Several cases have this cause, and some kinds have another title for that.
 		title = cmp.Or(sharedTitles[g.Kind], title)
 	}
 	g.Title = first.fill(title)

@@ -15,6 +15,10 @@ import (
 //
 // No flow that may be a feed is left out silently. If it could not be examined, that is a fault, because messages may be lost.
 // If it was examined and fits no feed, that is a note. Either way it is in Report.Unread, so the import is not complete.
+//
+// The methods here read the result of the import's first pass over the files: streams has all flows, and a fileScan those of
+// one file. A flow is a stream if its Feed is set. The user selects flows in two ways: im.Named has the lines of the configured
+// channels, and im.Filter the only destinations to import. Faults and notes go to im.report, and do not end the import.
 
 // minTraffic is the number of packets from which unicast or an undecoded protocol is more than noise.
 const minTraffic = 10

@@ -21,6 +21,9 @@ import (
 // It differs from the writer of a live capture, because a file can wait and a feed cannot. So it waits for the disk, compares
 // each duplicate with the stored bytes, and reports each conflict with its place in the file. And it declares no gap lost
 // before the import ends, because a later file may fill it.
+//
+// The embedded Adapter has the store.Recording, and passes on the calls that need no change. t.channel.im is the import as a
+// whole. Most calls of the arbiter cannot return an error, so failOn keeps it in im.err, which ends the reading of the files.
 type take struct {
 	capture.Adapter
 	channel       *channel
@@ -88,6 +91,7 @@ func (t *take) placeRaw(p *merge.Packet) moldcast.Seq {
 	v := t.View()
 	// Several datagrams may have the time of p, so each of them is compared.
 	for p.First = 1; ; p.First++ {
+		// This finds the next stored datagram, from p.First on, that has exactly the time of p.
 		found, err := span.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
 		t.failOn(err)
 		if found == 0 {
@@ -190,7 +194,7 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 
 // notePruned says once that messages are skipped because a prune has deleted them.
 func (t *take) notePruned(first moldcast.Seq) {
-	if !t.notedPruned && first < t.View().Joinable() {
+	if !t.notedPruned && first < t.View().Joinable() { // Joinable follows the highest pruned message.
 		t.notedPruned = true
 		t.channel.im.report.notef("%v: pruned messages count as duplicates, but are neither compared nor stored again; use another --channel to store them", t.Ref())
 	}
@@ -230,6 +234,7 @@ func (t *take) compare(r *sequentialReader, first moldcast.Seq, m moldcast.Messa
 	return c
 }
 
+// Compare tells the arbiter whether a packet that waits for its decision agrees with the stored messages.
 func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	c := t.compare(&t.waiting, first, m)
 	return merge.MatchOf(c.Same, c.Different)

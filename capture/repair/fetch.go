@@ -107,6 +107,7 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 // Deliver passes on one answer, if it has a requested message.
 func (f *fetch) Deliver(now moldcast.Instant, packets []fill.Answer) fill.Receipt {
 	first := &packets[0]
+	// The range is widened by one at each end, because a request also includes the stored neighbours of a gap.
 	missing := f.schedule.Missing(first.Range().Span(packets[len(packets)-1].Range()).Widen())
 	isRequested := first.Session == f.request.Session && first.Kind == moldcast.Data && !missing.Empty()
 	if !isRequested || f.err != nil {
@@ -171,6 +172,7 @@ func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 	f.lacksQuota = f.lacksQuota || reason == moldcast.Quota
 }
 
+// Stored implements gap.Owner. It returns the range that our stored messages span.
 func (f *fetch) Stored() moldcast.Range { return f.query.stored }
 
 // The other methods of gap.Owner have fixed results. A repair has no lines that could still deliver a range,

@@ -19,6 +19,8 @@ type Restored struct {
 // restoreSnapshots copies the stored snapshots (the state of a feed at one sequence number) that are missing or damaged in a,
 // from the sources that are archives. It does not bring back deleted ones. It skips those that are damaged in the source, or
 // differ from ours.
+//
+// A Job repairs one recording, j.ours. j.archives are its sources that are archives, each with a View of its own recording.
 func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored []Restored, err error) {
 	for _, src := range j.archives {
 		for _, info := range snapshot.List(src.View) {
@@ -53,7 +55,7 @@ func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast
 		return false, err
 	}
 	defer r.Close()
-	v, err := a.LoadOne(j.ours.Ref(), store.FilesOnly)
+	v, err := a.LoadOne(j.ours.Ref(), store.FilesOnly) // FilesOnly does not read the audit log.
 	if err != nil {
 		return false, err
 	}

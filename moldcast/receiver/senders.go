@@ -31,6 +31,7 @@ type Senders struct {
 // Senders returns the senders of a line. The caller must not change them.
 func (r *Receiver) Senders(line int) *Senders { return &r.senders[line] }
 
+// note updates s for a packet that has arrived on its line.
 func (s *Senders) note(now moldcast.Instant, p *merge.Packet) {
 	addr, last := p.Sender.Addr(), &s.ofUnit[uint8(p.Unit)]
 	if p.Resent {

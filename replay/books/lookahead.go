@@ -141,7 +141,8 @@ func (w *lookahead) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 	return own
 }
 
-// nextRecorded returns the first recorded time that differs from that of the first message, or 0.
+// nextRecorded returns the first recorded time that differs from that of the first message, or 0. Recorded is the time that
+// the archive has for a message's packet, whereas Time is the venue's.
 func (w *lookahead) nextRecorded() moldcast.Stamp {
 	own := w.at(w.first).Recorded
 	for i := w.first + 1; i < w.end; i++ {

@@ -126,7 +126,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := s.open(); err != nil {
 		return report, err
 	}
-	report.describe(s)
+	report.setSample(s)
 	if s.Began != nil {
 		s.Began(report)
 	}

@@ -70,8 +70,8 @@ type Report struct {
 	Scenarios  []*Result `json:"scenarios"`
 }
 
-// describe notes which messages most scenarios send.
-func (r *Report) describe(s *suite) {
+// setSample notes which messages most scenarios send.
+func (r *Report) setSample(s *suite) {
 	r.Feed = s.Feed
 	r.Session = s.sample.session()
 	r.FirstSeq = s.sample.First

@@ -102,7 +102,7 @@ func (m *Cat) merge(ctx context.Context, upTo moldcast.Stamp, readings ...*readi
 	slices.SortFunc(ready, byTime)
 	for len(ready) > 0 && len(ready[0].block) > 0 && ready[0].time <= upTo {
 		r := ready[0]
-		r.printPiece(&r.block[0], r.part.Next)
+		r.visitPiece(&r.block[0], r.part.Next)
 		r.block = r.block[1:]
 		if err := r.fill(ctx); err != nil {
 			return err
@@ -177,7 +177,7 @@ func (r *reading) readBlock(ctx context.Context) (err error) {
 		r.block, err = r.cursor.NextBlock()
 	}
 	if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
-		r.skip(hole.Hole.Range.Intersect(r.part), hole.Hole.Reason)
+		r.reportHole(hole.Hole.Range.Intersect(r.part), hole.Hole.Reason)
 		return nil
 	}
 	return err

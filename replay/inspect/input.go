@@ -94,8 +94,9 @@ func (c *input) remarkf(format string, args ...any) {
 	c.Remarkf("%v: "+format, slices.Concat([]any{c.view.Ref()}, args)...)
 }
 
-// printPiece passes the selected messages of one stored packet to visit, as far as they are below limit.
-func (c *input) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
+// visitPiece passes the selected messages of one stored packet to visit, as far as they are below limit. It also applies
+// Since and Until: it clears the first when the range begins, and shortens Range when the second is reached.
+func (c *input) visitPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	if c.Since != 0 && p.Time < c.Since {
 		c.learn(*p, limit) // A message before the range may still name a symbol.
 		return
@@ -106,7 +107,7 @@ func (c *input) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	}
 	m := &c.message
 	m.Time = p.Time
-	m.Arrival = p.Arrival
+	m.Arrival = p.Arrival // It equals Time, unless the packet was repaired or its own time was wrong.
 	m.Repaired = p.Flags&moldcast.Repaired != 0
 	msgs := p.Msgs
 	for seq := p.First; msgs.Len() > 0 && seq < min(limit, c.Range.Next); seq++ {
@@ -116,8 +117,8 @@ func (c *input) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	}
 }
 
-// skip reports a hole, which is a range that the recording lacks.
-func (c *input) skip(r moldcast.Range, reason moldcast.HoleReason) {
+// reportHole reports a hole, which is a range that the recording lacks.
+func (c *input) reportHole(r moldcast.Range, reason moldcast.HoleReason) {
 	if !r.Empty() {
 		c.missing.Add(r)
 		c.atHole(moldcast.Hole{Range: r, Reason: reason})
@@ -127,7 +128,7 @@ func (c *input) skip(r moldcast.Range, reason moldcast.HoleReason) {
 // noteLimits tells the user at the end what the output has left out, or may have got wrong.
 func (c *input) noteLimits() {
 	info := c.view.Info()
-	if end := c.view.Extent().Next; c.Range.Next > end && info.State != store.Live {
+	if end := c.view.Extent().Next; c.Range.Next > end && info.State != store.Live { // A live recording may still reach the range.
 		c.remarkf("the recording ends at %d, and its state is %q", end-1, info.State)
 	}
 	if info.Unsequenced+info.UnsequencedLost > 0 {

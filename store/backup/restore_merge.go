@@ -30,6 +30,10 @@ import (
 //
 // A take is one recording of a session, which has several if its sender has restarted. "Theirs" is a recording of a source, and
 // "ours" is one of the stage. A void recording is one that does not count, such as a deleted one.
+//
+// A restoration is one call of Restore. Its earlier steps have filled the stage from r.sources (backups and folders of a
+// bucket), and have listed the files without an intact copy in r.damaged. A source has diverged if it has log lines that the
+// restored log lacks. An error ends the restore; what merely cannot be restored goes to r.report, or first to r.lostMessages.
 
 // A Repairer copies from a recording of another archive by the rules of a repair. Package repair has one.
 type Repairer interface {
@@ -111,7 +115,7 @@ func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func
 		return a.Seal(ctx, nil)
 	}
 	loadAll := func() error {
-		_, err := a.Load(store.Query{})
+		_, err := a.Load(store.Query{}) // The zero Query selects all recordings.
 		return err
 	}
 	for _, step := range []func() error{seal, loadAll, func() error { return change(merge{r, a}) }, seal, ctx.Err} {
@@ -180,7 +184,7 @@ func (m merge) addUnsealed(ctx context.Context, theirs *store.View) error {
 		return slices.ContainsFunc(m.lostMessages[v.Ref()], func(f store.Fault) bool { return held.Overlaps(f.Seqs()) })
 	}
 	if i := slices.IndexFunc(takes, awaitsIt); i >= 0 {
-		if err := m.unlessRefused(m.Repairer.Fill(ctx, takes[i], theirs)); err != nil {
+		if err := m.onlyRetryable(m.Repairer.Fill(ctx, takes[i], theirs)); err != nil {
 			return err
 		}
 	}
@@ -252,6 +256,7 @@ func (m merge) includes(s *source) bool {
 	}
 	stage := store.Recordings{Views: m.views()}
 	for ref, held := range s.held {
+		// rangesIn returns the held and the pruned messages of the stage, and both count as known.
 		if len(without(held, slices.Concat(rangesIn(stage, ref)))) > 0 {
 			return false
 		}
@@ -337,9 +342,9 @@ func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Optio
 	})
 }
 
-// beyondSync returns our recordings of the same take that Repairer.Sync cannot repair: those that are or may be damaged, and
+// takesToFill returns our recordings of the same take that Repairer.Sync cannot repair: those that are or may be damaged, and
 // those of a raw feed, which has no sequence numbers.
-func (m merge) beyondSync(ctx context.Context, x addition) []*store.View {
+func (m merge) takesToFill(ctx context.Context, x addition) []*store.View {
 	damaged := slices.Collect(maps.Values(m.damaged))
 	takes := slices.DeleteFunc(m.around(x.theirs, moldcast.NewDay), func(v *store.View) bool {
 		held := moldcast.SetOf(v.Coverage())
@@ -353,14 +358,14 @@ func (m merge) beyondSync(ctx context.Context, x addition) []*store.View {
 // damage.
 func (m merge) addMessages(ctx context.Context, all []addition) error {
 	for _, x := range all {
-		for _, ours := range m.beyondSync(ctx, x) {
-			if err := m.unlessRefused(m.Repairer.Fill(ctx, ours, x.theirs)); err != nil {
+		for _, ours := range m.takesToFill(ctx, x) {
+			if err := m.onlyRetryable(m.Repairer.Fill(ctx, ours, x.theirs)); err != nil {
 				return err
 			}
 		}
 	}
 	for _, x := range all {
-		if err := m.unlessRefused(m.Repairer.Sync(ctx, m.result, x.theirs)); err != nil {
+		if err := m.onlyRetryable(m.Repairer.Sync(ctx, m.result, x.theirs)); err != nil {
 			return err
 		}
 	}
@@ -389,9 +394,9 @@ func (m merge) noteLost(x addition) {
 	}
 }
 
-// unlessRefused returns the error of a repair only if another attempt may succeed, as after a full disk. Any other error
+// onlyRetryable returns the error of a repair only if another attempt may succeed, as after a full disk. Any other error
 // becomes a note, and keepRest then saves the messages.
-func (m merge) unlessRefused(err error) error {
+func (m merge) onlyRetryable(err error) error {
 	mayPass := errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrUnavailable) || errors.Is(err, context.Canceled)
 	if err == nil || mayPass {
 		return err

@@ -209,7 +209,7 @@ func (m merge) addOverlap(ctx context.Context, pruned *store.View) error {
 	// Whatever is left then gets a new take from keepRest.
 	if len(same) == 1 && len(without(held.Ranges(), same[0].Coverage())) > 0 {
 		m.report.Unpruned++
-		if err := m.unlessRefused(m.Repairer.Fill(ctx, same[0], pruned)); err != nil {
+		if err := m.onlyRetryable(m.Repairer.Fill(ctx, same[0], pruned)); err != nil {
 			return err
 		}
 	}

@@ -21,9 +21,12 @@ type scope map[store.Ref]bool
 
 func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
-// scopeOf returns the sessions that no name can mean. A part is one node's copy of a recording, and void has the directories
-// of those that belong to no date, such as deleted ones. For a date, scopeOf uses the times in the audit logs, so it reads no
-// seal. If a name selects nothing, it hides nothing, because that may be the name of a channel.
+// scopeOf returns the sessions that none of Options.Names can mean. The backend, which presents the bucket as an archive, calls
+// it with the parts of a listing. A part is one node's copy of a recording, in the directory NODE/CHANNEL/SESSION@TAKE. The map
+// void has the directories of the parts that belong to no date, such as deleted ones.
+//
+// For a date, scopeOf uses the times in the nodes' audit logs (part.times), so it reads no seal, which is the object that
+// describes a segment. If a name selects nothing, it hides nothing, because that may be the name of a channel.
 func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	times := map[store.Ref]store.Times{}
 	hidden := scope{}
@@ -34,7 +37,8 @@ func (c *backend) scopeOf(parts map[string]*part, void map[string]bool) scope {
 		}
 		hidden[nameOf(p.ref)] = len(names) > 0 // Without names, the caller wants everything.
 	}
-	// Nodes may have given one session different names, its aliases. All are shown together, or some holds would be missed.
+	// Nodes may have given one session different names, its aliases. All are shown together, or some legal holds would be
+	// missed. aliases maps all names of a session to the same one.
 	aliases := aliasesOf(slices.Collect(maps.Values(parts)))
 	shown := map[store.Ref]bool{} // by alias
 	for _, name := range names {

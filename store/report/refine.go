@@ -12,6 +12,8 @@ import (
 
 // This file lets the console zoom into a burst. A Timeline normally comes from the stored counts of each second, so it
 // cannot show anything shorter. For a window of a few seconds, Refine reads the messages themselves, and counts them again.
+//
+// A Timeline divides the period t.window into equal steps. Its series, such as Messages and Repaired, have one count for each.
 
 // Limits of a refined Timeline.
 const (
@@ -49,6 +51,7 @@ func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) er
 	fine.setSteps(steps, step.Seconds())
 	fine.Peak = fine.Messages // Below a second, the peak of a step is its count, so both share one slice.
 	fine.countMissing()       // The holes are known already, and are only assigned to the new steps.
+	// This reads the stored packets of seqs, and skips the holes.
 	for pieces, err := range v.Scan(seqs.First).HeldBelow(ctx, seqs.Next) {
 		if err != nil {
 			return err

@@ -24,12 +24,13 @@ type Absence struct {
 	Redundant          []string // a repair has stored their messages in other recordings
 }
 
-// Absence describes a day that was selected with the check store.WholeLog. Only that check considers all earlier recordings.
+// Absence returns what the day may lack. A Day is a date that a name has selected, and it keeps the recordings that the selection
+// has considered. The selection must have used the check store.WholeLog, because only then are all earlier recordings among them.
 func (day Day) Absence() Absence {
 	absent := Absence{Date: day.Date}
 	hasDay := map[string]bool{}
 	before := map[string]candidate{} // the last recording of each channel before the day
-	// The candidates are all recordings that the selection has considered. Their dates are YYYY-MM-DD, and compare as strings.
+	// A candidate is one of those recordings, with its first and last date. Dates are YYYY-MM-DD, and compare as strings.
 	for _, c := range filter(day.candidates, candidate.hasTimes) {
 		other, hasOther := before[c.Channel]
 		switch {
@@ -51,6 +52,7 @@ func (day Day) Absence() Absence {
 			absent.Channels = append(absent.Channels, channel)
 		}
 		last := before[channel]
+		// FilesOnly loads the recording without comparing it with the audit log.
 		v, _ := day.archive.LoadOne(last.Ref(), store.FilesOnly) // The selection has already reported an unreadable recording.
 		if v == nil {
 			continue

@@ -14,6 +14,9 @@ import (
 // This file gives the console its grid of channels and dates. Verifying a week would take far too long for a page, so the grid
 // shows the cached results of earlier verifications; see results.go. It shows a verdict only while the recordings and hours on
 // which it rests are unchanged. Otherwise the day is NotVerified.
+//
+// A plant holds all channels with their trading hours and recordings. It makes a subject for each channel on each date. In a
+// subject, facts has what the calendar says, and onDate and inHours list the recordings that reach the date and its hours.
 
 // A State is what is known about a channel on a date: a verdict, an Absence (why it has no recording), or one of the constants.
 type State string
@@ -55,9 +58,10 @@ const gridDays = 7
 
 // Grid returns what Judge has last found for the week that ends with a date, in the order of the dates. It reads no messages.
 func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error) {
-	zone := hours.History{Zone: now.Location()}
+	zone := hours.History{Zone: now.Location()} // Without trading hours, its days run from midnight to midnight.
 	week := zone.Days(zone.Day(hours.AddDays(last, 1-gridDays)).Begin, zone.Day(last).Begin)
 	stored := readResults(a)
+	// Of a large archive, only the recordings on which a cached result rests must be opened. Cached descriptions do for the rest.
 	all, err := a.Load(store.Query{NeedsView: func(x *store.CachedInfo) bool { return stored.hasJudged(x.Ref(), week) }})
 	if err != nil {
 		return nil, err
@@ -66,10 +70,11 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	if err != nil {
 		return nil, err
 	}
-	p := newPlant(calendars, all.Infos()) // It knows all channels, and makes a subject for each channel on each date.
+	p := newPlant(calendars, all.Infos())
 	for _, whole := range week {
 		date := whole.Date
 		cells = append(cells, Cell{Day: whole})
+		// HasRecordings keeps subjectsOf from counting all channels with hours as expected, as it does to explain an empty report.
 		for _, s := range p.subjectsOf(span.Day{Date: date, HasRecordings: true}, nil) {
 			cells = append(cells, p.cellOf(all, s, stored.Days[s.key()]))
 		}
@@ -86,7 +91,7 @@ func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 
 // cellOf returns the cell of a channel on a date. last is its cached result, which is zero if it was never verified.
 func (p *plant) cellOf(all store.Recordings, s *subject, last result) Cell {
-	s.day.Blind = last.Day.Blind
+	s.day.Blind = last.Day.Blind // the times that no packets cover, which review copies into its recordings
 	// The basis is a hash of all that a verdict rests on, so the cached result is valid if it has the same one.
 	recordings, basis := s.review(all, last)
 	last.Day.Recordings = recordings

@@ -29,7 +29,7 @@ type statusClient struct {
 	http   http.Client
 }
 
-// newStatusClient returns a client for a HOST:PORT or a URL. Without one, it takes the key http.
+// newStatusClient returns a client for a HOST:PORT or a URL. If addr is empty, it uses the configuration key http.
 // With all, the status lists all recordings. The error is of type config.Faults.
 func newStatusClient(cfg *config.Config, addr string, all bool) (*statusClient, error) {
 	u, err := nodeURL(cfg, cmp.Or(addr, string(cfg.HTTP)))

@@ -17,6 +17,9 @@ import (
 
 // A reading command accepts capture files in place of recordings, as in "moldtape cat day.pcap". This file imports the
 // files into a temporary archive, so the commands themselves only ever read archives.
+//
+// An env is what all commands share: the configuration (e.cfg), the common flags and the output. The import leaves its faults
+// and the feeds that it could not read in e.files, so that the command can report them with its own result.
 
 var errNoFeed = errors.New("no packets of a known feed")
 

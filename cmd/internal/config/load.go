@@ -15,6 +15,10 @@ import (
 
 // This file has the entry points, Load and Check. They apply the defaults, the file and the command line in that order, and
 // remember where each key was set, so that a fault can name the line or the flag that the user wrote.
+//
+// A Config has the resulting settings. c.places has the origin of each key that was set, by a path such as channels[2].lines.
+// Many commands accept the same file, so c.command is the one that runs, and c.fileCommand the one that the file was written
+// for. c.Defaults is the channel whose keys all others inherit.
 
 // A Fault is one wrong setting.
 type Fault struct {
@@ -147,8 +151,8 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 	c.command = command
 	// A command such as verify may be given the file of a capture. It then must not run the channels of that file.
 	runsFile := command == c.fileCommand || c.servesFile(command, overrides)
-	c.findLogins()
-	c.keepKeysOf(command, runsFile)
+	c.findLogins()                  // It remembers the logins of the file, before the command line can replace them.
+	c.keepKeysOf(command, runsFile) // It resets the keys that are meant for other commands.
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {
 			return nil, Faults{place{}.fault(o.Key, o.Flag+err.Error())}
@@ -162,8 +166,8 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 	if !runsFile && command != "import" { // An import uses the names, feeds and lines of the channels.
 		c.Channels = nil
 	}
-	c.applyServe()
-	c.warnOfGuards(overrides)
+	c.applyServe()            // The key serve enables the venues' protocols, snapshots and live books.
+	c.warnOfGuards(overrides) // Guards are the keys that protect a server or a client, such as passwords.
 	if command == "capture" && len(c.Channels) == 0 {
 		if len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}

@@ -19,6 +19,9 @@ import (
 // A book is rebuilt from the messages, starting at the nearest checkpoint. The first request for a long recording
 // may therefore need longer than a request may take. It then stores checkpoints, and answers "try again" with
 // its progress, and the next request continues from them.
+//
+// The console is the server of the web page. "Look" has two meanings here: console.look runs a job that reads messages, and a
+// books.Look is the book of one symbol at one time.
 
 const (
 	defaultDepth = "10"
@@ -37,6 +40,7 @@ type bookAnswer struct {
 }
 
 // serveBook answers with the symbols, with one book, or, if neither is requested, only with the times of the recording.
+// s is the part of a recording that the request has selected. Without the parameter at, the book is that at the end of s.
 func (c *console) serveBook(w http.ResponseWriter, r *http.Request, s span.Span) error {
 	v := s.View
 	query := r.URL.Query()

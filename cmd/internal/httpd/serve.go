@@ -40,7 +40,7 @@ const (
 
 // A Port is the socket of --http with the rules for its clients. It often belongs to a process that also captures,
 // so it bounds everything that a client can cause: connections, handshakes, requests, memory and time.
-// Its guard checks each request.
+// Each request first passes a guard, which is the http.Handler that applies these rules.
 type Port struct {
 	Listener net.Listener // of TCP
 	Security Security

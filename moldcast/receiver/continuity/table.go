@@ -78,7 +78,7 @@ type Table struct {
 	unprovable moldcast.Set    // the ranges of the discontinuities that answers cannot end here
 	shown      moldcast.Set    // the boundaries that answers have shown
 
-	conflicts moldcast.Range
+	conflicts moldcast.Range // spans all discontinuities with the reason Conflict
 }
 
 // New returns an empty Table. It passes each new discontinuity to report. When that discontinuity
@@ -173,7 +173,7 @@ type Fill struct {
 
 // Shown is a range that one answer shows to be of one take. The zero value shows nothing.
 type Shown struct {
-	moldcast.Range                // see Source.Accept
+	moldcast.Range                // the messages of the answer; Source.Accept decides which packets form one
 	Declared       moldcast.Range // The boundaries in it are not shown: the source doubts them itself, or they lie between two answers.
 }
 

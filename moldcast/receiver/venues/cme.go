@@ -19,6 +19,10 @@ import (
 
 // This file is the client of CME's TCP replay. Unlike the other venues, CME sends the packets on the TCP connection
 // itself, and then logs out. So each request needs its own connection and Logon.
+//
+// A source fetches the gaps of one channel. Its s.link.request checks the venue's quota, connects and logs in (with logInCME),
+// and then passes the connection to a function. A spare request is not urgent, and may use only a part of the quota.
+// CME numbers its packets, so each sequence number in this file stands for a whole packet.
 
 // cmeTimeout is the time for the Logon, and for each further packet of an answer.
 const cmeTimeout = 5 * time.Second

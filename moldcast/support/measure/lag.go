@@ -12,6 +12,9 @@ import (
 // the same number, the difference is the lag of that line.
 //
 // Lags are reported for each second. A second stays open for slow lines for up to maxWait seconds, and is then closed.
+//
+// Lines measures all lines of one recording. Its method compare, at the end of this file, leaves each lag in two places of
+// the line: in counts, a ring with an entry for each open second, and in the totals Compared, First and Skew.
 
 const (
 	maxLeaders = 1 << 14                     // the most leaders in one ring

@@ -54,6 +54,8 @@ type ngReader struct {
 	num    int64 // the number of the last frame
 }
 
+// next reads blocks up to the next packet, and sets f from it. The input s is the buffered content of the file: peek returns
+// bytes without a copy, pass consumes them, and pos is the offset that errors name.
 func (n *ngReader) next(s *input, f *frame) error {
 	for {
 		h, err := s.peek(ngMinBlock)

@@ -16,6 +16,8 @@ import (
 
 // This file joins and leaves multicast groups for a Conn, whose local address is the group. If the Conn has senders, the
 // join is source-specific, and the kernel delivers only their datagrams.
+//
+// A Conn is a UDP socket that is used through its raw descriptor s.fd. Holding s.inUse keeps Close from closing that meanwhile.
 
 // withIPv4 lets change set options of s. It does nothing after Close.
 //

@@ -62,7 +62,8 @@ var pillarAdapter = adapter{
 // this fault.
 const refreshFault = "the venue has not sent all orders of its refresh yet"
 
-// IsRefresh reports whether m is an order that NYSE repeats after it has cleared the book.
+// IsRefresh reports whether m is an order that NYSE repeats after it has cleared the book. A Decoder may be of any venue, and
+// d.venue.hasScales is true only for NYSE.
 func (d *Decoder) IsRefresh(m *Message) bool {
 	return d.venue.hasScales && m.op == opAdd && m.data[d.venue.typeAt] == pillarRefresh
 }
@@ -76,7 +77,7 @@ func (d *Decoder) MayPrecedeRefresh(m *Message) bool {
 // refresh, so that their book counts as incomplete after them. No message announces the end of a refresh, so only the next order
 // shows that it continues. The caller must therefore decode ahead of what it applies.
 func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {
-	keyOf := func(m *Message) uint64 { return d.venue.ruleOf(m).key.of(m) }
+	keyOf := func(m *Message) uint64 { return d.venue.ruleOf(m).key.of(m) } // the symbol index
 	for i, m := range [...]*Message{previous, beforeThat} {
 		isAdjacent := m.Seq+moldcast.Seq(i+1) == order.Seq
 		if !isAdjacent || !m.op.hasBook() || keyOf(m) != keyOf(order) {

@@ -14,7 +14,7 @@ import (
 //	corrected, with a reason      a holiday     applies to the one date that a person has named
 //
 // The hours also decide where one date ends and the next begins. A Calendar holds such hours. Its Usual form omits the
-// holidays, and IsSet says whether it has hours at all.
+// holidays, and IsSet says whether it has hours at all. Its Period is the open and the close on a date, if the venue trades.
 
 // A Day is the time that belongs to one date of a channel. Each instant lies in exactly one Day.
 type Day struct {
@@ -170,7 +170,7 @@ func (h History) endOf(date string) time.Time {
 
 // DayAt returns the day of an instant.
 func (h History) DayAt(t time.Time) Day {
-	date := t.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	date := t.UTC().AddDate(0, 0, -1).Format(time.DateOnly) // In a zone behind UTC, t may still belong to the date before.
 	for !t.Before(h.endOf(date)) {
 		date = AddDays(date, 1)
 	}

@@ -9,12 +9,15 @@ import (
 
 // This file decodes a block of CME packets. The encoder has cut each packet into parts, such as its header and its entries,
 // because only those resemble each other (parts.go). Here they are decoded like messages, and then joined again.
+//
+// The Decoder reads the block from d.in, whose script is the stream of single numbers. Each read of a number names it for the
+// error text, and gives its highest valid value. A failure is not returned, but kept in d.in.err for the caller.
 
 // readParts returns the messages of a block of formatParts, framed as on the wire. They lie in buf.
 func (d *Decoder) readParts(h header, buf []byte) []byte {
 	var parts header
 	parts.size = d.in.script.number("the size of the parts", maxPartsSize(h.size))
-	parts.messages = d.in.script.number("the number of parts", parts.size/bodyOffset)
+	parts.messages = d.in.script.number("the number of parts", parts.size/bodyOffset) // A part has at least a length and a tag.
 	d.parts = resized(d.parts, padding+parts.size+padding)
 	framed := d.readMessages(parts, d.parts)
 	if d.in.err != nil {

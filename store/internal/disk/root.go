@@ -12,6 +12,8 @@ import (
 
 // This file creates the root directory of an archive, and guards against mistakes of an operator: a path that names another
 // folder, a command that is run as root, and a disk that is unmounted while the archive is in use.
+//
+// A Dir gives access to the files below d.Root. All names are relative to that, so "." is the root and ".." is its parent.
 
 // IsForeign reports whether the root seems to be a folder of something else, in which no archive may be created. It is false
 // for an archive, for an empty folder, and for what an interrupted creation leaves.
@@ -55,7 +57,7 @@ func (d Dir) CreateRoot(mode fs.FileMode) error {
 // CheckOwner keeps the user root from writing to the archive of another user, even to an empty one. The new files would belong
 // to root, and the service could no longer write them.
 func (d Dir) CheckOwner() error {
-	if !d.isOfHost() || unix.Geteuid() != 0 {
+	if !d.isOfHost() || unix.Geteuid() != 0 { // The simulated file systems of tests have no owners.
 		return nil
 	}
 	for _, name := range []string{IdentityFile, RecordingsDir, "."} {
@@ -97,8 +99,8 @@ func (d Dir) CheckPresent() error {
 	return nil
 }
 
-// PresentNumbers is like Numbers, but fails if the whole archive is missing. It is for a caller that would take missing files
-// for damage.
+// PresentNumbers lists the numbered files of a directory, as Numbers does, but fails if the whole archive is missing. It is for a
+// caller that would take missing files for damage.
 func (d Dir) PresentNumbers(name, suffix string) ([]uint64, error) {
 	numbers, err := d.Numbers(name, suffix)
 	if err != nil {

@@ -69,7 +69,7 @@ func (k *Keeper) checkNoForeignFiles() error {
 	return err
 }
 
-// Update changes the file durably.
+// Update changes archive.json durably.
 func (k *Keeper) Update(change func(*Identity)) (changed Identity, err error) {
 	err = k.With(func(id Identity) error {
 		change(&id)

@@ -9,6 +9,9 @@ import (
 // This file keeps a seal from destroying what a later version of moldtape has written. After a downgrade, a journal may have a
 // new kind of record, or notes with a new JSON member. The seal rewrites what it understands as a segment and then deletes
 // the journal, so it must copy such records into the segment unchanged.
+//
+// A Scanner reads the records of one journal. It keeps the places of the candidates in s.maybeUnknown, and EachUnknown reads
+// them again. The candidates are the records of an unknown kind, and all notes, because only those are JSON.
 
 // noteMaybeUnknown remembers where a record lies that may have an addition of a later version.
 func (s *Scanner) noteMaybeUnknown(at int64, r record.Record) {
@@ -38,6 +41,6 @@ func (s *Scanner) EachUnknown(run int, visit func(record.Record) error) error {
 
 // isUnderstood decodes a record and encodes it again. An unknown JSON member at any depth is then missing from the result.
 func isUnderstood(r record.Record) bool {
-	notes, ok := Check(r)
+	notes, ok := Check(r) // ok is false for an unknown kind.
 	return ok && bytes.Equal(record.OfNotes(notes).Body, r.Body)
 }

@@ -13,6 +13,9 @@ import (
 // itself when a repair adds its messages.
 //
 // The HighWaterMark is one past the highest message that is known to exist. Retention has deleted everything below the Floor.
+//
+// A Ledger tracks the sequence numbers of one recording, in the sets Held, Pruned and Damaged. The recording begins at its
+// Origin. The notes in l.reasons are sorted, and do not overlap.
 
 // Errors of Ledger.MissError.
 var (

@@ -12,6 +12,9 @@ import (
 
 // This file compares a capture with dumpcap and tcpdump: the highest packet rate that each records without loss, and its
 // CPU time per packet. A step is one run of one recorder at one rate. The numbered goals are listed in main.go.
+//
+// A benchmark is one run of this program. s.record runs a step, and s.add and s.notef add a row or a note to the table of
+// results. s.length is the duration of a step, and s.precision is the relative error at which the search for a rate stops.
 
 // neverFull is a segment size that no step reaches, so that moldtape does not seal (compress) while it receives.
 const neverFull = "3GiB"
@@ -108,15 +111,15 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	}
 	own := moldtapeRecorder(neverFull)
 	const plain, compressed = false, true
-	m := s.medians(
+	m := s.medians( // m[i][0] is the median result of measurement i.
 		measurement(own, plain), measurement(dumpcap(), plain), measurement(tcpdump(bufferMiB), plain),
 		measurement(own, compressed), measurement(dumpcap(), compressed))
 	ownCPU := m[0][0]
 	dumpcapCPU := m[1][0]
 	tcpdumpCPU := m[2][0]
 	ownCompressedCPU, dumpcapCompressedCPU := m[3][0], m[4][0]
-	limit := 1.0 // of our CPU time divided by that of dumpcap
-	if p == full {
+	limit := 1.0   // of our CPU time divided by that of dumpcap
+	if p == full { // Goal 2 allows more for full packets.
 		limit = 4
 	}
 	figure := fmt.Sprintf("CPU time of a capture per packet, without sealing (%s)", p.name)

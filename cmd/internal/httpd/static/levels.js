@@ -13,6 +13,7 @@ import {dollars, number} from './format.js';
 
 /** @typedef {'bids' | 'asks'} Side */
 
+// A title with # marks a column of numbers.
 const levelTable = table('#Bid size', '#Bid', '#Ask', '#Ask size');
 const unusualStatuses = ['halted', 'crossed', 'degraded'];
 
@@ -96,6 +97,7 @@ function withChanges(side, book, before, depth) {
 }
 
 /**
+ * Draws a card with the best levels of a book, and a warning if its status is unusual.
  * @param {string} title
  * @param {api.Book} book
  * @param {{depth: number, before?: api.Book | null, tools?: Child, below?: Child}} options With `before`, changes are marked.

@@ -97,7 +97,8 @@ var (
 	collectorAddr = netip.MustParseAddrPort("10.99.0.2:4789")
 )
 
-// Wrappers are the ways in which a switch delivers a frame.
+// Wrappers are the ways in which a switch delivers a frame: as it is, with one or two VLAN tags (QinQ), or in a tunnel.
+// The byte strings are the headers of those protocols.
 var Wrappers = map[string]func(frame []byte) []byte{
 	"plain": func(f []byte) []byte { return f },
 	"VLAN":  func(f []byte) []byte { return Tagged(f, "\x81\x00\x00\x64") },
@@ -118,7 +119,7 @@ var Stampers = map[string]func(frame []byte, at int64) []byte{
 		return slices.Concat(f, []byte("FCS."), secondsAndNanos(at), []byte{1, 0, 3, 7})
 	},
 	"hpt": func(f []byte, at int64) []byte {
-		fraction := (uint64(at%1e9)<<31)/(1e9>>9) + 1 // of 2^40, rounded up
+		fraction := (uint64(at%1e9)<<31)/(1e9>>9) + 1 // of 2^40, rounded up; 2^9 is cancelled, so that nothing overflows
 		return slices.Concat(f, []byte("FCS.\x03\x07"), secondsAndNanos(at)[:4], binary.BigEndian.AppendUint64(nil, fraction<<8)[2:])
 	},
 	"arista": func(f []byte, at int64) []byte {

@@ -27,6 +27,10 @@ const nyseReset, nyseRequest, nyseResponse, nyseHeartbeatResponse, nyseUnavailab
 // NYSE imitates a Pillar Request Server for one channel and one source ID, for the tests of our client. It reads requests
 // and heartbeat responses over TCP, and passes the requested messages to Send. Whatever breaks NYSE's
 // rules is noted in Violations.
+//
+// The embedded Venue has the mutex, the stored messages (all in unit 0, because NYSE has one sequence), and the faults that a
+// test has switched on. Its method log records an event, and returns how many of that kind the day has had. Messages are
+// stored under numbers that never roll over; unwrap and onWire convert from and to the 32 bits of a packet.
 type NYSE struct {
 	Venue
 	SourceID         string
@@ -115,6 +119,8 @@ func (n *NYSE) login(l *link) bool {
 	return true
 }
 
+// handle responds to the messages in one packet of the client. It returns the datagrams for Send, and whether the connection
+// may continue.
 func (n *NYSE) handle(l *link, packet []byte) (data [][]byte, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -151,6 +157,8 @@ func (n *NYSE) knows(sourceID []byte) bool {
 	return id == n.SourceID
 }
 
+// respond writes a Request Response of 29 bytes. It repeats the sequence number of the client's packet and the fields of the
+// request, and ends with the status.
 func (n *NYSE) respond(l *link, packet, request []byte, status byte) {
 	if status != '0' && n.log(Event{Kind: Reject, Status: string(status)}) > nyseAttempts {
 		n.violate("reject %d of the day", n.today[Reject])
@@ -162,6 +170,7 @@ func (n *NYSE) respond(l *link, packet, request []byte, status byte) {
 // request returns the status of the response to a request, and the datagrams that answer it. The status is 0 if it is
 // accepted; 1, 7 or 8 for an unknown source ID, channel or product; 3 for a wrong range; and 4 if the day's quota is spent.
 func (n *NYSE) request(m []byte) (status byte, data [][]byte) {
+	// After its size and type, m has the first and the last number (u32), the source ID (10 bytes), the product and the channel.
 	first, last := le.Uint32(m[4:]), le.Uint32(m[8:])
 	count := uint64(last-first) + 1
 	switch ofDay := n.log(Event{Kind: Request, First: uint64(first), Count: count}); {
