@@ -57,7 +57,7 @@ func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
 	host := mcast.HostOrSystem(cfgs[0].Receiver.Host)
 	n := newNode(log, host.NewClock())
 	n.hub = host.NewLines(cfgs[0].RX, mayReload)
-	channels, err := n.open(cfgs, len(cfgs) > 1, nil)
+	channels, err := n.open(cfgs, len(cfgs) > 1, nil) // At the start, there are no channels to replace.
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,10 @@ import (
 // This file has the commands with which a user steers a running replay. Any goroutine may call them. Each queues a function
 // that the conductor, the goroutine that sends the packets, runs between two sends. So the conductor's state needs no lock,
 // and a command returns before it has taken effect. Settled waits for the effect.
+//
+// A stream is one recording of the replay. The conductor's schedule is the clock that says when a recorded time is due, and
+// c.position is the recorded time that it has reached. c.beats has the time of each stream's next heartbeat, and c.ended counts
+// the streams that have ended. The conductor closes c.settled when all commands and steps have taken effect.
 
 // maxCommands bounds the commands that wait for the conductor. More callers block.
 const maxCommands = 256
@@ -137,6 +141,7 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		c.beats.Set(i, now)
 	}
 	c.ended = 0
+	// The function returns the message and the recorded time at which stream i continues.
 	c.restartReadAhead(func(i int) (moldcast.Seq, moldcast.Stamp, error) {
 		switch {
 		case i == stream:

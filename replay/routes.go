@@ -20,6 +20,9 @@ import (
 // This file decides to which addresses each stream of a replay goes, from the user's flags and configuration file. Each
 // address is a line of the stream; the first two are called A and B. CheckSilence guards against sending into groups that a
 // production feed is using.
+//
+// A Stream is one recording (s.View) in a replay, and this file fills its list of addresses, s.Lines. s.placeIn returns the index
+// of the stream's channel in a list of names, or -1.
 
 // Destination is a group or a unicast address, optionally for one channel only.
 type Destination struct {

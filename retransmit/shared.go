@@ -19,6 +19,7 @@ const (
 // recording has grown, ended or been replaced.
 //
 // The mutex of the StreamServer guards the fields that change.
+// The server keeps each sharedRecording in s.shared, and the runs of messages that were encoded for it (chunks) in s.chunks.
 type sharedRecording struct {
 	sharedKey
 	name    moldcast.Session // poll looks it up again, to notice that it means another recording

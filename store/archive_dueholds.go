@@ -38,8 +38,8 @@ type DateHold struct {
 // Name returns DATE or CHANNEL/DATE, which selects the hold for a release.
 func (h DateHold) Name() string { return path.Join(h.Channel, h.Date) }
 
-// holdLog is what the audit log says about holds. A position is an index in the result of Decisions, so it shows whether a
-// release came after a hold.
+// holdLog is what the audit log says about holds. Archive.Decisions lists the log's entries about holds, releases, trading
+// hours and limits in their order. A position is an index in that list, so it shows whether a release came after a hold.
 type holdLog struct {
 	dates     []DateHold      // the dates that are on hold now
 	placed    map[string]int  // the position of the last hold of each recording
@@ -92,7 +92,7 @@ func (a *Archive) readHoldLog() (holdLog, error) {
 // its own hold. But a release that was made on the bucket itself ends those of all nodes.
 func (h DateHold) endsWith(release AuditEntry) bool {
 	isOfSameNode := release.Log == h.entry.Log
-	wasMadeOnBucket := release.File != "" // See logDateHold.
+	wasMadeOnBucket := release.File != "" // logDateHold sets File only there.
 	mayEnd := isOfSameNode || wasMadeOnBucket
 	return mayEnd && release.Channel == h.Channel && release.FirstDate == h.Date
 }

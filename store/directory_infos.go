@@ -21,6 +21,9 @@ import (
 //
 // The infos are kept in the file "index" for the next process. They are only a cache: each one names the state of the files
 // from which it was computed, and is computed again when that state differs.
+//
+// The directory d supplies the files (d.disk), the audit log (d.audit) and the loaded recordings (d.views). To compare a recording
+// is to check its files against the audit log, which finds the faults that its verdict needs.
 
 // A CachedInfo describes a recording that is not loaded; see Query.NeedsView. It must not be changed.
 //
@@ -76,7 +79,7 @@ func cachedInfoOf(v *View, sources string) *CachedInfo {
 		if f.State != Pruned {
 			x.Oldest = min(x.Oldest, moldcast.StampOf(f.Sealed))
 		}
-		if hasLocalFile := f.State < Moved; hasLocalFile {
+		if hasLocalFile := f.State < Moved; hasLocalFile { // From the state Moved on, a file is only in the bucket, or pruned.
 			x.OnDisk.add(f)
 		}
 	}
@@ -161,7 +164,7 @@ func (reader infoReader) sourcesOf(r Ref) string {
 // gets the zero info, which is not plain.
 func (reader infoReader) read(r Ref, sources string) *CachedInfo {
 	d := reader.dir
-	if d.disk.Claimed(r.Dir()) {
+	if d.disk.Claimed(r.Dir()) { // A writer holds its lock.
 		return new(CachedInfo)
 	}
 	v := newView(d.views.env, r)
@@ -192,7 +195,7 @@ func (c *infoCache) update(d *directory) error {
 	}
 	share = min(share, len(c.round))
 	due = append(due, c.movedByHand(d)...)
-	c.check(reader, sortedRefs(slices.Concat(due, RefsOf(d.views.Views()), c.round[:share])))
+	c.renew(reader, sortedRefs(slices.Concat(due, RefsOf(d.views.Views()), c.round[:share])))
 	c.round = c.round[share:]
 	if err != nil {
 		return err
@@ -230,8 +233,8 @@ func (c *infoCache) movedByHand(d *directory) (moved []Ref) {
 	return slices.AppendSeq(moved, maps.Keys(vanished))
 }
 
-// check replaces the infos of some recordings, if they are no longer valid.
-func (c *infoCache) check(reader infoReader, refs []Ref) {
+// renew replaces the infos of some recordings, if they are no longer valid.
+func (c *infoCache) renew(reader infoReader, refs []Ref) {
 	var mu sync.Mutex // guards renewed
 	renewed := map[Ref]*CachedInfo{}
 	var workers errgroup.Group

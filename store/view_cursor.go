@@ -118,6 +118,7 @@ func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) mold
 	v.mu.Lock()
 	st := &v.state
 	first := max(st.ledger.FirstRetained(), from)
+	// The result is the lowest match in any of the recording's files: its sealed segments, and its runs in journals.
 	segments := st.segments
 	start := st.ledger.Head() // the lowest candidate so far
 	if st.writing != nil {

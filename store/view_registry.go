@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
+// A View is the object through which one recording is read. This file has the list of an archive's Views, and the caches that they
+// share. A Backend is where the archive lies, a directory or a bucket. It describes the finished files (segments) of a recording
+// in a Sealed value, which is never changed: View.replace swaps in a new one.
+
 // These limits bound the memory for reading, however many recordings are loaded.
 const (
 	openTables   = 64  // segments that are kept open

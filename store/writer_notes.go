@@ -19,7 +19,7 @@ import (
 
 // addNote queues a note for the write loop; size is about that of its variable part. Holes are recorded exactly when the write
 // buffer (QueueBytes) is full, so notes may exceed it by DefaultQueueBytes. Beyond that they are dropped. The caller holds the
-// mutex of the View.
+// mutex of the View. The writer's gate counts the bytes that wait for the disk, and noteCost is the fixed share of each note.
 func (r *Recording) addNote(n ledger.Notes, size int) {
 	if r.writer.gate.Waiting() > r.writer.tuned.Load().QueueBytes+DefaultQueueBytes {
 		r.writer.dropped.Add(1)

@@ -16,6 +16,10 @@ import (
 // Without --channel, a channel is named after its lowest multicast group. But files may come one line at a time: line A today,
 // and line B of the same session tomorrow. Both must end up in one channel. So this file compares the streams of the files (the
 // groups that carry a feed) with the recordings in the archive, and finds the channel that they continue.
+//
+// A flow is all datagrams to one group, and a capfile.Channel lists the flows that are lines of one feed. A dated feed sends no
+// session names, so its sessions are named by their date. The importer supplies the user's options and the archive, and its
+// report gets the remarks for the user.
 
 // A knownRecording is a stored recording in a channel that is named after a group, as far as the comparison needs it.
 type knownRecording struct {
@@ -50,11 +54,11 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 		return nil, err
 	}
 	for _, ref := range refsAround(refs, sessions) {
-		v, err := im.archive.LoadOne(ref, store.FilesOnly)
+		v, err := im.archive.LoadOne(ref, store.FilesOnly) // FilesOnly saves the comparison with the audit log.
 		if err != nil {
 			im.report.notef("%v cannot be read, so its lines are unknown: %v", ref, err)
 		} else {
-			known = append(known, describe(v))
+			known = append(known, knownRecordingOf(v))
 		}
 	}
 	return known, nil
@@ -84,7 +88,8 @@ func isGroupName(channel string) bool {
 	return err == nil
 }
 
-func describe(v *store.View) knownRecording {
+// knownRecordingOf gives the comparison access to a recording. It reads single messages only when they are needed.
+func knownRecordingOf(v *store.View) knownRecording {
 	k := knownRecording{ref: v.Ref(), channel: v.Info().BaseChannel(), groups: v.Groups()}
 	k.from, k.to = timesOf(v)
 	k.Session = k.ref.Session

@@ -22,6 +22,9 @@ import (
 //
 // capfile.Survey makes these decisions. This file runs it, repeats it if a result changes how the files must be read, and
 // gives each stream its target. The second pass then reads the files again, and stores the messages.
+//
+// The importer is the state of the whole import, with the user's Config. This file leaves im.guessed, im.wrongClocks and
+// im.isReadLast there for later reads of the files. What the user must know goes to im.report, and does not stop the import.
 
 const day = moldcast.Stamp(24 * time.Hour)
 
@@ -51,7 +54,7 @@ type target struct {
 // scanAll reads every capture file once into a new Survey.
 func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}
-	for line, c := range im.Named {
+	for line, c := range im.Named { // These are the groups that the configuration file assigns to a channel.
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
 		// --feed overrides the configuration, except where that names the snapshot loop of the same feed.
 		if c.Feed == (feed.Loop{Venue: im.Feed}) {
@@ -139,13 +142,13 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 		return nil, err
 	}
 	im.report.addFlows(s)
-	s.placeFiles()
+	s.placeFiles() // It finds the streams and the period of each file, which decide what the second pass reads together.
 	var useful []fileScan
 	for _, scan := range s.scans {
 		if scan.file.began == 0 { // The file has no message, so its first heartbeat places it.
 			scan.file.began = scan.file.period.from
 		}
-		if im.requireStream(scan, s) {
+		if im.requireStream(scan, s) { // It reports a file without a stream as a fault, or as skipped.
 			useful = append(useful, scan)
 		}
 	}

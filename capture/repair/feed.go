@@ -54,6 +54,9 @@ func (f *FeedCheck) learnFrom(found *pairing) {
 }
 
 // refuseOtherFeeds removes from the pairing what the FeedCheck refuses. It fails if something would have been copied.
+//
+// A channelSync copies one channel from a peer (c.site), for the period of c.query. c.pairing has the recordings of both sites, and
+// nothing that is removed from it is copied. c.Feed is nil if no check is wanted.
 func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
 	if c.Feed == nil {
 		return nil
@@ -62,6 +65,7 @@ func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
 	refused := filter(c.pairing.theirs, c.Feed.refuses)
 	for _, r := range refused {
 		hasRecentMessages := len(r.Held) > 0 && r.To >= c.query.From
+		// isMissing means that we lack r, and would create a recording for it, even if it has only heartbeats.
 		if err == nil && (hasRecentMessages || c.isMissing(r)) {
 			err = &OtherFeedError{c.site.Name, r}
 		}
@@ -81,8 +85,9 @@ func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
 		if hasNothingEarlier || !slices.ContainsFunc(c.pairing.theirs, c.Feed.refuses) {
 			return nil
 		}
-		// The lists are in the order of time. The next period ends before their earliest recording, and at the latest soon
-		// after our last one. newDay is the silence that separates two trading days.
+		// The lists are in the order of time. The next period ends just before the earliest of their recordings that we have
+		// compared. If our last recording is much older, it ends newDay after that instead, which skips the days on which we
+		// have nothing to compare. newDay is the silence that separates two trading days, and a period is twice as long.
 		until := min(found.theirs[0].From-1, found.ours[len(found.ours)-1].To+newDay)
 		earlier := listing.Query{Channel: c.query.Channel, Times: store.Times{From: until - 2*newDay, To: until}, IsBrief: true}
 		found, err = newPairing(ctx, c.Archive, c.site, earlier)

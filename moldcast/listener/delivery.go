@@ -20,6 +20,10 @@ import (
 // This file puts the messages in order. The arbiter, which merges the lines and requests the gaps, writes each new message
 // at once and in any order, as it would to an archive. Here a delivery takes the place of that archive. A take is one run
 // of the sender's numbers, and a Listener delivers only one.
+//
+// l.take is the delivery of that take, and l.session its session. Both are nil at first. The first error of a callback goes to
+// l.err, which ends the delivery. Two methods are in loss.go: giveUp stops waiting for what is missing in a range, and skipTo
+// reports the numbers that the delivery passes over as lost. A range with only Next set means all messages below that number.
 
 const (
 	recentBytes = 4 << 20 // of each ring that duplicates are compared with

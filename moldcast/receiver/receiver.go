@@ -132,6 +132,9 @@ func (c *Config) EnsureDefaults() {
 //
 // The arbiter has no locks, so all of this happens on the goroutine of Run. Other goroutines may call only Do and Post,
 // which run a function there between two batches.
+//
+// The embedded Sources has the configuration (cfg), the inbox and the connections to the sources of repairs. Its Send sends
+// requests, its Receive takes a request server's answer, and its RunCalls runs the functions that other goroutines have queued.
 type Receiver struct {
 	*Sources
 	Arbiter    *arbiter.Arbiter

@@ -17,6 +17,10 @@ import (
 // This file answers the question "what was the book at this time?", for `moldtape book` and the console. The answer is
 // called a look. It loads the last checkpoint before the time, and applies the messages from there. A book that may be
 // wrong, because messages are missing or their times are, is called degraded and says why in Fault.
+//
+// A checkpoint is a saved state of all books. rec.Reader begins at one, and holds the books in r.Books. Its walk passes each
+// message or hole below a sequence to a function (math.MaxUint64 sets no limit), which applies it with Queue, drops it with Skip,
+// or returns false to stop. The argument unwatched means that nobody needs the events of the books. r.Clock is the latest time so far.
 
 // MaxDisorder is how far the venue's time of a message may lie behind that of an earlier message, in a feed that orders
 // only the messages of each symbol. An hour of real IEX DEEP has up to 0.17 s, and a test day of TOPS 1.08 s.
@@ -143,8 +147,8 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 	return similar
 }
 
-// applyUntil applies the messages up to a time. It degrades all books if the venue's times are unreliable at that time; see
-// Dispute. Queue applies one message, and QueueRun is a fast path for the ordinary ones that follow it.
+// applyUntil applies the messages up to a time. It degrades all books if that time is disputed, because a message with a wrong
+// time may or may not precede it. Queue applies one message, and QueueRun is a fast path for the ordinary ones that follow it.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	isLater := false
 	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {

@@ -142,7 +142,7 @@ func (x *exporter) group() netip.AddrPort {
 // write writes the range, and treats what lies before and after the recording as holes.
 func (x *exporter) write(ctx context.Context) error {
 	held := x.view.Extent()
-	if err := x.openVenue(); err != nil {
+	if err := x.openVenue(); err != nil { // It prepares x.controls and x.encoder, unless the feed is MoldUDP64.
 		return err
 	}
 	inside := x.Range.Intersect(held)

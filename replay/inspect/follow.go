@@ -14,6 +14,10 @@ import (
 // The lines of several recordings must appear in the order of time, but one recording may be stored a little later than
 // another. So the output stays mergeDelay behind the newest message. A gap that the capture still requests holds back its
 // own recording, and for a while the others too.
+//
+// A Cat has one reading for each recording: a cursor, and the filter for its messages. While it follows, r.follower reads that
+// cursor, and stops at a gap that may still be filled. m.merge prints the stored packets of some readings up to a time, the
+// earliest first, so store.Forever prints all of them. c.missing has the ranges that were reported as holes.
 
 // These durations are numbers of polls of the archive.
 const (
@@ -57,7 +61,7 @@ func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 		for _, r := range m.readings {
 			newest[poll%mergeDelay] = max(newest[poll%mergeDelay], r.view.Activity().LastTime)
 		}
-		err = store.Await(ctx, followers...)
+		err = store.Await(ctx, followers...) // It pauses for one poll, and then refreshes the recordings.
 		if err != nil {
 			return err
 		}
@@ -78,7 +82,7 @@ func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
 func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers []*store.Follower, _ error) {
 	for _, r := range m.readings {
 		if r.follower == nil {
-			r.follower = store.Follow(r.cursor, store.CaptureEnds)
+			r.follower = store.Follow(r.cursor, store.CaptureEnds) // It waits as long as a process records the session.
 		}
 		if err := m.printRepaired(ctx, r.input); err != nil {
 			return nil, err

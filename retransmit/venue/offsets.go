@@ -32,7 +32,8 @@ type position struct {
 // isKnownHeader reports whether a header was stored or computed. A message that was repaired without one has the zero Header.
 func isKnownHeader(h moldcast.Header) bool { return h != moldcast.Header{} }
 
-// mayReadDisk is the flag cold of View.Pieces.
+// mayReadDisk lets View.Pieces wait for the disk. That method returns the packets of one read, of which the first contains the
+// given message. moldcast.Below then cuts off the messages from a number on.
 const mayReadDisk = true
 
 func newOffsets() offsets {

@@ -16,6 +16,10 @@ import (
 // This file restores what a recording has besides its segments: its hold, its snapshots, and its manifest, which lists all of
 // them. A backup's manifest may be older than the restored audit log, and a bucket has none. So the restore collects what the
 // manifest must say, and appends the difference to the newest manifest that it can continue.
+//
+// A restoration is one whole restore, and a restoredRecording is its work on one recording. r.log is the restored audit log, and
+// r.manifest collects what the manifest must say. r.to is the new archive, into which add copies a file. An error ends the
+// restore, while addFault only reports a file that cannot be restored. sealedOf returns what a backup's manifest says.
 
 // directories returns the backups whose audit logs the restored one continues, the newest first. Unlike a bucket, they have
 // manifests, snapshots and journals.
@@ -100,7 +104,7 @@ func (r *restoredRecording) addManifest(ctx context.Context) error {
 // lists one that is now left out.
 func (r *restoredRecording) baseManifest(name string) (*history.Manifest, content) {
 	for _, s := range r.directories() {
-		m, err := new(history.Manifest).Continue(s.dir, name)
+		m, err := new(history.Manifest).Continue(s.dir, name) // Continuing an empty manifest reads the whole file.
 		endsRemoval := slices.ContainsFunc(slices.Collect(maps.Keys(m.Removed)), func(n uint64) bool { return !r.manifest.Removed[n] })
 		listsLeftOut := slices.ContainsFunc(slices.Collect(maps.Keys(m.Segments)), func(n uint64) bool { return r.manifest.Segments[n] == nil && !r.manifest.Removed[n] })
 		if err == nil && !m.IsBroken() && !endsRemoval && !listsLeftOut {

@@ -21,6 +21,11 @@ import (
 // This file only collects the evidence for each part, which is one node's copy of a recording. inventory.Compare has the rules,
 // and a directory uses the same ones. Each segment has two objects: its file, and its seal, which describes it and is
 // uploaded last. A fault is settled when a repair has ended it, or a person has accepted it.
+//
+// The backend is the reader of one bucket. Before it compares, its refresh has read the audit logs of all nodes into c.logs, and
+// the seals into c.seals, where a damaged one is nil. It keeps the result in c.checked. A gap is a place at which lines of an
+// audit log are damaged or missing. In the evidence, IsUnderway means that the upload is not finished, and IsRemoved that the
+// segment was pruned.
 type checkedListing struct {
 	listing listing
 	parts   map[string]*part   // by directory; one without segments is not shown
@@ -155,6 +160,7 @@ func (c *backend) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 			// It was pruned here, or its upload was confirmed. The evidence is right as it is.
 		case hashes[logged.SHA256] || log.IsPatch: // The node has uploaded it under an earlier ID, or a repair was killed.
 			continue
+		// A change to the hash "" is the ID of the fault that the file is lost.
 		case log.Settled.Has(inventory.ChangeID(logged.SHA256, "")): // The node has lost it before its upload, and a repair has dealt with that.
 			continue
 		case p.recorded.Pruned[number] && len(present) == 0: // The node has pruned it, and has uploaded nothing of the recording.

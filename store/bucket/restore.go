@@ -27,6 +27,7 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 		return nil, err
 	}
 	c := clientOf(source)
+	// Each directory uploads below its own ID. The URL of source may or may not end with that ID already.
 	withoutNode := strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/"+node)
 	b, err := c.bucket(withoutNode)
 	if err != nil {
@@ -77,7 +78,8 @@ func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
 	return true, nil
 }
 
-// IsPatch reports whether a repair of a bucket has added a file to it.
+// IsPatch reports whether f is a file that a repair has added to a bucket. The key of a file begins with the ID of its
+// uploader, and that uploader's audit log says whether it was a repair.
 func IsPatch(f store.File) bool {
 	c, isBucket := f.View.Archive().Backend().(*backend)
 	if !isBucket {

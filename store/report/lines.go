@@ -91,7 +91,8 @@ type LateSpan struct {
 }
 
 // LinesOf describes the lines in a window of a recording. It reads no messages, only the statistics of segments that are not
-// cached. A capture stores the measurements of a second about 2 s later, or 11 s later if a line is silent.
+// cached. A capture stores the measurements of a second about 2 s later. If a line is silent, it first waits some 10 s for that
+// line's copies of the packets. So the newest seconds of a running capture are absent.
 func LinesOf(v *store.View, w Window) Lines {
 	whole := v.Activity()
 	t := &Timeline{FirstTime: whole.FirstTime.TimeOrNil(), LastTime: whole.LastTime.TimeOrNil()}

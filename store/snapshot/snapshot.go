@@ -5,6 +5,9 @@
 // The file is a series of records with checksums. In place of a sequence number, each record has its offset in the snapshot. A
 // snapshot exists once the manifest (the recording's list of files) has a line with its size and its SHA-256. Only an archive
 // in a directory has snapshots.
+//
+// A store.View is one recording, and View.Sealed has what its manifest says. A store.Change is the permission to alter that
+// recording. While it lasts, nobody can place a legal hold, so a deletion cannot race with one.
 package snapshot
 
 import (
@@ -65,7 +68,8 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
-	// A hold forbids any deletion. One that covers the whole date may not be placed on this recording yet.
+	// A legal hold forbids any deletion. The hold of a whole date also covers the recordings that were created after it, but may
+	// not have been copied to this one yet. That is done first, so that RemoveWithin sees it.
 	if err := v.Archive().PlaceDueHolds([]*store.View{v}); err != nil {
 		return err
 	}
@@ -93,6 +97,7 @@ func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 		return err
 	}
 	// The file is deleted last, so that an interruption leaves only a leftover, and no line without a file.
+	// No other file takes its place (""), and c.Deletion is the permission that Drop demands.
 	return dir.Drop(fileName(v, seq), "", c.Deletion())
 }
 

@@ -27,6 +27,13 @@ import (
 // A subject is what one verdict is about: one channel on one date, or in one period. A take is one recording, which is one run
 // of a sender's sequence numbers. A hole is a range of missing messages, and a doubt is a possible restart or a loss of unknown
 // size. Some feeds are divided into units, which are judged like channels. Nothing here decides a verdict.
+//
+// A subject arrives with the facts of the calendar in s.facts, and with lists of recordings. s.takes may have a packet on the date,
+// s.onDate and s.inHours are those of them that reach the date and its trading hours, and s.allUnits are those of all units of the
+// channel. The result goes to s.day.
+//
+// The clocks of two sites differ, so each time comes with its judge.Clock. The owner of a clock is our capture (judge.Us), another
+// site (judge.Peer) or the venue. An offset is the measured difference between two clocks.
 
 // load loads the recordings of some subjects. Their takes include the recordings before and after the date, whose heartbeats
 // may lie on it. Only a loaded recording shows the times of those, so load then drops the neighbours that have no packet near
@@ -95,6 +102,7 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 		return err
 	}
 	result := judge.Day(facts)
+	// The report names the clocks on which the verdict relies. ownersOf returns the names that a user knows them by.
 	for _, clock := range result.Trusted {
 		s.day.TrustedClocks = append(s.day.TrustedClocks, ownersOf(clock, r.views(s.takes))...)
 	}

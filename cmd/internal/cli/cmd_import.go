@@ -26,6 +26,9 @@ import (
 // importCommand stores the messages of files in the archive. Package importer reads the files, and calls back twice: Open when
 // it has found something to import, and Seal when all messages are stored. The command provides these steps, prints the report,
 // and sets the exit code.
+//
+// The embedded env has what all commands share, such as the configuration and the output. c.hurry is the context for the seal and
+// the upload: unlike ctx it survives the first Ctrl-C, so that the messages stored so far are still sealed.
 type importCommand struct {
 	*env
 	Format   string             `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson" help:"pcap, pcapng, binaryfile or ndjson. Default: by the content or the name."`

@@ -20,6 +20,7 @@ type HostName string
 
 func init() {
 	valid := regexp.MustCompile(`^\w[\w.-]*$`)
+	// This registers the parser of the type, with its placeholder in the help and the form that its errors demand.
 	addKind("NAME", "a host name without a port, such as tape.example.com", func(s string) (HostName, bool) { return HostName(s), valid.MatchString(s) })
 }
 
@@ -48,7 +49,7 @@ func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, 
 		if login != nil {
 			return nil, nil, c.Wrong("http_login", errors.New("the URL has a login too; remove that one"))
 		}
-		user, password, err := retransmit.ReadLogin(c.HTTPLogin, nil)
+		user, password, err := retransmit.ReadLogin(c.HTTPLogin, nil) // The file has USER:PASSWORD; nil adds no rules for them.
 		if err != nil {
 			return nil, nil, c.Wrong("http_login", err)
 		}

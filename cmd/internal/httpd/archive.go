@@ -28,6 +28,10 @@ import (
 // This file answers the console's requests for /recordings and /audit, and finds the recording that a request names.
 // Each open page polls such URLs, while the same process may be capturing. So console.shared computes
 // one answer at a time, and all viewers reuse it for a while.
+//
+// The console is the handler of the web page. c.reading admits one reader of the archive at a time, and c.answers caches the
+// answers by URL. If c.Channels is not empty, all other channels are hidden, and no answer may name their recordings. A refusal is
+// an error with its HTTP status.
 
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
 // So a huge archive or recording is updated less often, and does not cost more.
@@ -209,6 +213,7 @@ func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	if !store.MeansTime(name) { // It is neither a date nor "latest".
 		name = ref.Exact() // With its @TAKE, a name matches only one of the recordings of a session.
 	}
+	// A span is a range of messages in one recording. FilesOnly saves the comparison with the audit log.
 	spans, err := span.Named(c.Archive, span.Request{Names: []string{name}, Now: time.Now().In(c.Zone), Check: store.FilesOnly})
 	spans = slices.DeleteFunc(spans, func(s span.Span) bool { return s.Channel() != ref.Channel || !isIn(c.Channels, s.View) })
 	switch {

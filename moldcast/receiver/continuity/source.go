@@ -15,6 +15,7 @@ const (
 
 	longestPause = 2 * time.Second // between two packets of one answer
 
+	// A check is a request for a message that we have already stored, so that the source's bytes can be compared with ours.
 	// A source holds none of our messages if it has ignored so many checks, with this pause between them.
 	ignoredChecks = 5
 	checkPause    = ReorderWindow / ignoredChecks
@@ -23,8 +24,12 @@ const (
 // A Source is what one recording knows about one source of repairs: whether it has recently held the same take (the same
 // run of the sender), and where its answers have ended. The zero value knows nothing.
 //
-// It has two jobs. Accept says which messages an answer proves to be of one take. Only that can end a discontinuity, a place
-// where the sender may have restarted. A boundary lies between two messages, and has the number of the upper one.
+// A restarted sender may use the same numbers for other messages, so the numbers of an answer do not show its take. But a source
+// takes each answer from a single take. So an answer with messages 99 and 100, both equal to ours, proves that no restart lies
+// between those two.
+//
+// A Source has two jobs. Accept says which messages an answer proves to be of one take. Only that can end a discontinuity, a
+// place where the sender may have restarted. A boundary lies between two messages, and has the number of the upper one.
 // The other methods keep the messages of another take out of our holes. Package fill uses them for an answer that repeats
 // no stored message:
 //
@@ -48,7 +53,7 @@ type Source struct {
 	sendsSeveral bool         // It has answered one request with several packets.
 
 	ends    map[moldcast.Seq]answerEnd // by the number after each recent answer
-	pending moldcast.Set               // the boundaries between answers that only adjoin; see Accept
+	pending moldcast.Set               // the unproved boundaries at which one answer has ended and the next has begun
 }
 
 // An answerEnd describes an accepted answer, so that the packet after it can be recognized.
@@ -149,6 +154,10 @@ func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
 //
 // The server may have changed its take between two answers that only adjoin. So their boundary is
 // pending. It is shown when a later answer repeats the message below it, or below a series of such boundaries.
+//
+//	answer with 7      shows 7
+//	answer with 8      adjoins it, so the boundary 8 (between 7 and 8) is pending, and is excluded by Shown.Declared
+//	7 is sent again    shows 7 and 8, because the server had the same take before and after it sent 8
 func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) Shown {
 	next := first + moldcast.Seq(msgs.Len())
 	shown := Shown{Range: moldcast.Range{First: first, Next: next}}

@@ -12,6 +12,10 @@ import (
 // This file is the client of Cboe's Gap Request Proxy. It logs in over TCP, and keeps the connection alive with
 // heartbeats. On that connection, the proxy only accepts or refuses a request. The messages themselves arrive on a
 // multicast group, which source.go reads.
+//
+// A source is the client of one channel. Its link has the connection, which all channels of a login share. link.request counts a
+// request against the venue's quota, of which a spare (not urgent) one may use only half. c.listen reads in the background, and
+// queues the responses for await. A returned refusal says what it is about: the login, a spent quota, or only the requested range.
 
 // cboeHeartbeat is well below the 5 s that Cboe demands.
 const cboeHeartbeat = 2 * time.Second

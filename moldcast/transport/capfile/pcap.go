@@ -23,7 +23,8 @@ type frame struct {
 	num     int64          // counts from 1
 }
 
-// framer reads the records of one container format.
+// framer reads the records of one container format. Its input is the buffered file: peek returns the next bytes without
+// consuming them, pass consumes them, and pos is the offset of the next one.
 type framer interface {
 	// next sets f to the next record. It returns io.EOF after the last one, errNextFile,
 	// or a *FormatError or a read error if it cannot continue.
@@ -105,7 +106,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	if err != nil {
 		return truncated(s.pos, p.num, err, fmt.Sprintf("%d of %d bytes are present", len(b)-pcapRecord, n))
 	}
-	if fraction >= 1e9 {
+	if fraction >= 1e9 { // The excess carries over into the seconds below.
 		p.notes.corrected(TimeCarried, p.num)
 	}
 	f.data = b[pcapRecord:]

@@ -127,7 +127,7 @@ func (l *lane) add(b *Book, n *newOrder) {
 	case l.isFull():
 		b.degrade("exceeds the limit of open orders")
 	case l.addToLevel(b, o, int64(n.offer.Size)):
-		b.orders.describe(slot, n.ref, n.from, n.firm)
+		b.orders.setOriginAndFirm(slot, n.ref, n.from, n.firm)
 		b.orders.insert(slot, o)
 		l.orders++
 	}

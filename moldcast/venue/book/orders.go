@@ -116,8 +116,8 @@ func (t *orders) set(slot int, o order) {
 	t.slots[slot] = e
 }
 
-// describe stores the origin and the firm of a new order. Call it with the empty slot, before insert.
-func (t *orders) describe(slot int, ref uint64, from origin, firm []byte) {
+// setOriginAndFirm stores the origin and the firm of a new order. Call it with the empty slot, before insert.
+func (t *orders) setOriginAndFirm(slot int, ref uint64, from origin, firm []byte) {
 	t.slots[slot].origin = from
 	if isAnonymous := len(bytes.Trim(firm, " \x00")) == 0; isAnonymous {
 		return

@@ -354,7 +354,7 @@ func (d *decoder) orders(t *orders, levels *Levels) {
 			from.number = previous.number + uint32(d.int())
 			firm = d.bytes()
 		}
-		t.describe(t.find(o.ref), o.ref, from, firm)
+		t.setOriginAndFirm(t.find(o.ref), o.ref, from, firm)
 		t.put(o)
 		previous = from
 	}

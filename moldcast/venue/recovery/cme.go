@@ -16,10 +16,19 @@ import (
 // The two directions have different formats. A client writes FIX text: fields TAG=VALUE that each end with the byte 1. The
 // last field is the checksum (tag 10). A server writes packets of the feed, each after its length as a u16.
 // See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery".
+//
+// A packet is a header and messages in SBE (Simple Binary Encoding). A template is the number of a message type within a schema.
+// Integers are little-endian (le):
+//
+//	packet header    u32 sequence, u64 send time
+//	message header   u16 each: size of the message, size of its fixed fields (the block), template, schema, version
+//
+// The Split functions are for a bufio.Scanner. They call frame, which returns the first n bytes, or nothing while those are
+// incomplete.
 
 const (
-	cmeHeader, cmeMessageHeader = 12, 10
-	cmeReasonSize               = 180
+	cmeHeader, cmeMessageHeader = 12, 10 // bytes of the two headers above
+	cmeReasonSize               = 180    // bytes of the text in a server's Logout
 	cmeHeartbeatSeconds         = 30
 	maxFIX                      = 1024 // bytes of a client's message
 )
@@ -98,9 +107,9 @@ func ParseCMEClient(b []byte) (CMEClientMessage, error) {
 	switch fields["35"] { // the type of the message
 	case "":
 		return CMEClientMessage{}, malformed("a FIX message has no type")
-	case "A":
+	case "A": // Logon
 		return CMEClientMessage{Kind: CMELogon, Login: Login{User: fields["553"], Password: fields["554"]}}, nil
-	case "5":
+	case "5": // Logout
 		return CMEClientMessage{Kind: CMELogout}, nil
 	case "V": // Market Data Request
 		return parseCMERequest(fields)
@@ -123,6 +132,7 @@ func parseCMERequest(fields map[string]string) (CMEClientMessage, error) {
 }
 
 // Append appends the FIX text. The zero value becomes a heartbeat.
+// The tags are those that ParseCMEClient reads, and 9 for the length of the body. 262 is the ID of a request.
 func (m CMEClientMessage) Append(dst []byte) []byte {
 	body := "35=" + cmp.Or(m.Unknown, "0") + "\x01"
 	switch m.Kind {

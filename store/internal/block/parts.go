@@ -179,6 +179,7 @@ func (c *cutter) add(tag byte, content []byte) []byte {
 	return c.framed[len(c.framed)-len(content):]
 }
 
+// messages returns the messages of the buffer, without the padding that surrounds them.
 func (t *messageBuffer) messages() moldcast.Messages {
 	if t.count == 0 {
 		return moldcast.Messages{}

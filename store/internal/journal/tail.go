@@ -31,7 +31,7 @@ var sparePages sync.Pool
 func NewTail() Tail {
 	const limit = 0 // The ring keeps only pinned pages until Release sets its size.
 	ring := moldcast.NewRing(limit)
-	ring.Pin(ring.Position(), limit, &sparePages)
+	ring.Pin(ring.Position(), limit, &sparePages) // Nothing that is stored from here on is overwritten before the next Pin.
 	return Tail{ring: ring}
 }
 

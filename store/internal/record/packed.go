@@ -5,6 +5,7 @@ import "github.com/klauspost/compress/zstd"
 // This file compresses the records of control packets, such as heartbeats, when a segment is written. A journal stores them
 // plain. The codec of package block does not cover them, so they get a zstd frame for each record.
 
+// controlDecompressor is shared by all readers, and allocates no more than the largest record needs.
 // The constructors of zstd fail only for invalid options.
 var controlDecompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSize))
 

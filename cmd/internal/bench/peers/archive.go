@@ -18,6 +18,9 @@ import (
 
 // This file has two parts of the comparison. "size" compares the size of an archive with compressed pcaps, and "files"
 // times the export and import of a pcap. The numbered goals are listed in main.go.
+//
+// moldtape builds a command line for an archive, and run executes it and returns its CPU time. s.add appends a row to the printed
+// table, with our figure in own and that of the compared tool in other.
 
 // These are the paths that writeArchive and export write.
 const archiveDir, pcapFile = "archive", "feed.pcap"

@@ -13,7 +13,10 @@ import (
 )
 
 // This file measures how soon a client of GLIMPSE, Nasdaq's snapshot service, gets the open orders, and whether serving
-// them delays a running replay. The limit is goal 10 in main.go.
+// them delays a running replay. Goal 10 of main.go demands the first message within 2 s.
+//
+// moldtape builds a command line for an archive, and run and start execute it. s.medians repeats some measurements in turns,
+// and returns the medians of the figures of each. s.add appends a row to the printed table, with our figure in own.
 
 const (
 	snapshotAddr = "127.0.0.1:26402"
@@ -34,7 +37,7 @@ func (s *benchmark) snapshot() {
 	writeDay(dayFile, s.dayLength)
 	defer removeAll(dayFile, dayArchive)
 	run(moldtape(dayArchive, strings.Fields(dayImport.command)...))
-	first := s.dayLength / 5 * 4
+	first := s.dayLength / 5 * 4 // The replay begins after four fifths of the day's messages, and lasts 3 s at full scale.
 	last := first + s.scaled(3*snapshotRate)
 	replay := moldtape(dayArchive, strings.Fields(fmt.Sprintf(
 		"replay DAY --interface lo --group 239.255.0.1:26400 --rate %d --from-seq %d --to-seq %d --snapshot-listen %s --linger 2s",

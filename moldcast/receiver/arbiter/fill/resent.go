@@ -20,8 +20,14 @@ import (
 // message that a line has delivered, what it supplies gets a discontinuity, which is a doubt about a restart. Its first
 // equal message ends those doubts. A different message stops its use.
 //
-// A take was received from History.From to History.To. The router has probations while packets of the lines wait for the
-// decision about their take, as after a restart.
+// A resender with such an equal message is called proved.
+//
+// The Filler serves one session, and queues the packets in f.resent and f.answers until their take is known. f.router assigns
+// packets to takes. Its Probations is above 0 while packets of the lines still wait for that decision, as after a restart.
+// f.of(t) is the repairer of a take, which has its resenders. rp.uncompared spans all that unproved resenders have supplied.
+//
+// A take was received from History.From to History.To. Its HighWaterMark is one past the highest message that is known to exist,
+// and End is the number in its End of Session, or 0. channel.Quiet is a little more than the interval of the heartbeats.
 
 const (
 	maxResentBytes = 4 << 20 // the most that waits in one session
@@ -120,7 +126,7 @@ func (rp *repairer) acceptResent(p *merge.Packet, final bool) bool {
 		IgnoreResent(ch, p)
 		return true
 	}
-	p.First = t.Number(p.First)
+	p.First = t.Number(p.First) // The numbers on the wire may have rolled over, and those of the take do not.
 	match := t.Compare(p)
 	switch {
 	case match == merge.Pending && !final:
@@ -171,7 +177,7 @@ func (rp *repairer) admitResent(by *resender, r moldcast.Range) {
 		return
 	}
 	rp.uncompared = rp.uncompared.Span(r)
-	rp.admit(r, continuity.Shown{}, by)
+	rp.admit(r, continuity.Shown{}, by) // Nothing is shown to connect r to a stored message, so this opens the discontinuity.
 }
 
 // cutAtKnown removes the messages of p that no line has announced yet. If p were from another channel, they would take the
@@ -211,6 +217,8 @@ func (rp *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
 	if linesAreSilent && match != merge.Same {
 		by = new(resender) // The venue may have restarted.
 	}
+	// Widen the take at both ends to include p, except for what is unwanted or pruned. That lists the new numbers as gaps, which
+	// fillGaps then fills. gap.Live says that nobody has requested them.
 	first := max(p.First, t.Floor(), t.Pruned)
 	t.ExtendDown(first, first, t.History.From)
 	t.SkipTo(p.Range().Next, p.Stamp)

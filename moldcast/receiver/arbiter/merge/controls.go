@@ -22,6 +22,14 @@ import (
 //
 // A take is the recording of one run of a sender's numbers. Its high-water mark is one past the highest message that is
 // known to exist. Take.End is the number in its End of Session, or 0, and Take.Ended says that this end is confirmed.
+//
+// A Sender is one address on one line. snd.reached is the highest number that its packets have shown, and t.active is when any
+// sender last continued the take. The rules leave their findings in three places: t.Gaps has the missing ranges,
+// t.Discontinuities the possible restarts, and t.Writer stores what a later process must know.
+//
+// t.seqRegressions, t.regressedHead and t.unsureHead hold the head at which it was put in doubt: by a regression of one sender,
+// by one that also contradicts its line, or by a change of address. They hold that number in place of a flag, so the doubt
+// expires when the head moves on.
 
 // A claim is a heartbeat above the head, or an End of Session. Nothing can verify it, so the take remembers enough to
 // withdraw it when a later packet contradicts it.
@@ -55,7 +63,7 @@ func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 		t.claim.file = ch.File
 		t.claim.control = m
 		t.claim.control.Datagram = nil // It points into the packet, and an end has none.
-		t.SkipTo(m.Next, 0)
+		t.SkipTo(m.Next, 0)            // The messages up to m.Next are now missing. The time of that message is unknown (0).
 	}
 	switch {
 	case newEnd: // ConfirmEnd stores it later, unless a packet contradicts it first.

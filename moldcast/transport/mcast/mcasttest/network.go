@@ -82,6 +82,7 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 	freePort := uint16(40000 + number%20000)
 	e.local = netip.AddrPortFrom(at.Addr(), cmp.Or(at.Port(), freePort))
 	e.src = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(number >> 8), byte(number)}), e.local.Port())
+	// Only a member of a group has two addresses: it receives at the group, and sends from the invented one.
 	if !at.Addr().IsValid() || at.Addr().IsUnspecified() {
 		e.local = e.src
 	} else if !at.Addr().IsMulticast() {
@@ -146,7 +147,7 @@ func (e *Endpoint) WriteBatch(ds []mcast.Datagram) (int, error) {
 		for _, to := range e.net.endpoints {
 			if to.receives(e.src.Addr(), d.Dst) {
 				to.line().Offer(now, slices.Concat(sender, d.Data), to.enqueue)
-				to.flushAt = now + moldcast.Instant(5*time.Millisecond)
+				to.flushAt = now + moldcast.Instant(5*time.Millisecond) // After this silence, no datagram is held back for reordering.
 				to.wake()
 			}
 		}
