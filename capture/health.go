@@ -19,6 +19,9 @@ import (
 // This file turns the rules of rules.go, each of which finds one kind of problem, into the state of a channel. The loop of the
 // channel applies all rules twice a second, in its review. A condition remembers the result, so that the beginning and the end
 // of a problem are each logged once, and so that Status can say how long it has lasted.
+//
+// A Channel records one feed from its redundant lines. This file reads the state of its receiver and its storage, and keeps the
+// conditions in c.health, from which addHealth fills a Status.
 
 // The states of a channel.
 const (
@@ -171,7 +174,7 @@ func (c *Channel) noteGaps(now moldcast.Instant) {
 		open = open || t.Repairing()
 		rec := recordingOf(t)
 		rec.noteUndecided(t.IsUndecided())
-		if now >= rec.lag.due {
+		if now >= rec.lag.due { // It is time to note again how far the disk lags behind.
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
 		}
@@ -182,6 +185,7 @@ func (c *Channel) noteGaps(now moldcast.Instant) {
 // applyRules applies the rules, and logs the problems that have lasted or ended.
 func (c *Channel) applyRules(now moldcast.Instant) {
 	h := &c.health
+	// A check is the argument of a rule: the channel now, with what several rules need. at.cond selects the line or the peer.
 	at := check{Channel: c, now: now, storageStatus: c.sink.storage(), venues: c.receiver.Venues()}
 	at.expectedSince, at.packetsExpected = c.expectsPackets(now)
 	for line := range c.cfg.Lines {

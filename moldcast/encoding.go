@@ -9,8 +9,8 @@ import "encoding/binary"
 //	u16  count of messages
 //	u8   line
 //	u8   flags
-//	u64  time
-//	u64  arrival time, if it differs from the time
+//	u64  time, at which a replay sends the messages
+//	u64  arrival time, if it differs from the time, as it does for repaired messages
 //	     Header (fields of the venue's packet header), if it is not zero
 //	     the framed messages, each after its u16 length
 const (

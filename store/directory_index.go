@@ -11,6 +11,10 @@ import (
 
 // This file lets a directory load only the recordings that a query needs. An archive of ten years may have
 // a million recordings, so no command can open them all. A bucket has no index, and loads all.
+//
+// A directory is an archive on a file system. To load a recording is to read its current state into its View, which d.views
+// keeps in memory. A load may then compare the View with the audit log, which shows whether files were deleted; a Check says how
+// thoroughly. An info (CachedInfo) is a stored summary of a recording, which many jobs can use instead of a View.
 
 // A directory with at most so many recordings is always loaded whole, so that the status of a server lists them all.
 const fewRecordings = 200
@@ -36,8 +40,8 @@ func (d *directory) index() (x *index.Index, err error) {
 	return x, nil
 }
 
-// loadWithJournals loads some recordings with the check OwnLines. It adds those that the index may lack,
-// because they are not sealed yet or were deleted.
+// loadWithJournals loads some recordings. It adds those that the index may lack, because they are still in a journal or were
+// deleted. The comparison needs only the lines of the audit log that name these recordings (OwnLines), so it is cheap.
 func (d *directory) loadWithJournals(refs []Ref) error {
 	unindexed, err := d.withoutDirectory()
 	var views []*View
@@ -62,8 +66,11 @@ func (d *directory) isLarge() (isLarge bool) {
 	return isLarge
 }
 
-// loadNeeded implements Query.NeedsView: it loads the recordings for which the cached info is not enough. It also updates
-// those that are loaded already. last remembers the caller's previous listing, so an unchanged archive is not listed again.
+// loadNeeded implements Query.NeedsView: it loads the recordings for which the cached info is not enough, and updates those that
+// are loaded already. It returns the faults that belong to no single recording.
+//
+// d.refresh loads the recordings that its callback lists. It skips the callback if the archive is unchanged since the caller's
+// previous listing, which last remembers, and that listing is recent.
 func (d *directory) loadNeeded(last *lastRefresh, needsView func(*CachedInfo) bool, check Check) (Shared, error) {
 	var needed []*View
 	err := d.refresh(last, func() (_ []Ref, err error) {
@@ -75,7 +82,7 @@ func (d *directory) loadNeeded(last *lastRefresh, needsView func(*CachedInfo) bo
 		loadedOrNeeded := RefsOf(append(d.views.Views(), needed...))
 		return append(others, d.existing(loadedOrNeeded)...), err
 	})
-	if err != nil || check == FilesOnly {
+	if err != nil || check == FilesOnly { // FilesOnly wants no comparison with the audit log.
 		return Shared{}, err
 	}
 	return d.compare(sortedViews(append(d.views.Views(), needed...)), check)

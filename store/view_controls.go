@@ -12,6 +12,9 @@ import (
 // This file reads control packets: those that use no sequence number, such as heartbeats, the End of Session, and the
 // unsequenced packets of some venues. They are stored apart from the messages, in order of arrival, so they need their own
 // cursor. It visits the files of the recording one after another.
+//
+// A View is one recording. Its files are sealed segments, and runs: its parts of the journals that are not sealed yet. Of the
+// control packets, only the unsequenced ones carry data, so only their damage is counted as a loss.
 
 // openControls returns a reader of the control packets that a run, the recording's part of a journal, has now.
 func (r *run) openControls() *record.ControlReader {

@@ -16,6 +16,9 @@ import (
 //
 // A server must not let one slow read delay other requests. So it first asks with cold set to false, which never touches the
 // disk. If the answer is ErrCold, it queues the request, and repeats it with cold set to true.
+//
+// A View is one recording. v.state, which v.mu guards, says which messages it holds (ledger.Held) and in which file each one is
+// (locate). v.env has the caches that the recordings of an archive share: decoded blocks, and open segments (tables).
 
 // Block identifies the messages that one read fetches from disk. It is comparable.
 type Block struct {

@@ -49,6 +49,10 @@ type flushRequest struct {
 // While the disk is full, no record can be written. The loop then keeps the slots (the headers of the journal) up to date,
 // which needs no new space. So a reader learns which messages are lost, even if the process is killed. Any other error of a
 // write or a sync ends the loop for good.
+//
+// The embedded writer is shared with the goroutines that append. They put their recordings into loop.queue, and loop.gate
+// refuses their messages if too many bytes wait. loop.tuned has the current Options. The sealer is the goroutine that compresses
+// finished journals into segments. The durable watermark of a recording says how far it is synced.
 type writeLoop struct {
 	*writer
 	journal  *appender      // nil until there is something to write
@@ -281,6 +285,7 @@ func (loop *writeLoop) prepareJournal(v *View) error {
 		}
 	}
 	return loop.retryWhileFull(func() (err error) {
+		// The new journal gets a number above those of all files that the recording has.
 		loop.journal, err = loop.beginJournal(max(v.lastSegment.Load(), v.lastJournal.Load()))
 		return err
 	})

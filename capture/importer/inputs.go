@@ -15,6 +15,13 @@ import (
 
 // This file finds the files that the arguments name. A vendor's folder, or a pattern of the
 // shell, also has checksums, manifests and empty files. They are skipped with a note.
+//
+// This is the first step of an importer, which is the state of one import. It leaves the files to read in im.files. A skipped
+// file is listed in im.report.Skipped. im.leaveOut enters an unreadable one in im.unreadable, and usually as a fault in the
+// report, which does not stop the import. A pipe is copied to a temporary file (im.spool).
+//
+// Capture files (pcap, pcapng) hold network frames; Format.HasFrames is true for them. Message files (BinaryFILE, ndjson) hold
+// only messages, which may lack numbers, and are then numbered on from one file to the next.
 
 // findFiles sets im.files. An unreadable input is only a fault, unless nothing else is left, or the messages of the later
 // files would get wrong numbers without it.
@@ -118,7 +125,7 @@ func (im *importer) setFormat(f *file) error {
 	if err != nil && !isDamaged {
 		return err
 	}
-	if packedStart.MatchString(hex.EncodeToString(head)) {
+	if packedStart.MatchString(hex.EncodeToString(head)) { // It is a zip, 7z, rar or tar file.
 		return errPacked
 	}
 	f.Format = formatOf(f.Name, head)

@@ -27,6 +27,10 @@ const maxEarlier = 8
 // A live capture continues only the current take. But a file may be old, or imported for the second time. So Load returns
 // every stored take that the packets may continue or repeat, and the arbiter chooses among them. The takes stay open until the
 // import ends.
+//
+// s.im is the state of the whole import. im.byRef has the takes that it has opened, and im.fail keeps the first error of the
+// archive, which ends the import; the arbiter only learns that the session is unwanted. Several methods load a recording with
+// store.FilesOnly, which skips the comparison with the audit log, because they need only its feed, its times or its state.
 type sink struct{ *channel }
 
 func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
@@ -168,7 +172,7 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 		return nil, arbiter.ErrUnwanted
 	}
 	rec.SetFeed(f)
-	rec.SetQuiet(s.feed.Quiet)
+	rec.SetQuiet(s.feed.Quiet) // the longest pause of an idle sender
 	if cause != "" && rec.Ref().Take > 1 {
 		s.im.takeNotices.Do(func() {
 			s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
@@ -194,6 +198,7 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
 		return
 	}
+	// After a silence of NewDay, a session counts as a new one. So only a recording that begins before horizon can continue this.
 	horizon := s.offered + moldcast.Stamp(continuity.NewDay)
 	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
 		refs, _ := a.Takes(created.Channel, name) // Load has reported a failure already.

@@ -21,8 +21,11 @@ import (
 //
 // In a Witness, Watched is when the capture was running, Repeated is when the venue repeated its End of Session, and Timed has
 // the messages whose stored times are from that site's clock. An empty Site means that the name of the site is unknown.
-// f.pair has our recording and that of the source ("theirs"), which should be of one take: the messages between two restarts of
-// the sender.
+//
+// A filler repairs one recording from one source after another. It calls this file after it has fetched the messages of the
+// current source (f.src). f.added then has those messages, and f.w writes to our recording. f.pair describes our recording and
+// that of the source ("theirs"). They should be of one take: the messages between two restarts of
+// the sender. f.isSameTake says that this was shown. The stored witnesses are later read by the verdict on a date.
 
 // nameSites converts the site names in a listed recording to those that our archive stores. self is the ID of our archive.
 func nameSites(r *listing.Recording, self string) {
@@ -55,9 +58,9 @@ func (f *filler) addWitness(w store.Witness) {
 	}
 }
 
-// storeTimed records for the messages that the current source has added which site's clock has given them their times. It runs
-// even if the source has failed afterwards. The messages of a recovery stream need no record, because they are marked as
-// repaired.
+// storeTimed records which site's clock has stamped the messages that the current source has added. It runs even if the source
+// has failed afterwards. The messages of a recovery stream need no record, because they are marked as repaired. f.ownPackets are
+// those added messages for which we have stored packets of our own, so their times are from our clock.
 func (f *filler) storeTimed() {
 	f.addWitness(store.Witness{Site: store.ThisSite, Timed: slices.Clone(f.ownPackets.Ranges())})
 	if isArchive := f.isPaired() && f.pair.theirs.View != nil; !isArchive {
@@ -109,7 +112,7 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 
 // mayHaveJoinedLate reports whether our hole before the first packet of both sites may be only a late join. Our receiver has
 // then opened it because the peer might have had those messages. In a copy, that hole is a real loss of its source, or of the
-// recording that it replaces.
+// recording that it replaces. f.beginning.IsOptional says that the capture accepts a late join if the other site was late too.
 func (f *filler) mayHaveJoinedLate() bool {
 	ours, theirs := f.pair.ours, f.pair.theirs
 	isPeer := theirs.View == nil // Only the recording of an archive can be opened here.
@@ -171,6 +174,7 @@ func (f *filler) needs(w, stored store.Witness) bool {
 // It may have missed a reset, and be within the identical beginning of the next take. Its times would then spoil both takes.
 func (p pair) mayHaveBegunAgain() bool {
 	passed := pieceAt(p.ours.View, p.theirs.Extent.Next).Time // when we received the number after their last one, or 0
+	// The order must be: passed, our last time, their last time. skew is how far the clocks of two sites may differ.
 	return passed != 0 && passed+skew < p.ours.To && p.ours.To+skew < p.theirs.To
 }
 

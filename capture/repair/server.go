@@ -31,6 +31,10 @@ const streamThrough = 10_000
 
 // A server is a source on the network: a MoldUDP64 request server, or a recovery stream (SoupBinTCP), such as that of a peer.
 // A peer may list its recordings. Otherwise nothing is known of what it holds. So this type mainly decides what a silence means.
+//
+// A repair uses it through the interface source: it calls Reach, and then Fetch. Each of those makes a fetch (fetch.go), which
+// sends and repeats the requests. The fetch removes what arrives from f.wanted, and gives a range up after f.timeout without
+// progress. A callback stops it early by returning receiver.ErrDone.
 type server struct {
 	session   moldcast.Session
 	config    receiver.Config    // names one server or one peer
@@ -97,6 +101,7 @@ func (s *server) Coverage() []moldcast.Range {
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
 
+// Edge returns how many stored messages on each side of a hole are compared with the server's, at most.
 func (s *server) Edge() uint64 { return edgeMessages }
 
 func (*server) Close() {}
@@ -107,12 +112,13 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 	if s.knownSeq != 0 {
 		return nil // It has answered before.
 	}
-	// The holes come second, because their messages cannot be stored yet.
+	// The holes come second. Their messages cannot be stored before a comparison, so they would have to be fetched again.
 	edgeTime := min(checkAfter, s.timeout/2)
 	if s.await(ctx, edges, edgeTime) == nil {
 		return nil
 	}
-	// A server answers from the first requested message, so the holes must not merge with their edges.
+	// A server answers from the first requested message. If a hole and its edge became one request, a server that lacks the edge
+	// would stay silent. So the message next to each hole is left out of the edges, which keeps the ranges apart.
 	var near moldcast.Set
 	for _, r := range holes {
 		near.Add(r.Widen())
@@ -132,7 +138,7 @@ func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.D
 	return s.failure()
 }
 
-// Fetch fails if the server goes down.
+// Fetch passes the server's answers for q to fn. Messages that the server lacks are no error, but a server that goes down is.
 func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) error {
 	q.want = intersect(q.want, setOf(s.Coverage()))
 	f := s.newFetch(q, fn)

@@ -44,8 +44,8 @@ type Keeper struct {
 
 // A job is the work of a Keeper on one recording.
 type job struct {
-	indexer
-	done jobState // at the last success
+	indexer          // Its method run opens the books of the recording for a function.
+	done    jobState // at the last success
 }
 
 // A jobState sums up a recording and its cache. While it stays the same, there is no new work.
@@ -81,7 +81,8 @@ func Keep(ctx context.Context, o *Opener, a *store.Archive, wants func(store.Inf
 
 // Update deletes what is too old, and then prepares the last days of the selected recordings, the newest first.
 func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
-	// all.Views has each recording that has a cache. An error is ignored, because the other jobs of the process report it.
+	// NeedsNoView lists all recordings, but opens as few as possible. all.Views still has each one with stored checkpoints or
+	// times (a cache). An error is ignored, because the other jobs of the process report it.
 	all, _ := k.archive.Load(store.Query{NeedsView: store.NeedsNoView})
 	infos := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !k.wants(i) })
 	k.expire(all.Views, k.horizonsOf(infos))
@@ -165,7 +166,7 @@ func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error
 	if err := v.Refresh(); err != nil {
 		return err
 	}
-	end := v.Settled()
+	end := v.Settled() // No repair is pending below it.
 	state := jobState{
 		steps:       uint64(end) / (k.Interval / stepsPerInterval),
 		fingerprint: fingerprintOf(v, end),

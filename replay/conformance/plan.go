@@ -20,6 +20,10 @@ import (
 //
 // A tape is the run of messages that a scenario sends; most scenarios use the same one, the sample. The command is the
 // handler's command line, whose placeholders, such as {requests}, show what the handler can do.
+//
+// The handler is the user's program under test. A suite is what the scenarios of one run share: the Config, the command and the
+// sample. By default the handler must write each message as BinaryFILE. With --against-clean or --book it writes a format of its
+// own, which s.anyFormat reports.
 
 // selectScenarios applies Only and Skip.
 func (c *Config) selectScenarios() ([]*Scenario, error) {
@@ -86,6 +90,7 @@ type places struct {
 
 // placesIn chooses the places in a tape. With the seed 1 the faults begin after 400 messages, and with other seeds at a
 // random later message. If the final book is judged, a loss begins with an order that is still in that book.
+// firstLasting finds that order in a range, and returns the range's first message if there is none or t has no book.
 func placesIn(t *tape, seed uint64) (p places) {
 	long := moldcast.Seq(min(longFault, t.Len()/5))
 	short := min(shortFault, long)

@@ -16,6 +16,9 @@ import (
 // sends a heartbeat each minute, and closes a connection that does not respond to it.
 //
 // Requests for snapshots, which NYSE calls refreshes, arrive on the same connection; refresh.go answers them.
+//
+// A conn is the TCP connection of one client, and conn.server is the Server that all clients share. That has the recordings, the
+// allowed source IDs (access) and their quotas (accounts). Each request ends in Server.count, which records its outcome.
 
 const (
 	nyseBeat       = time.Minute
@@ -62,7 +65,7 @@ func (c *conn) serveNYSE() error {
 		if err == errSilent && !n.awaiting {
 			c.respond(recovery.NYSEHeartbeat{Header: n.header()})
 			n.awaiting = true
-			n.due = time.Now().Add(stepTime)
+			n.due = time.Now().Add(stepTime) // The client has this long to respond.
 			continue
 		}
 		if err != nil {
@@ -132,7 +135,7 @@ func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+	return s.fetch(rec, r.First, wireCount(r.First, r.Last)) // The 32-bit numbers may roll over within the range.
 }
 
 // admit checks the rates, the source ID, the quota and the channel of a request, and returns the recording that answers it.
@@ -191,7 +194,7 @@ func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 	status := cmp.Or(nyseRefusals[err], recovery.NYSEAccepted)
 	n.respond(r, status)
 	if status == recovery.NYSEAccepted {
-		a.pieces = recovery.FillNYSE(a.pieces, s.nysePacketSize())
+		a.pieces = recovery.FillNYSE(a.pieces, s.nysePacketSize()) // It regroups the messages into full packets.
 		packets := a.packets(feed.NYSE{}, s.nysePacketSize())
 		recovery.MarkNYSEResent(packets)
 		for _, hole := range a.missing() {

@@ -14,6 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
+// This file is the first step of a restoration, which builds a new archive (r.to) from copies of a lost one (r.sources). Files
+// are collected in the stage, a folder that readers ignore until the restore is complete. This step puts the audit log there,
+// and leaves its content in r.log for the later steps.
+
 // A restoredLog is what the audit log of the restored archive says. That log is restored first, and decides all later steps:
 // which segments have existed and with which hashes, which were pruned, and which journals were still open.
 type restoredLog struct {
@@ -44,7 +48,7 @@ func (l *restoredLog) apply(e store.AuditEntry, offset int64) {
 }
 
 // addLog copies the audit log of the newest source, which is the first one. A source has diverged if the restored log does not
-// continue its own.
+// continue its own. It then has another history, so later steps cannot take its files as they are.
 func (r *restoration) addLog(ctx context.Context) error {
 	if err := r.to.add(ctx, disk.AuditFile, contentAt(bytes.NewReader(r.sources[0].log))); err != nil {
 		return err
@@ -64,7 +68,7 @@ func (r *restoration) addLog(ctx context.Context) error {
 	if err := new(history.Follower).Read(r.to.stage(), onRestart, r.log.apply); err != nil {
 		return err
 	}
-	r.lastJournal = r.log.LastJournal()
+	r.lastJournal = r.log.LastJournal() // The new archive must number its journals above it.
 	hasTarget := slices.ContainsFunc(r.sources, func(s *source) bool { return s.name == r.log.target })
 	if r.log.target != "" && !hasTarget {
 		r.notef("the archive has uploaded to %s, which may be newer; unless that is lost, restore with it as a further --from", r.log.target)

@@ -17,6 +17,9 @@ import (
 //
 // A bundle is only a cache, and is never trusted. Its bytes stand in for a piece only if their MD5 equals the ETag that the
 // listing shows for that piece. If a bundle is missing or wrong, the reader fetches the pieces.
+//
+// An auditCopy is the uploader of one node's log, and c.end is how many bytes of it the bucket has. A backend is the reader of a
+// bucket, and a logObject is one piece in its listing.
 
 // smallestBundle is in bytes. A shorter rest of the log is read from its pieces.
 const smallestBundle = 4 << 10

@@ -13,6 +13,9 @@ import (
 // This file has the two methods of store.Backend with which retention deletes a segment from a bucket: Keeps asks whether it
 // may, and Remove does it. Unlike a directory, a bucket has no lock that keeps other machines out, and the object store may
 // itself refuse a deletion. So both methods ask the store again, instead of trusting the last listing.
+//
+// A backend is an archive in a bucket, to which several nodes (recording machines) upload. c.checked has its last listing, with
+// all versions of each object. Object lock is the store's own protection of a version against deletion.
 
 // abandonedAfter is the age at which a prune removes an unfinished upload. Its node may
 // never return.
@@ -52,8 +55,8 @@ func (c *backend) Keeps(ctx context.Context, f store.File, dryRun bool) (reason 
 	return "", c.readNewHolds(ctx)
 }
 
-// Remove deletes every version of a segment. The seal stays, so that readers can
-// distinguish pruned messages from lost ones.
+// Remove deletes every version of a segment. The seal, a separate object that describes the segment, stays, so that readers
+// can distinguish pruned messages from lost ones.
 func (c *backend) Remove(ctx context.Context, f store.File, e store.AuditEntry, _ disk.Reason) error {
 	versions, locked, err := c.versionsOf(ctx, f)
 	if err != nil {

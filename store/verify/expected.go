@@ -14,6 +14,10 @@ import (
 // Some feeds divide a channel into units, each with its own recordings. A new channel or unit must not fail the days before it
 // existed, and a retired one must not fail all later days. hours.History.Add has already decided from which date on a new
 // configuration applies.
+//
+// A plant is the whole installation, with the stored trading hours of all its channels. A subject is the channel and date that
+// are being judged: s.facts.Date is the period of the whole date, and s.facts.Hours that of its trading hours, which is zero on
+// a day without trading. reaches reports whether a recording overlaps a period; a period without From has no beginning.
 
 // expected returns the names that must have a recording on the date of s: that of the channel, or those of its units. infos are
 // all recordings of the channel in the order of time. The result is empty if the channel was neither configured nor recorded by
@@ -32,6 +36,7 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	if !isConfigured && !wasRecorded {
 		return nil
 	}
+	// The channel is expected. Its units are those of its calendar or of its last trading day. The loop adds further ones.
 	names = p.ExpectedUnits(s.day.Base, date, infos)
 	if s.hasHours() || len(names) > 0 {
 		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.

@@ -12,6 +12,9 @@ import (
 // This file has the parts "store" and "seal" of the benchmark. Storing appends messages to the journal, and syncs it.
 // Sealing later compresses the journal into segments. They are timed apart, because only storing must keep up with a burst
 // of the feed.
+//
+// A Feed is the sample of packets, which f.Packet repeats endlessly with rising numbers. A run is one execution of the benchmark,
+// and r.add puts a figure into its report.
 
 // recording is the only recording in the archives of this package.
 var recording = store.Ref{Channel: "bench", Session: Session, Take: 1}

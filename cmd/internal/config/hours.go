@@ -11,6 +11,9 @@ import (
 // The keys hours, holidays and units say when a channel is expected to have messages, and from which units (the separately
 // numbered partitions of some feeds). The verdict of a day depends on them. This file turns them into calendars, and checks
 // them.
+//
+// A loader and a checker both wrap the Config that is being loaded. Its Defaults are the keys that every channel inherits. A
+// fault makes the load fail, and an entry in Warnings does not.
 
 func (c *Channel) hasUnits() bool { return c.Framing.Properties().Covers == feed.CoversUnit }
 

@@ -33,6 +33,8 @@ const (
 
 var errLargePcap = errors.New("the pcap is too large")
 
+// servePcap sends the packets of the recording s.View between the times from and to of the URL. It writes no error itself: a
+// returned refusal has the HTTP status for the answer.
 func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span) error {
 	v := s.View
 	if !mayReadMessages(r) { // Market data is licensed, so not every client that may see the status gets it.

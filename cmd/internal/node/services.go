@@ -41,7 +41,7 @@ type Services struct {
 
 	config      *config.Config
 	log         *slog.Logger
-	ready       Ready
+	ready       Ready             // collects the addresses of the opened servers
 	tap         tap               // lets a conformance scenario see the traffic
 	send        mcast.SendConfig  // for sending to groups; dial adds the group and the interface
 	roles       config.Roles      // what each multicast group is used for, so that none is used twice; only for the method serve
@@ -106,8 +106,9 @@ func (s *Services) serve(o offer) (ReadyChannel, error) {
 	return s.ready.asChannel(o.keys.Channel), nil
 }
 
-// parts returns the servers of requests and snapshots. The settings of each part list the keys whose change must replace it
-// at a reload. The keys must have passed Config.CheckServices.
+// parts returns the servers of requests and snapshots, not yet opened. A part is a server that opens, fails and stops without the
+// others. Its settings are a text of the values that it depends on, and a reload replaces the part if that text has changed. The
+// keys must have passed Config.CheckServices.
 func (o offer) parts(c *config.Config) (parts []part) {
 	keys, options := o.keys, o.keys.Requests.Options()
 	add := func(name string, open func(*Services, offer) error, settings ...any) {
@@ -202,7 +203,7 @@ type server interface {
 	Run(context.Context) error
 }
 
-// add enters a server, and returns its address.
+// add enters a server, and returns its address. At a reload, Review gives the server the new rules of who may use it.
 func (s *Services) add(x server) (addr string) {
 	s.Servers = append(s.Servers, x)
 	s.Tasks = append(s.Tasks, x.Run)

@@ -15,6 +15,9 @@ import (
 // The two sides of a discontinuity are the first and the last message of its range. Its reason says where it came from:
 // Skipped is a jump above the head, Late a packet that came too late for its hole, Source a repair, and Conflict other
 // bytes for a stored message.
+//
+// A discontinuity is open until a proof ends it: evidence that both sides are of one take, such as one sender that delivers
+// both with the stored bytes.
 
 const (
 	// NewDay is the silence after which a session name is assumed to be reused.
@@ -123,8 +126,8 @@ func (s *stretch) include(p *Packet) {
 // Lines sees each packet just before it is stored, after the router has chosen its take. So a wrong decision of the router
 // cannot hide a discontinuity.
 type Lines struct {
-	table   *Table
-	extent  *Extent
+	table   *Table                                             // the open discontinuities of the take, which Lines adds to and ends
+	extent  *Extent                                            // what the take has stored, and its holes; Lines only reads it
 	isEqual func(first moldcast.Seq, m moldcast.Messages) bool // compares messages with the stored ones
 	quiet   time.Duration                                      // the longest pause of an idle sender
 	offline bool                                               // The packets are from files.
@@ -318,7 +321,7 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 		return moldcast.Late
 	}
 	// p fills a hole. It needs no proof if it is in time, and so close to one neighbour that no restart fits between them.
-	hole := l.extent.HoleAt(q)
+	hole := l.extent.HoleAt(q) // Before and After are the times of its stored neighbours.
 	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
 	switch {
@@ -345,6 +348,7 @@ func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 	if q >= l.extent.Head {
 		return moldcast.Range{First: max(l.extent.Head, 2) - 1, Next: q + 1}
 	}
+	// q lies in a hole, so the range reaches up to the message after it, or further if that message is in doubt itself.
 	return l.table.Link(moldcast.Only(q), max(l.extent.HoleAt(q).Range.Next, q))
 }
 

@@ -40,7 +40,7 @@ func (s Script) NextCut(q moldcast.Seq) moldcast.Seq {
 	return next
 }
 
-// apply adds the faults of some messages to their random fate.
+// apply adds the scripted faults of a packet with these messages to its fate, which has the random faults that were drawn for it.
 func (s Script) apply(fate Fate, messages moldcast.Range) Fate {
 	if fate.Lost != NotLost {
 		return fate

@@ -53,7 +53,7 @@ func (MEMX) Parse(b []byte, p *Packet) (err error) {
 		return errMEMXHeader
 	case b[0] > memxData:
 		return errMEMXType
-	case b[0] == memxData:
+	case b[0] == memxData: // The parser of MoldUDP64 reads the first 10 bytes as the session, which is corrected below.
 		p.Packet, err = moldcast.Parse(b)
 		if err == nil && p.Kind != moldcast.Data {
 			err = errNoMessages

@@ -15,7 +15,7 @@ func newIEX(name string, own []message) *Protocol {
 	return newProtocol(p, nil, slices.Concat(iexMessages, own))
 }
 
-// ofIEX returns the protocol that has an ID in the header of IEX-TP, or nil.
+// ofIEX returns the protocol that has an ID in the header of IEX-TP, the transport of these feeds, or nil.
 func ofIEX(id uint16) *Protocol {
 	return map[uint16]*Protocol{0x8002: TOPS, 0x8003: TOPS, 0x8004: DEEP, 0x8005: DEEPPlus}[id]
 }

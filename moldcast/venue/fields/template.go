@@ -9,6 +9,9 @@ import (
 // A Block describes the fixed fields of a message in SBE (Simple Binary Encoding), or of an entry of one of its repeating
 // groups, in one version of its schema. It serves code that reads a few fields of very many messages, such as CME's
 // books. That code looks up each Field by name once, and then reads it straight from the bytes of each message.
+//
+// The schema is compiled beforehand: a layout lists the fields of a block, and a slot has the offset, size and type of one field.
+// An entry joins the bytes of a block with their version, because an older version may lack a field.
 type Block struct {
 	layout  *layout
 	version uint64

@@ -12,6 +12,12 @@ import (
 //
 // Each packet becomes five numbers, which are usually 0 or small. Its time is the most costly one, so it is predicted: from
 // the timestamp in its last message (the clock), or from the send time in the venue's header.
+//
+// clock.advance reads that timestamp, and returns the ns since the previous reading. If it has advanced by 1000 ns and the packet
+// came 1003 ns after the previous one, only the 3 is stored. The venue's headers themselves are stored by headers.go.
+//
+// packetWriter.write stores the numbers, and Decoder.readPackets reads them in the same order. Lists go into compressed columns,
+// and single values into the script, which is a plain section of the block.
 
 // The numbers that describe a packet.
 const (
@@ -49,7 +55,7 @@ func (w *packetWriter) add(p *moldcast.Piece) {
 	}
 	s := step{int64(p.Time - w.time), w.clock.advance(&w.reading, last)}
 	w.steps = append(w.steps, s)
-	origin := uint64(p.Flags)<<8 | uint64(p.Line)
+	origin := uint64(p.Flags)<<8 | uint64(p.Line) // hasHeader is the bit above these two bytes.
 	if p.Header != (moldcast.Header{}) {
 		origin |= hasHeader
 		w.bySent = append(w.bySent, step{s.actual, w.headers.add(p, s.predicted)})
@@ -84,7 +90,7 @@ const (
 // write chooses the prediction of the times that saves the most bits, and stores the numbers of all packets.
 func (w *packetWriter) write(out *columnWriter) {
 	coarse := !slices.ContainsFunc(w.steps, func(s step) bool { return s.actual%microsecond != 0 })
-	// The clock of the plan does not suit times that were interpolated during a long repair.
+	// The clock that was chosen for the feed does not suit times that were interpolated during a long repair.
 	// It is then dropped for this block, unless it still predicts the send times.
 	c, byClock := w.clock, savedBits(w.steps)
 	if byClock <= 0 && savedBits(w.headers.steps) <= 0 {

@@ -16,6 +16,9 @@ import (
 // service checks that serving and reloading do not disturb a capture. It records 200 channels without a request server, so
 // that no lost packet can be repaired. Meanwhile it fetches snapshots of a trading day from the node, and reloads it. It
 // fails unless every channel ends complete.
+//
+// v is the simulated venue that sends the channels, and p is the process of the node. Each s.add reports one figure in the table
+// of results. The snapshots are order books, served by Nasdaq's protocol GLIMPSE from a generated day that is imported first.
 func (s *benchmark) service() {
 	const reloads = 3
 	pinSelf(bothCores)
@@ -39,7 +42,7 @@ func (s *benchmark) service() {
 		defer close(done)
 		for i := range reloads {
 			time.Sleep(cmp.Or(s.duration, time.Minute) / reloads)
-			snapshot := takeSnapshot()
+			snapshot := takeSnapshot() // It returns figures, of which untilLast and orderCount are indexes.
 			snapshots = append(snapshots, snapshot[untilLast])
 			orders = snapshot[orderCount]
 

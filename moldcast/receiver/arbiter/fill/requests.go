@@ -22,6 +22,10 @@ import (
 //
 // Nothing is sent here. The requests are queued until Filler.Poll returns them. A source is a MoldUDP64 request server, a
 // recovery stream from another recorder, or a batch server, which is a venue's own service and may have a quota.
+//
+// A repairer belongs to one take. It has two schedules: rp.take.Gaps for the missing messages, and rp.proofs for the proofs. The
+// latter counts boundaries, where n stands for the boundary between the messages n-1 and n. A source is an index, both into
+// rp.channel.Gap.Sources, which has its limits, and into rp.take.Sources, which has what this take has learnt about it.
 
 // maxClientPause limits the growing pause between the requests that we pass on for clients. That pause keeps a client from
 // spending the quota on messages that nobody has.
@@ -140,7 +144,7 @@ func (rp *repairer) request(req Request, snd *merge.Sender) {
 	*rp.requests = append(*rp.requests, req)
 }
 
-// poll sends the requests of the take that are due, and returns when to call it again.
+// poll queues the requests of the take that are due, and returns when to call it again.
 func (rp *repairer) poll() moldcast.Instant {
 	t := rp.take
 	ch := rp.channel
@@ -150,7 +154,7 @@ func (rp *repairer) poll() moldcast.Instant {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
-		t.StoreRefused()
+		t.StoreRefused() // A packet for which the disk had no room is stored first, because requests include stored neighbours.
 		rp.scheduleProofs()
 	}
 	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), rp.proofs.Poll(ch.Now, t.HighWaterMark), rp.pollRefused())

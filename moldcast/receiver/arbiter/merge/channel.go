@@ -15,7 +15,7 @@ const (
 	MaxRepeat = 100  // It replaces MaxBack in a short session, or after a pause.
 )
 
-const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
+const maxWaiting = 128 << 20 // bytes of all packets that wait until it is decided to which take they belong
 
 // Channel is the context that all sessions and takes of one arbiter share. (A take is the recording of one run of a sender's
 // numbers; a restart of the sender begins another.) It holds the settings, the time of the arbiter's call in progress,
@@ -27,7 +27,7 @@ type Channel struct {
 	Feed      feed.Properties
 	Heartbeat time.Duration
 	Gap       gap.Config
-	Offline   bool
+	Offline   bool // The packets are from files.
 	Limits    Limits
 
 	NamesSessions bool // Only sessions with given names are recorded.

@@ -18,6 +18,9 @@ const (
 
 // IEX imitates the UDP gap fill server of one channel, for the tests of our client. It serves the session of the newest
 // datagram. An invalid request is noted in Violations.
+//
+// The embedded Venue has the messages that the test has added, the faults that it has ordered, and a log of events for its
+// assertions. Venue keeps the messages by unit (a separately numbered part of a feed). IEX has no units, so all are in unit 0.
 type IEX struct {
 	Venue
 	stream     [12]byte // version, reserved, protocol, channel and session
@@ -64,6 +67,7 @@ func (x *IEX) Answer(request []byte) (datagrams [][]byte) {
 		return [][]byte{x.segment(piece{first: s.next}, x.nextOffset)}
 	}
 	for _, r := range ranges {
+		// Each piece fills one datagram. Messages that the server lacks get no answer.
 		held, _ := x.pack(0, r.first, r.count, packing{messages: iexMaxMessages, bytes: maxDatagram - iexHeader})
 		for _, p := range held {
 			datagrams = append(datagrams, x.segment(p, s.messages[p.first].offset))
@@ -76,7 +80,7 @@ func (x *IEX) parse(b []byte) (ranges []piece, fault string) {
 	switch {
 	case len(b) < iexRequestHeader || len(b) != iexRequestHeader+iexRangeSize*int(le.Uint32(b[12:])):
 		return nil, "has a wrong size"
-	case b[0] != 1 || b[1] != 1:
+	case b[0] != 1 || b[1] != 1: // A request has its type in the byte that is reserved in a datagram.
 		return nil, "has a wrong version or type"
 	case !bytes.Equal(b[2:12], x.stream[2:]):
 		return nil, "has a wrong protocol, channel or session"
