@@ -16,6 +16,8 @@ import (
 // something that reveals the loss.
 //
 // The conductor is the main loop of the replay, and an outlet is its state of one stream.
+// o.window shows the request servers what the stream has published, and which of its messages were dropped. o.venue is the
+// encoder of a native stream, and else nil. Impaired lines lose packets on purpose, to test a receiver.
 
 // answersAsVenue reports whether a stream is native, and the replay has a server for its requests.
 func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
@@ -41,6 +43,7 @@ func (c *conductor) noteSending(o *outlet, items []item) {
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
 		isNative := o.venue != nil
+		// Current returns one window for each channel: the one from which the servers of this stream now answer.
 		if isNative && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
 			c.lingerUntil(o, now.Add(c.cfg.Linger))
 			c.revealLostTail(o, c.cfg.Streams[i].Cuts)

@@ -21,6 +21,9 @@ import (
 //
 // Readers that log in at the messages 100 and 700 begin with a chunk each. Both chunks end before message 2048, and from
 // there on the two readers share their chunks.
+//
+// r.info.Next is the next message that a reader must send. r.shared is its recording together with the kind of frames that it
+// has requested, so only readers that need the same bytes share a chunk. s.chunks evicts the least recently used chunk.
 
 const (
 	// A chunk ends at every multiple of chunkMessages, or with the packet that crosses
@@ -125,7 +128,7 @@ var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 func (f *sharedRecording) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
 	buf := readBuffers.Get().(*[chunkBytes]byte)
 	defer readBuffers.Put(buf)
-	stored, n, err := f.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold)
+	stored, n, err := f.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold) // up to both limits of the chunk
 	if n == 0 {
 		return nil, 0, cmp.Or(err, io.ErrNoProgress)
 	}

@@ -20,6 +20,9 @@ import (
 //   - The faults are the differences from the audit log, and the damage that readers have found.
 //
 // Package verdict has the rule that turns this evidence into a verdict. The types are in view_info_types.go.
+//
+// A viewState is that memory, and the mutex of the View guards it. st.Differences come from the last comparison with the audit
+// log, st.findings from reads, and st.Err from a manifest that cannot be read. st.writing is nil unless this process writes.
 
 // Summary returns the Info of the recording, together with the holes that no writer is still trying to fill.
 func (v *View) Summary() Summary {

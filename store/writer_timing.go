@@ -11,6 +11,9 @@ import (
 // This file records which clock has stamped the packets of a recording: that of the host, of a network card, or of a switch.
 // An auditor needs to know the source, and a later capture must be able to compare such times with those of its host. The
 // skew is the difference: a packet's time minus the host's time of its arrival.
+//
+// Both are stored as notes: small JSON records that the write loop appends to the journal between the records of packets. The
+// loop copies r.timestamps to loop.timestamps for the recording whose records it is encoding.
 
 // skewStep is the least change of Facts.Skew that is stored.
 const skewStep = 10 * time.Millisecond
@@ -31,7 +34,7 @@ func (r *Recording) SetTimestamps(t moldcast.Timestamps) {
 func (r *Recording) noteSkew(l *ledger.Ledger, skew moldcast.Stamp) {
 	if time.Duration(skew-l.Skew).Abs() > skewStep {
 		l.Skew = skew
-		r.reviseFacts(l)
+		r.reviseFacts(l) // This makes the write loop store the new value.
 	}
 }
 
@@ -43,7 +46,7 @@ func (loop *writeLoop) noteTiming(run uint16, rec record.Record) {
 		note = impliedTiming
 		note.Offset = loop.timestamps.Offset
 	}
-	w := &loop.journal.runs[run]
+	w := &loop.journal.runs[run] // w.timing is what the notes of this run have said so far.
 	if note != w.timing {
 		loop.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}

@@ -48,7 +48,7 @@ type channel struct {
 	latest, previous moldcast.Stamp                // the highest time, and that of the last packet
 	offered          moldcast.Stamp                // the time of the last packet, even if that is invented
 	lastOnLine       [moldcast.AnswerLine]position // by the number of the line; all those are below AnswerLine
-	waiting          []*merge.Packet               // packets whose time may be wrong; see outlier.go
+	waiting          []*merge.Packet               // packets whose time may be wrong (outlier.go); releaseAll offers them
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.
@@ -58,6 +58,8 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 		return im.channels[i]
 	}
 	c := &channel{im: im, name: name, feed: props, now: 1, captured: map[arbiter.ID]*store.View{}, controls: knownControls{counts: map[uint64]controlCount{}}}
+	// Offline says that the packets come from files. No gap times out and no recording closes after a silence, because the
+	// files may still have packets for it. The arbiter stores through sink.
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever},
 	}, sink{c})
@@ -101,7 +103,8 @@ func (c *channel) offer(p *merge.Packet) {
 	c.arbiter.Offer(c.now, p)
 }
 
-// addAnswer imports a retransmission, which only fills gaps and does not advance the clock.
+// addAnswer imports a retransmission, which only fills gaps and does not advance the clock. The arbiter cannot
+// return a failure of the archive, so the importer keeps that in its field err.
 func (c *channel) addAnswer(p *merge.Packet) error {
 	c.releaseAll()
 	c.arbiter.OfferAnswer(c.now, p)

@@ -24,9 +24,15 @@ import (
 // doubts of a recording within a range. A run is a stretch of messages within which the take cannot change. A pair compares one
 // of our recordings with one of theirs, which are then partners. Its Equal and Unequal span the compared messages that were
 // equal and different.
+//
+// Of a recording, From and To are the times of its first and last packet. Held has its stored messages, and Extent those that
+// should be stored. overlap(a, b) is how long two were received at the same time, and is negative if a pause lies between them.
+// The clocks of two sites may differ by skew (1 s), and their lines may lag by longestLag (15 s). To split a mix is to store each
+// of its takes in a new recording, and to retire it. The pairing s has the recordings of both sites and all their pairs.
 
 // mixesTakes reports whether r, of either site, has continued across a change of take that the other site has seen. The times
-// alone do not show that, because a line may lag.
+// alone do not show that, because a line may lag. So it looks for three kinds of signs, in this order: the compared messages, a
+// beginning in an earlier take, and the times together with a difference.
 func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	pairs := filter(s.pairs, func(p pair) bool { return p.has(r) })
 	// r equals a partner that reaches at least as far as r.
@@ -44,6 +50,7 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) || switchesUnseen(r, pairs) {
 		return true
 	}
+	// takeOf returns the recording of the other site that can be trusted to be the take of r, if r is ours.
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
 	}
@@ -90,7 +97,11 @@ func (p pair) doubtsOnlyAPart() bool {
 }
 
 // switchesUnseen reports whether r leaves one take of the other site, and ends in another.
-// It has no doubt there if that take has continued with exactly the next number, so only these messages show the mix.
+// r has no doubt at the switch if the later take has continued with exactly the next number, so only the messages show the mix:
+//
+//	earlier take   a1 a2 a3
+//	later take     b1 b2 b3 b4 b5
+//	r              a1 a2 a3 b4 b5     differs from the later take at q = 1, where it equals the earlier one
 func switchesUnseen(r *listing.Recording, pairs []pair) bool {
 	return slices.ContainsFunc(pairs, func(later pair) bool {
 		q := later.Unequal.First
@@ -107,7 +118,9 @@ func switchesUnseen(r *listing.Recording, pairs []pair) bool {
 	})
 }
 
-// joinsTwoTakes reports whether the other site holds two runs of r in two takes.
+// joinsTwoTakes reports whether the other site holds two runs of r in two takes. It looks for one partner (later) that shares
+// only the second run with r, and another (p) that shares only the first. These could still be two pieces of one take. So p
+// must differ in the second run without a doubt of its own, or later must differ in the first, or areTwoTakes must decide.
 func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 	runs := r.Runs()
 	for i, first := range runs {
@@ -145,6 +158,9 @@ func (p pair) sharesOnly(run, other moldcast.Range) bool {
 
 // beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
 // They are heartbeats, or both takes begin alike and the capture or its lines were down at the change.
+//
+// A second case is a doubt of the reason Replaced: a source has supplied all messages of ours, so nothing has shown that they
+// are of the take that our own lines have carried.
 func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.Recording) bool {
 	if ours.CopyOf == originOf(theirs) && len(ours.Doubts) == 0 { // It was created for that take, so only our clock says otherwise.
 		return false

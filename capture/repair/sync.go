@@ -73,9 +73,10 @@ type Beginning struct {
 	IsOptional bool // They are no hole if the site has started after them too.
 }
 
-// Days calls Channel for some dates. Without the name of a channel, it leaves out those that we have never recorded or configured.
+// Days calls Channel for some dates. If a date names no channel, it leaves out the site's channels that we have never recorded
+// or configured, unless we know no channel at all.
 func (s *Sync) Days(ctx context.Context, site Site, selected span.Selection) error {
-	all, err := s.Archive.Load(store.Query{Check: store.FilesOnly})
+	all, err := s.Archive.Load(store.Query{Check: store.FilesOnly}) // Only names are needed, so the audit log is not read.
 	ours := selected.Calendars.Channels("")
 	for _, v := range all.Views {
 		ours = append(ours, v.Info().BaseChannel())
@@ -88,7 +89,8 @@ func (s *Sync) Days(ctx context.Context, site Site, selected span.Selection) err
 
 // day calls Channel for each channel that the site has around one date. ours has the names of the channels that we know.
 func (s *Sync) day(ctx context.Context, site Site, day span.Day, cs store.Calendars, ours []string) error {
-	// The channels are not known yet, and each may have its own time zone. So the date in the default zone gets a wide margin.
+	// The channels are not known yet, and each may have its own time zone. So the date in the default zone gets a
+	// margin of 24 hours (newDay is 12) on each side.
 	all := cs.Of("").Day(day.Date)
 	around := store.Times{From: moldcast.StampOf(all.Begin) - 2*newDay, To: moldcast.StampOf(all.End) + 2*newDay}
 	theirs, err := site.List(ctx, listing.Query{Channel: day.Channel, Times: around, IsBrief: true})
@@ -118,7 +120,8 @@ func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, chann
 	return errors.Join(err, c.failure)
 }
 
-// A channelSync is one call of Sync.Channel.
+// A channelSync is one call of Sync.Channel. Its pairing has our recordings and theirs, and knows which hold the same take.
+// A "reload" is no reload of the configuration here: it makes a running capture look up again which take it must continue.
 type channelSync struct {
 	*Sync
 	site    Site
@@ -169,7 +172,8 @@ func (c *channelSync) createAll(ctx context.Context) error {
 }
 
 // isSettled reports whether no further round is needed. One is if two of our recordings were filled from one take, because
-// only the next pairing may show that they repeat each other.
+// only the next pairing may show that they repeat each other. One is also needed if an empty recording of ours only stands for
+// a loss for which one of our takes now accounts (isNeedlessEnd).
 func (c *channelSync) isSettled() bool {
 	needsRound := c.pairing.fillsTwoFromOne() || slices.ContainsFunc(c.pairing.ours, c.pairing.isNeedlessEnd)
 	return len(c.missing)+len(c.pairing.redundant) == 0 && !needsRound
@@ -258,12 +262,14 @@ func originOf(r *listing.Recording) string { return cmp.Or(r.CopyOf, r.Site+":"+
 // checkUndamaged fails if a recording of the channel has damaged messages. A pairing would not recognize that recording, so a
 // Job must restore its files first.
 func (s *Sync) checkUndamaged(channel string, within store.Times) error {
+	// The neighbours are recordings that may have lost a part of the period. OwnLines compares each recording with its own lines
+	// of the audit log, which shows deleted segments.
 	near, err := s.Archive.Load(store.Query{Channel: channel, From: within.From, To: within.To, WithNeighbours: true, Check: store.OwnLines})
 	for _, v := range near.Views {
 		info := v.Info()
 		isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
 		hasNoTimes := info.Earliest == nil
-		isNear := hasNoTimes || info.Overlaps((within.From-newDay).Time(), within.To.Time())
+		isNear := hasNoTimes || info.Overlaps((within.From-newDay).Time(), within.To.Time()) // from 12 hours before
 		if isNear && slices.ContainsFunc(v.Holes(), isDamaged) {
 			return fmt.Errorf("%w: %v is damaged, and must be repaired first", ErrLeftOut, info.Ref())
 		}
@@ -311,7 +317,7 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	}
 	w.SetCurrent(isLatest) // The current take is the one that a capture continues and a server answers from.
 	w.Start(theirs.Extent.First)
-	w.Expect(theirs.Extent.Next)
+	w.Expect(theirs.Extent.Next) // All messages of theirs now count as missing.
 	// The packets that other sites have seen give the hole its times.
 	for _, seen := range withoutUptimes(theirs.Witnesses()) {
 		seen.Source = site.Name
@@ -339,6 +345,7 @@ func (s *Sync) Unlisted(ctx context.Context, v *store.View, cfg receiver.Config,
 	return s.fill(ctx, v, []source{newServer(v, cfg, timeout)})
 }
 
+// fill fetches what v lacks from the sources, and adds the outcome to s.Results.
 func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error {
 	if v.Info().IsPruned() { // What was pruned comes back only on request.
 		sources = filter(sources, func(src source) bool {

@@ -17,6 +17,10 @@ import (
 // This file fills gaps from a peer: another node, or any SoupBinTCP server, that holds the same session. Such a recovery
 // stream logs in at the first missing message and reads on, so it suits long gaps. A connection stays open for a moment,
 // because the next gap often lies just ahead. Package gap decides what to request, and repeats a request that has failed.
+//
+// Sources holds all sources of repairs of one receiver, and s.list has them by their index. A stream runs on its own goroutine,
+// and returns its results through Answers: Deliver passes messages to the receiver, and Finish tells it that no more of a range
+// will come, and why.
 
 const (
 	catchUp = 250 * time.Millisecond // the wait for a peer that has not received the range yet

@@ -107,7 +107,7 @@ func (rec *Recording) timesOf(seqs moldcast.Range) (first, last moldcast.Stamp) 
 		r.Skip()
 	}
 	first = rec.TimeOf(seqs.First)
-	return first, max(first, r.Clock)
+	return first, max(first, r.Clock) // r.Clock is the latest time that r has read.
 }
 
 // FrameOf returns the times, by Clock, of a span, which is the part of this recording that a user has selected. First and
@@ -138,7 +138,7 @@ func (s Start) allows(c Checkpoint) bool {
 // Reader returns a Reader at the last checkpoint that start allows, or else at
 // the beginning. It builds the books of some symbols, or all if none is given.
 func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
-	start = rec.forCheckpoints(start)
+	start = rec.forCheckpoints(start) // Checkpoints have no time of arrival, so such a time becomes a sequence number.
 	cfg := rec.cfg
 	if len(symbols) > 0 {
 		cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
@@ -205,6 +205,7 @@ func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Rang
 			case m.Hole == nil && r.message().IsLast(): // The parts of a CME packet count as one message.
 				left--
 			}
+			// Apply m to the books without reporting events. QueueRun is a fast path for the messages that follow, at any time.
 			r.Queue(unwatched)
 			left -= r.QueueRun(r.Seq()+moldcast.Seq(left), math.MaxInt64, unwatched)
 		}

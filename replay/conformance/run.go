@@ -18,7 +18,7 @@ import (
 // One goroutine at a time uses a run and its parts: that of Run, or that of the replay.Player for which Run waits. The
 // servers share only the requestLog and the Tap.
 type run struct {
-	*history          // the events so far; its method abandon records an error of the test itself
+	*history          // the events so far; abandon(err) keeps the first error of the test itself in r.err, and ignores nil
 	plan              // the scenario and its tape, which holds the messages to send
 	suite    *suite   // what all runs share, including what they have learned about the handler
 	handler  *handler // observes the program under test
@@ -45,7 +45,8 @@ func (s *suite) newRun(p plan) *run {
 }
 
 // run starts the handler, plays a scenario and judges it. It starts over if the way in which we stopped the handler may
-// have spoiled the output. The result is never nil.
+// have spoiled the output. The result is never nil. An error means that the test has no verdict, and not that the handler has
+// failed it.
 func (s *suite) run(p plan) (*run, error) {
 	r := s.newRun(p)
 	r.err = r.start()

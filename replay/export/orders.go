@@ -9,6 +9,9 @@ import (
 
 // This file writes the table Orders, which has a row for each event of a single order, such as an add, an execution or a
 // cancel. The order books supply what a message leaves out, such as the symbol, the side and the remaining size.
+//
+// A tableExporter exports one recording. It first builds the books up to the start of the range, and then calls watchOrders.
+// The callbacks that watchOrders installs write the rows while the exporter applies the messages of the range.
 
 // An orderEvent is a row of Orders. It copies what it needs of its book, because the book may change before the row is
 // written.
@@ -27,8 +30,8 @@ func orderEventOf(b *book.Book, m books.Message, e book.OrderEvent) orderEvent {
 // writeOrderEvent writes the cells at the indexes that columnsOf[Orders] names.
 func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 	m := e.message
-	// The last number is no column. If it is 0, the column "remaining" is null. That is right for an unknown order, and only
-	// such an order has no side.
+	// The last number of the row is a flag, and no column. If it is 0, the column "remaining" is null, as it must be for an
+	// unknown order. Only such an order has an empty side, so the length of the side serves as that flag.
 	hasRemaining := int64(len(e.Side))
 	x.write(row{
 		[]int64{

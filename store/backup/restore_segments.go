@@ -16,6 +16,11 @@ import (
 // A restoredRecording is the state of one recording during a restore. For each of its segments, addSegment collects the copies
 // of all sources, and chooses among four outcomes: the best copy is restored, the segment stays in the bucket, it stays
 // pruned, or it is reported as a fault. The hash in the audit log says which copy is intact.
+//
+// The embedded restoration is the whole restore. Its sources are backups or bucket folders of one archive, the newest first.
+// r.to is the new archive, whose files wait in a folder called the stage until all are restored. An error ends the restore,
+// while addFault only reports a file that cannot be restored. The manifest, which lists a recording's files, is only collected
+// in r.manifest here, and a later step writes it.
 type restoredRecording struct {
 	*restoration
 	ref      store.Ref
@@ -132,9 +137,11 @@ func (r *restoredRecording) isOnlyForBucket(x foundSegment) bool {
 
 func (r *restoredRecording) addSegment(ctx context.Context, x foundSegment) error {
 	isPruned := r.recorded.Pruned[x.info.Number]
+	// isRemote says that the segment would have no local file after the restore.
 	isRemote := x.wasMoved || r.isOnlyForBucket(x) || len(x.files) == 0
-	// A prune of the bucket leaves a local file alone, so it counts only if the segment would have none. With r.Pruned it
-	// always counts, so that unprune logs the return of the file, and wasUnpruned finds that line in a later restore.
+	// A prune of the bucket leaves a local file alone, so it counts only if isRemote. If the user wants pruned segments
+	// back (r.Pruned), it always counts. Then unprune logs the return of the file, and wasUnpruned finds that line in a later
+	// restore.
 	isDeletedByBucket := x.isPrunedInBucket && (isRemote || r.Pruned) && !r.wasUnpruned(x)
 	isDeleted := isPruned || isDeletedByBucket
 	switch {
@@ -183,7 +190,8 @@ func (r *restoredRecording) copySegment(ctx context.Context, x foundSegment) err
 			x.info = &segment.Info{Summary: seal.Summary, Size: r.to.stage().Status(x.name).Size, SHA256: sum}
 		}
 		r.secured = append(r.secured, rangesOf(x.info)...)
-	case r.log.Settled.Has(inventory.ChangeID(x.info.SHA256, sum)): // A repair has stored its messages again.
+	case r.log.Settled.Has(inventory.ChangeID(x.info.SHA256, sum)):
+		// The audit log has settled exactly this damage: a repair has stored the messages again.
 	default:
 		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "no source has an intact copy of this segment")
 		r.damaged[x.name] = r.ref

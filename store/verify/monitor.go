@@ -24,13 +24,14 @@ type Monitor struct{ judged map[resultKey]result }
 // A day that cannot be read keeps its last result. So do the days that remain when ctx ends, and the next call
 // continues with them. The end of ctx interrupts no day, because a large one would then never be finished.
 func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Recordings, since time.Time) (unproved []*Day) {
-	calendars, _ := a.Calendars(a.Now().UTC(), store.OwnLines) // A damaged audit log is a fault of the recordings.
+	// Load the trading hours without checking the whole audit log. The recordings report damage in that log as their fault.
+	calendars, _ := a.Calendars(a.Now().UTC(), store.OwnLines)
 	if len(calendars.Stored) == 0 {
 		return nil
 	}
 	weekBefore := since.AddDate(0, 0, -7) // The recordings of that week show which units are expected.
 	all.Cached = slices.DeleteFunc(slices.Clone(all.Cached), func(x *store.CachedInfo) bool { return latest(x.Info).Before(weekBefore) })
-	p := newPlant(calendars, all.Infos()) // It knows all channels, and makes a subject for each channel on each date.
+	p := newPlant(calendars, all.Infos()) // It knows all channels, and makes a subject (what one verdict is about) for each date.
 	reader := newFactReader(a, all, nil)
 	judged := map[resultKey]result{}
 	first := since.Format(time.DateOnly)
@@ -70,9 +71,11 @@ func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) res
 	const settling = moldcast.Stamp(2 * time.Minute) // After the close, a missing heartbeat is not overdue at once.
 	a, last := reader.archive, m.judged[s.key()]
 	isFinal := stampOf(last.Time) > s.facts.Hours.To+settling || last.Verdict == store.Complete
+	// review computes the present basis without reading a message.
 	if _, basis := s.review(reader.all, last); isFinal && basis == last.Basis {
 		return last
 	}
+	// load adds the recordings of the day to reader.all, and reader.judge reads them and leaves the verdict in s.
 	if ctx.Err() != nil || load(a, &reader.all, s) != nil || reader.judge(context.WithoutCancel(ctx), s) != nil {
 		return last
 	}

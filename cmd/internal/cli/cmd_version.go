@@ -23,7 +23,7 @@ func newVersionCommand(e *env) command {
 		use:         "version",
 		short:       "Print the version.",
 		example:     "moldtape version\nmoldtape version --json",
-		loadsItself: true,
+		loadsItself: true, // It needs no configuration.
 		run: func(context.Context, []string) error {
 			return e.printResult(versionResult{version()}, func(w io.Writer) { term.Fprintln(w, "moldtape version", version()) })
 		},

@@ -24,6 +24,9 @@ import (
 // This file turns checked keys into the options of the packages that do the work: the store, retention, admission of
 // clients, and the capture and receiver of each channel. Where a key's 0 means "none" and an option's 0 means "default", it
 // translates between them.
+//
+// Storage, Requests, Node and Channel are groups of keys, and Config has them all. c.Wrong(key, err) returns an error that
+// names the key. c.Defaults has the keys that apply to every channel.
 
 // StoreOptions returns the options of a capture's archive.
 func (s *Storage) StoreOptions() store.Options {
@@ -115,8 +118,8 @@ func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels)
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
-	c.process.renew(c.highestRequestRate()) // It prepares what all channels share, such as the total rate of requests.
-	host := &hostFaults{checker: checker{c}}
+	c.process.renew(c.highestRequestRate())  // It prepares what all channels share, such as the total rate of requests.
+	host := &hostFaults{checker: checker{c}} // usable drops from a channel what this host cannot use, and lists that in found.
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {

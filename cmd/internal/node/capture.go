@@ -42,6 +42,10 @@ const (
 // The command calls OpenCapture, Start, Wait, Stopped and Close, in that order. A packet that is not received may be lost
 // for good, so the recording comes first: the lines (the multicast groups of the feeds) open before the archive, and no failed
 // server stops them.
+//
+// The embedded node runs the parts, and calls this type back through the interface role. n.recorder has the channels, and
+// n.planned the parts that the configuration wants. openParts makes the open parts match those and the channelJobs. supervise
+// then applies reloads, and retries what has failed. n.problems has the faults that the status shows.
 type Capture struct {
 	*node
 	storeOptions func(*config.Config) bucket.Options
@@ -245,6 +249,7 @@ func (n *Capture) unloadIdle(ctx context.Context) {
 	}
 }
 
+// describe returns the fields of the status that only a capture has.
 func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	if n.stopping.Load() {
 		return d, errors.New("the node is stopping")
@@ -332,10 +337,10 @@ type Stopped struct {
 	Upload        *bucket.Backlog  `json:"upload,omitempty"`
 
 	// These are set if exactly one session was recorded.
-	FirstSeq   *moldcast.Seq `json:"first_seq,omitempty"`
-	NextSeq    *moldcast.Seq `json:"next_seq,omitempty"`
-	DurableSeq *moldcast.Seq `json:"durable_seq,omitempty"`
-	HeadSeq    *moldcast.Seq `json:"head_seq,omitempty"`
+	FirstSeq   *moldcast.Seq `json:"first_seq,omitempty"`   // the first message that is not pruned
+	NextSeq    *moldcast.Seq `json:"next_seq,omitempty"`    // the first missing message, or else HeadSeq
+	DurableSeq *moldcast.Seq `json:"durable_seq,omitempty"` // each lower message is on disk, or its loss is
+	HeadSeq    *moldcast.Seq `json:"head_seq,omitempty"`    // one past the highest stored message
 
 	Recordings []store.Summary `json:"-"`
 }

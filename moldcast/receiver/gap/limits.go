@@ -20,8 +20,8 @@ type Limits struct {
 	// Outstanding is the most unanswered requests. The default is MaxOutstanding.
 	Outstanding int
 
-	// Reports says that each request ends with Schedule.Finish, so the source has its
-	// own timeout. Otherwise the timeout follows the round trip.
+	// Reports says that the source reports the end of each request by calling Schedule.Finish, and so has its own timeout.
+	// Otherwise the Schedule gives up on a request after a time that follows the round trip.
 	Reports bool
 
 	// AtSender is set for a request server at the address of the live stream.
@@ -38,6 +38,7 @@ func (l Limits) IsStream() bool { return l.Reports && l.MaxMessages == 0 }
 func (l Limits) IsBatch() bool { return l.Reports && l.MaxMessages > 0 }
 
 // Access returns whether the source would send a request now.
+// spare is set for a request that is not urgent, and so may use only a part of a quota.
 func (l Limits) Access(spare bool) Access {
 	if l.Quota == nil {
 		return Granted

@@ -23,6 +23,9 @@ import (
 //
 // The Hub, which owns all pumps, calls add, removeLines and connect. An Inbox that closes calls detach. All of them hold
 // the Hub's mutex. The parameter "inherited" holds the open sockets that the previous process has left for this one.
+//
+// p.isRunning says that the goroutine was started. p.stopped tells it to read nothing more, because the pump closes or has
+// handed its sockets over to the next process. b.disconnect(err) closes the socket of a binding, and keeps err as the reason.
 
 func newPump(h *Hub, c ListenConfig) *pump {
 	return &pump{hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{}, batch: newBatch(BatchSize), waker: waker{delay: c.Delay}}

@@ -17,6 +17,10 @@ import (
 //	its next status        whole
 //
 // The start of a day makes all books whole at once.
+//
+// Books holds all books of a feed. bs.seq is the number of the current message, and bs.event describes its effect to the caller
+// if it concerns all books. In a Book, Seq is its last message, and tradingSeq and operationalSeq are the last ones that have
+// stated each kind of halt.
 
 // halts is a set of reasons why a symbol does not trade. Each has its own messages.
 type halts uint8
@@ -97,7 +101,7 @@ func (bs *Books) Cleared() bool { return bs.event.Order.Action == Clear }
 func (bs *Books) changeAll(change func(*Book)) {
 	bs.event.All = true
 	for _, b := range bs.All() {
-		bs.Before(b)
+		bs.Before(b) // the caller's hook, which sees a book before it changes
 		change(b)
 	}
 }
@@ -128,7 +132,7 @@ func (bs *Books) degradeAll(format string, args ...any) {
 
 func (bs *Books) startDay(m *Message) {
 	bs.changeAll(func(b *Book) { *b = Book{Symbol: b.Symbol, Index: b.Index, Seq: m.Seq, Time: m.Time} })
-	clear(bs.listings)
+	clear(bs.listings) // the venue's numbers for the symbols
 	bs.orders = 0
 	bs.day = day{}
 	bs.event.Order.Action = Clear
@@ -141,7 +145,7 @@ func (bs *Books) clearAll(m *Message) {
 		b.Seq = m.Seq
 		b.Time = m.Time
 	})
-	bs.owners.ofOrder = orders{}
+	bs.owners.ofOrder = orders{} // the symbol of each order, for feeds whose messages do not name it
 	bs.orders = 0
 	bs.day.isCleared = true
 	bs.day.mayHaveWholeBook = true

@@ -58,6 +58,9 @@ func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*P
 
 // selectInLoop unpacks a datagram of a loop, and calls visit for each selected message. If the packet's header names an
 // instrument, a message with a symbol shows what that number stands for.
+//
+// A Selector implements the flags --type and --symbol, and learns from the messages which symbol each id (key) means.
+// visitIfSelected decodes m, and sets m.meaning if it needs the symbol.
 func (s *Selector) selectInLoop(m *Message, visit func(*Message)) {
 	l, datagram := s.protocol.loop, entry{block: m.Data}
 	s.packetKey = datagram.number(&l.key)
@@ -70,7 +73,7 @@ func (s *Selector) selectInLoop(m *Message, visit func(*Message)) {
 		s.visitIfSelected(m, visit)
 		if s.packetKey != 0 && m.meaning != known { // The packet has an id, and the message has named a new symbol for it.
 			instruments.set(s.packetKey, m.meaning)
-			s.noteKey(known, m.meaning)
+			s.noteKey(known, m.meaning) // It records whether the id of a selected symbol has changed.
 		}
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
-// This file has rule 6: a verdict must not depend on which of two clocks is right.
+// This file has rule 6 of the verdict on a date: it must not depend on which of two clocks is right. Facts are all that is known
+// about one channel on that date. byGivenTimes applies the other rules to them, and trusts each time. Time is proved if the
+// packets show that nothing was missed in it.
 //
 // A repair copies packets with the times of another site. If that site's clock is 37 s ahead, its packet of 16:00:10 was
 // really sent before a close at 16:00, and does not prove the last seconds. So the date is judged with the times as they are
@@ -21,6 +23,9 @@ import (
 //
 // A Clock's Owner is Us for a named node or site, Peer for a site that has not named itself, and Venue for the time within a
 // fetched message.
+// Us is the zero value, so Clock{Node: n} is the clock of n itself. An Offset says how far its Clock is ahead of that of the
+// node Base. Facts has times in Processes (the runs of our capture), Watched (the periods that sources and imported files
+// cover) and Takes (the recordings).
 
 // byAllClocks returns the worst result, because nothing shows which of two clocks is right.
 func byAllClocks(f Facts) Result {

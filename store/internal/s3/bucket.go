@@ -17,6 +17,10 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
+// This file lists, writes and deletes the objects of a Bucket. That is the set of keys below b.prefix in the S3 bucket b.name,
+// and all keys of callers are relative to that prefix. b.explain adds the URL and some advice to an error, and returns nil
+// for nil.
+
 const tagKey = "Moldtape-Sha256" // the user metadata that holds the tag of Put
 
 // Object identifies one version of an object.
@@ -82,6 +86,7 @@ func (b *Bucket) stat(ctx context.Context, o Object) (Status, error) {
 	return s, err
 }
 
+// putOptions gives an upload the configured encryption, and an object lock for the period p.lock if that is set.
 func (b *Bucket) putOptions() minio.PutObjectOptions {
 	p := b.protection.Load()
 	o := minio.PutObjectOptions{SendContentMd5: true, ServerSideEncryption: p.encryption}

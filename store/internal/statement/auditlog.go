@@ -15,6 +15,9 @@ import (
 // This file checks the signed statements and the audit log against each other. Each is a hash chain, and a chain cannot show
 // that its own end was cut off. But each statement has the hash of the log's new bytes, and the log has an entry for each
 // statement. So each of them protects the end of the other.
+//
+// A Chain is the result of reading all statements of an archive, in order. This file adds to its Faults, and addBreak also marks
+// it as broken, so that it is not continued.
 
 // CompareWithLog returns the number of the first statement whose part of the audit log has changed or is missing, or 0. It
 // also adds a fault to c if the log names statements that were deleted. It does nothing if the files include no audit log.

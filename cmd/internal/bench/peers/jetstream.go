@@ -16,13 +16,16 @@ import (
 
 // This file compares moldtape with NATS JetStream, a general message store: how fast each stores messages, and how fast
 // each answers requests for old ones. The numbered goals are listed in main.go.
+//
+// Each s.add adds a row to the table of results. Its limit is the goal's bound on own/other, or on own if no tool is compared.
+// s.scaled turns an amount for one second into that for a run, which lasts s.length.
 
 // store measures the speed of storing (goal 8), and that of sealing, which compresses what was stored (goal 4). The archive is
 // written by this process, which has one core. JetStream has one core and a client on another.
 func (s *benchmark) store() {
 	// The journal stays below the size at which a seal starts in the background.
 	messages := min(s.scaled(6_000_000), 16_000_000)
-	feed, fullFeed := s.generate(medium), s.generate(full)
+	feed, fullFeed := s.generate(medium), s.generate(full) // 4 messages per packet, and full packets
 	ofMoldtape := func() []float64 {
 		x := writeArchive(feed, messages)
 		return append(storeCost(x.Messages, x.Time, x.CPU), storeCost(x.Messages, x.Time+x.SealTime, x.CPU+x.SealCPU)...)
