@@ -22,6 +22,10 @@ import (
 //
 // A line is one of the redundant copies of a feed (A, B). A unit is a partition of a feed with its own sequence numbers. A peer
 // is another moldtape node from which missed messages are fetched.
+//
+// The rules read the state of the Channel. c.inbox has the sockets of its lines, c.receiver knows what has arrived on them, and
+// c.health.interfaces has the network interface of each line. c.cond is the state of the running rule: line or peer says which
+// one it examines, and the rule may set its Cause.
 
 const (
 	lossyShare = 0.01 // of the messages that a line must miss to be lossy

@@ -28,12 +28,12 @@ type RetransmitWindow struct {
 	view        *store.View
 	servedLimit uint64       // only this many of the newest messages are served; 0 is all
 	first       moldcast.Seq // the lowest message that is served
-	servers     string       // see Stream.Servers
+	servers     string       // the channel whose own servers answer the requests; "" for the shared servers
 	channel     string
 	raw         bool          // The packets have no sequence numbers, so nothing can be requested.
 	begun       bool          // A message was published. Only the conductor uses it.
-	next        atomic.Uint64 // see Published
-	position    atomic.Uint64 // see Position
+	next        atomic.Uint64 // one past the highest message that was sent
+	position    atomic.Uint64 // the next message to be sent; below next after a seek backwards
 	ended       atomic.Bool
 
 	everOffered boundedSet // the messages that were given to lines that may drop them; only the conductor uses it
@@ -118,8 +118,8 @@ func (s *RetransmitWindow) Append(dst []byte, first moldcast.Seq, count, size in
 	return s.view.Append(dst, first, int(r.Len()), size, cold)
 }
 
-// Covers returns the longest leading part of r that seeks have either skipped entirely or not at all. published is false in
-// the first case.
+// Covers returns the longest leading part of r that seeks have either skipped entirely or not at all. published is false if
+// they have skipped that part.
 func (s *RetransmitWindow) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,6 +15,8 @@ import (
 
 // A request server counts the requests of each client, so that the status can show who requests what, and who is refused.
 // The sender of a datagram can be forged, so the table has a fixed size.
+//
+// The table belongs to the server's Meter, which also applies the rate limits: m.admitter has the token bucket of each client.
 
 // maxClients is the number of clients that have their own counters.
 const maxClients = 1024

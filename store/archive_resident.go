@@ -41,11 +41,13 @@ func (r *Resident) Named(s moldcast.Session) []*View { return r.archive.views.Na
 // Update reads what other processes have added or removed. Of a large archive it loads only the newest recordings
 // of each channel, and updates those that are in memory. It is cheap enough for twenty calls a second.
 func (r *Resident) Update() error {
-	a, d := r.archive, r.archive.local
-	if d == nil { // A bucket has no index, and is loaded whole.
+	a, d := r.archive, r.archive.local // local is the archive's directory, or nil for a bucket.
+	if d == nil {                      // A bucket has no index, and is loaded whole.
 		return a.refresh()
 	}
 	var refs []Ref
+	// refresh calls the function only if the archive has changed, or after some time. It loads the recordings that the function
+	// returns, and forgets the others.
 	err := d.refresh(&r.lastUpdate, func() ([]Ref, error) {
 		x, err := d.index()
 		// A small archive is loaded whole. So is one without an index, because a server must work even if the audit log, from
@@ -106,7 +108,7 @@ func (r *Resident) HasAll(s moldcast.Session) bool {
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	x := r.archive.local.cache.locations.Load()
+	x := r.archive.local.cache.locations.Load() // the index of all recordings as it was last read, or nil
 	_, isFollowed := r.followed[s]
 	return isFollowed || x == nil || !x.Has(s) // Without an entry in the index, there is nothing more to load.
 }
@@ -139,6 +141,7 @@ func (r *Resident) UnloadIdle() {
 	if len(r.Views()) <= fewRecordings {
 		return
 	}
+	// Loading the newest recording of each channel counts as a use, so those stay.
 	if err := a.loadIndexed(func(x *index.Index) []Ref { return x.Newest("", Forever) }); err != nil {
 		return // The other jobs of the node report the error.
 	}

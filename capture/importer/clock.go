@@ -15,6 +15,9 @@ import (
 // A BinaryFILE has no packet times, and ndjson may lack them. But each stored message needs one, for seeking and for the pace
 // of a replay. This file invents them: from the timestamps in ITCH messages, from a fixed rate, or else from the modification
 // time of the file.
+//
+// The importer is the state of one import, and its fields ITCH, Rate and Session are the user's options. im.messages and im.day
+// carry the time from one file to the next.
 
 // A clock returns the time for a message that has none in its file.
 type clock func(data []byte) moldcast.Stamp
@@ -31,7 +34,7 @@ func (im *importer) clockFor(f *file) clock {
 	return func([]byte) moldcast.Stamp { return start }
 }
 
-// itchClock reads ITCH timestamps, and notes the trading day that it has chosen.
+// itchClock reads ITCH timestamps, and tells the user in the report which trading day it has chosen.
 func (im *importer) itchClock(f *file) clock {
 	zone := fields.NewYork()
 	day, named := dateInName(f.Name)
@@ -68,6 +71,7 @@ func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 	if !ok {
 		return last // A message without a timestamp gets that of its predecessor.
 	}
+	// The calendar learns from the first messages where the session begins, and ignores this call for later ones.
 	d.calendar.Learn(timeOfDay, d.midnight+moldcast.Stamp(timeOfDay))
 	// The calendar chooses the date that puts the message near a reference time. One message may have a wrong timestamp, so the
 	// reference is the earlier of the last two. But if the result lies almost a day back, midnight has probably passed.

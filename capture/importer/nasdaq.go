@@ -13,6 +13,9 @@ import (
 // Nasdaq publishes each day as a BinaryFILE, with names such as S013020-v50.txt.gz,
 // 01302020.NASDAQ_ITCH50.gz and 20200130.BX_ITCH_50.gz. The content gives the format,
 // and the name gives the session.
+//
+// The importer is the state of one import. im.Session and im.FirstSeq are the user's options, and im.nextSeq is the number for
+// the next message, because a BinaryFILE has no sequence numbers.
 
 // sniffSize is the number of bytes from which a format is detected.
 const sniffSize = 4 << 10

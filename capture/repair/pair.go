@@ -22,6 +22,9 @@ import (
 // A doubt marks a place where the sender may have restarted, and Declared returns the doubts of a recording within a range.
 // Times of two sites may differ by skew because of their clocks, and by up to longestLag because of a slow line.
 //
+// A listing.Recording describes a recording without its bytes. From and To are the times of its packets, Extent has the numbers
+// that it should hold, and Held those that it does hold. End is the number in its End of Session, or 0.
+//
 // A pair is also a source, which reads theirs. So a filler that gets one knows what the pairing has found.
 type pair struct {
 	ours, theirs   *listing.Recording
@@ -62,6 +65,7 @@ func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.
 
 // differsAfterOurDoubt reports whether the two are equal up to one of our doubts. Ours has then continued in a take that the other site has not received.
 func (p pair) differsAfterOurDoubt() bool {
+	// between reaches from the last equal message to the first different one, both included.
 	between := moldcast.Range{First: p.Equal.Next - 1, Next: p.Unequal.First + 1}
 	return !p.Equal.Empty() && p.Equal.Next <= p.Unequal.First && !p.ours.Declared(between).Empty()
 }
@@ -82,7 +86,7 @@ func endsBefore(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.E
 func (p pair) isTail() bool {
 	next := p.ours.Extent.Next
 	followsOurLast := announcedBy(p.theirs) == next && setOf(p.ours.Held).Contains(next-1)
-	followsSoon := p.ours.From < p.theirs.From && overlap(p.ours, p.theirs) >= -longestLag
+	followsSoon := p.ours.From < p.theirs.From && overlap(p.ours, p.theirs) >= -longestLag // A negative overlap is a pause.
 	return mayBeTail(p.theirs) && followsOurLast && followsSoon
 }
 
@@ -117,6 +121,7 @@ func (p pair) outlastsPruned() bool {
 // continues it without a doubt. No bytes are left to compare, and a mere overlap of the times may be due to a lag or a clock.
 func (p pair) hasOurLastPacket(ctx context.Context) (bool, error) {
 	next := p.ours.Extent.First // After pruning, the extent begins just above the last deleted message.
+	// A bucket may hold the copies of several sites. Each function finds a packet that one site has received on its own lines.
 	for _, lastReceived := range sitesOf(p.source) {
 		seen, err := lastReceived(ctx, next)
 		if err != nil {

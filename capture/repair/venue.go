@@ -39,8 +39,9 @@ type sample struct {
 
 func (s *sample) Sample() (moldcast.Piece, error) { return s.piece, s.err }
 
-// AddVenue adds the one server of a venue that from names, in the protocol of the recording's feed. It has failed if it
-// cannot be reached for the timeout.
+// AddVenue adds the one server of a venue that from names, in the protocol of the recording's feed. The Job
+// repairs the recording j.ours, and uses j.sources in their order. The server counts as failed if it cannot be reached for the
+// timeout.
 func (j *Job) AddVenue(from receiver.Config, timeout time.Duration) error {
 	server := from.Venues[0]
 	cfg := receiver.Config{Venues: []receiver.Venue{server}, OwnAnswers: true, Host: from.Host, Log: j.Log}
@@ -70,8 +71,11 @@ func (*venue) Describe(context.Context) *listing.Recording { return nil }
 // Reach sends nothing. The first Fetch fails if the server is down.
 func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
 
-// Fetch gives each wanted range its tries. It fails if the server has never answered,
-// refuses the login, or has no quota left.
+// Fetch requests the ranges q.want, and passes each answer to fn. It fails if the server has never answered, refuses the
+// login, or has no quota left.
+//
+// A fetch does the work, with the retries and the pace of a live capture. When its run has returned, f.wanted has what was not
+// received, and f.lacksQuota says that a range was given up for lack of quota.
 func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
 	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), timeout: v.timeout, grouper: new(continuity.Source)}
 	f.deliver = func(a answer) error {
@@ -85,6 +89,7 @@ func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error
 	isBeforeLateJoin := f.wanted.Bounds().Next <= v.first
 	cfg.Arbiter.Gap.OldestFirst = !isBeforeLateJoin
 	var status receiver.VenueStatus
+	// The callback keeps the latest status of the server, and ends the run if the login is refused.
 	err := f.run(ctx, cfg, q.want, func(sources *receiver.Sources) error {
 		status = sources.Venues()[0]
 		if status.State == receiver.VenueRefused {

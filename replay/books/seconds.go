@@ -14,6 +14,9 @@ import (
 // At Cboe and NYSE, a message has only an offset within a second, and an earlier message has announced that second. At CME,
 // some messages have no time, and belong to an event that an earlier packet has begun. So a decoder must first be shown
 // some of the messages before its start.
+//
+// rec.view has the stored messages, and its cursors skip holes (NextHeld). rec.cfg is the configuration from which each decoder
+// of the recording is made, and calibrate completes it. A decoder NeedsHistory until it has seen a second or the end of an event.
 
 // These say over how many messages a decoder searches for the second or the event.
 const (
@@ -59,6 +62,7 @@ func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
 	}
 	for ; d.NeedsHistory() && back <= farSecond; back *= 8 {
 		d = book.NewDecoder(rec.cfg)
+		// The scan begins back messages before q, but not below message 1.
 		for c := rec.view.Scan(q - min(back, q-1)); c.Seq() < q; {
 			p, err := c.NextHeld()
 			if err != nil {

@@ -20,6 +20,9 @@ import (
 //
 // A lost message shows in the final book only if its order is still open at the end. So the file also finds the messages
 // that add such lasting orders, and the scenarios put their faults there.
+//
+// The suite is the state that all scenarios share, and is only read here. s.View is the recording from which the tapes are
+// taken, and s.images builds its books as they were before a given message. An error of type skipped skips the scenario.
 
 // A level is a price on one side of a book.
 type level struct {

@@ -68,6 +68,11 @@ func Scenarios() []*Scenario { return slices.Clone(scenarios) }
 
 // A script plays a scenario in one run. Each scenario is a method, which sets up its fault, notes it with addEvent for the
 // explanation of a failure, and sends the tape, which is the run of test messages.
+//
+// The embedded sender does the sending. sendUpTo sends the messages below a number, drain waits until the handler has read
+// them, and finish sends the rest, and then End of Session once no gap is open. A fault that is set on a line (drop, repeat,
+// script) takes effect when those messages are sent. s.suite has the settings of all runs, and s.handler observes the program
+// under test.
 type script struct {
 	*sender        // lines[0] is line A, next is the next message to send, and tap delays or holds back the servers' answers
 	plan           // has the tape

@@ -19,6 +19,9 @@ import (
 //
 // An image is the state of all books at one moment of a recording. Images builds it from the stored messages, transfers.go
 // bounds the memory of the images in use, and an encoder of the protocol turns an image into frames.
+//
+// A Server speaks one venue's protocol, and s.cfg.Recordings returns what it serves at present. A conn is one client's TCP
+// connection. c.life is done when it handles no more requests, and c.isSending is set while a snapshot is on its way.
 
 const (
 	spinLag   = 15 * time.Second // exceeds the age of the oldest image that Cboe's snapshot service (spin server) offers

@@ -66,13 +66,16 @@ func Run(ctx context.Context, a *store.Archive, dir string) (_ Report, err error
 // A job is one call of Run.
 type job struct {
 	archive *store.Archive
-	from    disk.Dir
-	to      *target
-	report  Report // of the last attempt
+	from    disk.Dir // the directory of the original
+	to      *target  // the copy; add stages a file, and commit makes all staged files a part of it at once
+	report  Report   // of the last attempt
 }
 
 // attempt copies the present moment. It returns errChanged if the original has changed meanwhile. The next attempt then reuses
 // the segments that this one has copied.
+//
+// A moment lists one state of the original: m.all has its recordings, and m.shared the contents of the audit log, the identity
+// and the journals, by file name. A journal holds the newest messages, until they are sealed into segments.
 func (j *job) attempt(ctx context.Context) error {
 	m := &moment{}
 	defer m.close()
@@ -116,8 +119,9 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 	return j.checkHasJournals(m)
 }
 
-// checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy. The header of a
-// journal has one run for each recording, with the bounds (Stored) and the number of its messages.
+// checkHasJournals fails unless the original has stored or pruned each message in the journals that the copy had before this
+// backup (j.to.journals). The header of a journal has one run for each recording, with the bounds (Stored) and the number of its
+// messages.
 func (j *job) checkHasJournals(m *moment) error {
 	for _, run := range slices.Concat(slices.Collect(maps.Values(j.to.journals))...) {
 		held, pruned := rangesIn(m.all, run.Ref)

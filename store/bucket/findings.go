@@ -20,6 +20,9 @@ import (
 //
 // Each change adds an object with a higher number, and only the highest one counts. So nobody needs the permission to delete or
 // replace an object.
+//
+// The backend shows a bucket as an archive. It joins the copies that several nodes have uploaded (parts) into one recording, and
+// c.views has a View of each recording. If c.onlyNode is set, it shows the copies of that node alone.
 
 // foundPrefix begins the name of an object with findings.
 const foundPrefix = "found-"
@@ -35,6 +38,7 @@ type numberedObject struct {
 // lastFindings has the newest findings in the directory of each part, which is one node's copy of a recording.
 type lastFindings map[string]numberedObject
 
+// findingsIn picks the findings from a listing, which has the versions of each key, oldest first.
 func findingsIn(l listing) lastFindings {
 	last := lastFindings{}
 	for key, versions := range l {

@@ -29,7 +29,7 @@ func UploadHold(ctx context.Context, v *store.View) error {
 	}
 	addUploadedDirs(dirs, v)
 	isHeld := v.Protection().Hold != nil
-	o := clientOf(a).opts
+	o := clientOf(a).opts                // the options with which the archive reaches its bucket
 	o.Names = []string{v.Ref().String()} // Only this recording is needed from the bucket.
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
 		if err := checkHeld(url, o, dirs[url], isHeld); err != nil {
@@ -68,6 +68,7 @@ func checkHeld(url string, o Options, dirs []string, wantsHold bool) error {
 		return err
 	}
 	defer c.archive.Close()
+	// c shows the bucket as an archive, whose holds come from the uploaded audit logs.
 	for _, v := range c.views.Views() {
 		// A part is the directory into which one archive has uploaded its segments of the recording.
 		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })

@@ -23,6 +23,10 @@ import (
 //
 // A message is called listed once a statement has its hash. That happens once in the whole chain of statements. So a daily
 // statement reads only the new segments, however large the archive is.
+//
+// The signer is one call of Sign. It compares the archive (s.recordings) with the earlier statements (s.chain), and adds the
+// accounts to s.next, the statement that is being written. s.result is for the user: problemf and notef add lines to it, and do
+// not stop the signing. s.meter shows the progress in messages.
 
 // A subject is a recording that the next statement may have to describe. It is in the archive, in the earlier statements, or in
 // both.

@@ -14,6 +14,10 @@ import (
 //
 // The candidates are the recordings that were considered. The primary ones leave out raw copies of single lines, those with only
 // heartbeats, and void ones (deleted, redundant, or from an unknown sender). Dates are YYYY-MM-DD, and compare as strings.
+//
+// The selector is the state of one call of Select. s.calendars has the present time and the trading hours of all channels, and
+// a candidate's history has those of its own channel. This file adds each day to s.result, and leaves its bounds in s.period
+// for loadNearDay.
 
 // A Day is a date that a name has selected. Selection.Dates says which recordings belong to it.
 type Day struct {
@@ -104,6 +108,7 @@ func (s *selector) lastTradingDay(channel string, primary []candidate) (date str
 		case c.reaches(yesterday, yesterday):
 			date = yesterday
 		case c.lastDate < yesterday:
+			// The recording has ended earlier. Its last date counts, except for the first hours after midnight.
 			date = max(date, c.firstDate, c.history.DayAt(c.LastTime.Add(-evening)).Date)
 		}
 	}

@@ -18,6 +18,9 @@ import (
 //
 // Some feeds divide a channel into units, and each unit is then judged like a channel. A line copy is the raw recording of one
 // line, which can never be complete. A take is one recording, which is one run of a sender's sequence numbers.
+//
+// A base is the name of a channel without its unit. p.Of(base) returns the history of that channel's trading hours. Its method On
+// gives the calendar that applies on a date, and Day the beginning and the end of that date.
 
 // A subject is what one verdict is about: one channel or unit, on one date or in one period.
 type subject struct {
@@ -137,7 +140,8 @@ func hasVanished(infos []store.Info, date store.Times) bool {
 	return has(store.Times{To: date.From}) && !has(date)
 }
 
-// byCalendar returns what all units of a channel have in common on a date.
+// byCalendar returns what all units of a channel have in common on a date. That includes three periods: facts.Hours are the
+// trading hours, facts.Usual adds the hours that the date would have if it were no holiday, and facts.Date is the whole date.
 func (p *plant) byCalendar(base, date string) subject {
 	h := p.Of(base)
 	calendar, whole := h.On(date), h.Day(date)
@@ -156,7 +160,7 @@ func (p *plant) byCalendar(base, date string) subject {
 	// h.Given has the hours of the present configuration, and the stored ones take precedence.
 	s.day.IgnoresConfig = calendar.With(h.Given).Describe(date) != calendar.Describe(date)
 	possible := h.Possible(date)                         // when the venue may have traded after all, such as the usual hours on a holiday
-	if trades && possible.Week.String() != s.day.Hours { // The right hours are uncertain, so both must be proved.
+	if trades && possible.Week.String() != s.day.Hours { // The right hours are uncertain, so the recordings must cover both.
 		s.facts.OtherHours = periodOf(possible)
 	}
 	s.facts.Hours = periodOf(calendar)

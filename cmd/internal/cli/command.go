@@ -55,6 +55,8 @@ type checkedFlags interface{ check() error }
 // groupsAnnotation is the key under which a cobra.Command carries command.groups to printHelp.
 const groupsAnnotation = "groups"
 
+// buildCommand returns the cobra.Command for spec and its subcommands. e is the state of this run of the program, which all
+// commands share: the flags leave their overrides of the configuration there, and prepare the loaded configuration and the log.
 func buildCommand(e *env, spec command) *cobra.Command {
 	c := &cobra.Command{
 		Use: spec.use, Short: spec.short, Long: spec.long, Example: spec.example,

@@ -21,7 +21,8 @@ const maxChannels = 512 // of one node
 // or the feed. It runs at the end of Load, and collects all faults, so that a user can fix them in one pass. It uses
 // neither the network nor the archive; host_check.go compares the settings with the host.
 //
-// The text of a fault begins with the name of its key, so each format for faultf begins with ": " or a space.
+// The text of a fault begins with the name of its key, so each format for faultf begins with ": " or a space. A Fault is
+// returned and makes the configuration invalid, unless it is added to c.Warnings.
 type checker struct{ *Config }
 
 func (c checker) check() Faults {
@@ -58,7 +59,7 @@ func (c checker) checkNeeds(command string) (faults Faults) {
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
 		// A borrowed key comes from the file of another node. The key that it needs may have stayed there, which is no fault.
 		for _, f := range slices.DeleteFunc(keys, c.isBorrowed) {
-			for _, name := range strings.Fields(f.tag.Get("needs")) {
+			for _, name := range strings.Fields(f.tag.Get("needs")) { // The struct tag of a key names the keys that it needs.
 				if needed, _ := Find(all, name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
 					faults = append(faults, c.faultf(prefix+f.Name, " has no effect without %s; set both or neither", name))
 				}

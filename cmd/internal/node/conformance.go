@@ -18,10 +18,11 @@ import (
 // ListenScenario opens the request and snapshot servers of a scenario on the loopback, in the protocols of its feed. It builds
 // the keys that a user would configure, so that the servers are the same as those of a node.
 func ListenScenario(service conformance.Service) (conformance.Servers, error) {
-	noLimits := &config.Config{Requests: config.Requests{RatePerClient: new(0.0)}}
+	noLimits := &config.Config{Requests: config.Requests{RatePerClient: new(0.0)}} // A rate of 0 is no limit.
 	s := newServices(noLimits, slog.New(slog.DiscardHandler))
 	s.images = service.Images
 	s.tap = service.Tap // lets the scenario see the traffic of the sockets
+	// Only the interface and the options for sending are wanted here, so the address stays empty.
 	s.send = conformance.SendConfig(netip.AddrPort{})
 	addr := config.Service(conformance.Loopback.String())
 	keys := config.Services{Feed: service.Feed, Interface: s.send.Interface, Requests: addr + config.Service(service.Options.String())}
@@ -30,6 +31,8 @@ func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 		keys.SnapshotListen = []config.SnapshotPort{{Service: addr}}
 	}
 	recordings, hook := recordingsOf(service.Windows), scenarioRequestHook(service)
+	// serve binds the servers that the keys name, and returns their addresses. The offer gives the source of the messages
+	// twice: for a MoldUDP64 server, and for one in a venue's own protocol. anyNumber lets a snapshot port serve any recordings.
 	ready, err := s.serve(offer{
 		keys: keys, checkPort: anyNumber,
 		mold:  retransmit.Config{Sessions: scenarioSessions{service.Windows}, RequestHook: hook},

@@ -14,11 +14,16 @@ import (
 
 // This file is the client of IEX's gap fill. It uses UDP, and has no login and no quota. The answer returns to the socket
 // that has sent the request.
+//
+// A source fetches the gaps of one channel from the server at s.cfg.Addr. A query is one request, and its exchange collects the
+// packets of the answer. If a request cannot be sent, s.backoff.fail keeps the reason and pauses further requests. The pause is
+// at most freeBackoff, the short limit for failures that cost no login. The caller only gets errUnsent.
 
 var errNoIEXHeader = errors.New("the recording has no packet that names its protocol and session, so only another archive can repair it")
 
-// requestIEX sends a request and returns at once, because the protocol has no response. The answer is collected until ctx
-// is done. The request must name the feed's protocol, which is read from a stored packet.
+// requestIEX sends a request and returns at once, because the server neither accepts nor refuses it, but only resends the
+// messages. That answer is collected until ctx is done. The request must name the feed's protocol, which is read from a stored
+// packet.
 //
 // Each request has its own socket, so that two answers never merge. One answer proves that the sender has not restarted
 // between its messages. If the server is another moldtape, it therefore ends an answer at a possible restart, and the answer

@@ -17,6 +17,9 @@ import (
 //
 // CME numbers packets, so a recording stores a whole packet as one message. The SBE messages within it are called parts
 // here. The Decoder yields a Message with its own time for each part, and ApplyPart applies it.
+//
+// A Decoder keeps the parts in d.parts, and the time of the newest one in d.latest. Books holds the Book of each symbol, and
+// counts bad messages in Checks. A book with a Fault is degraded: its levels cannot be trusted.
 
 var cmeVenue = &venue{adapter: adapter{clock: lastEvent}}
 
@@ -167,8 +170,10 @@ func (c *cmeBooks) change(b *Book, apply func(*Book)) {
 		return
 	}
 	l := c.lane
-	c.Before(b)
+	c.Before(b) // the caller's callback, which sees the book before it changes
 	l.event = Event{Message: c.message, Changes: l.event.Changes[:0]}
+	// touch notes the best prices and the status, and finish marks the event if they have changed. collect adds the lane's
+	// counts to those of Books.
 	l.touch(b)
 	apply(b)
 	l.finish(b)
@@ -216,7 +221,8 @@ func appendUnknown(indexes []byte, list mdp.List) []byte {
 	return indexes
 }
 
-// Ranked is Top, but each level has the index that it has at the venue. An unknown one is zero.
+// Ranked returns the best n levels of a side, each at the index that it has at the venue. Top leaves out a level whose content
+// is unknown, so Ranked inserts a zero Level at each index in b.unknown.
 func (b *Book) Ranked(side Side, n int) []Level {
 	levels := b.Top(side, n)
 	for _, i := range b.unknown[side] {

@@ -26,6 +26,7 @@ const (
 	cboeEndOfSession = 0x2D
 )
 
+// cboeMessages says how readAll splits a packet: a message has a header of 2 bytes, and its first byte is its length.
 var cboeMessages = layout{header: 2, length: func(m []byte) int { return int(m[0]) }}
 
 // Properties implements Framing.

@@ -8,7 +8,7 @@ import "github.com/moldtape/moldtape/moldcast"
 // IEXProtocolID returns the protocol in the header of a stored IEX-TP packet. The ID is 0
 // if the packet was stored from a retransmission that had no header.
 func IEXProtocolID(f moldcast.Feed, h moldcast.Header) (id uint16, isIEX bool) {
-	return uint16(h.Flags >> 8), f.Name == IEXName
+	return uint16(h.Flags >> 8), f.Name == IEXName // The lowest byte of Flags is the header's reserved byte.
 }
 
 // IsFailover reports whether NYSE has marked a stored packet as part of a failover.

@@ -19,6 +19,10 @@ import (
 //
 // Other goroutines may be using the old Index, so that is never changed. The entries that change are collected as drafts, and
 // finish merges them with the others into a new Index.
+//
+// An Index has a sorted entry for each recording, with its times and the highest numbers of its segments (lastSealed and the
+// like). Its header says what it was made of: Position, Size and Modified describe the audit log as it was last read, and Listed
+// has the time at which each channel's folder was last changed. Hours and Schemas are the offsets of two kinds of log lines.
 
 // Update returns the index with what has happened since, or x itself if that is nothing.
 func (x *Index) Update(d disk.Dir) (*Index, error) {

@@ -7,14 +7,19 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// This file turns a period into sequence numbers, for the rules 1 and 2. A lost message has no time, so the packets around the
-// period decide which numbers may have been sent within it:
+// This file turns a period, such as the trading hours, into sequence numbers. The verdict on a date needs them to tell whether
+// a loss concerns the period, and whether packets cover the period from end to end. A lost message has no time, so the packets
+// around the period decide which numbers may have been sent within it:
 //
 //	                      open               close
 //	packets     1 2 3 4    |    7 8 9 ...  90  |    95 96
 //	seqs                5 ........................ 94
 //
 // The messages 5 and 6 may have been sent on either side of the open, so they count as within the hours.
+//
+// The methods only read the take. t.Seqs are its numbers, and t.HasEnded says that it has an End of Session. t.Packets is a
+// sample: the first and the last packet, and those on both sides of the period's borders. Each has its time and its numbers
+// from First up to Next, which are equal in a heartbeat.
 
 // An enclosure says how the packets of a take (one run of the sender's numbers) lie around a period.
 type enclosure struct {
@@ -72,9 +77,10 @@ func (t *take) checkSides(e *enclosure, period Times) {
 	}
 	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
 
-	// A single packet far from all others closes no side, because its time may be wrong. Times that were converted to another
-	// site's clock have passed this check before. They would fail it now, because t.Packets is a sample that is dense only at
-	// the unconverted borders of the period.
+	// A single packet that is more than LongestPause (a minute) from all others closes no side, because its time may be wrong.
+	//
+	// Times that were converted to another site's clock have passed this check before. They would fail it now, because
+	// t.Packets is dense only at the unconverted borders of the period.
 	last := len(times) - 1
 	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= LongestPause)
 	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= LongestPause)

@@ -125,7 +125,7 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 		return nil, false
 	}
 	defer f.Close()
-	// No chunk is larger than tailSize. A read error makes the checksum fail.
+	// tailSize is the size of the largest chunk. A read error makes the checksum fail.
 	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size))
 	n := len(data) - crc32.Size
 	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {

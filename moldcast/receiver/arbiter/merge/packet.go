@@ -10,11 +10,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// packetCost estimates the bytes of memory that a waiting packet needs beside its messages.
+// packetCost estimates the bytes of memory that a waiting packet needs beside its messages and its datagram, so
+// that a count of bytes also bounds many tiny packets.
 const packetCost = 272
 
 // Packet is a parsed datagram on its way through the arbiter, with the line, address and time of its arrival. Its bytes
 // belong to the caller, who reuses them. Whoever keeps a packet must Clone it.
+//
+// The arbiter decides by Stamp, but the stored piece gets two other times. Its Time says when a replay sends the messages, and
+// its Arrival when they really arrived. The two differ only if the messages were repaired, or their own time was wrong. In a
+// capture both derive from Stamp and Times, and in an import from Origin.
 type Packet struct {
 	feed.Packet
 	Line   int // which of the redundant copies of the feed has delivered it: 0 is line A, up to 254
@@ -33,7 +38,7 @@ type Packet struct {
 // depends on them, so a wrong clock on a line cannot look like a restart of the sender.
 type Times struct {
 	Skew    moldcast.Stamp // that clock's time minus the host's
-	Arrival moldcast.Stamp // 0 means Packet.Stamp
+	Arrival moldcast.Stamp // becomes the Arrival of the stored piece; 0 means Packet.Stamp
 	IsExact bool           // The time was taken by the card or switch.
 }
 

@@ -22,6 +22,10 @@ import (
 //
 // A probation is a series of packets that waits for the decision about its take, and its target is the take that it is
 // compared with. A sender is one address on one of the feed's redundant lines, and High is the next number expected of it.
+//
+// The Router assigns each packet to a take. r.Takes are the open takes, oldest first, and r.reset is the newest announced reset.
+// A take's HighWaterMark is one past its highest known number. Comparing a packet with a take gives Same or Different if the
+// take has stored messages with those numbers, and pr.same counts such equal packets of a probation.
 
 const day = moldcast.Stamp(24 * time.Hour)
 
@@ -49,6 +53,7 @@ func (r *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 	}
 	match := t.Compare(p)
 	hasJustBegunThere := r.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
+	// If there are no bytes to compare, it suffices that t has just begun at about the number of p.
 	return match == merge.Same || match != merge.Different && hasJustBegunThere
 }
 
@@ -62,7 +67,7 @@ func (r *Router) resets(snd *sender, p *merge.Packet) bool {
 		return true
 	}
 	// A line has just announced a reset of the take of snd. p follows it if p lies just above the new first number, and
-	// cannot be the old numbers after a gap.
+	// cannot be the old numbers after a gap. "Just above" means within ConfirmPackets packets.
 	announced := last.target != nil && last.target == snd.Take() && r.channel.Recent(last.at)
 	leavesOldNumbers := last.first > snd.High() || p.First < snd.High()
 	return announced && leavesOldNumbers && p.First >= last.first && snd.Near(p.First, last.first, ConfirmPackets)
@@ -75,6 +80,7 @@ func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
 		return false
 	}
 	mayResetUp := snd.channel.Feed.ResetsUp && !snd.Near(q, t.HighWaterMark, continuity.NearPackets)
+	// A very large skip is always suspect. A smaller one is only if several senders currently deliver t.
 	return snd.channel.Jumps(q, t.HighWaterMark) || mayResetUp && t.Followers() > 1
 }
 
