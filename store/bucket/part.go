@@ -109,7 +109,7 @@ func (p *part) hasObject() bool {
 // The first upload wins, because its name may already be in use, such as for a hold. Somebody who may add objects could try to
 // take that name over, which object lock does not prevent. So the store's clock decides, which no uploader can set. Many stores
 // give only whole seconds, though. Within one second, the part that was sealed earlier wins, unless only the other one was
-// sealed shortly before its upload. So a forged early time is no advantage.
+// sealed shortly before its upload. So a seal that is back-dated by more than a minute loses against a prompt upload.
 func compareParts(a, b *part) int {
 	switch {
 	case a.stored != b.stored:

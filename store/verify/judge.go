@@ -64,6 +64,7 @@ type plan struct {
 	subjects   []*subject
 	absences   []span.Absence // for each of selection.Days: what that date lacks
 	unrecorded []*subject     // with a Period: the channels that trade on a named date, but have no recording on it
+	leftOut    []store.Ref    // the recordings of the dates that count for no verdict; see leftout.go
 }
 
 // Judge selects the recordings that a verdict covers, and verifies them as Run does. Then it reads the facts
@@ -159,6 +160,7 @@ func (p *plan) addName(name string) error {
 		p.whole = append(p.whole, s.Refs()...)
 		return nil
 	}
+	p.leftOut = append(p.leftOut, leftOutOn(s.Days[0], s)...)
 	p.addDate(s.Days[0].Absence(), subjects)
 	return nil
 }
@@ -267,7 +269,9 @@ func (p *plan) verify(ctx context.Context) (Report, error) {
 		c.report.countVanished()
 		c.report.countUnassigned()
 	}
-	return c.report, nil
+	isVerified := func(ref store.Ref) bool { return slices.Contains(refs, ref) }
+	err := c.checkLeftOut(ctx, slices.DeleteFunc(p.leftOut, isVerified))
+	return c.report, err
 }
 
 // judge gives each subject its verdict. In the report, it replaces the whole recordings by the parts that lie in the judged

@@ -3,6 +3,7 @@ package verify_test
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -50,6 +52,42 @@ func TestManifestLineWithAValidChecksumCannotHideADoubt(t *testing.T) {
 	entry.Sealed.Facts.Doubts = nil
 	d.Write(manifest, append(Must(history.Line("", entry)), '\n'))
 	Equal(t, "verdict after the edit", d.Verify().Verdict, "incomplete")
+}
+
+// An honest recording of each kind must not fail its date.
+func TestManifestLineWithAValidChecksumCannotHideARecordingFromItsDate(t *testing.T) {
+	for kind, mark := range map[string]func(*ledger.Facts){
+		"unknown sender": func(f *ledger.Facts) { f.Provenance.UnknownSender = true },
+		"redundant":      func(f *ledger.Facts) { f.Provenance.Redundant = true },
+		"line copy":      func(f *ledger.Facts) { f.Feed.LineCopy = true },
+	} {
+		for _, isHonest := range []bool{true, false} {
+			d := NewDisk()
+			a := d.Writer()
+			AddSegment(a, Day1, 1, 11)
+			r := Must(a.Record(Day2))
+			if isHonest {
+				var facts ledger.Facts
+				mark(&facts)
+				r.SetProvenance(facts.Provenance)
+				r.SetFeed(facts.Feed)
+			}
+			Fill(r, 1, 101)
+			r.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: Between(50, 52)})
+			Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
+			manifest := Day2.File(disk.ManifestFile)
+			var entry history.Entry
+			Check(json.Unmarshal(d.Read(manifest), &entry))
+			mark(entry.Sealed.Facts)
+			d.Write(manifest, append(Must(history.Line("", entry)), '\n'))
+
+			a = d.Reader()
+			now := Stamp(1).Time()
+			report := Must(verify.Judge(Ctx, a, verify.Request{Names: []string{now.Format(time.DateOnly)}, Now: now, NeedsProof: true}))
+			Equal(t, fmt.Sprintf("%s, honest: %v: the date is sound", kind, isHonest), report.Verdict.Sound(), isHonest)
+			Check(a.Close())
+		}
+	}
 }
 
 func TestAConflictCountsForEveryPeriod(t *testing.T) {
