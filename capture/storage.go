@@ -13,6 +13,9 @@ import (
 // Storage is the part of a Status that says whether received messages reach the disk, and else what the operator can do. The
 // channels of a process append to one journal, which is later sealed into segments. So they all report the same
 // WaitingBytes and Unsealed.
+//
+// A note is what a recording stores about its messages, such as why some are missing or where they came from. So DroppedNotes
+// counts no lost messages, but later reports lack that information.
 type Storage struct {
 	State        string     `json:"state"`
 	Since        *time.Time `json:"since,omitempty"`
@@ -20,7 +23,7 @@ type Storage struct {
 	Advice       string     `json:"advice,omitempty"`
 	WaitingBytes int64      `json:"waiting_bytes"`     // in memory, not written yet
 	Unsealed     int        `json:"unsealed_journals"` // finished, not sealed yet
-	DroppedNotes uint64     `json:"dropped_notes"`     // heartbeats and notes that were not stored
+	DroppedNotes uint64     `json:"dropped_notes"`     // notes and control packets (such as heartbeats) that were not stored
 
 	kind health.Kind // of the problem, or ""
 }

@@ -24,7 +24,7 @@ type Log struct {
 	mu           sync.Mutex
 	begun, ended []Problem               // are not written yet
 	due          moldcast.Instant        // when they are written
-	recent       map[Problem]*causePause // the paused causes, by Problem.origin
+	paused       map[Problem]*causePause // the paused causes, by Problem.origin
 }
 
 // spreadTime is the pause between two lines about one cause. Each channel notices a dead server only at its next gap.
@@ -51,15 +51,15 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 		l.due = now.Add(l.Gather) // Nothing waits, so the wait begins with these changes.
 	}
 	for _, p := range begun {
-		if s := l.recent[p.origin()]; s != nil {
+		if s := l.paused[p.origin()]; s != nil {
 			s.later = append(s.later, p)
 		} else {
 			l.begun = append(l.begun, p)
 		}
 	}
-	for origin, s := range l.recent {
+	for origin, s := range l.paused {
 		if now >= s.until {
-			l.release(origin)
+			l.endPause(origin)
 		}
 	}
 	l.ended = append(l.ended, ended...)
@@ -71,26 +71,27 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 // origin returns only the kind and the cause of p, which the problems of many channels may share.
 func (p Problem) origin() Problem { return Problem{Kind: p.Kind, Cause: p.Cause} }
 
-// release ends the pause of a cause, and queues the problems that it has held back.
-func (l *Log) release(origin Problem) {
-	if s := l.recent[origin]; s != nil {
+// endPause ends the pause of a cause, and queues the problems that it has held back.
+func (l *Log) endPause(origin Problem) {
+	if s := l.paused[origin]; s != nil {
 		l.begun = append(l.begun, s.later...)
-		delete(l.recent, origin)
+		delete(l.paused, origin)
 	}
 }
 
-// pause pauses each cause whose beginning is about to be written, and releases each one whose end is.
-func (l *Log) pause() {
-	if l.recent == nil {
-		l.recent = map[Problem]*causePause{}
+// updatePauses begins a pause for each cause whose beginning is about to be written. It ends the pause of each cause whose end is
+// about to be written, so that the problems held back are logged as degraded before they are logged as resolved.
+func (l *Log) updatePauses() {
+	if l.paused == nil {
+		l.paused = map[Problem]*causePause{}
 	}
 	for _, p := range l.begun {
 		if p.Cause != "" {
-			l.recent[p.origin()] = &causePause{until: l.due.Add(spreadTime)}
+			l.paused[p.origin()] = &causePause{until: l.due.Add(spreadTime)}
 		}
 	}
 	for _, p := range l.ended {
-		l.release(p.origin())
+		l.endPause(p.origin())
 	}
 }
 
@@ -98,14 +99,15 @@ func (l *Log) pause() {
 func (l *Log) Flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for origin := range l.recent {
-		l.release(origin)
+	for origin := range l.paused {
+		l.endPause(origin)
 	}
 	l.write()
 }
 
+// write logs all queued changes. A line about a cause begins or ends its pause, so write updates the pauses too.
 func (l *Log) write() {
-	l.pause()
+	l.updatePauses()
 	for _, g := range Grouped(l.begun) {
 		l.about(g).Log(context.Background(), levels[g.Severity], "degraded: "+g.Headline, "what", g.Cases[0].Text, "do", g.Advice)
 	}

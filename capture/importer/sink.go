@@ -21,12 +21,16 @@ import (
 // recordings with later names.
 const maxEarlier = 8
 
-// A sink is the arbiter.Sink of an imported channel. The arbiter calls Load for the first packet of a session, and Create to
-// begin a take (one recording of the session; a sender that restarts its numbers begins another).
+// A sink opens the recordings of an imported channel for its arbiter, which merges the redundant lines of the feed. The arbiter
+// calls Load for the first packet of a session, and Create to begin a take (one recording of the session; a sender that restarts
+// its numbers begins another).
 //
 // A live capture continues only the current take. But a file may be old, or imported for the second time. So Load returns
 // every stored take that the packets may continue or repeat, and the arbiter chooses among them. The takes stay open until the
 // import ends.
+//
+// A recording has only one writer. So a session that a running capture writes is diverted to a temporary archive, from which the
+// capture's recording is repaired at the end (beside.go). s.archiveOf returns the real or the temporary archive accordingly.
 //
 // s.im is the state of the whole import. im.byRef has the takes that it has opened, and im.fail keeps the first error of the
 // archive, which ends the import; the arbiter only learns that the session is unwanted. Several methods load a recording with
@@ -75,9 +79,11 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		if err != nil {
 			return nil, err
 		}
-		lastPacket := v.PacketTimes().To // A session of a week sends only heartbeats at night.
-		// s.offered is the time of the packet for which the arbiter loads the takes.
+		// A take is still running if its last packet is less than NewDay (12 hours) older than the one being imported (s.offered).
+		// Heartbeats count as packets, because a session that lasts a week has no messages at night, and would seem to have ended.
+		lastPacket := v.PacketTimes().To
 		running := lastPacket != 0 && time.Duration(s.offered-lastPacket) < continuity.NewDay
+		// The feeds are compared in the form that version 1.1 stores (WithoutLoop), so that its recordings can be continued too.
 		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)
 		}
@@ -146,13 +152,17 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 				return nil, err
 			}
 			t = s.newTake(rec)
+			// Its stored heartbeats must be counted before the import adds one, so that none is stored twice (controls.go).
 			s.controls.uncounted = append(s.controls.uncounted, t)
 		}
+		// The arbiter matches packets to a take by the numbers that it holds, and by the times that its history spans.
 		held := t.Held()
 		history := t.history()
-		history.Pruned = held.Floor // Retention has deleted the messages below the floor.
-		held.Floor = 0              // Pruned messages reach Append, which counts them as duplicates.
-		t.ignoreOutliers(&held, &history)
+		// Retention has deleted the messages below the floor, but the files may have them. Given a floor, the arbiter would drop
+		// them unreported. Without one they reach take.Append, which counts them as duplicates and explains that to the user.
+		history.Pruned = held.Floor
+		held.Floor = 0
+		t.ignoreOutliers(&held, &history) // One stored packet with a wrong time must not stretch the take into another day.
 		v := t.View()
 		stored = append(stored, arbiter.Stored{
 			Writer: t, Session: ref.Session, Held: held, History: history,
@@ -187,12 +197,12 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	t := s.newTake(rec)
 	t.isNewInBatch = true
 	t.isUsed = true
-	t.previous = s.im.byRef[previous]
+	t.previous = s.im.byRef[previous] // take.Close decides whether t supersedes it.
 	s.noteLaterRecording(t.Archive, rec.Ref(), id.Unit)
 	return t, nil
 }
 
-// noteLaterRecording adds a note if a new recording of a dated feed may be the earlier part of a
+// noteLaterRecording warns in the report if a new recording of a dated feed may be the earlier part of a
 // stored one. A recording cannot be extended backwards across a reset of the numbers, or to an earlier date.
 func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint32) {
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
@@ -219,7 +229,12 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 	}
 }
 
-// newTake wraps an opened recording, and remembers its state before the import.
+// newTake wraps an opened recording, and remembers its state before the import changes it:
+//
+//   - heldBefore has its messages, so that the import can tell new ones from those that only replace damaged ones.
+//   - ownTimes has the messages whose times are neither invented nor copied. The clock of each file is measured against those,
+//     and clocks keeps the results.
+//   - captureTimes is when a capture was running. A repeated End of Session is added only if it was sent outside those times.
 func (s sink) newTake(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: rec.View().Archive()}, channel: s.channel, contribution: new(contribution)}
 	rec.GiveWay(func() { t.isTakenOver.Store(true) }) // A capture that starts takes precedence.

@@ -22,6 +22,8 @@ import (
 //
 // A filler completes our recording (f.w) from one source after another. f.held has all our messages. Of the current source f.src,
 // f.added has those that it has supplied in this repair, and f.confirmed the stored ones that it has too, with equal bytes.
+//
+// A site is another moldtape archive or node. It lists its recordings with their doubts, which a venue's server does not.
 
 // inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
 func (f *filler) inheritDoubts() {
@@ -50,8 +52,8 @@ func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
 	return !knowsMore && f.added.Contains(f.held.Bounds().Next-1)
 }
 
-// conflictingMessages returns the first and the last message of a conflict. Its range begins one earlier, with their lower
-// neighbour.
+// conflictingMessages returns the first and the last message of a conflict. A doubt spans both sides of a possible restart, so
+// its range begins with the undisputed message before them: the conflict in 3..5 has the range 2..5, and the result is 3 and 5.
 func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
 	last := d.Range.Next - 1
 	return []moldcast.Seq{min(d.Range.First+1, last), last}
@@ -60,7 +62,9 @@ func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
 // isCopied reports whether the current source has supplied our message q.
 func (f *filler) isCopied(q moldcast.Seq) bool {
 	v := f.w.View()
-	if f.added.Contains(q) { // It was stored just now, possibly from our own packet in a recording that is being split.
+	if f.added.Contains(q) {
+		// This repair has stored q. But if it replaces a recording that mixes two runs of the sender (split.go), it prefers the
+		// packets that we had received in that recording. Those are in f.ownPackets, and are no copies.
 		return !f.ownPackets.Contains(q)
 	}
 	if own := listing.Received(v); own.Contains(q) {
@@ -97,13 +101,16 @@ func hasSettled(v *store.View, d moldcast.Doubt) bool {
 }
 
 // isIndependentOf reports whether the equal messages of the current source can settle one of our doubts. For a conflict,
-// another site must have received them on its own lines. A server without a list counts as the venue's.
+// another site must have received them on its own lines, because a mere copy may stem from the disputed packets. A server that
+// does not list its recordings is assumed to be the venue's, and so is independent.
 func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
-	sites := sitesOf(f.src)
+	sites := sitesOf(f.src) // for each site behind the source, a function that looks up what its own lines have delivered
 	if d.Reason != moldcast.Conflict || len(sites) == 0 {
 		return true
 	}
-	d.Range = d.Range.Intersect(f.w.View().Extent()) // A conflict at the end of a take includes a number that no site can have.
+	// If the sender has continued after its End of Session at message 100, the conflict is 100..101. But 101 is not part of the
+	// ended recording at any site, so requiring it would keep the doubt open forever.
+	d.Range = d.Range.Intersect(f.w.View().Extent())
 	for _, lastReceived := range sites {
 		isOnlyACopy := func(q moldcast.Seq) bool {
 			// This finds what the site's own lines have last delivered below q+1. After an error, q counts as not received.
@@ -118,9 +125,10 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	return false
 }
 
-// isOurPacket reports whether the source's packet is only a copy of ours, as in our own backup. An equal time shows that even
-// after a restore has changed our ID, because two captures never measure the same nanosecond. Two imported files may have
-// equal times, so there the ID decides.
+// isOurPacket reports whether the source's packet is only a copy of ours, as in our own backup. It must have exactly our time.
+// If a capture has written our recording, that suffices, because two captures never measure the same nanosecond. But two
+// imported files may have equal times. So for an imported recording, the source must also have our archive's random ID, which a
+// backup shares. The ID is not always required, because a restore changes it.
 func (f *filler) isOurPacket(seen store.Observation) bool {
 	v := f.w.View()
 	received, ours := listing.Received(v), pieceAt(v, seen.First)

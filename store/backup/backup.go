@@ -6,7 +6,8 @@
 //  3. The original must continue the audit log and the journals of the copy. Any other file is
 //     copied only if it is intact (files.go).
 //
-// [Restore] uses the same target to rebuild an archive from its copies and its bucket (restore.go).
+// [Restore] rebuilds an archive from its copies and its bucket, the object store to which it may have uploaded its segments
+// (restore.go). It adds files in the same way.
 package backup
 
 import (
@@ -28,17 +29,18 @@ type Report struct {
 	Recordings int           `json:"recordings"` // of the original
 	Files      int           `json:"files"`      // that were written
 	Bytes      uint64        `json:"bytes"`      // of those files
-	InBucket   int           `json:"in_bucket"`  // segments that the original has only in its bucket
+	InBucket   int           `json:"in_bucket"`  // segments that are not copied, because only the object store has them
 	Faults     []store.Fault `json:"faults"`     // of the original
 }
 
-// maxAttempts bounds the repetitions beside processes that change the original.
+// maxAttempts limits the retries. A backup takes no lock, so it must start again if another process, such as an import or a
+// prune, changes the original meanwhile.
 const maxAttempts = 100
 
 // Run updates the copy of a in dir, or creates it if dir is empty or missing. It may run beside any writer of a.
-// It creates no parent of dir, which may be on a disk that is not mounted, and leaves the reserve of the disk free.
-// It reads no segment that the copy has already. Damage of a recording or a statement is in the
-// report, and the rest is copied. After an error or a crash, the copy has its old or its new state.
+// It creates no parent of dir, which may be on a disk that is not mounted. It fails before it fills that disk, because a capture
+// may need the space. It reads no segment that the copy has already. Damage of a recording or a statement (a signed list of
+// hashes, for auditors) is in the report, and the rest is copied. After an error or a crash, the copy has its old or its new state.
 func Run(ctx context.Context, a *store.Archive, dir string) (_ Report, err error) {
 	from, err := a.Disk()
 	if err != nil {
@@ -74,8 +76,9 @@ type job struct {
 // attempt copies the present moment. It returns errChanged if the original has changed meanwhile. The next attempt then reuses
 // the segments that this one has copied.
 //
-// A moment lists one state of the original: m.all has its recordings, and m.shared the contents of the audit log, the identity
-// and the journals, by file name. A journal holds the newest messages, until they are sealed into segments.
+// A moment lists one state of the original: m.all has its recordings, and m.shared the files that belong to all of them, by
+// name. These are the audit log, the identity (archive.json, with the archive's ID and format version) and the journals. A journal
+// holds the newest messages, until they are sealed into segments.
 func (j *job) attempt(ctx context.Context) error {
 	m := &moment{}
 	defer m.close()
@@ -163,7 +166,9 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 // removeSealedJournals deletes the journals of the copy whose segments it has now. It keeps a journal whose segment was pruned
 // before any backup had it, because that journal is the last copy, and a restore of pruned messages needs it.
 func (j *job) removeSealedJournals(m *moment) error {
-	objection := j.checkHasJournals(m) // Unless this is nil, RemoveDurably refuses.
+	// checkContinues has made this check already. It is repeated because package disk deletes a journal only if it is given the
+	// result of the check that justifies that. So an error is not returned here: RemoveDurably keeps the file and returns it.
+	objection := j.checkHasJournals(m)
 	for _, number := range slices.Sorted(maps.Keys(j.to.journals)) {
 		isLastCopy := func(run journal.SlotRun) bool {
 			held, _ := rangesIn(m.all, run.Ref)

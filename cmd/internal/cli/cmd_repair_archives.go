@@ -8,7 +8,7 @@ import (
 // dayArchives keeps the archives open while "moldtape repair" works through a date. A date may have hundreds of recordings, and
 // opening the archives for each would read their audit logs again each time.
 type dayArchives struct {
-	env     *env
+	env     *env                      // the running command, with its configuration
 	readers map[string]*store.Archive // by directory or URL: our own archive, and those of --from
 	writer  *store.Archive            // our own archive
 }
@@ -18,7 +18,7 @@ func (d *dayArchives) read(name string) (*store.Archive, error) {
 	if a := d.readers[name]; a != nil {
 		return a, nil
 	}
-	a, err := bucket.Open(name, d.env.readOptions(nil))
+	a, err := bucket.Open(name, d.env.readOptions(nil)) // It opens directories too. nil selects all recordings.
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func (d *dayArchives) write() (*store.Archive, error) {
 	if d.writer != nil {
 		return d.writer, nil
 	}
-	a, err := d.env.openBatch()
+	a, err := d.env.openBatch() // In batch mode, writes wait for a slow disk, which a capture could not afford.
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func (s *Storage) StoreOptions() store.Options {
 		o.SegmentSize = min(o.SegmentSize, max(int64(s.MaxBytes)/4, store.MinSegmentSize))
 	}
 	if s.MinFree != nil {
-		o.MinFree = max(int64(*s.MinFree), 1)
+		o.MinFree = max(int64(*s.MinFree), 1) // min_free: 0 becomes 1 byte, because 0 would select the default of up to 1 GiB.
 	}
 	return o
 }
@@ -65,7 +65,7 @@ func (r *Requests) Admission() admit.Config {
 
 // Backend returns how multicast is received.
 func (n *Node) Backend() mcast.Backend {
-	backend, _ := mcast.ParseBackend(n.RX) // The tag admits only valid names.
+	backend, _ := mcast.ParseBackend(n.RX) // It cannot fail, because the key rx was checked against the names in its tag "oneof".
 	return backend
 }
 
@@ -118,8 +118,9 @@ func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels)
 // Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
 // out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
-	c.process.renew(c.highestRequestRate())  // It prepares what all channels share, such as the total rate of requests.
-	host := &hostFaults{checker: checker{c}} // usable drops from a channel what this host cannot use, and lists that in found.
+	c.process.renew(c.highestRequestRate()) // It prepares what all channels share, such as the total rate of requests.
+	// host.usable(i) returns channel i without the parts that must be left out, and adds a fault for each to host.found.
+	host := &hostFaults{checker: checker{c}}
 	for i, channel := range c.Channels {
 		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {
@@ -128,7 +129,8 @@ func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error)
 		// The next three settings use the channel as it is configured, and not host.usable(i). A server that is left out must
 		// have the same effect as one that is down.
 		cfg.Receiver.Arbiter.From = channel.firstWanted()
-		// Only other nodes can then supply the beginning of a session. If they have joined late too, it is no hole.
+		// Without a request server, only peers (other moldtape nodes) can supply the messages from before a late join. If they
+		// have joined late too, those messages count as no hole, unless the key start explicitly demands them.
 		cfg.JoinsWithPeers = channel.Start == "" && len(channel.RequestServers) == 0
 		cfg.Settings = c.receivingSettings(&channel) // A reload replaces the channel if this text changes.
 		configs = append(configs, cfg)

@@ -16,7 +16,7 @@ import (
 // The kinds of a Note.
 const (
 	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
-	TimeInterpolated = "time_interpolated" // The frame had no usable time, and got that of the previous one.
+	TimeInterpolated = "time_interpolated" // The frame had no usable time. Despite the name, it just gets its predecessor's.
 	TimeMissing      = "time_missing"      // Neither the frame nor an earlier one has a usable time.
 	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
@@ -46,6 +46,7 @@ func (n Note) String() string {
 		NotUDP:           n.Header + " was skipped",
 
 		SwitchTimeMissing: "the switch's time is missing, so that of the record is used",
+		// Up to MaxSkew, packets are found and replayed by the switch's time. Beyond it, the record's time "counts" instead.
 		SwitchTimeSkewed: fmt.Sprintf("the switch's clock for %v differs by %v from that of the records; check timestamp_offset; beyond %v, the records' times count",
 			n.Group, n.Skew.Round(time.Second), moldcast.MaxSkew),
 	}[n.Kind]

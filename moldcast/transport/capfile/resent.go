@@ -5,13 +5,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// Some venues answer requests for lost packets on a multicast group of their own, and set a flag in those packets. A
-// capture file may contain such a retransmission group. It must not pass for a line, which carries the live feed. This file
-// tells the two apart by the kinds of packets that the Survey has seen. Any other stream is a line.
+// Some venues answer requests for lost packets on a multicast group of their own, and set a flag in those packets. Such a
+// retransmission group in a capture file must not be mistaken for a line, which is a group with the live feed. This file tells
+// the two apart by their packets:
 //
-// A Survey is the first pass over the file. A Flow is the datagrams to one address, and it is a stream if they fit a known packet
-// format. Flow.best is that format, and has one sample for each session. A sample embeds packetKinds. Its hashes, runs and bounds
-// describe the messages seen so far, and later show which flows carry the same channel.
+//	flagged as resent or unavailable             a retransmission group, unless it has live packets too
+//	heartbeat, or a reset of the numbers alone   either, because a retransmission group sends these without the flag
+//	any other packet                             live, so the group is a line
+//
+// The first pass over the file collects the datagrams to each group in a Flow. For each session of a flow it keeps a sample, in
+// f.best.sessions. A sample embeds packetKinds. It also summarizes the messages (hashes, runs and bounds), so that flows with the
+// same messages can later be joined into one channel.
 
 // packetKinds records which kinds of packets a flow has in one series of sequence numbers.
 type packetKinds struct {
@@ -19,21 +23,22 @@ type packetKinds struct {
 	resends bool // it has a packet that the venue has flagged as resent or unavailable
 }
 
-// noteKind records the kind of p. It reports whether the sequence numbers of p belong into s, the sample by which the flow
-// is later matched to its channel. They do not if p has none (First is 0), or if it is a heartbeat or a reset of a
-// retransmission group.
+// noteKind records the kind of p, and reports whether the caller is to add p to the summary of the messages.
+//
+// The heartbeats and resets of a retransmission group concern only that group, and not the feed. In the summary they would spoil
+// the comparison with the lines. So they are refused once a flagged packet has revealed the group, and that first flagged packet
+// erases the earlier ones. A packet without a sequence number (First is 0) is always refused.
 func (s *sample) noteKind(p *feed.Packet) bool {
 	switch {
 	case s.isLive: // The flow is already known to be a line.
 	case p.Resent || p.Unavailable:
-		if !s.resends { // Forget what was sampled so far: the group's own reset is no message of the channel.
+		if !s.resends { // So far, the summary can have only heartbeats and resets.
 			clear(s.hashes)
 			s.runs = nil
 			s.bounds = moldcast.Range{}
 		}
 		s.resends = true
-	// A retransmission group sends heartbeats and a lone reset of the numbers without the flag, so these show nothing.
-	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1:
+	case p.Kind == moldcast.Heartbeat || p.Reset && p.Msgs.Len() <= 1: // Both kinds of group send these.
 		return p.First != 0 && !s.resends
 	default:
 		s.isLive = true
@@ -41,7 +46,8 @@ func (s *sample) noteKind(p *feed.Packet) bool {
 	return p.First != 0
 }
 
-// IsLive reports whether a stream has more than heartbeats, a reset and marked retransmissions.
+// IsLive reports whether f has more than heartbeats, a reset and flagged retransmissions. f must be a stream: a flow whose packet
+// format was recognized.
 func (f *Flow) IsLive() bool {
 	for _, s := range f.best.sessions {
 		if s.isLive {

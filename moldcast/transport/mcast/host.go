@@ -15,8 +15,9 @@ type Host interface {
 	// NewClock returns a Clock whose time of day is that of Now.
 	NewClock() Clock
 
-	// NewLines returns the Lines of a process, of which none is open yet. replaces says that a reload may replace receivers,
-	// whose queues must then be larger.
+	// NewLines returns the Lines of a process, of which none is open yet. replaces says that a reload of the configuration
+	// may replace receivers. A new receiver loads what has been stored before it reads, so the queues get more memory to hold
+	// the datagrams that arrive meanwhile.
 	NewLines(backend Backend, replaces bool) Lines
 
 	// Listen opens a UDP socket, as the function Listen does.
@@ -28,10 +29,16 @@ type Host interface {
 }
 
 // Lines opens and removes the lines of all channels of a process. A line is one copy of a feed, such as A or B, and a
-// channel receives its lines through one Inbox. Hub implements it, and describes the methods.
+// channel receives its lines through one Inbox. On a real host, Lines is a *Hub.
 type Lines interface {
+	// Open returns one Inbox for each channel. replaced are the inboxes that a reload is about to remove. The new ones may repeat
+	// their lines, and take those over at the next Remove, so that each datagram reaches exactly one inbox.
 	Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error)
+
+	// Remove ends the delivery to some inboxes. Their receivers can still read what has arrived before.
 	Remove([]*Inbox)
+
+	// SetDelay sets how long a datagram that is not urgent may wait before it wakes its receiver. Fewer wake-ups save CPU time.
 	SetDelay(time.Duration)
 }
 

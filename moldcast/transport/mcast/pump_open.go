@@ -24,6 +24,16 @@ import (
 // The Hub, which owns all pumps, calls add, removeLines and connect. An Inbox that closes calls detach. All of them hold
 // the Hub's mutex. The parameter "inherited" holds the open sockets that the previous process has left for this one.
 //
+// A line is in one of these states:
+//
+//	waiting    a reload has added it to a binding from before; it is in b.waiting, and receives nothing until removeLines
+//	receiving  it is in b.lines
+//	closed     its Inbox has closed (detach); it stays in b.lines, but gets no datagrams and keeps no socket open
+//	removed    removeLines has taken it from its binding; its receiver can still read what is queued
+//
+// A binding is created with its first line, opened by connect, and deleted when its last line is removed. It is in use while
+// b.lines has a line that is not closed. It has no socket while it is unused, or after a failure until connect succeeds.
+//
 // p.isRunning says that the goroutine was started. p.stopped tells it to read nothing more, because the pump closes or has
 // handed its sockets over to the next process. b.disconnect(err) closes the socket of a binding, and keeps err as the reason.
 
@@ -159,10 +169,11 @@ func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
 	if err := p.openBindings(inherited); err != nil {
 		return err
 	}
+	// The link reports changes of the interface, so that the pump can join its groups again after an outage. A unicast socket
+	// has joined no group, so it needs no link.
 	if isUnicast := !c.suitsRing(); ifi == nil || isUnicast {
 		return nil
 	}
-	// The link reports changes of the interface, so that the pump can join its groups again after an outage.
 	p.link, err = newLink(ifi, c.Log)
 	if err != nil {
 		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
@@ -229,7 +240,10 @@ func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inherit
 // describeLines publishes a new lineState for each line: what its receiver may know about the socket.
 //
 // The kernel counts drops for a whole socket or ring. Every line that uses it has that count in state.shared, but only the
-// first open one has it in state.own, so that a sum over all lines counts each drop once. The caller holds p.mu.
+// first open one has it in state.own, so that a sum over all lines counts each drop once.
+//
+// continuedWith(source) keeps a line's total, and adds what that socket or ring drops from now on. So the total survives a change
+// of the socket. The caller holds p.mu.
 func (p *pump) describeLines() {
 	isCounted := map[counterSource]bool{}
 	for _, b := range p.bindings {
@@ -238,7 +252,7 @@ func (p *pump) describeLines() {
 			old := l.state.Load()
 			state := lineState{addr: b.addr, backend: p.backend, err: b.err, shared: old.shared.continuedWith(source)}
 			if l.closed || isCounted[source] {
-				state.own = old.own.continuedWith(nil) // The total stays as it is.
+				state.own = old.own.continuedWith(nil) // Without a source, the total stays as it is.
 			} else {
 				state.own = old.own.continuedWith(source)
 				isCounted[source] = true
@@ -267,6 +281,7 @@ func (p *pump) closeIfUnused() {
 	}
 	p.locked(func() { p.stopped = true })
 	// A descriptor that is readable at once ends the pump's wait in epoll. Without it, that wait times out within linkRetry.
+	// It borrows the tag linkEvent, but any tag would do, because a stopped pump returns before it looks at its events.
 	if wake, err := unix.Eventfd(1, unix.EFD_CLOEXEC); err == nil {
 		defer unix.Close(wake)
 		_ = p.watch(wake, linkEvent, unix.EPOLLIN)

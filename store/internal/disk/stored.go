@@ -18,7 +18,10 @@ var storedName = regexp.MustCompile(`^(journal/\d+|recordings/[^/]+/[^/]+/(\d+\.
 // ErrNoReason means that a stored file was to be removed or replaced without a Reason.
 var ErrNoReason = errors.New("it is neither deleted on purpose nor copied; please report this error")
 
-// A Reason allows the loss of a stored file. Deleted and Copied make the only two. The zero value allows nothing.
+// A Reason allows the loss of a stored file. The zero value allows nothing.
+//
+// Deleted and Copied make the only two, and return the same value. Their names show at each call which justification is claimed,
+// and a test in cmd/internal/arch lists the files that may call each.
 type Reason struct {
 	isGiven   bool  // false only in the zero value
 	objection error // the result of the caller's check; unless it is nil, the file is kept
@@ -44,8 +47,8 @@ func (r Reason) Allows(name string) error {
 	return nil
 }
 
-// Drop removes a stored file if it exists. If replacement is not "", it renames that synced file to name instead.
-// It does not sync the directory.
+// Drop discards the content of a stored file, if it exists. It removes the file, or, if replacement is not "", renames that synced
+// file over it. Both lose the old content, so both pass the same guard here. It does not sync the directory.
 func (d Dir) Drop(name, replacement string, why Reason) error {
 	if err := why.Allows(d.Path(name)); err != nil {
 		return err

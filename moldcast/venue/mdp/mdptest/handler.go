@@ -7,8 +7,11 @@ import (
 )
 
 // A Handler stands in for a customer's feed handler, so that tests can check the snapshots and updates that moldtape sends.
-// It builds price books from definitions, snapshots and updates of any version, at fixed offsets and without a schema. An
-// empty or unknown level is zero.
+// It builds price books from CME's protocol MDP 3.0. All template numbers, offsets and field names in this file are those of
+// CME's message schema. They are fixed here, so that the Handler reads any version without a schema file.
+//
+// A Book has four sides: direct bids and offers, which are orders in the instrument itself, and implied ones, which CME derives
+// from orders in related instruments. An empty or unknown level is zero.
 //
 // After a snapshot, an unknown instrument or a gap in RptSeq (the counter of an instrument's updates) sets Err.
 type Handler struct {
@@ -17,11 +20,11 @@ type Handler struct {
 	Symbols   map[int32]string
 	Templates map[[2]uint16]int // counts the messages by template and version
 	Last      uint32            // the last packet that the snapshot includes
-	Total     int               // the instruments in the loop
-	IsInEvent bool
+	Total     int               // the number of instruments in one round of the snapshots, which repeat in a loop
+	IsInEvent bool              // more updates of the same action of the matching engine follow, so the books are not final
 	Err       error
 
-	depths map[int32]int
+	depths map[int32]int // the number of direct levels, by SecurityID like Books, RptSeqs and Symbols
 }
 
 // NewHandler returns a Handler that has read some packets.
@@ -63,23 +66,24 @@ func (h *Handler) read(template uint16, block, groups []byte) {
 			h.open(id, 0)
 		}
 	case 27, 54: // the definition of a future
-		id := int32(le.Uint32(block[55:]))
-		_, groups = cutGroup(groups) // Skip the events.
+		id := int32(le.Uint32(block[55:])) // SecurityID
+		_, groups = cutGroup(groups)       // Skip the events.
 		feeds, _ := cutGroup(groups)
-		h.depths[id] = int(feeds[0][3]) // The first feed type has the depth of the direct levels.
+		h.depths[id] = int(feeds[0][3]) // MarketDepth follows a feed type of 3 letters. The first type is for direct levels.
 		h.Symbols[id] = strings.TrimRight(string(block[35:55]), "\x00")
-	case 38, 52: // a snapshot of a price book
+	case 38, 52: // a snapshot of a price book; it begins with LastMsgSeqNumProcessed, TotNumReports, SecurityID and RptSeq
 		h.Last = le.Uint32(block)
 		h.Total = int(le.Uint32(block[4:]))
 		b := h.open(int32(le.Uint32(block[8:])), le.Uint32(block[12:]))
 		entries, _ := cutGroup(groups)
 		for _, e := range entries {
+			// These are MDEntryType and MDPriceLevel, which counts from 1. entryTypes has the type of each side, in the order of Book.
 			side, number := strings.IndexByte(entryTypes, e[21]), e[16]
 			b[side][number-1] = levelOf(template, e)
 		}
 	}
 	if idAt[template] > 0 {
-		h.IsInEvent = block[8]&endOfEvent == 0
+		h.IsInEvent = block[8]&endOfEvent == 0 // MatchEventIndicator
 		entries, _ := cutGroup(groups)
 		for _, e := range entries {
 			h.update(template, e)
@@ -87,6 +91,7 @@ func (h *Handler) read(template uint16, block, groups []byte) {
 	}
 }
 
+// levelOf reads MDEntryPx and MDEntrySize, with which an entry begins.
 func levelOf(template uint16, entry []byte) Level {
 	l := Level{int64(le.Uint64(entry)), le.Uint32(entry[8:])}
 	if template < 45 { // The older templates have 7 decimals instead of 9.
@@ -103,7 +108,7 @@ func (h *Handler) open(id int32, rptSeq uint32) *Book {
 	}
 	b := new(Book)
 	for side := range b {
-		b[side] = make([]Level, depthOf(depth, side))
+		b[side] = make([]Level, depthOf(depth, side)) // An implied side always has 2 levels.
 	}
 	h.Books[id] = b
 	h.RptSeqs[id] = rptSeq
@@ -122,9 +127,11 @@ func (h *Handler) update(template uint16, e []byte) {
 	if template != 32 && template != 46 { // Only these change levels.
 		return
 	}
+	// The entry has MDPriceLevel at 24, MDUpdateAction at 25 and MDEntryType at 26.
 	levels := h.Books[id][strings.IndexByte(entryTypes, e[26])]
 	at, stated := int(e[24])-1, []Level{levelOf(template, e)}
 	// The actions: 0 inserts, 1 replaces, 2 removes, 3 empties the side, 4 removes all up to the level, 5 overwrites.
+	// The map has the levels after each. It lacks 3, so that action yields nil, and the last line then clears every level.
 	after := map[byte][]Level{
 		0: slices.Concat(levels[:at], stated, levels[at:]),
 		1: slices.Concat(levels[:at], stated, levels[at+1:]),
