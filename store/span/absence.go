@@ -29,9 +29,9 @@ type Absence struct {
 func (day Day) Absence() Absence {
 	absent := Absence{Date: day.Date}
 	hasDay := map[string]bool{}
-	before := map[string]candidate{} // the last recording of each channel before the day
+	before := map[string]*candidate{} // the last recording of each channel before the day
 	// A candidate is one of those recordings, with its first and last date. Dates are YYYY-MM-DD, and compare as strings.
-	for _, c := range filter(day.candidates, candidate.hasTimes) {
+	for _, c := range filter(day.candidates, (*candidate).hasTimes) {
 		other, hasOther := before[c.Channel]
 		switch {
 		case c.Deleted && c.reaches(day.Date, day.Date):
@@ -68,7 +68,7 @@ func (day Day) Absence() Absence {
 
 // isSkippedBy reports whether a recording is known to have messages only before and after the day.
 // One wrong arrival time would otherwise let it stand for all days up to that time.
-func (day Day) isSkippedBy(c candidate) bool {
+func (day Day) isSkippedBy(c *candidate) bool {
 	if c.firstDate == day.Date || c.lastDate == day.Date || c.PrunedMessages > 0 { // Pruned messages may have been of the day.
 		return false
 	}

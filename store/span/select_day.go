@@ -28,8 +28,8 @@ type Day struct {
 	HasRecordings    bool
 	IsOver           bool // the date has ended in the trading hours of all channels
 
-	period     store.Times // from the earliest beginning of the date in any channel to its latest end
-	candidates []candidate // all that were considered, selected or not; Absence needs them
+	period     store.Times  // from the earliest beginning of the date in any channel to its latest end
+	candidates []*candidate // all that were considered, selected or not; Absence needs them
 	archive    *store.Archive
 }
 
@@ -39,7 +39,7 @@ func (day Day) MayLack(a store.Awaited) bool {
 }
 
 // addDay selects and returns the recordings of a day, and adds the day to the result. It replaces "yesterday" by its date.
-func (s *selector) addDay(day Day) []candidate {
+func (s *selector) addDay(day Day) []*candidate {
 	primary := primaryOf(day.candidates, day.Channel)
 	lossUntil := day.Date // the last date on which a possible loss counts
 	if day.Date == "yesterday" {
@@ -48,7 +48,7 @@ func (s *selector) addDay(day Day) []candidate {
 		day.Date = s.lastTradingDay(day.Channel, primary)
 	}
 	candidates := s.withoutVoid(day.candidates)
-	var selected []candidate
+	var selected []*candidate
 	if s.WithVoid {
 		selected = withPartOf(candidates, day.Date)
 	} else {
@@ -69,8 +69,8 @@ func (s *selector) addDay(day Day) []candidate {
 
 // withPartOf returns the candidates that have a part of a date, or of its trading hours. The two differ after a change of
 // the hours, because the new hours may begin before their first day does.
-func withPartOf(candidates []candidate, date string) []candidate {
-	return filter(candidates, func(c candidate) bool {
+func withPartOf(candidates []*candidate, date string) []*candidate {
+	return filter(candidates, func(c *candidate) bool {
 		from, to, _ := c.history.On(date).Period(date) // Without hours, nothing matches.
 		return c.reaches(date, date) || c.Overlaps(from, to)
 	})
@@ -79,8 +79,8 @@ func withPartOf(candidates []candidate, date string) []candidate {
 // addPossibleLosses adds the recordings that may have lost a part of the dates from first to last, although none of their
 // messages lies there. Without them, the day could look complete. There are two kinds: those with a loss or a doubt that
 // have only heartbeats, and those with a bad verdict whose times are unknown.
-func addPossibleLosses(selected, candidates []candidate, first, last string) []candidate {
-	selected = append(selected, filter(candidates, func(c candidate) bool {
+func addPossibleLosses(selected, candidates []*candidate, first, last string) []*candidate {
+	selected = append(selected, filter(candidates, func(c *candidate) bool {
 		// A doubt is a possible restart or a loss of unknown size. It counts even if a user has accepted it.
 		hasLoss := !c.Verdict.Sound() || len(c.Doubts) > 0
 		return hasLoss && c.IsIdle() && c.reaches(first, last)
@@ -88,12 +88,12 @@ func addPossibleLosses(selected, candidates []candidate, first, last string) []c
 	if len(selected) == 0 {
 		return nil // A recording without times does not make a day.
 	}
-	return append(selected, filter(candidates, func(c candidate) bool { return !c.hasTimes() && !c.Verdict.Sound() })...)
+	return append(selected, filter(candidates, func(c *candidate) bool { return !c.hasTimes() && !c.Verdict.Sound() })...)
 }
 
 // lastTradingDay returns the date that "yesterday" means, or "". A channel with trading hours has traded on the days of its
 // calendar. A channel without hours has traded when it has sent messages.
-func (s *selector) lastTradingDay(channel string, primary []candidate) (date string) {
+func (s *selector) lastTradingDay(channel string, primary []*candidate) (date string) {
 	// A session that ends this soon after midnight counts for the day before. If the venue lies in another time zone, the last
 	// hours of its Friday would otherwise count as a Saturday.
 	const evening = 6 * time.Hour

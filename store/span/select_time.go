@@ -37,7 +37,7 @@ func (s *selector) byTime(name string) error {
 	if err != nil {
 		return err
 	}
-	var selected []candidate
+	var selected []*candidate
 	if word == "latest" {
 		// Only the primary recordings compete: not the void ones (such as deleted ones), and not the raw copies of single lines.
 		selected = s.addCopies(latestOf(primaryOf(candidates, channel)), s.withoutVoid(candidates))
@@ -74,27 +74,27 @@ func (s *selector) dateJustAdded() string { return s.result.Days[len(s.result.Da
 // latestOf returns what "latest" means: the recording with the newest message, and the newest one of each other unit of its
 // channel (a part of the feed with its own numbers). If it is live, the live recordings of the other channels are added. All
 // of these run at the same time, so chance alone would decide which one has the newest message.
-func latestOf(candidates []candidate) []candidate {
-	newestOf := func(candidates []candidate) candidate {
-		return slices.MaxFunc(candidates, func(a, b candidate) int { return a.LastTime.Compare(*b.LastTime) })
+func latestOf(candidates []*candidate) []*candidate {
+	newestOf := func(candidates []*candidate) *candidate {
+		return slices.MaxFunc(candidates, func(a, b *candidate) int { return a.LastTime.Compare(*b.LastTime) })
 	}
 	if len(candidates) == 0 {
 		return nil
 	}
 	newest := newestOf(candidates)
-	return filter(candidates, func(c candidate) bool {
+	return filter(candidates, func(c *candidate) bool {
 		if c.State == store.Live && newest.State == store.Live && c.Channel != newest.Channel {
 			return true
 		}
 		// Channel includes the unit, as in "cboe.3", and BaseChannel does not.
-		isOfUnit := func(o candidate) bool { return o.Channel == c.Channel }
+		isOfUnit := func(o *candidate) bool { return o.Channel == c.Channel }
 		return c.BaseChannel() == newest.BaseChannel() && c.Ref() == newestOf(filter(candidates, isOfUnit)).Ref()
 	})
 }
 
 // loadCandidates returns at least the recordings of a channel that decide what a word means. The check WholeLog describes
 // the whole archive, and the other checks load only the recordings near the time.
-func (s *selector) loadCandidates(channel, word string) ([]candidate, error) {
+func (s *selector) loadCandidates(channel, word string) ([]*candidate, error) {
 	var all []store.Info
 	var err error
 	switch {
