@@ -8,7 +8,7 @@ import (
 // A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
 type TimeSource string
 
-// The sources of times. Package capfile has the layouts of the switches' timestamps.
+// The sources of times. Package dissect has the layouts of the switches' timestamps.
 const (
 	FromHost     TimeSource = "host"     // the kernel, or the records of a capture file
 	FromNIC      TimeSource = "nic"      // the network card

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // A fileReader reads the datagrams of one capture file. An import does that twice: the first pass finds the streams (the
@@ -23,7 +24,7 @@ type fileReader struct {
 	raw    io.ReadCloser
 	reader *capfile.Reader // nil unless the file is open
 	count  int             // the calls of read
-	packet capfile.Packet  // the last one that was read
+	packet dissect.Packet  // the last one that was read
 
 	flow *capfile.Flow  // the stream of packet; nil if that is not to be imported
 	due  moldcast.Stamp // its place in the queue: the time of packet, or at first the beginning of the file
@@ -35,7 +36,7 @@ func (s *fileReader) open() (err error) {
 		return err
 	}
 	times := s.im.Timestamps
-	options := capfile.Options{Checksums: true, File: s.file.number, Timestamps: times.Source, Offset: times.Offset}
+	options := dissect.Options{Checksums: true, File: s.file.number, Timestamps: times.Source, Offset: times.Offset}
 	s.reader, err = capfile.NewReader(progressReader{s.raw, s.im}, options)
 	if err != nil {
 		s.raw.Close()
@@ -85,7 +86,7 @@ func (s *fileReader) compare(o *fileReader) int {
 }
 
 // readPackets calls each for every datagram of a capture file.
-func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet)) error {
+func (im *importer) readPackets(ctx context.Context, f *file, each func(*dissect.Packet)) error {
 	s := fileReader{im: im, file: f}
 	defer s.close()
 	for {

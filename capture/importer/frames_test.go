@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // These are offsets in a record of captureFile.
@@ -77,7 +78,7 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 		}
 	}
 	r := mustImport(t, archiveDir(t), config{}, editedCapture(t, fifth(atSeconds, make([]byte, 8)...)))
-	want := []capfile.Note{{Kind: "time_interpolated", Frames: 1, FirstFrame: 5}}
+	want := []dissect.Note{{Kind: "time_interpolated", Frames: 1, FirstFrame: 5}}
 	if !slices.Equal(r.Files[0].FrameNotes, want) || r.Streams[0].Checksums != (capfile.Checksums{Right: 10}) {
 		t.Errorf("%+v, %+v", r.Files[0], r.Streams)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // A capture file has many flows (the datagrams to one address and port), and only those that parse as a feed, the streams, are
@@ -61,7 +62,7 @@ func (im *importer) listUnread(s *streams) (unread []string) {
 	}
 	for _, f := range im.files {
 		for _, note := range f.FrameNotes {
-			if note.Kind == capfile.NotDecoded && note.Frames >= minTraffic {
+			if note.Kind == dissect.NotDecoded && note.Frames >= minTraffic {
 				unread = append(unread, note.Header+" in "+f.Name)
 			}
 		}
@@ -98,7 +99,7 @@ func (im *importer) reportLeftOut(files []fileScan, s *streams) {
 		if !isLeftOut || !slices.ContainsFunc(files, func(scan fileScan) bool { return scan.has(f.Dst) }) {
 			continue
 		}
-		examined := f.Unreadable == capfile.Whole // Otherwise most of its datagrams are cut or damaged.
+		examined := f.Unreadable == dissect.Whole // Otherwise most of its datagrams are cut or damaged.
 		switch {
 		case examined && im.Named[f.Dst].Feed != nil: // It does not fit the feed that the configuration names.
 			im.report.faultf("", "%v was not imported: %s; check the feed of channel %s", f.Dst, f.Why, im.Named[f.Dst].Name)
@@ -128,7 +129,7 @@ func (im *importer) reportPortless(scan fileScan, s *streams) {
 	for _, addr := range slices.SortedFunc(maps.Keys(scan.portless), netip.Addr.Compare) {
 		// If the address has a stream or an unreadable flow, the damage is reported with that.
 		isReported := slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool {
-			return f.Dst.Addr() == addr && (f.Feed != nil || f.Unreadable != capfile.Whole)
+			return f.Dst.Addr() == addr && (f.Feed != nil || f.Unreadable != dissect.Whole)
 		})
 		selected := len(im.Filter) == 0 || slices.ContainsFunc(im.Filter, func(dst netip.AddrPort) bool { return dst.Addr() == addr })
 		if selected && !isReported {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -51,8 +52,8 @@ func (im *importer) requireStream(scan fileScan, s *streams) bool {
 // hasOnlyOtherTraffic reports whether all frames of a file were understood, and none may be of a feed.
 func (im *importer) hasOnlyOtherTraffic(scan fileScan, refused []*capfile.Flow) bool {
 	mayBeFeed := slices.ContainsFunc(refused, im.mayBeFeed)
-	undecoded := slices.ContainsFunc(scan.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
-	isDamaged := scan.file.damage != nil || scan.headerFault != capfile.Whole
+	undecoded := slices.ContainsFunc(scan.file.FrameNotes, func(n dissect.Note) bool { return n.Kind == dissect.NotDecoded })
+	isDamaged := scan.file.damage != nil || scan.headerFault != dissect.Whole
 	return !mayBeFeed && !undecoded && !isDamaged
 }
 
@@ -98,13 +99,13 @@ func (scan fileScan) whyNoFlow() string {
 	var reasons, others []string
 	for _, note := range scan.file.FrameNotes {
 		switch note.Kind {
-		case capfile.NotDecoded:
+		case dissect.NotDecoded:
 			reasons = append(reasons, note.String())
-		case capfile.NotUDP:
+		case dissect.NotUDP:
 			others = append(others, note.Header)
 		}
 	}
-	if scan.headerFault != capfile.Whole {
+	if scan.headerFault != dissect.Whole {
 		reasons = append(reasons, "no UDP header could be read: "+scan.headerFault.String())
 	}
 	switch {

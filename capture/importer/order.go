@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // A capture of several ports is only roughly in the order of time. But a message must be
@@ -16,7 +17,7 @@ const (
 
 // A datagram is a packet of a stream, with its own copy of the payload.
 type datagram struct {
-	capfile.Packet
+	dissect.Packet
 	flow *capfile.Flow
 }
 
@@ -37,7 +38,7 @@ func (s *sorter) at(i uint) *datagram { return &s.ring[i%sortWindow] }
 func (s *sorter) len() int { return int(s.end - s.first) }
 
 // push adds a copy of p. The ring must not be full.
-func (s *sorter) push(p *capfile.Packet, flow *capfile.Flow) {
+func (s *sorter) push(p *dissect.Packet, flow *capfile.Flow) {
 	d := datagram{Packet: *p, flow: flow}
 	d.Payload = append(s.at(s.end).Payload[:0], p.Payload...) // The free slot still has the buffer of an earlier datagram.
 	i := s.end

@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -29,7 +30,7 @@ type batchReader struct {
 }
 
 // streamOf returns the stream of p, or nil if p is not to be imported. It reports a damaged datagram.
-func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
+func (c *batchReader) streamOf(p *dissect.Packet) *capfile.Flow {
 	flow, fault := c.streams.Judge(p)
 	switch {
 	case flow == nil:
@@ -38,7 +39,7 @@ func (c *batchReader) streamOf(p *capfile.Packet) *capfile.Flow {
 		// Some lines with a wrong clock (isReadLast) are read after all others, in a further round (readsLastLines). Each round
 		// skips the lines of the other.
 		return nil
-	case fault != capfile.Whole:
+	case fault != dissect.Whole:
 		_ = c.reject(p, fault.String())
 		return nil
 	}
@@ -60,14 +61,14 @@ func (c *batchReader) release(left int) error {
 }
 
 // reject reports a fault of p. It returns nil, because the import continues.
-func (c *batchReader) reject(p *capfile.Packet, reason string) error {
+func (c *batchReader) reject(p *dissect.Packet, reason string) error {
 	c.im.report.faultAt(c.im.files[p.File], Fault{Position: p.Pos, Frame: p.Frame}, reason)
 	return nil
 }
 
 // addMerged handles a payload that cannot be parsed. Receive offload (GRO) on the capturing host may have joined several
 // packets into one datagram, so it tries to split it. If that fails, it reports cause.
-func (c *batchReader) addMerged(p *capfile.Packet, cause error) error {
+func (c *batchReader) addMerged(p *dissect.Packet, cause error) error {
 	parts := capfile.Split(c.flow.Feed, p.Payload, &c.out.Packet)
 	if parts == nil {
 		return c.reject(p, "malformed: "+cause.Error())
@@ -81,7 +82,7 @@ func (c *batchReader) addMerged(p *capfile.Packet, cause error) error {
 }
 
 // addPayload imports the payload of p, or one part of it.
-func (c *batchReader) addPayload(p *capfile.Packet, payload []byte) error {
+func (c *batchReader) addPayload(p *dissect.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	file := c.im.files[p.File]
 	err := c.flow.Feed.Parse(payload, &out.Packet)

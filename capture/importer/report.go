@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -56,7 +57,7 @@ type File struct {
 	Format  capfile.Format `json:"format"`
 	Packets int64          `json:"packets"` // valid datagrams of streams; 0 for a message file
 
-	FrameNotes []capfile.Note `json:"frame_notes,omitempty"` // counts the frames that were corrected or skipped
+	FrameNotes []dissect.Note `json:"frame_notes,omitempty"` // counts the frames that were corrected or skipped
 }
 
 // Flow is the datagrams to one destination. A stream has no Reason, and a refused flow has only that.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // These bound the memory for one file, which may hold any traffic.
@@ -20,8 +21,8 @@ const maxDestinations, maxDays = 1 << 14, 1 << 12
 type fileScan struct {
 	file         *file
 	destinations map[netip.AddrPort]*period   // when each flow begins and ends in this file
-	portless     map[netip.Addr]capfile.Fault // multicast addresses of datagrams whose UDP header is missing
-	headerFault  capfile.Fault                // of the last frame whose UDP header could not be read
+	portless     map[netip.Addr]dissect.Fault // multicast addresses of datagrams whose UDP header is missing
+	headerFault  dissect.Fault                // of the last frame whose UDP header could not be read
 }
 
 func (scan fileScan) has(dst netip.AddrPort) bool {
@@ -35,7 +36,7 @@ func (scan fileScan) has(dst netip.AddrPort) bool {
 // first message of a feed. days has the UTC midnights before its packets. f.period and f.lines are only reset here, because it
 // is not known yet which flows are feeds.
 func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan, error) {
-	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]capfile.Fault{}}
+	scan := fileScan{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]dissect.Fault{}}
 	type destination struct {
 		dst   netip.AddrPort
 		times *period
@@ -49,7 +50,7 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 	f.period.from = math.MaxInt64 // It stays so in a file without a feed, which is then sorted last.
 	f.lines = map[*capfile.Flow]period{}
 	f.days = map[moldcast.Stamp]bool{}
-	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) {
+	f.damage = im.readPackets(ctx, f, func(p *dissect.Packet) {
 		s.Add(p)
 		if f.firstTime == 0 {
 			f.firstTime = p.Stamp
@@ -78,14 +79,14 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 		}
 		times.to = p.Stamp
 	})
-	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
-		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
+	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n dissect.Note) bool {
+		return n.Kind == dissect.TimeMissing || n.Kind == dissect.TimeInterpolated
 	})
 	return scan, ctx.Err()
 }
 
 // periodOf finds or adds the period of the destination of p. If the table is full, the result is not kept.
-func (scan *fileScan) periodOf(p *capfile.Packet) *period {
+func (scan *fileScan) periodOf(p *dissect.Packet) *period {
 	times := scan.destinations[p.Dst]
 	if times == nil {
 		times = new(period)
@@ -98,9 +99,9 @@ func (scan *fileScan) periodOf(p *capfile.Packet) *period {
 
 // addPortless notes a datagram whose UDP header could not be read. If it was only cut short, its IP address is still valid,
 // so the group can be reported as not imported.
-func (scan *fileScan) addPortless(p *capfile.Packet) {
+func (scan *fileScan) addPortless(p *dissect.Packet) {
 	scan.headerFault = p.Fault
-	partIsMissing := p.Fault == capfile.Cut || p.Fault == capfile.Incomplete
+	partIsMissing := p.Fault == dissect.Cut || p.Fault == dissect.Incomplete
 	if partIsMissing && p.Dst.Addr().IsMulticast() && len(scan.portless) < maxDestinations {
 		scan.portless[p.Dst.Addr()] = p.Fault
 	}

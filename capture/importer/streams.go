@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -156,7 +157,7 @@ func (im *importer) firstPass(ctx context.Context) (*streams, error) {
 	im.report.Unread = im.listUnread(s)
 	for _, f := range im.files { // These come last, because many files may fill the list of notes.
 		for _, note := range f.FrameNotes {
-			if note.Kind != capfile.NotUDP {
+			if note.Kind != dissect.NotUDP {
 				im.report.addNote(note.Kind, fmt.Sprintf("%s: %v", f.Name, note))
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/taptest"
 	"github.com/moldtape/moldtape/store"
 )
@@ -76,9 +77,9 @@ func recordGenerated(t *testing.T, messages int, files ...string) (yaml string, 
 	}
 	sent, unawaited := 0, map[netip.AddrPort]int{}
 	for _, file := range files {
-		r := must(capfile.NewReader(bytes.NewReader(must(os.ReadFile(file))), capfile.Options{}))
+		r := must(capfile.NewReader(bytes.NewReader(must(os.ReadFile(file))), dissect.Options{}))
 		defer r.Close()
-		for packet := new(capfile.Packet); r.Read(packet) == nil; {
+		for packet := new(dissect.Packet); r.Read(packet) == nil; {
 			if !strings.Contains(yaml, "- "+packet.Dst.String()) {
 				continue
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -123,7 +124,7 @@ func (v realVenue) wantOnlyOriginals(t *testing.T, pcap string) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	reader, err := capfile.NewReader(file, capfile.Options{})
+	reader, err := capfile.NewReader(file, dissect.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/retransmit"
@@ -67,7 +68,7 @@ func realTake(t *testing.T, name, file string) take {
 	f, err := os.Open(filepath.Join(envtest.Corpus(t), "../feeds", file))
 	must(t, err)
 	defer f.Close()
-	r, err := capfile.NewReader(f, capfile.Options{})
+	r, err := capfile.NewReader(f, dissect.Options{})
 	must(t, err)
 	defer r.Close()
 	k := take{feed: moldcast.Feed{Name: name}}

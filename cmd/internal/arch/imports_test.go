@@ -126,10 +126,10 @@ func TestImportsPointDownWithinMoldcast(t *testing.T) {
 	}
 }
 
-// Only the packages that are linked into the program count, and only their own imports.
-func TestTheProgramIsBuiltOnItsFiveLibraries(t *testing.T) {
+// linkedBy returns a package, our packages that it links, and the foreign ones that those import.
+func linkedBy(t *testing.T, pkg string) []string {
 	edges := importsOf(programFiles(t))
-	linked := []string{"cmd/moldtape"}
+	linked := []string{pkg}
 	for i := 0; i < len(linked); i++ {
 		for _, e := range edges {
 			if e.from == linked[i] && !slices.Contains(linked, e.to) {
@@ -137,6 +137,31 @@ func TestTheProgramIsBuiltOnItsFiveLibraries(t *testing.T) {
 			}
 		}
 	}
+	return linked
+}
+
+// Other programs import these packages, and must build and audit every module that they link. None of the allowed
+// packages imports a further module.
+func TestTheListenerAndThePublisherLinkFewModules(t *testing.T) {
+	allowed := []string{
+		"github.com/google/btree",
+		"golang.org/x/net/bpf",
+		"golang.org/x/net/ipv4",
+		"golang.org/x/sys/unix",
+		"golang.org/x/time/rate",
+	}
+	for _, public := range []string{"moldcast/listener", "moldcast/publisher"} {
+		for _, pkg := range linkedBy(t, public) {
+			isForeign := strings.Contains(topFolder(pkg), ".")
+			if isForeign && !slices.Contains(allowed, pkg) {
+				t.Errorf("%s links %s, but may link only %v", public, pkg, allowed)
+			}
+		}
+	}
+}
+
+func TestTheProgramIsBuiltOnItsFiveLibraries(t *testing.T) {
+	linked := linkedBy(t, "cmd/moldtape")
 	for _, library := range []string{
 		"github.com/cockroachdb/pebble/v2/...",
 		"github.com/google/gopacket/...",
@@ -171,6 +196,7 @@ var pure = []string{
 	"moldcast/receiver/quota",
 	"moldcast/support/measure",
 	"moldcast/transport/admit",
+	"moldcast/transport/dissect",
 	"moldcast/transport/impair",
 	"moldcast/venue/book",
 	"moldcast/venue/feed",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
@@ -136,7 +137,7 @@ func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) 
 	}
 	busiest := slices.MaxFunc(flows, func(a, b *capfile.Flow) int { return int(a.Datagrams - b.Datagrams) })
 	var p feed.Packet
-	return eachDatagram(file, limit, func(d *capfile.Packet) {
+	return eachDatagram(file, limit, func(d *dissect.Packet) {
 		if flow, _ := survey.Judge(d); flow != busiest {
 			return
 		}
@@ -153,16 +154,16 @@ func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) 
 }
 
 // eachDatagram reads a capture file from its start, up to limit bytes of payload.
-func eachDatagram(file io.ReadSeeker, limit int, use func(*capfile.Packet)) error {
+func eachDatagram(file io.ReadSeeker, limit int, use func(*dissect.Packet)) error {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	r, err := capfile.NewReader(file, capfile.Options{})
+	r, err := capfile.NewReader(file, dissect.Options{})
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	for d := new(capfile.Packet); limit > 0; limit -= len(d.Payload) {
+	for d := new(dissect.Packet); limit > 0; limit -= len(d.Payload) {
 		if err := r.Read(d); err != nil {
 			return ignoreEOF(err)
 		}

@@ -13,12 +13,12 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // sameAgain exports an IEX-TP session as a MoldUDP64 capture file and imports that.
 // The messages, packets and times must be the same.
-func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
+func sameAgain(t *testing.T, ar, session, group string) []dissect.Packet {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out.pcap")
 	if code, _, errs := runCLI(t, ar, "export", session, "--as", "moldudp64", "-o", out); code != 0 {
@@ -79,7 +79,7 @@ func TestIEXSurvivesExportAndReplay(t *testing.T) {
 }
 
 // replayed replays to a local socket, and compares the packets with the export.
-func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
+func replayed(t *testing.T, ar, session string, want []dissect.Packet) {
 	t.Helper()
 	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {

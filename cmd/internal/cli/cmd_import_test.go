@@ -20,7 +20,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
@@ -271,7 +271,7 @@ func TestCorpusImportAndExportKeepEveryPacket(t *testing.T) {
 		if code, _, errs := runCLI(t, ar, "export", "000007525B", "-o", out); code != 0 {
 			t.Fatal(errs)
 		}
-		var want []capfile.Packet
+		var want []dissect.Packet
 		for _, p := range readPackets(t, orig) {
 			if p.Dst.String() == r.Channel {
 				want = append(want, p)

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 var (
@@ -125,25 +126,25 @@ func tempFile(t testing.TB, name string, b []byte) string {
 
 func archiveDir(t testing.TB) string { return filepath.Join(t.TempDir(), "archive") }
 
-func readPackets(t testing.TB, path string) []capfile.Packet {
+func readPackets(t testing.TB, path string) []dissect.Packet {
 	t.Helper()
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	r, err := capfile.NewReader(f, capfile.Options{Checksums: true})
+	r, err := capfile.NewReader(f, dissect.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	var all []capfile.Packet
+	var all []dissect.Packet
 	for {
 		p, err := r.Next()
 		if err == io.EOF {
 			return all
 		}
-		if err != nil || p.Fault != capfile.Whole {
+		if err != nil || p.Fault != dissect.Whole {
 			t.Fatal(p.Fault, err)
 		}
 		p.Payload = bytes.Clone(p.Payload)

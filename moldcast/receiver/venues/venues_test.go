@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
@@ -42,7 +43,7 @@ func (w *world) realLine() (datagrams [][]byte) {
 	}[w.config.Feed]
 	file := must(os.Open(filepath.Join(envtest.Corpus(w), "../feeds", name+".pcap.zst")))
 	defer file.Close()
-	reader := must(capfile.NewReader(file, capfile.Options{}))
+	reader := must(capfile.NewReader(file, dissect.Options{}))
 	defer reader.Close()
 	var line netip.AddrPort
 	var parsed feed.Packet

@@ -12,6 +12,7 @@ import (
 	"github.com/google/gopacket/layers"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // gopacket builds the frames for the tests. The files are built by hand.
@@ -114,7 +115,9 @@ func pcapOf(order binary.AppendByteOrder, magic uint32, link uint32, rs ...recor
 	return b
 }
 
-func pcapEth(rs ...record) []byte { return pcapOf(binary.LittleEndian, magicNano, linkEthernet, rs...) }
+func pcapEth(rs ...record) []byte {
+	return pcapOf(binary.LittleEndian, magicNano, dissect.LinkEthernet, rs...)
+}
 
 // block returns a pcapng block in either byte order.
 func block(order binary.AppendByteOrder, typ uint32, body []byte) []byte {
@@ -176,19 +179,19 @@ func mold(session string, first uint64, msgs ...string) []byte {
 	return b
 }
 
-func readAll(t testing.TB, r io.Reader) ([]Packet, error) {
+func readAll(t testing.TB, r io.Reader) ([]dissect.Packet, error) {
 	t.Helper()
 	all, _, err := readWithNotes(r)
 	return all, err
 }
 
-func readWithNotes(r io.Reader) ([]Packet, []Note, error) {
-	x, err := NewReader(r, Options{Checksums: true})
+func readWithNotes(r io.Reader) ([]dissect.Packet, []dissect.Note, error) {
+	x, err := NewReader(r, dissect.Options{Checksums: true})
 	if err != nil {
 		return nil, nil, err
 	}
 	defer x.Close()
-	var all []Packet
+	var all []dissect.Packet
 	for {
 		p, err := x.Next()
 		if err == io.EOF {
@@ -202,7 +205,7 @@ func readWithNotes(r io.Reader) ([]Packet, []Note, error) {
 	}
 }
 
-func surveyOf(all []Packet, o SurveyOptions) *Survey {
+func surveyOf(all []dissect.Packet, o SurveyOptions) *Survey {
 	s := NewSurvey(o)
 	for _, p := range all {
 		s.Add(&p)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // This file finds the lines of a capture whose timestamps are wrong, so that an import can correct them. The lines of a
@@ -43,7 +44,9 @@ type occurrence struct {
 	isRepeated bool
 }
 
-func occurrenceOf(p *Packet) occurrence { return occurrence{file: p.File, frame: p.Frame, at: p.Stamp} }
+func occurrenceOf(p *dissect.Packet) occurrence {
+	return occurrence{file: p.File, frame: p.Frame, at: p.Stamp}
+}
 
 func (s occurrence) compare(o occurrence) int {
 	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
@@ -74,7 +77,7 @@ func (c *WrongClock) String() string {
 
 // Correct changes the Stamp of a datagram of c.Line by the difference at the nearest common message.
 // That message must be of the same day, because the clock may have been set meanwhile.
-func (c *WrongClock) Correct(p *Packet) {
+func (c *WrongClock) Correct(p *dissect.Packet) {
 	here := occurrenceOf(p)
 	i, _ := slices.BinarySearchFunc(c.anchors, here, anchor.compare)
 	neighbours := c.anchors[max(i-1, 0):min(i+1, len(c.anchors))]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -62,7 +63,7 @@ func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 		for _, p := range all {
 			_, fault := s.Judge(&p)
 			m, err := moldcast.Parse(p.Payload)
-			if fault != Whole || err != nil {
+			if fault != dissect.Whole || err != nil {
 				t.Fatalf("%s: %v, %v", name, fault, err)
 			}
 			if got == "" {
@@ -126,7 +127,7 @@ func TestCorpusNasdaqIsReadCompletely(t *testing.T) {
 			continue
 		}
 		m, err := moldcast.Parse(p.Payload)
-		if fault != Whole || err != nil || m.First != next || m.Session.String() != "000007525B" || p.Dst != groupA {
+		if fault != dissect.Whole || err != nil || m.First != next || m.Session.String() != "000007525B" || p.Dst != groupA {
 			t.Fatalf("frame %d: %v, %v, %v", p.Frame, fault, err, m)
 		}
 		next = m.Range().Next
@@ -168,7 +169,7 @@ func TestCorpusKeepsEveryFrameBeforeDamage(t *testing.T) {
 			t.Fatalf("damage at byte %d: %d frames, want at least %d; %v", at, len(got), n, err)
 		}
 		for i := range n {
-			if got[i].Pos != all[i].Pos || got[i].Fault != Whole || !bytes.Equal(got[i].Payload, all[i].Payload) {
+			if got[i].Pos != all[i].Pos || got[i].Fault != dissect.Whole || !bytes.Equal(got[i].Payload, all[i].Payload) {
 				t.Fatalf("damage at byte %d changed frame %d", at, i+1)
 			}
 		}

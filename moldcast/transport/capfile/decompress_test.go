@@ -9,6 +9,8 @@ import (
 
 	"github.com/pierrec/lz4/v4"
 	"github.com/ulikunitz/xz"
+
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 func TestDecompressReadsMembersAndReportsACut(t *testing.T) {
@@ -56,11 +58,11 @@ func TestFilesOfAnyFormatMayFollowEachOther(t *testing.T) {
 		return b.Bytes()
 	}
 	pcap, pcapng := written(Pcap), written(Pcapng)
-	ip := pcap[pcapHeader+pcapRecord+etherSize:]
+	ip := pcap[pcapHeader+pcapRecord+dissect.EtherSize:]
 	// This one is big-endian, with microseconds and without a link header.
-	other, _ := binary.Append(nil, be, []uint32{magicMicro, 2<<16 | 4, 0, 0, 65535, linkRaw, 0x4d3cb2a1, 0, uint32(len(ip)), uint32(len(ip))})
+	other, _ := binary.Append(nil, be, []uint32{magicMicro, 2<<16 | 4, 0, 0, 65535, dissect.LinkRaw, 0x4d3cb2a1, 0, uint32(len(ip)), uint32(len(ip))})
 	other = append(other, ip...)
-	r, err := NewReader(bytes.NewReader(slices.Concat(pcap, pcap[:pcapHeader], other, pcapng, other, pcap)), Options{})
+	r, err := NewReader(bytes.NewReader(slices.Concat(pcap, pcap[:pcapHeader], other, pcapng, other, pcap)), dissect.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
@@ -31,8 +32,8 @@ func TestDamagedHeadersCauseNoPanic(t *testing.T) {
 		for n := 1; n < 9; n++ {
 			add(append(bytes.Clone(f), make([]byte, n)...))
 		}
-		ip := bytes.LastIndex(f[:20+etherSize], []byte{8, 0}) + 2
-		for at := range min(len(f), ip+ipv4Size+udpSize) {
+		ip := bytes.LastIndex(f[:20+dissect.EtherSize], []byte{8, 0}) + 2
+		for at := range min(len(f), ip+dissect.IPv4Size+dissect.UDPSize) {
 			for k := range 40 {
 				b := bytes.Clone(f)
 				b[at] = byte(rng.Uint32())
@@ -45,7 +46,7 @@ func TestDamagedHeadersCauseNoPanic(t *testing.T) {
 				add(b)
 				// Repeat the damage with checksums that do not reveal it.
 				b = bytes.Clone(b)
-				if ip > etherSize-1 && len(b) >= ip+28 {
+				if ip > dissect.EtherSize-1 && len(b) >= ip+28 {
 					binary.BigEndian.PutUint16(b[ip+10:], 0)
 					binary.BigEndian.PutUint16(b[ip+10:], ^inetsum.Fold(inetsum.Add(b[ip:ip+20], 0)))
 					binary.BigEndian.PutUint16(b[ip+26:], 0)
@@ -54,15 +55,15 @@ func TestDamagedHeadersCauseNoPanic(t *testing.T) {
 			}
 		}
 	}
-	for _, link := range []uint32{linkEthernet, linkNull, linkRaw, linkIPv4, linkIPv6, linkSLL, linkSLL2} {
+	for _, link := range []uint32{dissect.LinkEthernet, dissect.LinkNull, dissect.LinkRaw, dissect.LinkIPv4, dissect.LinkIPv6, dissect.LinkSLL, dissect.LinkSLL2} {
 		// Other link headers replace the two addresses and the type of Ethernet.
 		framed := slices.Clone(rs)
 		for i, r := range rs {
-			if len(r.data) >= etherSize {
+			if len(r.data) >= dissect.EtherSize {
 				framed[i].data = cat(map[uint32][]byte{
-					linkEthernet: r.data[:14], linkNull: {r.data[12] / 4, 0, 0, r.data[13]},
-					linkSLL: cat([]byte{0, 0}, r.data[:14]), linkSLL2: cat(r.data[12:14], make([]byte, 18)),
-				}[link], r.data[etherSize:])
+					dissect.LinkEthernet: r.data[:14], dissect.LinkNull: {r.data[12] / 4, 0, 0, r.data[13]},
+					dissect.LinkSLL: cat([]byte{0, 0}, r.data[:14]), dissect.LinkSLL2: cat(r.data[12:14], make([]byte, 18)),
+				}[link], r.data[dissect.EtherSize:])
 			}
 		}
 		got, err := readAll(t, bytes.NewReader(pcapOf(binary.LittleEndian, magicNano, link, framed...)))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/escape"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -53,7 +54,7 @@ type sequence struct {
 
 // newFlow returns the flow that begins with first. Its candidates are all framings of the survey, unless the options name
 // one for this address.
-func (s *Survey) newFlow(first *Packet) *Flow {
+func (s *Survey) newFlow(first *dissect.Packet) *Flow {
 	framings := s.framings
 	if own := s.options.framingOf(first.Dst); own != nil {
 		framings = []feed.Framing{own}
@@ -67,7 +68,7 @@ func (s *Survey) newFlow(first *Packet) *Flow {
 
 // tryAll parses p with each framing, and reports whether it holds several packets.
 // For speed, a packet that fits the leading framing counts as malformed for all others.
-func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
+func (s *Survey) tryAll(f *Flow, p *dissect.Packet) (merged bool) {
 	if t := f.best; t != nil && t.framing.Parse(p.Payload, &s.scratch) == nil {
 		s.count(t, p.Stamp)
 		f.skipped++
@@ -105,7 +106,7 @@ func (f *Flow) countSkipped() {
 
 // try parses b, which is the payload of p or a part of it. If that fails, the capturing host may have merged several packets
 // into b, so try splits b and reports whether that worked.
-func (s *Survey) try(t *candidate, b []byte, p *Packet) (merged bool) {
+func (s *Survey) try(t *candidate, b []byte, p *dissect.Packet) (merged bool) {
 	err := t.framing.Parse(b, &s.scratch)
 	if err == nil {
 		s.count(t, p.Stamp)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
@@ -59,37 +60,37 @@ func TestLayersThatGopacketMisreadsAreDecoded(t *testing.T) {
 		be.PutUint16(b[2:], uint16(len(b)))
 		return resum(b)
 	}
-	hop := cat(v6[:40], []byte{protoUDP, 0, 1, 4, 0, 0, 0, 0}, v6[40:])
+	hop := cat(v6[:40], []byte{dissect.ProtoUDP, 0, 1, 4, 0, 0, 0, 0}, v6[40:])
 	hop[6] = 0
 	be.PutUint16(hop[4:], uint16(len(hop)-40))
-	const none = Fault(255)
+	const none = dissect.Fault(255)
 	for _, c := range []struct {
 		name string
 		link uint32
 		data []byte
-		want Fault
+		want dissect.Fault
 		dst  netip.AddrPort
 	}{
-		{"older QinQ", linkEthernet, tags(0x9100, 0x9200, 0x9300), Whole, groupA},
-		{"twelve tags", linkEthernet, tags(0x88a8, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100), Whole, groupA},
-		{"bridged Ethernet", linkEthernet, cat(mac, []byte{0x65, 0x58}, ethernet(t, v4)), Whole, groupA},
-		{"cut behind Ethernet", linkEthernet, ethernet(t, v4)[:14], Cut, netip.AddrPort{}},
-		{"cut behind IPv4", linkRaw, v4[:20], Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
-		{"SLL with a long address", linkSLL, cat([]byte{0, 1, 0, 32, 0, 20, 1, 2, 3, 4, 5, 6, 7, 8, 8, 0}, v4), Whole, groupA},
-		{"SLL with an address length that wraps", linkSLL, cat([]byte{0, 1, 0, 32, 0xff, 0xfb, 1, 2, 3, 4, 5, 6, 7, 8, 8, 0}, v4), Whole, groupA},
-		{"IPv6 as IPv4", linkIPv4, v6, BadHeader, netip.AddrPort{}},
-		{"IPv4 without a length", linkRaw, resum(patch(v4, 2, 0, 0)), Whole, groupA},
-		{"IPv4 options", linkRaw, withOptions(0x94, 4, 0, 0), Whole, groupA},
-		{"IPv4 option of two bytes", linkRaw, withOptions(0x99, 2, 0, 0), Whole, groupA},
-		{"IPv4 option beyond the header", linkRaw, withOptions(0x99, 40, 0, 0), Whole, groupA},
-		{"cut in the options", linkRaw, withOptions(0x94, 4, 0, 0)[:22], Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
-		{"IPv4 in IPv4", linkRaw, tunnel(4), Whole, groupA},
-		{"IPv4 in IPIP", linkRaw, tunnel(94), none, netip.AddrPort{}},
-		{"UDP length 0", linkRaw, patch(v4, 24, 0, 0), BadHeader, groupA},
-		{"UDP length 5", linkRaw, patch(v4, 24, 0, 5), BadHeader, groupA},
-		{"IPv6 without a length", linkRaw, patch(v6, 4, 0, 0), Whole, group6},
-		{"IPv6 hop by hop", linkRaw, hop, Whole, group6},
-		{"IPv6 hop by hop and a trailer", linkRaw, cat(hop, mac), Whole, group6},
+		{"older QinQ", dissect.LinkEthernet, tags(0x9100, 0x9200, 0x9300), dissect.Whole, groupA},
+		{"twelve tags", dissect.LinkEthernet, tags(0x88a8, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100), dissect.Whole, groupA},
+		{"bridged Ethernet", dissect.LinkEthernet, cat(mac, []byte{0x65, 0x58}, ethernet(t, v4)), dissect.Whole, groupA},
+		{"cut behind Ethernet", dissect.LinkEthernet, ethernet(t, v4)[:14], dissect.Cut, netip.AddrPort{}},
+		{"cut behind IPv4", dissect.LinkRaw, v4[:20], dissect.Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
+		{"SLL with a long address", dissect.LinkSLL, cat([]byte{0, 1, 0, 32, 0, 20, 1, 2, 3, 4, 5, 6, 7, 8, 8, 0}, v4), dissect.Whole, groupA},
+		{"SLL with an address length that wraps", dissect.LinkSLL, cat([]byte{0, 1, 0, 32, 0xff, 0xfb, 1, 2, 3, 4, 5, 6, 7, 8, 8, 0}, v4), dissect.Whole, groupA},
+		{"IPv6 as IPv4", dissect.LinkIPv4, v6, dissect.BadHeader, netip.AddrPort{}},
+		{"IPv4 without a length", dissect.LinkRaw, resum(patch(v4, 2, 0, 0)), dissect.Whole, groupA},
+		{"IPv4 options", dissect.LinkRaw, withOptions(0x94, 4, 0, 0), dissect.Whole, groupA},
+		{"IPv4 option of two bytes", dissect.LinkRaw, withOptions(0x99, 2, 0, 0), dissect.Whole, groupA},
+		{"IPv4 option beyond the header", dissect.LinkRaw, withOptions(0x99, 40, 0, 0), dissect.Whole, groupA},
+		{"cut in the options", dissect.LinkRaw, withOptions(0x94, 4, 0, 0)[:22], dissect.Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
+		{"IPv4 in IPv4", dissect.LinkRaw, tunnel(4), dissect.Whole, groupA},
+		{"IPv4 in IPIP", dissect.LinkRaw, tunnel(94), none, netip.AddrPort{}},
+		{"UDP length 0", dissect.LinkRaw, patch(v4, 24, 0, 0), dissect.BadHeader, groupA},
+		{"UDP length 5", dissect.LinkRaw, patch(v4, 24, 0, 5), dissect.BadHeader, groupA},
+		{"IPv6 without a length", dissect.LinkRaw, patch(v6, 4, 0, 0), dissect.Whole, group6},
+		{"IPv6 hop by hop", dissect.LinkRaw, hop, dissect.Whole, group6},
+		{"IPv6 hop by hop and a trailer", dissect.LinkRaw, cat(hop, mac), dissect.Whole, group6},
 	} {
 		got, err := readAll(t, bytes.NewReader(pcapOf(binary.LittleEndian, magicNano, c.link, record{stamp: noon, data: c.data})))
 		switch {
@@ -98,7 +99,7 @@ func TestLayersThatGopacketMisreadsAreDecoded(t *testing.T) {
 		case c.want == none && len(got) != 0, c.want != none && len(got) != 1:
 			t.Errorf("%s: %+v", c.name, got)
 		case c.want == none:
-		case got[0].Fault != c.want || got[0].Dst != c.dst || c.want == Whole && !bytes.Equal(got[0].Payload, m):
+		case got[0].Fault != c.want || got[0].Dst != c.dst || c.want == dissect.Whole && !bytes.Equal(got[0].Payload, m):
 			t.Errorf("%s: %+v, want %v to %v", c.name, got[0], c.want, c.dst)
 		}
 	}
@@ -111,7 +112,7 @@ func TestPcapLengthsThatGopacketRefusesAreAccepted(t *testing.T) {
 	copy(f[24+12:], []byte{1, 0, 0, 0})
 	for _, snap := range [][]byte{{0, 0, 0, 0}, {20, 0, 0, 0}, {0xff, 0xff, 0xff, 0xff}} {
 		copy(f[16:], snap)
-		if got, err := readAll(t, bytes.NewReader(f)); err != nil || len(got) != 1 || got[0].Fault != Whole {
+		if got, err := readAll(t, bytes.NewReader(f)); err != nil || len(got) != 1 || got[0].Fault != dissect.Whole {
 			t.Errorf("snap length %x: %+v, %v", snap, got, err)
 		}
 	}
@@ -138,7 +139,7 @@ func TestWriterTreatsMappedAddressesAsIPv4(t *testing.T) {
 	mapped := netip.AddrPortFrom(netip.AddrFrom16(groupA.Addr().As16()), groupA.Port())
 	for _, f := range []Format{Pcap, Pcapng} {
 		got, err := readAll(t, bytes.NewReader(write(t, f, []sent{{noon, mapped, mold("S", 1, "one")}, {noon, group6, mold("S", 2)}})))
-		if err != nil || len(got) != 2 || got[0].Dst != groupA || got[0].Fault != Whole || got[1].Dst != group6 {
+		if err != nil || len(got) != 2 || got[0].Dst != groupA || got[0].Fault != dissect.Whole || got[1].Dst != group6 {
 			t.Errorf("%+v, %v", got, err)
 		}
 		w, _ := NewWriter(io.Discard, f)

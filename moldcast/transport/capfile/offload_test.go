@@ -9,15 +9,16 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // judgeAll returns the faults of all streams by frame, and the first flow.
-func judgeAll(all []Packet) (map[int64]Fault, *Flow) {
-	s, faults := surveyOf(all, SurveyOptions{}), map[int64]Fault{}
+func judgeAll(all []dissect.Packet) (map[int64]dissect.Fault, *Flow) {
+	s, faults := surveyOf(all, SurveyOptions{}), map[int64]dissect.Fault{}
 	for _, p := range all {
-		if stream, fault := s.Judge(&p); stream != nil && fault != Whole {
+		if stream, fault := s.Judge(&p); stream != nil && fault != dissect.Whole {
 			faults[p.Frame] = fault
 		}
 	}
@@ -43,7 +44,7 @@ func TestMergedDatagramsAreSplitButGarbageIsNot(t *testing.T) {
 		if got := Split(proto, merged, scratch); !slices.EqualFunc(got, parts, bytes.Equal) {
 			rt.Fatalf("parts %x, want %x", got, parts)
 		}
-		if f := surveyOf([]Packet{whole(groupA, merged)}, SurveyOptions{}).Flow(groupA); f.Feed != proto || f.Merged != 1 {
+		if f := surveyOf([]dissect.Packet{whole(groupA, merged)}, SurveyOptions{}).Flow(groupA); f.Feed != proto || f.Merged != 1 {
 			rt.Fatalf("%+v", f)
 		}
 		fill := rapid.SampledFrom([]byte{0, 0xff, 'x'}).Draw(rt, "fill")
@@ -72,7 +73,7 @@ func FuzzSplit(f *testing.F) {
 
 // checksumFile has one datagram for each letter: r has a right checksum, w a wrong one,
 // z zero and p the partial sum of offload. R, W and P are merged.
-func checksumFile(t *testing.T, letters string) []Packet {
+func checksumFile(t *testing.T, letters string) []dissect.Packet {
 	var rs []record
 	for i, c := range letters {
 		payload := mold("S", uint64(2*i+1), "one")
@@ -86,7 +87,7 @@ func checksumFile(t *testing.T, letters string) []Packet {
 		case 'z':
 			clear(ip[26:28])
 		case 'p', 'P':
-			be.PutUint16(ip[26:], inetsum.Fold(sumSlow(ip[12:20], uint64(protoUDP+len(ip)-ipv4Size))))
+			be.PutUint16(ip[26:], inetsum.Fold(sumSlow(ip[12:20], uint64(dissect.ProtoUDP+len(ip)-dissect.IPv4Size))))
 		}
 		rs = append(rs, record{stamp: noon, data: ethernet(t, ip)})
 	}
@@ -116,14 +117,14 @@ func TestChecksumsOfOtherFilesAndFlowsOrByChanceProveNothing(t *testing.T) {
 	right, wrong := checksumFile(t, "r"), checksumFile(t, "w")
 	otherFile, otherFlow := wrong[0], wrong[0]
 	otherFile.File, otherFlow.Dst = 1, groupB
-	for name, all := range map[string][]Packet{
+	for name, all := range map[string][]dissect.Packet{
 		"file":   {right[0], otherFile},
 		"flow":   append(slices.Repeat(right, 20), otherFlow),
 		"chance": append(slices.Repeat(wrong, 3*chanceShare), right[0]),
 	} {
 		s := surveyOf(all, SurveyOptions{})
 		for _, p := range all {
-			if stream, fault := s.Judge(&p); stream == nil || fault != Whole {
+			if stream, fault := s.Judge(&p); stream == nil || fault != dissect.Whole {
 				t.Fatalf("%s: stream %v, %v", name, stream, fault)
 			}
 		}
@@ -133,9 +134,9 @@ func TestChecksumsOfOtherFilesAndFlowsOrByChanceProveNothing(t *testing.T) {
 func TestOffloadedIPChecksumsDoNotHideWrongUDPChecksums(t *testing.T) {
 	all := checksumFile(t, "rrwr")
 	for i := range all {
-		all[i].Fault = BadIPSum
+		all[i].Fault = dissect.BadIPSum
 	}
-	if faults, _ := judgeAll(all); len(faults) != 1 || faults[3] != BadUDPSum {
+	if faults, _ := judgeAll(all); len(faults) != 1 || faults[3] != dissect.BadUDPSum {
 		t.Errorf("faults %v", faults)
 	}
 }

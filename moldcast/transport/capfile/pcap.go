@@ -6,29 +6,19 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // MaxFrame is the largest captured length that is accepted. It is also the
 // limit of tcpdump and Wireshark.
 const MaxFrame = 256 << 10
 
-// frame is one record of a file.
-type frame struct {
-	data    []byte         // is valid until the next record is read
-	stamp   moldcast.Stamp // 0 if the record has no usable time
-	link    uint32         // the link type, such as Ethernet
-	cut     bool           // The frame was longer than data.
-	invalid bool           // The record is inconsistent, but its end was found.
-	pos     int64          // of the record
-	num     int64          // counts from 1
-}
-
 // framer reads the records of one container format. Its input is the buffered file: peek returns the next bytes without
 // consuming them, pass consumes them, and pos is the offset of the next one.
 type framer interface {
 	// next sets f to the next record. It returns io.EOF after the last one, errNextFile,
 	// or a *FormatError or a read error if it cannot continue.
-	next(s *input, f *frame) error
+	next(s *input, f *dissect.Frame) error
 }
 
 // Sizes and magic numbers of pcap. The magic shows the byte order, and whether fractions are micro- or nanoseconds.
@@ -54,13 +44,13 @@ type pcapReader struct {
 	order order
 	unit  int64 // nanoseconds in one unit of the fraction
 	link  uint32
-	num   int64  // the number of the last frame
-	notes *notes // counts the corrected times for the user
+	num   int64            // the number of the last frame
+	notes *dissect.Decoder // counts the corrected times for the user
 }
 
 // newPcap reads the file header. frames is the number of frames in earlier files of the same input, from which the
 // numbering continues.
-func newPcap(s *input, n *notes, frames int64) (*pcapReader, error) {
+func newPcap(s *input, n *dissect.Decoder, frames int64) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {
 		return nil, truncated(s.pos, 0, err, "file header")
@@ -76,14 +66,14 @@ func newPcap(s *input, n *notes, frames int64) (*pcapReader, error) {
 		return nil, formatError(s.pos+4, ErrVersion, "pcap version %d.%d, want 2.4", v, p.order.u16(b[6:]))
 	}
 	p.link = p.order.u32(b[20:]) & 0xffff // The upper bits describe frame check sequences.
-	if !linkSupported(p.link) {
-		return nil, formatError(s.pos+20, ErrLinkType, "%d; supported are %s", p.link, supportedLinks)
+	if !dissect.LinkSupported(p.link) {
+		return nil, formatError(s.pos+20, ErrLinkType, "%d; supported are %s", p.link, dissect.SupportedLinks)
 	}
 	s.pass(pcapHeader)
 	return p, nil
 }
 
-func (p *pcapReader) next(s *input, f *frame) error {
+func (p *pcapReader) next(s *input, f *dissect.Frame) error {
 	h, err := s.peek(pcapRecord)
 	if len(h) == 0 && err == io.EOF {
 		return io.EOF
@@ -107,13 +97,13 @@ func (p *pcapReader) next(s *input, f *frame) error {
 		return truncated(s.pos, p.num, err, fmt.Sprintf("%d of %d bytes are present", len(b)-pcapRecord, n))
 	}
 	if fraction >= 1e9 { // The excess carries over into the seconds below.
-		p.notes.corrected(TimeCarried, p.num)
+		p.notes.NoteTime(dissect.TimeCarried, p.num)
 	}
-	f.data = b[pcapRecord:]
-	f.stamp = moldcast.Stamp(seconds*1e9 + fraction)
-	f.cut = p.order.u32(b[12:]) > n // The original length exceeds the captured one.
-	f.link = p.link
-	f.pos, f.num = s.pos, p.num
+	f.Data = b[pcapRecord:]
+	f.Stamp = moldcast.Stamp(seconds*1e9 + fraction)
+	f.IsCut = p.order.u32(b[12:]) > n // The original length exceeds the captured one.
+	f.Link = p.link
+	f.Pos, f.Number = s.pos, p.num
 	s.pass(len(b))
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"math/bits"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // A pcapng file is a series of blocks. A section block sets the byte order, and interface blocks describe the link type and
@@ -56,7 +57,7 @@ type ngReader struct {
 
 // next reads blocks up to the next packet, and sets f from it. The input s is the buffered content of the file: peek returns
 // bytes without a copy, pass consumes them, and pos is the offset that errors name.
-func (n *ngReader) next(s *input, f *frame) error {
+func (n *ngReader) next(s *input, f *dissect.Frame) error {
 	for {
 		h, err := s.peek(ngMinBlock)
 		if len(h) == 0 && err == io.EOF {
@@ -162,9 +163,9 @@ func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 }
 
 // packetBlock reads a packet. It marks one whose body is inconsistent as invalid.
-func (n *ngReader) packetBlock(s *input, typ, total uint32, f *frame) error {
+func (n *ngReader) packetBlock(s *input, typ, total uint32, f *dissect.Frame) error {
 	n.num++
-	*f = frame{pos: s.pos, num: n.num}
+	*f = dissect.Frame{Pos: s.pos, Number: n.num}
 	b, err := n.body(s, total)
 	if fault, ok := err.(*FormatError); ok {
 		fault.Frame = n.num
@@ -172,26 +173,26 @@ func (n *ngReader) packetBlock(s *input, typ, total uint32, f *frame) error {
 	if err != nil {
 		return err
 	}
-	f.invalid = !n.packet(typ, b, f)
+	f.IsInvalid = !n.packet(typ, b, f)
 	return nil
 }
 
 // packet sets f from the body of a packet block, and reports whether the body is consistent.
-func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
+func (n *ngReader) packet(typ uint32, b []byte, f *dissect.Frame) bool {
 	if typ == ngSimple { // It belongs to the first interface, and has no time.
 		if len(b) < 4 || len(n.ifaces) == 0 {
 			return false
 		}
 		captured := min(n.order.u32(b), cmp.Or(n.ifaces[0].snap, MaxFrame), uint32(len(b)-4))
-		f.data, f.link = b[4:][:captured], n.ifaces[0].link
-		f.cut = n.order.u32(b) > captured
+		f.Data, f.Link = b[4:][:captured], n.ifaces[0].link
+		f.IsCut = n.order.u32(b) > captured
 		return true
 	}
 	if len(b) < 20 {
 		return false
 	}
 	id, captured := n.order.u32(b), n.order.u32(b[12:])
-	f.cut = n.order.u32(b[16:]) > captured
+	f.IsCut = n.order.u32(b[16:]) > captured
 	if typ == ngOldPacket {
 		id = uint32(n.order.u16(b))
 	}
@@ -200,9 +201,9 @@ func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
 	}
 	i := &n.ifaces[id]
 	units := uint64(n.order.u32(b[4:]))<<32 | uint64(n.order.u32(b[8:]))
-	f.data = b[20:][:captured]
-	f.link = i.link
-	f.stamp = i.stamp(units)
+	f.Data = b[20:][:captured]
+	f.Link = i.link
+	f.Stamp = i.stamp(units)
 	return true
 }
 

@@ -4,96 +4,31 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
-
-// Fault describes why a datagram is not whole.
-type Fault uint8
-
-// The faults of a datagram.
-const (
-	Whole Fault = iota
-	Cut
-	BadHeader
-	BadIPSum
-	BadUDPSum
-	Incomplete
-	Disagree
-	BadRecord
-)
-
-var faultTexts = [...]string{
-	Whole:      "whole",
-	Cut:        "the captured frame is shorter than the datagram",
-	BadHeader:  "the IP or UDP header is inconsistent",
-	BadIPSum:   "the IP header checksum is wrong",
-	BadUDPSum:  "the UDP checksum is wrong",
-	Incomplete: "fragments of the datagram are missing",
-	Disagree:   "fragments of the datagram overlap with different bytes",
-	BadRecord:  "the record has an invalid length or interface number",
-}
-
-func (f Fault) String() string { return faultTexts[f] }
-
-// Packet is one UDP datagram of a file.
-type Packet struct {
-	Stamp    moldcast.Stamp // of the frame, or of the last fragment; 0 if no frame so far has a time
-	Exact    moldcast.Stamp // the time in the frame that Options.Timestamps names, without its offset; 0 if there is none
-	Src, Dst netip.AddrPort // are invalid if the IP header was not captured
-	Payload  []byte         // is valid until the next call of Next or Read
-	Pos      int64          // byte position of the frame's record in the uncompressed file
-	Frame    int64          // counts from 1, as in Wireshark
-	File     int32          // is copied from Options
-	Fault    Fault          // If it is not Whole, Payload may be incomplete or damaged.
-	NoPort   bool           // The UDP header was not captured, so the ports are unknown.
-
-	// A frame may have two times: that of its record in the file, and Exact, which a switch has written into the frame. A
-	// Reader chooses between them by moldcast.Timestamps.Times. It sets Stamp to the one that orders the datagrams, and
-	// also these fields.
-	Recorded moldcast.Stamp // the unchanged time of the record
-	Arrival  moldcast.Stamp // like Stamp, but keeps a switch's time that is too far off to order by
-	IsExact  bool           // Stamp is from the source that Options.Timestamps names.
-
-	sum sumState // the result of checking the UDP checksum
-}
-
-// Options configures a Reader.
-type Options struct {
-	// Checksums enables the check of IPv4 header and UDP checksums. A datagram
-	// with a wrong one is delivered with its Fault.
-	Checksums bool
-
-	// File tells the files of one import apart, since each may have been captured on another host.
-	File int32
-
-	// Timestamps names the switch whose time is read into Packet.Exact.
-	Timestamps moldcast.TimeSource
-
-	// Offset is added by a Reader to the times of that switch, or else to those of the records.
-	Offset time.Duration
-}
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
 //
 // It joins three stages: Decompress, a framer that cuts pcap or pcapng into frames, and the Decoder that finds the datagram
 // in a frame. A damaged datagram is delivered with its Fault, so that the caller can account for it. Only damage to the
 // structure of the file ends the reading. Frames that were skipped, or whose time was corrected, are counted in the Decoder's
-// notes, which [Reader.Notes] returns.
+// notes, which its method Notes returns.
 type Reader struct {
-	*Decoder
+	*dissect.Decoder
+	options dissect.Options
 	in      input
 	records framer
-	frame   frame
+	frame   dissect.Frame
 	err     error
 	close   func()
 }
 
 // NewReader opens r as a capture file. It returns a *FormatError or an error of r.
 // The caller must call Close.
-func NewReader(r io.Reader, o Options) (*Reader, error) {
+func NewReader(r io.Reader, o dissect.Options) (*Reader, error) {
 	in, compressed, closer, err := Decompress(r)
 	if err != nil {
 		if compressed {
@@ -101,8 +36,8 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		}
 		return nil, err
 	}
-	x := &Reader{Decoder: NewDecoder(o), in: newInput(in, compressed), close: closer}
-	x.notes.byHeader = map[header]*Note{}
+	x := &Reader{Decoder: dissect.NewDecoder(o), options: o, in: newInput(in, compressed), close: closer}
+	x.KeepNotes()
 	if err := x.open(); err != nil {
 		closer()
 		return nil, err
@@ -118,10 +53,10 @@ func (r *Reader) open() error {
 	}
 	switch Sniff(b) {
 	case "pcap":
-		r.records, err = newPcap(&r.in, &r.notes, r.frame.num)
+		r.records, err = newPcap(&r.in, r.Decoder, r.frame.Number)
 		return err
 	case "pcapng":
-		r.records = &ngReader{num: r.frame.num}
+		r.records = &ngReader{num: r.frame.Number}
 		return nil
 	}
 	if len(b) == 0 {
@@ -149,7 +84,7 @@ func Sniff(b []byte) string {
 func (r *Reader) Close() { r.close() }
 
 // Next is like Read, but returns the datagram by value.
-func (r *Reader) Next() (p Packet, err error) {
+func (r *Reader) Next() (p dissect.Packet, err error) {
 	err = r.Read(&p)
 	return p, err
 }
@@ -157,33 +92,31 @@ func (r *Reader) Next() (p Packet, err error) {
 // Read sets p to the next datagram. It ends with io.EOF, a *FormatError or an error
 // of the underlying reader. Then p is zero, and later calls return the same error.
 // It never panics.
-func (r *Reader) Read(p *Packet) (err error) {
+func (r *Reader) Read(p *dissect.Packet) (err error) {
 	var at, num int64 // the position and number of the frame that is being decoded, for the report of a panic
 	defer func() {
 		if v := recover(); v != nil {
 			r.err = &FormatError{Pos: at, Frame: num, Err: errInternal, Detail: fmt.Sprint(v)}
-			*p, err = Packet{}, r.err
+			*p, err = dissect.Packet{}, r.err
 		}
 	}()
-	// r.frag reassembles IP fragments. A datagram that it has abandoned waits in r.frag.incomplete, and is delivered with
-	// its Fault before the next frame is read.
-	for len(r.frag.incomplete) == 0 {
+	// A datagram whose fragments the Decoder has abandoned is delivered with its Fault before the next frame is read.
+	for !r.NextIncomplete(p) {
 		switch {
 		case r.err == nil:
-			at, num = r.in.pos, r.frame.num+1
+			at, num = r.in.pos, r.frame.Number+1
 			r.err = r.nextFrame()
-			if r.err == nil && r.decode(&r.frame, p) {
+			if r.err == nil && r.Decode(&r.frame, p) {
 				r.setTimes(p)
 				return nil
 			}
-		case len(r.frag.order) > 0: // The file has ended, so the datagrams that still lack fragments are abandoned.
-			r.frag.drop(r.frag.order[0])
+		case r.Partial() > 0: // The file has ended, so the datagrams that still lack fragments are abandoned.
+			r.AbandonOldest()
 		default:
-			*p = Packet{}
+			*p = dissect.Packet{}
 			return r.err
 		}
 	}
-	*p, r.frag.incomplete = r.frag.incomplete[0], r.frag.incomplete[1:]
 	r.setTimes(p)
 	return nil
 }
@@ -191,21 +124,51 @@ func (r *Reader) Read(p *Packet) (err error) {
 // nextFrame sets r.frame to the next record. If it has no time, it keeps that of the previous one,
 // unless a switch gives the times.
 func (r *Reader) nextFrame() error {
-	previous := r.frame.stamp
+	previous := r.frame.Stamp
 	err := r.records.next(&r.in, &r.frame)
 	for err == errNextFile { // Several files were concatenated.
 		if err = r.open(); err == nil {
 			err = r.records.next(&r.in, &r.frame)
 		}
 	}
-	if err != nil || r.frame.stamp != 0 || r.options.Timestamps.IsSwitch() {
+	if err != nil || r.frame.Stamp != 0 || r.options.Timestamps.IsSwitch() {
 		return err
 	}
-	r.frame.stamp = previous
+	r.frame.Stamp = previous
 	if previous == 0 {
-		r.notes.corrected(TimeMissing, r.frame.num)
+		r.NoteTime(dissect.TimeMissing, r.frame.Number)
 	} else {
-		r.notes.corrected(TimeInterpolated, r.frame.num)
+		r.NoteTime(dissect.TimeInterpolated, r.frame.Number)
 	}
 	return nil
+}
+
+// setTimes sets the final times of p by the rule of moldcast.Timestamps. The time of the record in the file takes the place
+// of the host's time.
+func (r *Reader) setTimes(p *dissect.Packet) {
+	rule := moldcast.Timestamps{Source: r.options.Timestamps, Offset: r.options.Offset}
+	p.Recorded = p.Stamp
+	if !r.options.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
+		p.Arrival = p.Recorded.Shift(moldcast.Stamp(r.options.Offset))
+		p.Stamp = p.Arrival
+		p.IsExact = true
+		return
+	}
+	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
+	switchTime := p.Exact + moldcast.Stamp(r.options.Offset)
+	switch skew := time.Duration(switchTime - p.Recorded); {
+	case p.Exact == 0:
+		r.NoteTime(dissect.SwitchTimeMissing, p.Frame)
+	case !p.Recorded.IsSet(): // The record has no usable time, so the switch's time cannot be checked and is taken.
+		at = switchTime
+		arrival = switchTime
+		isExact = true
+	case skew.Abs() >= moldcast.NotableSkew:
+		note := r.NoteTime(dissect.SwitchTimeSkewed, p.Frame)
+		note.Group = p.Dst
+		note.Skew = skew
+	}
+	p.Stamp = at
+	p.Arrival = arrival
+	p.IsExact = isExact
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
@@ -30,7 +31,7 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 	second := noon + 1e9
 	rs := []record{{stamp: noon, data: fa}, {stamp: second, data: fb}}
 	ng := func(order binary.AppendByteOrder, options []byte, units func(moldcast.Stamp) uint64) []byte {
-		return cat(section(order), iface(order, linkEthernet, options...),
+		return cat(section(order), iface(order, dissect.LinkEthernet, options...),
 			enhanced(order, 0, units(noon), fa), enhanced(order, 0, units(second), fb))
 	}
 	nano := ng(le, option(le, ngOptResol, 9), func(s moldcast.Stamp) uint64 { return uint64(s) })
@@ -46,11 +47,11 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 		file []byte
 		unit moldcast.Stamp // the resolution of the file's times
 	}{
-		{"pcap µs le", pcapOf(le, magicMicro, linkEthernet, rs...), 1e3},
-		{"pcap µs be", pcapOf(be, magicMicro, linkEthernet, rs...), 1e3},
-		{"pcap ns le", pcapOf(le, magicNano, linkEthernet, rs...), 1},
-		{"pcap ns be", pcapOf(be, magicNano, linkEthernet, rs...), 1},
-		{"pcap with FCS bits", pcapOf(le, magicNano, linkEthernet|0x14000000, rs...), 1},
+		{"pcap µs le", pcapOf(le, magicMicro, dissect.LinkEthernet, rs...), 1e3},
+		{"pcap µs be", pcapOf(be, magicMicro, dissect.LinkEthernet, rs...), 1e3},
+		{"pcap ns le", pcapOf(le, magicNano, dissect.LinkEthernet, rs...), 1},
+		{"pcap ns be", pcapOf(be, magicNano, dissect.LinkEthernet, rs...), 1},
+		{"pcap with FCS bits", pcapOf(le, magicNano, dissect.LinkEthernet|0x14000000, rs...), 1},
 		{"pcapng ns", nano, 1},
 		{"pcapng ns be", ng(be, option(be, ngOptResol, 9), func(s moldcast.Stamp) uint64 { return uint64(s) }), 1},
 		{"pcapng default µs", ng(le, nil, func(s moldcast.Stamp) uint64 { return uint64(s) / 1e3 }), 1e3},
@@ -61,9 +62,9 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 		}), 954},
 		{"pcapng offset", ng(le, cat(option(le, ngOptResol, 9), option(le, ngOptOffset, le.AppendUint64(nil, 1473799000)...)), func(s moldcast.Stamp) uint64 { return uint64(s) - 1473799000e9 }), 1},
 		{"pcapng two sections and interfaces", cat(
-			section(be), iface(be, linkRaw), iface(be, linkEthernet, option(be, ngOptResol, 9)...), enhanced(be, 1, uint64(noon), fa),
+			section(be), iface(be, dissect.LinkRaw), iface(be, dissect.LinkEthernet, option(be, ngOptResol, 9)...), enhanced(be, 1, uint64(noon), fa),
 			block(be, 5, []byte("statistics")), block(be, 0x0bad, bytes.Repeat([]byte{1}, 1<<20)),
-			section(le), iface(le, linkRaw, option(le, ngOptResol, 9)...), enhanced(le, 0, uint64(second), fb[14:])), 1},
+			section(le), iface(le, dissect.LinkRaw, option(le, ngOptResol, 9)...), enhanced(le, 0, uint64(second), fb[14:])), 1},
 		{"pcapng gz", gz.Bytes(), 1},
 		{"pcap zst", zst.Bytes(), 1},
 	} {
@@ -78,7 +79,7 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 					if d := want - p.Stamp; d < 0 || d >= c.unit {
 						t.Errorf("packet %d: stamp %d, want %d to %d ns", i, p.Stamp, want, c.unit)
 					}
-					if p.Src != sender || p.Dst != groupA || p.Fault != Whole || p.Frame != int64(i+1) {
+					if p.Src != sender || p.Dst != groupA || p.Fault != dissect.Whole || p.Frame != int64(i+1) {
 						t.Errorf("packet %d: %+v", i, p)
 					}
 				}
@@ -100,14 +101,14 @@ func TestOldAndSimplePacketBlocksAreRead(t *testing.T) {
 	old = le.AppendUint32(old, uint32(len(f)))
 	old = le.AppendUint32(old, uint32(len(f)))
 	simple := le.AppendUint32(nil, uint32(len(f)))
-	got, err := readAll(t, bytes.NewReader(cat(section(le), iface(le, linkEthernet),
+	got, err := readAll(t, bytes.NewReader(cat(section(le), iface(le, dissect.LinkEthernet),
 		block(le, ngOldPacket, cat(old, f)), block(le, ngSimple, cat(simple, f)))))
 	if err != nil || len(got) != 2 {
 		t.Fatalf("%d packets, %v", len(got), err)
 	}
 	for i, p := range got {
 		// A simple packet has no time. The last one of a file gets that of its predecessor.
-		if p.Fault != Whole || p.Stamp != noon/1e3*1e3 || !bytes.Equal(p.Payload, mold("S", 1, "one")) {
+		if p.Fault != dissect.Whole || p.Stamp != noon/1e3*1e3 || !bytes.Equal(p.Payload, mold("S", 1, "one")) {
 			t.Errorf("packet %d: %+v", i, p)
 		}
 	}
@@ -131,27 +132,27 @@ func TestEveryLinkTypeIsDecoded(t *testing.T) {
 			data []byte
 		}
 		cases := []linkCase{
-			{"ethernet", linkEthernet, ethernet(t, ip)},
-			{"vlan", linkEthernet, ethernet(t, ip, 141)},
-			{"qinq", linkEthernet, ethernet(t, ip, 100, 141)},
-			{"three tags", linkEthernet, ethernet(t, ip, 1, 2, 3)},
-			{"trailer", linkEthernet, cat(ethernet(t, ip), []byte("12345678"))},
-			{"raw", linkRaw, ip},
-			{"raw bsd", linkRawBSD, ip},
-			{"raw openbsd", linkRawOpen, ip},
-			{"sll", linkSLL, sll},
-			{"sll2", linkSLL2, sll2},
+			{"ethernet", dissect.LinkEthernet, ethernet(t, ip)},
+			{"vlan", dissect.LinkEthernet, ethernet(t, ip, 141)},
+			{"qinq", dissect.LinkEthernet, ethernet(t, ip, 100, 141)},
+			{"three tags", dissect.LinkEthernet, ethernet(t, ip, 1, 2, 3)},
+			{"trailer", dissect.LinkEthernet, cat(ethernet(t, ip), []byte("12345678"))},
+			{"raw", dissect.LinkRaw, ip},
+			{"raw bsd", dissect.LinkRawBSD, ip},
+			{"raw openbsd", dissect.LinkRawOpen, ip},
+			{"sll", dissect.LinkSLL, sll},
+			{"sll2", dissect.LinkSLL2, sll2},
 		}
 		if v6 {
-			cases = append(cases, linkCase{"ipv6", linkIPv6, ip})
+			cases = append(cases, linkCase{"ipv6", dissect.LinkIPv6, ip})
 		} else {
-			cases = append(cases, linkCase{"ipv4", linkIPv4, ip})
+			cases = append(cases, linkCase{"ipv4", dissect.LinkIPv4, ip})
 		}
 		for _, f := range families {
 			cases = append(cases,
-				linkCase{fmt.Sprint("null le ", f), linkNull, cat(binary.LittleEndian.AppendUint32(nil, f), ip)},
-				linkCase{fmt.Sprint("null be ", f), linkNull, cat(binary.BigEndian.AppendUint32(nil, f), ip)},
-				linkCase{fmt.Sprint("loop ", f), linkLoop, cat(binary.BigEndian.AppendUint32(nil, f), ip)})
+				linkCase{fmt.Sprint("null le ", f), dissect.LinkNull, cat(binary.LittleEndian.AppendUint32(nil, f), ip)},
+				linkCase{fmt.Sprint("null be ", f), dissect.LinkNull, cat(binary.BigEndian.AppendUint32(nil, f), ip)},
+				linkCase{fmt.Sprint("loop ", f), dissect.LinkLoop, cat(binary.BigEndian.AppendUint32(nil, f), ip)})
 		}
 		for _, c := range cases {
 			t.Run(fmt.Sprintf("%v %s", dst.Addr(), c.name), func(t *testing.T) {
@@ -163,7 +164,7 @@ func TestEveryLinkTypeIsDecoded(t *testing.T) {
 					if err != nil || len(got) != 1 {
 						t.Fatalf("%d packets, %v", len(got), err)
 					}
-					if p := got[0]; p.Dst != dst || p.Fault != Whole || !bytes.Equal(p.Payload, payload) {
+					if p := got[0]; p.Dst != dst || p.Fault != dissect.Whole || !bytes.Equal(p.Payload, payload) {
 						t.Errorf("%+v", p)
 					}
 				}
@@ -173,7 +174,7 @@ func TestEveryLinkTypeIsDecoded(t *testing.T) {
 						break
 					}
 					got, err := readAll(t, bytes.NewReader(pcapOf(binary.BigEndian, magicNano, c.link, record{stamp: noon, data: c.data[:n], orig: len(c.data)})))
-					if err != nil || len(got) > 1 || len(got) == 1 && got[0].Fault == Whole {
+					if err != nil || len(got) > 1 || len(got) == 1 && got[0].Fault == dissect.Whole {
 						t.Fatalf("cut to %d bytes: %+v, %v", n, got, err)
 					}
 				}
@@ -210,7 +211,7 @@ func fragments(t testing.TB, dst netip.AddrPort, id uint16, payload []byte, size
 		if more {
 			frag |= 1
 		}
-		h := binary.BigEndian.AppendUint16([]byte{protoUDP, 0}, frag)
+		h := binary.BigEndian.AppendUint16([]byte{dissect.ProtoUDP, 0}, frag)
 		h = binary.BigEndian.AppendUint32(h, uint32(id))
 		out = append(out, cat(b, h, body[off:end]))
 	}
@@ -244,7 +245,7 @@ func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 				for _, p := range got {
 					seen[p.Payload[30]] = true
 					p.Payload[30] = big[30]
-					if p.Fault != Whole && p.Fault != BadUDPSum || p.Dst != dst || !bytes.Equal(p.Payload, big) {
+					if p.Fault != dissect.Whole && p.Fault != dissect.BadUDPSum || p.Dst != dst || !bytes.Equal(p.Payload, big) {
 						rt.Fatalf("%v %v, %d bytes", p.Dst, p.Fault, len(p.Payload))
 					}
 				}
@@ -261,7 +262,7 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 	big := mold("S", 1, strings.Repeat("x", 4000))
 	frame := func(b []byte) record { return record{stamp: noon, data: ethernet(t, b)} }
 	fs := fragments(t, groupA, 1, big, 1480)
-	check := func(name string, want []Fault, rs ...record) {
+	check := func(name string, want []dissect.Fault, rs ...record) {
 		t.Helper()
 		got, err := readAll(t, bytes.NewReader(pcapEth(rs...)))
 		if err != nil || len(got) != len(want) {
@@ -273,14 +274,14 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 			}
 		}
 	}
-	check("one missing", []Fault{Incomplete}, frame(fs[0]), frame(fs[2]))
-	check("one twice", []Fault{Whole}, frame(fs[0]), frame(fs[1]), frame(fs[1]), frame(fs[2]))
+	check("one missing", []dissect.Fault{dissect.Incomplete}, frame(fs[0]), frame(fs[2]))
+	check("one twice", []dissect.Fault{dissect.Whole}, frame(fs[0]), frame(fs[1]), frame(fs[1]), frame(fs[2]))
 	other := bytes.Clone(fs[1])
 	other[500] ^= 1
-	check("overlap disagrees", []Fault{Disagree}, frame(fs[0]), frame(fs[1]), frame(other), frame(fs[2]))
+	check("overlap disagrees", []dissect.Fault{dissect.Disagree}, frame(fs[0]), frame(fs[1]), frame(other), frame(fs[2]))
 	late := frame(fs[2])
-	late.stamp += moldcast.Stamp(partialAge) + 1
-	check("identification used again", []Fault{Incomplete, Incomplete}, frame(fs[0]), frame(fs[1]), late)
+	late.stamp += moldcast.Stamp(dissect.PartialAge) + 1
+	check("identification used again", []dissect.Fault{dissect.Incomplete, dissect.Incomplete}, frame(fs[0]), frame(fs[1]), late)
 
 	// An incomplete datagram has a port if its first fragment is present.
 	got, _ := readAll(t, bytes.NewReader(pcapEth(frame(fs[1]), frame(fs[0]))))
@@ -294,7 +295,7 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 	for i := range n {
 		rs = append(rs, frame(fragments(t, groupA, uint16(i), big, 1480)[0]))
 	}
-	x, err := NewReader(bytes.NewReader(pcapEth(rs...)), Options{})
+	x, err := NewReader(bytes.NewReader(pcapEth(rs...)), dissect.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -304,11 +305,11 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 		if err == io.EOF {
 			break
 		}
-		if err != nil || p.Fault != Incomplete {
+		if err != nil || p.Fault != dissect.Incomplete {
 			t.Fatal(p, err)
 		}
-		if count++; len(x.frag.order) > maxPartial || len(x.frag.incomplete) > 2 {
-			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.incomplete))
+		if count++; x.Partial() > dissect.MaxPartial {
+			t.Fatal("the memory for fragments exceeds its bound", x.Partial())
 		}
 	}
 	if count != n {
@@ -328,17 +329,17 @@ func TestFaultyDatagramsAreReported(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want Fault
+		want dissect.Fault
 	}{
-		{"good", good, Whole},
-		{"ip version", mutate(ip, 0x65), BadHeader},
-		{"header length", mutate(ip, 0x44), BadHeader},
-		{"source address", mutate(ip+12, 1), BadIPSum},
-		{"ip length beyond the frame", mutate(ip+2, 0x10), BadIPSum},
-		{"udp length beyond the packet", mutate(udp+4, 0x10), BadHeader},
-		{"udp length below 8", mutate(udp+5, 7), BadHeader},
-		{"payload", mutate(udp+8+21, 'x'), BadUDPSum},
-		{"port", mutate(udp+2, 1), BadUDPSum},
+		{"good", good, dissect.Whole},
+		{"ip version", mutate(ip, 0x65), dissect.BadHeader},
+		{"header length", mutate(ip, 0x44), dissect.BadHeader},
+		{"source address", mutate(ip+12, 1), dissect.BadIPSum},
+		{"ip length beyond the frame", mutate(ip+2, 0x10), dissect.BadIPSum},
+		{"udp length beyond the packet", mutate(udp+4, 0x10), dissect.BadHeader},
+		{"udp length below 8", mutate(udp+5, 7), dissect.BadHeader},
+		{"payload", mutate(udp+8+21, 'x'), dissect.BadUDPSum},
+		{"port", mutate(udp+2, 1), dissect.BadUDPSum},
 	} {
 		got, err := readAll(t, bytes.NewReader(pcapEth(record{stamp: noon, data: c.data})))
 		if err != nil || len(got) != 1 || got[0].Fault != c.want {
@@ -348,7 +349,7 @@ func TestFaultyDatagramsAreReported(t *testing.T) {
 	// A UDP checksum of 0 means that there is no checksum.
 	none := mutate(udp+6, 0)
 	none[udp+7] = 0
-	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: none}))); len(got) != 1 || got[0].Fault != Whole {
+	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: none}))); len(got) != 1 || got[0].Fault != dissect.Whole {
 		t.Errorf("without checksum: %+v", got)
 	}
 	// The datagram ends at its UDP length, even if the IP packet is longer.
@@ -356,15 +357,15 @@ func TestFaultyDatagramsAreReported(t *testing.T) {
 	binary.BigEndian.PutUint16(long[ip+2:], uint16(len(long)-ip))
 	long[ip+10], long[ip+11] = 0, 0
 	binary.BigEndian.PutUint16(long[ip+10:], ^inetsum.Fold(inetsum.Add(long[ip:udp], 0)))
-	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: long}))); len(got) != 1 || got[0].Fault != Whole || !bytes.Equal(got[0].Payload, mold("S", 1, "one")) {
+	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: long}))); len(got) != 1 || got[0].Fault != dissect.Whole || !bytes.Equal(got[0].Payload, mold("S", 1, "one")) {
 		t.Errorf("trailer within the IP packet: %+v", got)
 	}
 	// Checksums are checked only on request.
-	x, err := NewReader(bytes.NewReader(pcapEth(record{data: mutate(udp+8+21, 'x')})), Options{})
+	x, err := NewReader(bytes.NewReader(pcapEth(record{data: mutate(udp+8+21, 'x')})), dissect.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, err := x.Next(); err != nil || p.Fault != Whole {
+	if p, err := x.Next(); err != nil || p.Fault != dissect.Whole {
 		t.Errorf("unchecked: %v, %v", p.Fault, err)
 	}
 }
@@ -380,9 +381,9 @@ func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 		copy(b[at:], v)
 		return b
 	}
-	ng := cat(section(le), iface(le, linkEthernet), enhanced(le, 0, 1, f), enhanced(le, 0, 2, f))
+	ng := cat(section(le), iface(le, dissect.LinkEthernet), enhanced(le, 0, 1, f), enhanced(le, 0, 2, f))
 	ifaceAt := len(section(le))
-	firstAt := ifaceAt + len(iface(le, linkEthernet))
+	firstAt := ifaceAt + len(iface(le, dissect.LinkEthernet))
 	secondAt := firstAt + len(enhanced(le, 0, 1, f))
 	huge := []byte{0, 0, 0, 0x40}
 	for _, c := range []struct {
@@ -407,7 +408,7 @@ func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 		{"ng cut header", ng[:secondAt+3], ErrTruncated, secondAt, 1},
 		{"ng both lengths", patch(patch(ng, len(ng)-4, 12), secondAt+4, huge...), ErrLength, secondAt, 1},
 		{"ng interface lengths", patch(ng, firstAt-4, 12), ErrBlock, ifaceAt, 0},
-		{"ng option", cat(section(le), iface(le, linkEthernet, 9, 0, 99, 0)), ErrBlock, ifaceAt, 0},
+		{"ng option", cat(section(le), iface(le, dissect.LinkEthernet, 9, 0, 99, 0)), ErrBlock, ifaceAt, 0},
 		{"ng unknown block cut", cat(ng, block(le, 77, make([]byte, 1000))[:500]), ErrTruncated, len(ng), 2},
 		{"ng unknown 1 GB", cat(ng, patch(block(le, 77, make([]byte, 8)), 4, huge...)), ErrTruncated, len(ng), 2},
 	} {
@@ -464,12 +465,12 @@ func TestNextDoesNotAllocate(t *testing.T) {
 	for i := range rs {
 		rs[i] = record{stamp: noon, data: f}
 	}
-	x, err := NewReader(bytes.NewReader(pcapEth(rs...)), Options{Checksums: true})
+	x, err := NewReader(bytes.NewReader(pcapEth(rs...)), dissect.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if n := testing.AllocsPerRun(2000, func() {
-		if p, err := x.Next(); err != nil || p.Fault != Whole {
+		if p, err := x.Next(); err != nil || p.Fault != dissect.Whole {
 			t.Fatal(p, err)
 		}
 	}); n != 0 {
@@ -478,7 +479,7 @@ func TestNextDoesNotAllocate(t *testing.T) {
 }
 
 func fuzzReader(t *testing.T, b []byte) {
-	x, err := NewReader(bytes.NewReader(b), Options{Checksums: true})
+	x, err := NewReader(bytes.NewReader(b), dissect.Options{Checksums: true})
 	if err != nil {
 		return
 	}
@@ -499,7 +500,7 @@ func fuzzReader(t *testing.T, b []byte) {
 		if p.Pos < 0 || p.Pos >= int64(len(b)) || len(p.Payload) > 65535 {
 			t.Fatalf("%+v in a file of %d", p, len(b))
 		}
-		if p.Fault == Whole && p.Pos < last && p.Frame == 0 {
+		if p.Fault == dissect.Whole && p.Pos < last && p.Frame == 0 {
 			t.Fatal("the position decreased")
 		}
 		last = p.Pos
@@ -529,8 +530,8 @@ func seeds(f *testing.F) []record {
 func FuzzPcap(f *testing.F) {
 	rs := seeds(f)
 	f.Add(pcapEth(rs...))
-	f.Add(pcapOf(binary.BigEndian, magicMicro, linkEthernet, rs[:2]...))
-	for _, link := range []uint32{linkNull, linkRaw, linkSLL, linkSLL2, linkLoop} {
+	f.Add(pcapOf(binary.BigEndian, magicMicro, dissect.LinkEthernet, rs[:2]...))
+	for _, link := range []uint32{dissect.LinkNull, dissect.LinkRaw, dissect.LinkSLL, dissect.LinkSLL2, dissect.LinkLoop} {
 		f.Add(pcapOf(binary.LittleEndian, magicNano, link, record{data: rs[0].data[:60]}))
 	}
 	f.Fuzz(fuzzReader)
@@ -539,7 +540,7 @@ func FuzzPcap(f *testing.F) {
 func FuzzPcapng(f *testing.F) {
 	rs := seeds(f)
 	for _, order := range []binary.AppendByteOrder{binary.LittleEndian, binary.BigEndian} {
-		file := cat(section(order), iface(order, linkEthernet, cat(option(order, ngOptResol, 9), option(order, ngOptOffset, 0, 0, 0, 0, 0, 0, 0, 1))...), iface(order, linkSLL2))
+		file := cat(section(order), iface(order, dissect.LinkEthernet, cat(option(order, ngOptResol, 9), option(order, ngOptOffset, 0, 0, 0, 0, 0, 0, 0, 1))...), iface(order, dissect.LinkSLL2))
 		for _, r := range rs {
 			file = append(file, enhanced(order, 0, uint64(r.stamp), r.data)...)
 		}

@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // containers returns the records as pcap and as pcapng with nanoseconds. In the
 // third file, records without a time are simple packet blocks.
 func containers(rs []record) [3][]byte {
 	le := binary.LittleEndian
-	ng := cat(section(le), iface(le, linkEthernet, option(le, ngOptResol, 9)...))
+	ng := cat(section(le), iface(le, dissect.LinkEthernet, option(le, ngOptResol, 9)...))
 	simple := bytes.Clone(ng)
 	for _, r := range rs {
 		b := enhanced(le, 0, uint64(r.stamp), r.data)
@@ -38,13 +39,13 @@ func recordsAt(t testing.TB, stamps ...moldcast.Stamp) (rs []record) {
 func TestFractionOfASecondOrMoreIsCarriedOver(t *testing.T) {
 	for magic, unit := range map[uint32]moldcast.Stamp{magicMicro: 1e3, magicNano: 1} {
 		for _, fraction := range []moldcast.Stamp{1e9/unit - 1, 1e9 / unit, 1e9/unit + 1, 1<<32 - 1} {
-			file := pcapOf(binary.LittleEndian, magic, linkEthernet, recordsAt(t, 7e9, 9e9)...)
+			file := pcapOf(binary.LittleEndian, magic, dissect.LinkEthernet, recordsAt(t, 7e9, 9e9)...)
 			binary.LittleEndian.PutUint32(file[pcapHeader+4:], uint32(fraction))
 			got, notes, err := readWithNotes(bytes.NewReader(file))
 			if err != nil || len(got) != 2 || got[0].Stamp != 7e9+fraction*unit || got[1].Stamp != 9e9 {
 				t.Fatalf("fraction %d: %+v, %v", fraction, got, err)
 			}
-			if carried := slices.Equal(notes, []Note{{Kind: TimeCarried, Frames: 1, FirstFrame: 1}}); carried != (fraction*unit >= 1e9) {
+			if carried := slices.Equal(notes, []dissect.Note{{Kind: dissect.TimeCarried, Frames: 1, FirstFrame: 1}}); carried != (fraction*unit >= 1e9) {
 				t.Errorf("fraction %d: notes %v", fraction, notes)
 			}
 		}
@@ -55,10 +56,10 @@ func TestFrameWithoutATimeGetsThePreviousOne(t *testing.T) {
 	type times = []moldcast.Stamp
 	for name, c := range map[string]struct {
 		have, want times
-		note       Note
+		note       dissect.Note
 	}{
-		"two runs":     {times{10, 0, 0, 40, 0}, times{10, 10, 10, 40, 40}, Note{Kind: TimeInterpolated, Frames: 3, FirstFrame: 2}},
-		"at the start": {times{0, 0, 30}, times{0, 0, 30}, Note{Kind: TimeMissing, Frames: 2, FirstFrame: 1}},
+		"two runs":     {times{10, 0, 0, 40, 0}, times{10, 10, 10, 40, 40}, dissect.Note{Kind: dissect.TimeInterpolated, Frames: 3, FirstFrame: 2}},
+		"at the start": {times{0, 0, 30}, times{0, 0, 30}, dissect.Note{Kind: dissect.TimeMissing, Frames: 2, FirstFrame: 1}},
 	} {
 		for i, file := range containers(recordsAt(t, c.have...)) {
 			packets, notes, err := readWithNotes(bytes.NewReader(file))
@@ -66,7 +67,7 @@ func TestFrameWithoutATimeGetsThePreviousOne(t *testing.T) {
 			for _, p := range packets {
 				got = append(got, p.Stamp)
 			}
-			if err != nil || !slices.Equal(got, c.want) || !slices.Equal(notes, []Note{c.note}) {
+			if err != nil || !slices.Equal(got, c.want) || !slices.Equal(notes, []dissect.Note{c.note}) {
 				t.Errorf("%s, container %d: times %v, notes %v, %v", name, i, got, notes, err)
 			}
 		}
@@ -81,7 +82,7 @@ func TestOneOddFieldLosesNothingSilently(t *testing.T) {
 	// The offsets are those of the fields in a record. A negative one counts from its end.
 	for container, fields := range [][]int{{0, 4, 8, 12}, {4, 8, 12, 16, 20, 24, -4}} {
 		whole, _ := readAll(t, bytes.NewReader(files[container]))
-		whole = append(whole, Packet{Pos: int64(len(files[container]))})
+		whole = append(whole, dissect.Packet{Pos: int64(len(files[container]))})
 		for odd := range rs {
 			for _, field := range fields {
 				at := int(whole[odd].Pos) + field
@@ -93,13 +94,13 @@ func TestOneOddFieldLosesNothingSilently(t *testing.T) {
 					file := bytes.Clone(files[container])
 					binary.LittleEndian.PutUint32(file[at:], value)
 					got, notes, err := readWithNotes(bytes.NewReader(file))
-					got = slices.DeleteFunc(got, func(p Packet) bool { return p.Frame == int64(odd+1) })
+					got = slices.DeleteFunc(got, func(p dissect.Packet) bool { return p.Frame == int64(odd+1) })
 					want := slices.Delete(slices.Clone(whole[:len(rs)]), odd, odd+1)
 					if _, hasEnded := errors.AsType[*FormatError](err); hasEnded {
 						got, want = got[:min(odd, len(got))], want[:odd]
 					}
-					if !slices.EqualFunc(got, want, func(a, b Packet) bool {
-						return a.Fault == Whole && a.Stamp == b.Stamp && bytes.Equal(a.Payload, b.Payload)
+					if !slices.EqualFunc(got, want, func(a, b dissect.Packet) bool {
+						return a.Fault == dissect.Whole && a.Stamp == b.Stamp && bytes.Equal(a.Payload, b.Payload)
 					}) {
 						t.Errorf("container %d, record %d, field %d = %d: %d other datagrams, %v, %v", container, odd, field, value, len(got), notes, err)
 					}

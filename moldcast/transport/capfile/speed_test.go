@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -70,14 +71,14 @@ var feeds = []struct {
 }
 
 // eachFeed runs a benchmark over the packets of each file.
-func eachFeed(b *testing.B, each func(b *testing.B, file []byte) func(*Packet)) {
+func eachFeed(b *testing.B, each func(b *testing.B, file []byte) func(*dissect.Packet)) {
 	for _, x := range feeds {
 		b.Run(x.name, func(b *testing.B) { reading(b, feedFile(b, x.f, x.per, 16<<20), each) })
 	}
 	b.Run("corpus", func(b *testing.B) { reading(b, corpusFile(b, "nasdaq-totalview-2016/nasdaq.pcap"), each) })
 }
 
-func reading(b *testing.B, file []byte, each func(b *testing.B, file []byte) func(*Packet)) {
+func reading(b *testing.B, file []byte, each func(b *testing.B, file []byte) func(*dissect.Packet)) {
 	do := each(b, file)
 	b.SetBytes(int64(len(file)))
 	b.ReportAllocs()
@@ -86,13 +87,13 @@ func reading(b *testing.B, file []byte, each func(b *testing.B, file []byte) fun
 	}
 }
 
-func through(t testing.TB, file []byte, do func(*Packet)) {
-	r, err := NewReader(bytes.NewReader(file), Options{Checksums: true})
+func through(t testing.TB, file []byte, do func(*dissect.Packet)) {
+	r, err := NewReader(bytes.NewReader(file), dissect.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	var p Packet
+	var p dissect.Packet
 	for err = r.Read(&p); err == nil; err = r.Read(&p) {
 		do(&p)
 	}
@@ -103,12 +104,12 @@ func through(t testing.TB, file []byte, do func(*Packet)) {
 
 // This measures records, headers and checksums.
 func BenchmarkReader(b *testing.B) {
-	eachFeed(b, func(*testing.B, []byte) func(*Packet) { return func(*Packet) {} })
+	eachFeed(b, func(*testing.B, []byte) func(*dissect.Packet) { return func(*dissect.Packet) {} })
 }
 
 // This measures the first pass of an import.
 func BenchmarkSurvey(b *testing.B) {
-	eachFeed(b, func(*testing.B, []byte) func(*Packet) {
+	eachFeed(b, func(*testing.B, []byte) func(*dissect.Packet) {
 		s := NewSurvey(SurveyOptions{})
 		return s.Add
 	})
@@ -116,14 +117,14 @@ func BenchmarkSurvey(b *testing.B) {
 
 // This measures the second pass, up to the messages.
 func BenchmarkJudge(b *testing.B) {
-	eachFeed(b, func(b *testing.B, file []byte) func(*Packet) {
+	eachFeed(b, func(b *testing.B, file []byte) func(*dissect.Packet) {
 		s := NewSurvey(SurveyOptions{})
 		through(b, file, s.Add)
 		s.Finish()
 		var scratch feed.Packet
-		return func(p *Packet) {
+		return func(p *dissect.Packet) {
 			f, fault := s.Judge(p)
-			if f == nil || fault != Whole {
+			if f == nil || fault != dissect.Whole {
 				return // The corpus also holds router traffic.
 			}
 			if err := f.Feed.Parse(p.Payload, &scratch); err != nil {
@@ -140,12 +141,12 @@ func TestImportDoesNotAllocate(t *testing.T) {
 	file := feedFile(t, Pcap, 1.35, 4<<20)
 	s := NewSurvey(SurveyOptions{})
 	through(t, file, s.Add)
-	r, err := NewReader(bytes.NewReader(file), Options{Checksums: true})
+	r, err := NewReader(bytes.NewReader(file), dissect.Options{Checksums: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	var p Packet
+	var p dissect.Packet
 	var scratch feed.Packet
 	s.Finish()
 	if n := testing.AllocsPerRun(20_000, func() {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -39,7 +40,7 @@ type Flow struct {
 	Resends    bool           // It is a retransmission group, on which the venue only repeats packets on request.
 	Loops      bool           // The venue repeats snapshots or definitions on it, so Feed is a feed.Loop.
 	Selectable bool           // SurveyOptions.Only would make it a stream
-	Unreadable Fault          // why most of its datagrams could not be examined, or Whole
+	Unreadable dissect.Fault  // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
 	From, To   moldcast.Stamp     // the lowest and the highest time
 	Merged     int64              // counts the datagrams that Split divides
@@ -54,7 +55,7 @@ type Flow struct {
 	appeared moldcast.Stamp // when the flow first appears, if the files are merged by time
 	tallies  []tally        // of the checksums
 	faulty   int64          // datagrams that were not examined
-	fault    Fault          // of the last of them
+	fault    dissect.Fault  // of the last of them
 
 	guesses    []guess     // the framings that are only considered for Fits
 	candidates []candidate // the framings that may become Feed
@@ -74,12 +75,12 @@ type Checksums struct {
 type tally struct {
 	file   int32
 	merged bool
-	count  [sumWrong + 1]int64
+	count  [dissect.SumWrong + 1]int64
 }
 
 // trusted reports whether a wrong checksum means damage.
 func (t *tally) trusted() bool {
-	return t.count[sumRight]*chanceShare > t.count[sumWrong]+t.count[sumAbsent]
+	return t.count[dissect.SumRight]*chanceShare > t.count[dissect.SumWrong]+t.count[dissect.SumAbsent]
 }
 
 // tally finds or adds a tally.
@@ -146,8 +147,8 @@ func NewSurvey(o SurveyOptions) *Survey {
 }
 
 // Add examines one datagram, which must have been read with Options.Checksums.
-func (s *Survey) Add(p *Packet) {
-	if p.Fault == BadIPSum {
+func (s *Survey) Add(p *dissect.Packet) {
+	if p.Fault == dissect.BadIPSum {
 		s.ipBad++
 	} else if p.Dst.IsValid() {
 		s.ipGood++
@@ -171,7 +172,7 @@ func (s *Survey) Add(p *Packet) {
 		f.From = p.Stamp
 	}
 	f.To = max(f.To, p.Stamp)
-	if fault := s.headerFault(p); fault != Whole {
+	if fault := s.headerFault(p); fault != dissect.Whole {
 		f.faulty++
 		f.fault = fault
 		return
@@ -182,7 +183,7 @@ func (s *Survey) Add(p *Packet) {
 }
 
 // noteAppearance finds the time at which f would first appear if the files were merged by time.
-func (s *Survey) noteAppearance(f *Flow, p *Packet) {
+func (s *Survey) noteAppearance(f *Flow, p *dissect.Packet) {
 	if p.File != s.file {
 		s.file = p.File
 		s.clock = 0
@@ -193,28 +194,28 @@ func (s *Survey) noteAppearance(f *Flow, p *Packet) {
 
 // headerFault returns the fault of p apart from its UDP checksum. It excuses a wrong IP checksum if many are wrong, because
 // the network card was then left to compute them.
-func (s *Survey) headerFault(p *Packet) Fault {
-	if p.Fault == BadUDPSum || p.Fault == BadIPSum && exceedsTolerance(s.ipBad, s.ipGood) {
-		return Whole
+func (s *Survey) headerFault(p *dissect.Packet) dissect.Fault {
+	if p.Fault == dissect.BadUDPSum || p.Fault == dissect.BadIPSum && exceedsTolerance(s.ipBad, s.ipGood) {
+		return dissect.Whole
 	}
 	return p.Fault
 }
 
 // examine counts the checksum of p, and parses p with all framings (tryAll) unless it is known to be damaged.
-func (s *Survey) examine(f *Flow, p *Packet) {
-	if p.sum == sumWrong {
+func (s *Survey) examine(f *Flow, p *dissect.Packet) {
+	if p.Sum == dissect.SumWrong {
 		t := f.tally(p.File, s.isMerged(f, p))
-		t.count[sumWrong]++
+		t.count[dissect.SumWrong]++
 		if !t.trusted() {
 			s.tryAll(f, p)
 		}
 		return
 	}
 	isMerged := s.tryAll(f, p)
-	f.tally(p.File, isMerged).count[p.sum]++
+	f.tally(p.File, isMerged).count[p.Sum]++
 }
 
-func (s *Survey) isMerged(f *Flow, p *Packet) bool {
+func (s *Survey) isMerged(f *Flow, p *dissect.Packet) bool {
 	return slices.ContainsFunc(f.candidates, func(t candidate) bool { return Split(t.framing, p.Payload, &s.scratch) != nil })
 }
 
@@ -244,12 +245,12 @@ func (s *Survey) Finish() {
 	for _, f := range s.order {
 		for _, t := range f.tallies {
 			if t.trusted() {
-				f.Checksums.Right += t.count[sumRight]
-				f.Checksums.Wrong += t.count[sumWrong]
+				f.Checksums.Right += t.count[dissect.SumRight]
+				f.Checksums.Wrong += t.count[dissect.SumWrong]
 			} else {
-				f.Checksums.NotComputed += t.count[sumRight] + t.count[sumWrong]
+				f.Checksums.NotComputed += t.count[dissect.SumRight] + t.count[dissect.SumWrong]
 			}
-			f.Checksums.NotComputed += t.count[sumAbsent]
+			f.Checksums.NotComputed += t.count[dissect.SumAbsent]
 		}
 		f.classify(s)
 	}
@@ -317,7 +318,7 @@ func (s *Survey) Overflow() int64 { return s.overflow }
 // Judge returns the stream of a datagram, or nil, and its fault. Call it after Finish.
 // A checksum that the capture point did not compute is no fault. A datagram whose
 // UDP header is missing is attributed to a stream that it may belong to.
-func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
+func (s *Survey) Judge(p *dissect.Packet) (*Flow, dissect.Fault) {
 	fault := s.headerFault(p)
 	if p.NoPort {
 		return s.streamTo(p.Dst.Addr()), cmp.Or(fault, p.Fault)
@@ -326,8 +327,8 @@ func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
 	switch {
 	case f == nil || f.Feed == nil:
 		return nil, fault
-	case fault == Whole && p.sum == sumWrong && f.tally(p.File, s.isMerged(f, p)).trusted():
-		return f, BadUDPSum
+	case fault == dissect.Whole && p.Sum == dissect.SumWrong && f.tally(p.File, s.isMerged(f, p)).trusted():
+		return f, dissect.BadUDPSum
 	}
 	return f, fault
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 const hostTime moldcast.Stamp = 1_700_000_000_123_456_789
@@ -29,9 +30,9 @@ func trailerOf(source moldcast.TimeSource, at moldcast.Stamp, oldFCS uint32, ext
 	return cat(b, []byte(extensions), be.AppendUint32(nil, seconds), be.AppendUint32(nil, uint32(nanoseconds)), []byte{flags, 0, 3, 7})
 }
 
-func exactOf(d *Decoder, host moldcast.Stamp, data []byte) moldcast.Stamp {
-	var p Packet
-	d.decode(&frame{data: data, stamp: host, link: linkEthernet}, &p)
+func exactOf(d *dissect.Decoder, host moldcast.Stamp, data []byte) moldcast.Stamp {
+	var p dissect.Packet
+	d.Decode(&dissect.Frame{Data: data, Stamp: host, Link: dissect.LinkEthernet}, &p)
 	return p.Exact
 }
 
@@ -39,7 +40,9 @@ func TestTrailersAreReadWithAnyClockPaddingAndTunnel(t *testing.T) {
 	vxlan := func(b []byte) []byte {
 		return ethernet(t, ipUDP(t, collector, cat([]byte("\x08\x00\x00\x00\x00\x00\x07\x00"), b)))
 	}
-	erspan := func(b []byte) []byte { return ethernet(t, ipOf(t, protoGRE, cat([]byte("\x00\x00\x88\xbe"), b))) }
+	erspan := func(b []byte) []byte {
+		return ethernet(t, ipOf(t, dissect.ProtoGRE, cat([]byte("\x00\x00\x88\xbe"), b)))
+	}
 	places := map[string]func(frame, trailer []byte) []byte{
 		"plain":         func(f, tr []byte) []byte { return cat(f, tr) },
 		"inside VXLAN":  func(f, tr []byte) []byte { return vxlan(cat(f, tr)) },
@@ -50,9 +53,9 @@ func TestTrailersAreReadWithAnyClockPaddingAndTunnel(t *testing.T) {
 	for _, source := range []moldcast.TimeSource{moldcast.FromMetamako, moldcast.FromHPT} {
 		for name, place := range places {
 			for _, clock := range clocks {
-				for _, fcs := range []int{0, fcsSize} {
+				for _, fcs := range []int{0, 4} {
 					random := rand.New(rand.NewPCG(1, 2))
-					d := NewDecoder(Options{Timestamps: source})
+					d := dissect.NewDecoder(dissect.Options{Timestamps: source})
 					for i := range 100 {
 						size, extensions := 100, ""
 						if i > 0 { // If the clock is wrong, only such a frame shows whether there is an FCS.
@@ -82,7 +85,7 @@ func TestFrameWithoutAWholeTrailerHasNoExactTime(t *testing.T) {
 			records = append(records, record{hostTime, whole[:len(whole)-1-size], len(whole)})
 		}
 		for _, key := range []moldcast.TimeSource{source, moldcast.FromHost} {
-			r, err := NewReader(bytes.NewReader(pcapEth(records...)), Options{Timestamps: key})
+			r, err := NewReader(bytes.NewReader(pcapEth(records...)), dissect.Options{Timestamps: key})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -97,10 +100,10 @@ func TestFrameWithoutAWholeTrailerHasNoExactTime(t *testing.T) {
 
 func TestShortAristaTimeIsNearestToTheHosts(t *testing.T) {
 	const wrap moldcast.Stamp = 26000 << 16 * 1e9
-	d := NewDecoder(Options{Timestamps: moldcast.FromArista})
+	d := dissect.NewDecoder(dissect.Options{Timestamps: moldcast.FromArista})
 	for _, c := range [][2]moldcast.Stamp{{wrap - 2e9, wrap + 35e9 + 5}, {wrap + 1e9, wrap - 7}} {
 		header := be.AppendUint32(be.AppendUint16([]byte{0, 1, 0, 0x20}, uint16(c[1]/1e9)), uint32(c[1]%1e9))
-		data := ethernetOf(etherTypeArista, cat(header, []byte{8, 0}, ipUDP(t, groupA, nil)))
+		data := ethernetOf(0xd28b, cat(header, []byte{8, 0}, ipUDP(t, groupA, nil)))
 		if got := exactOf(d, c[0], data); got != c[1] {
 			t.Errorf("got %d, want %d", got, c[1])
 		}
@@ -108,10 +111,10 @@ func TestShortAristaTimeIsNearestToTheHosts(t *testing.T) {
 }
 
 func TestTrailerIsReadWithoutAllocation(t *testing.T) {
-	d := NewDecoder(Options{Timestamps: moldcast.FromMetamako})
-	f := &frame{data: cat(ethernet(t, ipUDP(t, groupA, nil)), trailerOf(moldcast.FromMetamako, hostTime, 1, "")), link: linkEthernet}
-	var p Packet
-	if n := testing.AllocsPerRun(100, func() { d.decode(f, &p) }); n != 0 || p.Exact != hostTime {
+	d := dissect.NewDecoder(dissect.Options{Timestamps: moldcast.FromMetamako})
+	f := &dissect.Frame{Data: cat(ethernet(t, ipUDP(t, groupA, nil)), trailerOf(moldcast.FromMetamako, hostTime, 1, "")), Link: dissect.LinkEthernet}
+	var p dissect.Packet
+	if n := testing.AllocsPerRun(100, func() { d.Decode(f, &p) }); n != 0 || p.Exact != hostTime {
 		t.Errorf("%v allocations, time %d", n, p.Exact)
 	}
 }
@@ -127,21 +130,23 @@ func TestCorpusTimesOfSwitchesAgreeWithTshark(t *testing.T) {
 		{moldcast.FromHPT, "fusion_hpt_example.pcap", "dca29a89de28a9af"},
 		{moldcast.FromArista, "arista_ether.pcap", "d0e95db703daf2ff"},
 	} {
-		r, err := NewReader(bytes.NewReader(corpusFile(t, "../switches/"+c.file)), Options{Timestamps: c.source})
+		r, err := NewReader(bytes.NewReader(corpusFile(t, "../switches/"+c.file)), dissect.Options{Timestamps: c.source})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var times []byte
-		withoutKey := NewDecoder(Options{})
+		withoutKey := dissect.NewDecoder(dissect.Options{})
 		for r.nextFrame() == nil {
-			var p Packet
-			withoutKey.decode(&r.frame, &p)
-			r.decode(&r.frame, &p)
+			var p dissect.Packet
+			withoutKey.Decode(&r.frame, &p)
+			r.Decode(&r.frame, &p)
 			if p.Src.Addr().IsValid() == (p.Exact == 0) && c.source != moldcast.FromArista {
 				t.Errorf("%s: frame %d has the time %s", c.file, p.Frame, p.Exact.Time().Format(time.RFC3339Nano))
 			}
-			if p.Exact == 0 { // The decoder skips ARP, and does not know its length.
-				r.trailer(&p, r.frame.data[etherSize+28:])
+			if p.Exact == 0 { // The decoder skips ARP, and does not know its length. So its trailer is put behind a datagram.
+				trailer := r.frame.Data[dissect.EtherSize+28:]
+				r.frame.Data = cat(ethernet(t, ipUDP(t, groupA, make([]byte, 32))), trailer)
+				r.Decode(&r.frame, &p)
 			}
 			times = fmt.Appendln(times, int64(p.Exact))
 		}

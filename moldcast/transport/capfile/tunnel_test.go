@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 var collector = netip.MustParseAddrPort("10.0.0.9:4789")
@@ -40,12 +41,12 @@ type wrapping struct {
 
 func wrappings(t testing.TB) []wrapping {
 	const v4, label, bottom = "\x08\x00", "\x00\x06\x40\x40", "\x00\x06\x51\x40"
-	eth, zeros := string(ethernetOf(etherTypeIPv4, nil)), func(n int) string { return string(make([]byte, n)) }
+	eth, zeros := string(ethernetOf(dissect.EtherTypeIPv4, nil)), func(n int) string { return string(make([]byte, n)) }
 	tag := func(name string, etherType uint16, head string) wrapping {
 		return wrapping{name, etherType, func(ip []byte) []byte { return cat([]byte(head), ip) }}
 	}
 	overIP := func(name string, protocol byte, head string) wrapping {
-		return wrapping{name, etherTypeIPv4, func(ip []byte) []byte { return ipOf(t, protocol, cat([]byte(head), ip)) }}
+		return wrapping{name, dissect.EtherTypeIPv4, func(ip []byte) []byte { return ipOf(t, protocol, cat([]byte(head), ip)) }}
 	}
 	vxlan := func(name string, etherType uint16, dst string) wrapping {
 		return wrapping{name, etherType, func(ip []byte) []byte {
@@ -79,9 +80,9 @@ func wrappings(t testing.TB) []wrapping {
 		overIP("ERSPAN III", 47, erspan3+"\x80\x00"+eth),
 		overIP("ERSPAN III with subheader", 47, erspan3+"\x80\x01"+zeros(8)+eth),
 		overIP("ERSPAN III with IP", 47, erspan3+"\x08\x00"),
-		vxlan("VXLAN", etherTypeIPv4, "10.0.0.9:4789"),
-		vxlan("VXLAN of Linux", etherTypeIPv4, "10.0.0.9:8472"),
-		vxlan("VXLAN over IPv6", etherTypeIPv6, "[2001:db8::9]:4789"),
+		vxlan("VXLAN", dissect.EtherTypeIPv4, "10.0.0.9:4789"),
+		vxlan("VXLAN of Linux", dissect.EtherTypeIPv4, "10.0.0.9:8472"),
+		vxlan("VXLAN over IPv6", dissect.EtherTypeIPv6, "[2001:db8::9]:4789"),
 	}
 }
 
@@ -97,14 +98,14 @@ func TestEveryWrappingIsRemovedAndNoCutFrameVanishes(t *testing.T) {
 		if err != nil || len(got) == 0 {
 			t.Fatalf("%s: %v, %v", w.name, notes, err)
 		}
-		if p := got[0]; p.Fault != Whole || p.Src != sender || p.Dst != groupA || !bytes.Equal(p.Payload, payload) {
+		if p := got[0]; p.Fault != dissect.Whole || p.Src != sender || p.Dst != groupA || !bytes.Equal(p.Payload, payload) {
 			t.Errorf("%s: %+v", w.name, p)
 		}
 		reported := len(got)
 		for _, n := range notes {
 			reported += int(n.Frames)
 		}
-		if reported != len(rs) || slices.ContainsFunc(got[1:], func(p Packet) bool { return p.Fault == Whole }) {
+		if reported != len(rs) || slices.ContainsFunc(got[1:], func(p dissect.Packet) bool { return p.Fault == dissect.Whole }) {
 			t.Errorf("%s: %d of %d frames are reported, or a cut one is whole", w.name, reported, len(rs))
 		}
 	}
@@ -146,16 +147,16 @@ func TestWiresharkFindsTheDatagramInEveryWrapping(t *testing.T) {
 // splitIPv4 cuts an IPv4 packet into two fragments.
 func splitIPv4(t testing.TB, ip []byte, id uint16) [][]byte {
 	h := layers.IPv4{Version: 4, Id: id, Protocol: layers.IPProtocol(ip[9]), SrcIP: ip[12:16], DstIP: ip[16:20]}
-	first, second, half := h, h, (len(ip)-ipv4Size)/16*8
+	first, second, half := h, h, (len(ip)-dissect.IPv4Size)/16*8
 	first.Flags, second.FragOffset = layers.IPv4MoreFragments, uint16(half/8)
 	return [][]byte{
-		serialize(t, &first, gopacket.Payload(ip[ipv4Size:][:half])),
-		serialize(t, &second, gopacket.Payload(ip[ipv4Size+half:])),
+		serialize(t, &first, gopacket.Payload(ip[dissect.IPv4Size:][:half])),
+		serialize(t, &second, gopacket.Payload(ip[dissect.IPv4Size+half:])),
 	}
 }
 
 func TestNestedTunnelsAreReassembledAtEveryLevel(t *testing.T) {
-	tunnels := slices.DeleteFunc(wrappings(t), func(w wrapping) bool { return w.etherType != etherTypeIPv4 })
+	tunnels := slices.DeleteFunc(wrappings(t), func(w wrapping) bool { return w.etherType != dissect.EtherTypeIPv4 })
 	payload := mold("S", 1, strings.Repeat("message", 40))
 	rapid.Check(t, func(rt *rapid.T) {
 		packets, id := [][]byte{ipUDP(t, groupA, payload)}, uint16(0)
@@ -179,7 +180,7 @@ func TestNestedTunnelsAreReassembledAtEveryLevel(t *testing.T) {
 			rs = append(rs, record{stamp: noon, data: ethernet(t, ip)})
 		}
 		got, err := readAll(t, bytes.NewReader(pcapEth(rs...)))
-		if err != nil || len(got) != 1 || got[0].Fault != Whole || got[0].Dst != groupA || !bytes.Equal(got[0].Payload, payload) {
+		if err != nil || len(got) != 1 || got[0].Fault != dissect.Whole || got[0].Dst != groupA || !bytes.Equal(got[0].Payload, payload) {
 			rt.Fatalf("%+v, %v", got, err)
 		}
 	})
@@ -187,13 +188,13 @@ func TestNestedTunnelsAreReassembledAtEveryLevel(t *testing.T) {
 
 func TestChecksumOfVXLANProtectsADatagramWithoutOne(t *testing.T) {
 	inner := ipUDP(t, groupA, mold("S", 1, "one"))
-	clear(inner[ipv4Size+6:][:2])
+	clear(inner[dissect.IPv4Size+6:][:2])
 	for _, packets := range [][][]byte{{inner}, splitIPv4(t, inner, 1)} {
-		for _, want := range []Fault{Whole, BadUDPSum} {
+		for _, want := range []dissect.Fault{dissect.Whole, dissect.BadUDPSum} {
 			var rs []record
 			for i, ip := range packets {
-				outer := ipUDP(t, collector, cat([]byte{8, 0, 0, 0, 0, 0, 7, 0}, ethernetOf(etherTypeIPv4, ip)))
-				if i == 0 && want == BadUDPSum {
+				outer := ipUDP(t, collector, cat([]byte{8, 0, 0, 0, 0, 0, 7, 0}, ethernetOf(dissect.EtherTypeIPv4, ip)))
+				if i == 0 && want == dissect.BadUDPSum {
 					outer[len(outer)-1]++
 				}
 				rs = append(rs, record{stamp: noon, data: ethernet(t, outer)})
@@ -208,10 +209,10 @@ func TestChecksumOfVXLANProtectsADatagramWithoutOne(t *testing.T) {
 func TestIncompleteTunnelPacketIsAFaultOfTheStream(t *testing.T) {
 	ip := ipUDP(t, groupA, mold("S", 1, "one"))
 	for _, w := range wrappings(t) {
-		if w.etherType == etherTypeIPv4 {
+		if w.etherType == dissect.EtherTypeIPv4 {
 			half := splitIPv4(t, w.wrap(ip), 1)[0]
 			all, _ := readAll(t, bytes.NewReader(pcapEth(record{data: ethernet(t, ip)}, record{data: ethernet(t, half)})))
-			if faults, _ := judgeAll(all); faults[2] != Incomplete {
+			if faults, _ := judgeAll(all); faults[2] != dissect.Incomplete {
 				t.Errorf("%s: faults %v", w.name, faults)
 			}
 		}
@@ -225,22 +226,22 @@ func TestSkippedFramesAreCountedUnderTheirHeader(t *testing.T) {
 		data         []byte
 		kind, header string
 	}{
-		{linkEthernet, ethernetOf(0x0806, filler), NotUDP, "ARP (EtherType 0x0806)"},
-		{linkEthernet, ethernetOf(38, filler), NotUDP, "IEEE 802.2 LLC"},
-		{linkRaw, ipOf(t, 6, filler), NotUDP, "TCP (IP protocol 6)"},
-		{linkRaw, ipOf(t, 4, ipOf(t, 2, filler)), NotUDP, "IGMP (IP protocol 2)"},
-		{linkRaw, ipOf(t, 50, filler), NotDecoded, "IPsec ESP (IP protocol 50)"},
-		{linkRaw, ipOf(t, 47, cat([]byte{0, 1}, filler)), NotDecoded, "GRE (IP protocol 47)"},
-		{linkEthernet, ethernetOf(0x88e5, filler), NotDecoded, "MACsec (EtherType 0x88e5)"},
-		{linkEthernet, ethernetOf(0xd28b, filler), NotDecoded, "Arista (EtherType 0xd28b)"},
-		{linkEthernet, ethernetOf(0x88b5, filler), NotDecoded, "EtherType 0x88b5"},
-		{linkEthernet, ethernetOf(0x8847, cat([]byte{0, 0, 1, 0}, filler)), NotDecoded, "MPLS (EtherType 0x8847)"},
-		{linkEthernet, filler[:9], NotDecoded, shortHeader.field},
-		{105, filler, NotDecoded, "IEEE 802.11 (link type 105)"},
+		{dissect.LinkEthernet, ethernetOf(0x0806, filler), dissect.NotUDP, "ARP (EtherType 0x0806)"},
+		{dissect.LinkEthernet, ethernetOf(38, filler), dissect.NotUDP, "IEEE 802.2 LLC"},
+		{dissect.LinkRaw, ipOf(t, 6, filler), dissect.NotUDP, "TCP (IP protocol 6)"},
+		{dissect.LinkRaw, ipOf(t, 4, ipOf(t, 2, filler)), dissect.NotUDP, "IGMP (IP protocol 2)"},
+		{dissect.LinkRaw, ipOf(t, 50, filler), dissect.NotDecoded, "IPsec ESP (IP protocol 50)"},
+		{dissect.LinkRaw, ipOf(t, 47, cat([]byte{0, 1}, filler)), dissect.NotDecoded, "GRE (IP protocol 47)"},
+		{dissect.LinkEthernet, ethernetOf(0x88e5, filler), dissect.NotDecoded, "MACsec (EtherType 0x88e5)"},
+		{dissect.LinkEthernet, ethernetOf(0xd28b, filler), dissect.NotDecoded, "Arista (EtherType 0xd28b)"},
+		{dissect.LinkEthernet, ethernetOf(0x88b5, filler), dissect.NotDecoded, "EtherType 0x88b5"},
+		{dissect.LinkEthernet, ethernetOf(0x8847, cat([]byte{0, 0, 1, 0}, filler)), dissect.NotDecoded, "MPLS (EtherType 0x8847)"},
+		{dissect.LinkEthernet, filler[:9], dissect.NotDecoded, "an incomplete or invalid link or tunnel header"},
+		{105, filler, dissect.NotDecoded, "IEEE 802.11 (link type 105)"},
 	} {
 		block := enhanced(le, 0, 1, c.data)
 		got, notes, err := readWithNotes(bytes.NewReader(cat(section(le), iface(le, c.link), block, block)))
-		if want := []Note{{Kind: c.kind, Header: c.header, Frames: 2, FirstFrame: 1}}; err != nil || len(got) != 0 || !slices.Equal(notes, want) {
+		if want := []dissect.Note{{Kind: c.kind, Header: c.header, Frames: 2, FirstFrame: 1}}; err != nil || len(got) != 0 || !slices.Equal(notes, want) {
 			t.Errorf("%d datagrams, %v, %v; want %v", len(got), notes, err, want)
 		}
 	}
@@ -248,7 +249,7 @@ func TestSkippedFramesAreCountedUnderTheirHeader(t *testing.T) {
 	for i := range 100 {
 		rs = append(rs, record{stamp: noon, data: ethernetOf(uint16(0x7000+i), filler)})
 	}
-	if _, notes, _ := readWithNotes(bytes.NewReader(pcapEth(rs...))); len(notes) != maxNotes+1 || notes[maxNotes].Frames != 100-maxNotes {
+	if _, notes, _ := readWithNotes(bytes.NewReader(pcapEth(rs...))); len(notes) != dissect.MaxNotes+1 || notes[dissect.MaxNotes].Frames != 100-dissect.MaxNotes {
 		t.Errorf("100 different headers give %v", notes)
 	}
 }

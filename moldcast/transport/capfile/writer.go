@@ -15,6 +15,7 @@ import (
 	"github.com/google/gopacket/pcapgo"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
 )
 
@@ -25,17 +26,12 @@ var ErrTooLong = errors.New("payload longer than a UDP datagram")
 var ErrPcapTime = errors.New("time outside 1970..2106, which is all pcap can hold")
 
 const (
-	etherSize = 14
-	ipv4Size  = 20
-	ipv6Size  = 40
-	udpSize   = 8
-)
-
-const (
 	mtu         = 1500
 	minFrame    = 60
 	writeBuffer = 1 << 18
 )
+
+var be = binary.BigEndian
 
 // The sender of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
 // addresses. So these are the ones reserved for documentation (RFC 5737, RFC 3849).
@@ -86,7 +82,7 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 	}
 	limit := moldcast.MaxDatagram
 	if dst.Addr().Unmap().Is6() {
-		limit = 65535 - udpSize // In IPv6, the length does not include the IP header.
+		limit = 65535 - dissect.UDPSize // In IPv6, the length does not include the IP header.
 	}
 	if size > limit {
 		return fmt.Errorf("%w: %d bytes", ErrTooLong, size)
@@ -97,7 +93,7 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 	}
 	w.frame = append(w.frame[:0], make([]byte, pcapRecord)...) // room for the record header, which writeRecord fills
 	w.frame = w.enc.append(w.frame, dst, size, payload)
-	if len(w.frame) > pcapRecord+etherSize+mtu {
+	if len(w.frame) > pcapRecord+dissect.EtherSize+mtu {
 		return w.writeFragments(stamp)
 	}
 	return w.writeRecord(stamp, w.frame)
@@ -106,8 +102,8 @@ func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]by
 // writeFragments writes w.frame as IP fragments, because an interface refuses a
 // frame above its MTU.
 func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
-	const fragmentHeader = 44              // the type of IPv6's extension header, which has 8 bytes
-	const step = (mtu - ipv6Size - 8) &^ 7 // bytes of a fragment; they fit both IP versions, and are a multiple of 8
+	const fragmentHeader = 44                      // the type of IPv6's extension header, which has 8 bytes
+	const step = (mtu - dissect.IPv6Size - 8) &^ 7 // bytes of a fragment; they fit both IP versions, and are a multiple of 8
 	head, data := w.frame[:pcapRecord+w.enc.udp], w.frame[pcapRecord+w.enc.udp:]
 	w.lastID++
 	for offset := 0; offset < len(data); offset += step {
@@ -116,9 +112,9 @@ func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
 			more = 1
 		}
 		b := append(w.fragment[:0], head...)
-		if ip := b[pcapRecord+etherSize:]; len(ip) == ipv4Size {
+		if ip := b[pcapRecord+dissect.EtherSize:]; len(ip) == dissect.IPv4Size {
 			// IPv4: set the length, the identification, the flags with the offset, and the checksum.
-			be.PutUint16(ip[2:], uint16(ipv4Size+len(part)))
+			be.PutUint16(ip[2:], uint16(dissect.IPv4Size+len(part)))
 			be.PutUint16(ip[4:], uint16(w.lastID))
 			be.PutUint16(ip[6:], more<<13|uint16(offset/8))
 			clear(ip[10:12])
@@ -127,7 +123,7 @@ func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
 			// IPv6: set the length, and append the extension header.
 			be.PutUint16(ip[4:], uint16(8+len(part)))
 			ip[6] = fragmentHeader
-			b = be.AppendUint16(append(b, protoUDP, 0), uint16(offset)|more)
+			b = be.AppendUint16(append(b, dissect.ProtoUDP, 0), uint16(offset)|more)
 			b = be.AppendUint32(b, w.lastID)
 		}
 		w.fragment = pad(append(b, part...), pcapRecord)
@@ -194,18 +190,18 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	if a.Is4() {
 		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
 		// The IP header up to its addresses. 0x45 is version 4 with 5 words, and 0x60 below is version 6.
-		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
-		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[etherSize:], 0))
+		b = append(be.AppendUint16(b, dissect.EtherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, dissect.ProtoUDP, 0, 0)
+		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[dissect.EtherSize:], 0))
 	} else {
 		addrs = append(senderIPv6.AsSlice(), a.AsSlice()...)
-		b = append(be.AppendUint16(b, etherTypeIPv6), 0x60, 0, 0, 0, 0, 0, protoUDP, ttl)
+		b = append(be.AppendUint16(b, dissect.EtherTypeIPv6), 0x60, 0, 0, 0, 0, 0, dissect.ProtoUDP, ttl)
 		e.ipSum = 0
 	}
 	b = append(b, addrs...)
 	e.udp = len(b)
 	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port()) // The source port equals the destination port.
 	e.dst, e.head = dst, append(b, 0, 0, 0, 0)
-	e.pseudo = inetsum.Add(b[e.udp:], pseudo(addrs, 0))
+	e.pseudo = inetsum.Add(b[e.udp:], inetsum.Pseudo(addrs, 0))
 }
 
 // append appends to b a frame with one datagram for dst. The parts of payload have n bytes in total.
@@ -218,17 +214,17 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 	for _, p := range payload {
 		b = append(b, p...)
 	}
-	size := uint64(udpSize + n)
-	ip, udp := b[at+etherSize:], b[at+e.udp:]
+	size := uint64(dissect.UDPSize + n)
+	ip, udp := b[at+dissect.EtherSize:], b[at+e.udp:]
 	if isIPv4 := e.ipSum != 0; isIPv4 {
-		be.PutUint16(ip[2:], uint16(ipv4Size+size))
-		be.PutUint16(ip[10:], ^inetsum.Fold(e.ipSum+ipv4Size+size))
+		be.PutUint16(ip[2:], uint16(dissect.IPv4Size+size))
+		be.PutUint16(ip[10:], ^inetsum.Fold(e.ipSum+dissect.IPv4Size+size))
 	} else {
 		be.PutUint16(ip[4:], uint16(size))
 	}
 	be.PutUint16(udp[4:], uint16(size))
 	// The length is also in the pseudo header. A result of 0 would mean "no checksum" (RFC 768).
-	be.PutUint16(udp[6:], cmp.Or(^inetsum.Fold(inetsum.Add(udp[udpSize:], e.pseudo+2*size)), 0xffff))
+	be.PutUint16(udp[6:], cmp.Or(^inetsum.Fold(inetsum.Add(udp[dissect.UDPSize:], e.pseudo+2*size)), 0xffff))
 	return pad(b, at)
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 type sent struct {
@@ -74,7 +75,7 @@ func TestWrittenFileIsReadBackHereAndByGopacket(t *testing.T) {
 			}
 			for i, p := range got {
 				w := all[i]
-				if p.Stamp != w.stamp || p.Dst != w.dst || p.Fault != Whole || !bytes.Equal(p.Payload, w.payload) ||
+				if p.Stamp != w.stamp || p.Dst != w.dst || p.Fault != dissect.Whole || !bytes.Equal(p.Payload, w.payload) ||
 					!p.Src.Addr().IsGlobalUnicast() || p.Src.Port() != w.dst.Port() {
 					rt.Fatalf("%+v, want %+v", p, w)
 				}
@@ -151,7 +152,7 @@ func TestWrittenFramesOfAnySizeCanBeSentAndReceived(t *testing.T) {
 			t.Fatalf("%d datagrams of %d, %v", len(got), len(all), err)
 		}
 		for i, p := range got {
-			if p.Fault != Whole || p.sum != sumRight || !p.Src.Addr().IsGlobalUnicast() || !bytes.Equal(p.Payload, all[i].payload) {
+			if p.Fault != dissect.Whole || p.Sum != dissect.SumRight || !p.Src.Addr().IsGlobalUnicast() || !bytes.Equal(p.Payload, all[i].payload) {
 				t.Fatalf("%d bytes from %v to %v: %v", len(all[i].payload), p.Src, p.Dst, p.Fault)
 			}
 		}
@@ -253,7 +254,7 @@ func TestPayloadInPartsGivesTheSameFile(t *testing.T) {
 			t.Fatal(len(all), err)
 		}
 		for i, p := range all {
-			if p.Fault != Whole || p.Dst != []netip.AddrPort{groupA, groupB, group6}[i%3] || !bytes.Equal(p.Payload, whole[:i/3]) {
+			if p.Fault != dissect.Whole || p.Dst != []netip.AddrPort{groupA, groupB, group6}[i%3] || !bytes.Equal(p.Payload, whole[:i/3]) {
 				t.Fatalf("%d: %+v", i, p)
 			}
 		}
@@ -268,7 +269,7 @@ func BenchmarkWriter(b *testing.B) {
 				b.Fatal(err)
 			}
 			p := make([]byte, size)
-			b.SetBytes(int64(16 + etherSize + ipv4Size + udpSize + size))
+			b.SetBytes(int64(16 + dissect.EtherSize + dissect.IPv4Size + dissect.UDPSize + size))
 			b.ReportAllocs()
 			for b.Loop() {
 				if err := w.Write(noon, groupA, p); err != nil {

@@ -19,7 +19,7 @@
 // A [Hub] owns the pumps of a process. It adds and removes inboxes while the others receive.
 //
 // A tap is a ring without UDP sockets. It gets the frames of a promiscuous interface,
-// and package capfile finds the datagrams in them.
+// and package dissect finds the datagrams in them.
 //
 // With an [FDStore], the sockets and rings outlive the process. The next process
 // continues with the first datagram that this one has not read.

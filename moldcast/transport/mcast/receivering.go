@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // This file receives multicast from memory that is shared with the kernel, so that a datagram costs no system call. The
@@ -120,7 +120,7 @@ func destinationOf(a netip.AddrPort) destination {
 func newReceiveRing(c *ListenConfig) *receiveRing {
 	r := &receiveRing{groups: map[destination]*binding{}, size: c.RingSize, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1, hasNewGroups: true}
 	if c.Tap {
-		r.tap = &tap{decoder: capfile.NewDecoder(capfile.Options{Checksums: true, Timestamps: c.Timestamps})}
+		r.tap = &tap{decoder: dissect.NewDecoder(dissect.Options{Checksums: true, Timestamps: c.Timestamps})}
 	}
 	return r
 }

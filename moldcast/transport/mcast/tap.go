@@ -10,7 +10,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
 
 // A tap receives a feed from a switch's mirror port or an optical tap, without joining a group or sending anything. It is a
@@ -22,8 +22,8 @@ import (
 // A receiveRing is a packet socket (r.fd) that passes frames through shared memory. r.groups has the wanted addresses and
 // ports, and r.invalid counts the damaged packets.
 type tap struct {
-	decoder *capfile.Decoder
-	packet  capfile.Packet
+	decoder *dissect.Decoder
+	packet  dissect.Packet
 }
 
 // bindTap binds the ring of a tap to all frames of an interface. The kernel ends the promiscuous mode when the socket closes.
@@ -48,7 +48,7 @@ func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group
 	if !isWanted {
 		return nil, nil
 	}
-	if p.Fault != capfile.Whole {
+	if p.Fault != dissect.Whole {
 		r.invalid.Add(1)
 		return nil, nil
 	}
@@ -90,8 +90,8 @@ func tapFilter(groups []destination) []bpf.Instruction {
 	return slices.Concat(program, loadDestination(etherHeader), []bpf.Instruction{
 		// The destination of a VXLAN tunnel says nothing about the datagram within it.
 		bpf.TXA{},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.VXLANPort, SkipTrue: 1}, accept,
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.LinuxVXLANPort, SkipTrue: 1}, accept,
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: dissect.VXLANPort, SkipTrue: 1}, accept,
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: dissect.LinuxVXLANPort, SkipTrue: 1}, accept,
 		bpf.LoadScratch{Dst: bpf.RegA},
 	}, acceptOnly(groups))
 }

@@ -33,3 +33,10 @@ func Fold(sum uint64) uint16 {
 	sum = sum>>16 + sum&0xffff
 	return uint16(sum>>16 + sum&0xffff)
 }
+
+// Pseudo sums the pseudo header of a UDP datagram of n bytes (RFC 768, RFC 8200
+// section 8.1). addrs holds the source and the destination address.
+func Pseudo(addrs []byte, n int) uint64 {
+	const protoUDP = 17
+	return Add(addrs, protoUDP+uint64(n))
+}

@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import (
 	"cmp"
@@ -19,34 +19,44 @@ import (
 
 // Link types (www.tcpdump.org/linktypes.html).
 const (
-	linkNull     = 0
-	linkEthernet = 1
-	linkRawBSD   = 12
-	linkRawOpen  = 14
-	linkRaw      = 101
-	linkLoop     = 108
-	linkSLL      = 113
-	linkIPv4     = 228
-	linkIPv6     = 229
-	linkSLL2     = 276
+	LinkNull     = 0
+	LinkEthernet = 1
+	LinkRawBSD   = 12
+	LinkRawOpen  = 14
+	LinkRaw      = 101
+	LinkLoop     = 108
+	LinkSLL      = 113
+	LinkIPv4     = 228
+	LinkIPv6     = 229
+	LinkSLL2     = 276
 )
 
-func linkSupported(t uint32) bool {
+// LinkSupported reports whether a Decoder knows a link type.
+func LinkSupported(t uint32) bool {
 	switch t {
-	case linkNull, linkEthernet, linkRawBSD, linkRawOpen, linkRaw, linkLoop, linkSLL, linkIPv4, linkIPv6, linkSLL2:
+	case LinkNull, LinkEthernet, LinkRawBSD, LinkRawOpen, LinkRaw, LinkLoop, LinkSLL, LinkIPv4, LinkIPv6, LinkSLL2:
 		return true
 	}
 	return false
 }
 
-const supportedLinks = "Ethernet (1), raw IP (101, 228, 229), Linux cooked (113, 276), null (0) and loopback (108)"
+// SupportedLinks names the link types that a Decoder knows.
+const SupportedLinks = "Ethernet (1), raw IP (101, 228, 229), Linux cooked (113, 276), null (0) and loopback (108)"
 
 // IP protocol numbers.
 const (
-	protoIPv4 = 4
-	protoUDP  = 17
-	protoIPv6 = 41
-	protoGRE  = 47
+	ProtoIPv4 = 4
+	ProtoUDP  = 17
+	ProtoIPv6 = 41
+	ProtoGRE  = 47
+)
+
+// The sizes of the headers in bytes, without options.
+const (
+	EtherSize = 14
+	IPv4Size  = 20
+	IPv6Size  = 40
+	UDPSize   = 8
 )
 
 var be = binary.BigEndian
@@ -54,25 +64,25 @@ var be = binary.BigEndian
 // unwrap removes the link header of a frame, and returns the EtherType of the rest.
 func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 	switch {
-	case link == linkEthernet && len(b) >= etherSize:
-		return be.Uint16(b[12:]), b[etherSize:], true
-	case link == linkSLL && len(b) >= 16:
+	case link == LinkEthernet && len(b) >= EtherSize:
+		return be.Uint16(b[12:]), b[EtherSize:], true
+	case link == LinkSLL && len(b) >= 16:
 		return be.Uint16(b[14:]), b[16:], true
-	case link == linkSLL2 && len(b) >= 20:
+	case link == LinkSLL2 && len(b) >= 20:
 		return be.Uint16(b), b[20:], true
-	case link == linkIPv4:
-		return etherTypeIPv4, b, true
-	case link == linkIPv6:
-		return etherTypeIPv6, b, true
-	case (link == linkRaw || link == linkRawBSD || link == linkRawOpen) && len(b) > 0:
+	case link == LinkIPv4:
+		return EtherTypeIPv4, b, true
+	case link == LinkIPv6:
+		return EtherTypeIPv6, b, true
+	case (link == LinkRaw || link == LinkRawBSD || link == LinkRawOpen) && len(b) > 0:
 		return ipEtherType(b[0]), b, ipEtherType(b[0]) != 0
-	case (link == linkNull || link == linkLoop) && len(b) >= 4:
+	case (link == LinkNull || link == LinkLoop) && len(b) >= 4:
 		// The address family has the byte order of the capturing host. It is small, so the lower reading is right.
 		switch min(be.Uint32(b), binary.LittleEndian.Uint32(b)) {
 		case 2: // AF_INET
-			return etherTypeIPv4, b[4:], true
+			return EtherTypeIPv4, b[4:], true
 		case 10, 24, 28, 30: // AF_INET6 on Linux, NetBSD, FreeBSD and macOS
-			return etherTypeIPv6, b[4:], true
+			return EtherTypeIPv6, b[4:], true
 		}
 	}
 	return 0, nil, false
@@ -93,36 +103,36 @@ func NewDecoder(o Options) *Decoder {
 	return &Decoder{options: o, frag: defrag{byKey: map[fragKey]*partial{}}}
 }
 
-// decode sets p to the UDP datagram of a frame. Like the functions below, it
-// returns false for another protocol, and for a fragment that completes nothing.
-func (d *Decoder) decode(f *frame, p *Packet) bool {
-	d.frameNumber = f.num
+// Decode sets p to the UDP datagram of a frame. It returns false for another protocol, and for a fragment that
+// completes nothing. Before the next frame, the caller takes all that NextIncomplete has.
+func (d *Decoder) Decode(f *Frame, p *Packet) bool {
+	d.frameNumber = f.Number
 	d.frag.recycle()
-	d.times.frameIsCut = f.cut
+	d.times.frameIsCut = f.IsCut
 	*p = Packet{}
-	p.Stamp = f.stamp
-	p.Pos = f.pos
-	p.Frame = f.num
+	p.Stamp = f.Stamp
+	p.Pos = f.Pos
+	p.Frame = f.Number
 	p.File = d.options.File
 	p.NoPort = true // until a UDP header is found
-	switch etherType, b, ok := unwrap(f.link, f.data); {
-	case f.invalid:
+	switch etherType, b, ok := unwrap(f.Link, f.Data); {
+	case f.IsInvalid:
 		return p.fail(BadRecord)
 	case ok:
 		return d.network(p, etherType, b)
-	case linkSupported(f.link):
+	case LinkSupported(f.Link):
 		return d.skip(shortHeader)
 	}
-	return d.skip(header{linkField, f.link})
+	return d.skip(header{linkField, f.Link})
 }
 
 // network removes tags and labels until it finds an IP header.
 func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 	for {
 		switch {
-		case etherType == etherTypeIPv4:
+		case etherType == EtherTypeIPv4:
 			return d.ipv4(p, b)
-		case etherType == etherTypeIPv6:
+		case etherType == EtherTypeIPv6:
 			return d.ipv6(p, b)
 		case isVLAN(etherType) && len(b) >= 4:
 			etherType, b = be.Uint16(b[2:]), b[4:]
@@ -147,7 +157,7 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 
 // skip counts the current frame under h, and returns false.
 func (d *Decoder) skip(h header) bool {
-	if d.notes.byHeader != nil { // Only a Reader has notes.
+	if d.notes.byHeader != nil { // See KeepNotes.
 		d.notes.skipped(h, d.frameNumber)
 	}
 	return false
@@ -183,12 +193,12 @@ type ipPayload struct {
 
 // ipv4 reads the header of RFC 791.
 func (d *Decoder) ipv4(p *Packet, b []byte) bool {
-	if len(b) < ipv4Size {
+	if len(b) < IPv4Size {
 		return p.fail(Cut)
 	}
 	// Segmentation offload leaves the length 0.
 	head, size := int(b[0]&15)*4, cmp.Or(int(be.Uint16(b[2:])), min(len(b), 65535))
-	if b[0]>>4 != 4 || head < ipv4Size || head > size {
+	if b[0]>>4 != 4 || head < IPv4Size || head > size {
 		return p.fail(BadHeader)
 	}
 	p.Src = netip.AddrPortFrom(netip.AddrFrom4([4]byte(b[12:])), 0)
@@ -210,7 +220,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 // ipv6 reads the header and the extension headers of RFC 8200.
 func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	const hopByHop, routing, fragment, options, mobility = 0, 43, 44, 60, 135
-	if len(b) < ipv6Size {
+	if len(b) < IPv6Size {
 		return p.fail(Cut)
 	}
 	if b[0]>>4 != 6 {
@@ -218,9 +228,9 @@ func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	}
 	p.Src = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[8:])), 0)
 	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
-	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
+	next, size := b[6], IPv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-IPv6Size)
 	d.trailer(p, b[min(size, len(b)):])
-	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
+	ip := ipPayload{data: b[IPv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
 	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
 		h, length := ip.data, 8
 		switch {
@@ -246,24 +256,24 @@ func (ip *ipPayload) isFragment() bool { return ip.more || ip.offset > 0 }
 // transport decodes the content of an IP packet.
 func (d *Decoder) transport(p *Packet, ip *ipPayload) bool {
 	switch proto := ip.protocol; {
-	case proto != protoUDP && proto != protoGRE && proto != protoIPv4 && proto != protoIPv6:
+	case proto != ProtoUDP && proto != ProtoGRE && proto != ProtoIPv4 && proto != ProtoIPv6:
 		d.skip(header{protocolField, uint32(proto)})
 		return p.Fault != Whole // After a wrong IP checksum, the protocol itself may be the damaged field.
 	case ip.isFragment():
 		return d.fragment(p, ip)
-	case proto == protoUDP:
+	case proto == ProtoUDP:
 		return d.udp(p, ip)
-	case proto == protoGRE:
+	case proto == ProtoGRE:
 		return d.gre(p, ip.data)
-	case proto == protoIPv4:
-		return d.enterTunnel(p, etherTypeIPv4, ip.data)
+	case proto == ProtoIPv4:
+		return d.enterTunnel(p, EtherTypeIPv4, ip.data)
 	}
-	return d.enterTunnel(p, etherTypeIPv6, ip.data)
+	return d.enterTunnel(p, EtherTypeIPv6, ip.data)
 }
 
 // fragment adds a fragment, and reads the datagram if it is complete.
 func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
-	if ip.protocol == protoUDP && ip.offset == 0 && len(ip.data) >= 4 {
+	if ip.protocol == ProtoUDP && ip.offset == 0 && len(ip.data) >= 4 {
 		p.setPorts(ip.data)
 	}
 	switch {
@@ -284,18 +294,18 @@ func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 // udp reads the header of RFC 768.
 func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 	b := ip.data
-	if len(b) < udpSize {
+	if len(b) < UDPSize {
 		return p.fail(Cut)
 	}
 	p.setPorts(b)
 	n := int(be.Uint16(b[4:]))
-	if n < udpSize {
+	if n < UDPSize {
 		return p.fail(BadHeader)
 	}
-	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
+	p.Payload = slices.Clip(b[UDPSize:min(n, len(b))])
 	// A datagram without a checksum keeps the result of the VXLAN packet around it.
 	if d.options.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
-		p.sum = checkUDP(b[:n], ip.addrs)
+		p.Sum = checkUDP(b[:n], ip.addrs)
 	}
 	switch {
 	case isVXLAN(p.Dst.Port(), p.Payload):
@@ -304,7 +314,7 @@ func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 		return p.fail(Cut)
 	case n > len(b):
 		return p.fail(BadHeader)
-	case p.sum == sumWrong:
+	case p.Sum == SumWrong:
 		return p.fail(BadUDPSum)
 	}
 	return true

@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import "net/netip"
 
@@ -11,8 +11,8 @@ import "net/netip"
 
 // EtherTypes. GRE uses the same numbers.
 const (
-	etherTypeIPv4      = 0x0800
-	etherTypeIPv6      = 0x86dd
+	EtherTypeIPv4      = 0x0800
+	EtherTypeIPv6      = 0x86dd
 	etherTypeVLAN      = 0x8100
 	etherTypeEthernet  = 0x6558
 	etherTypeMPLS      = 0x8847
@@ -35,12 +35,12 @@ func isVLAN(t uint16) bool {
 }
 
 // ipEtherType returns the EtherType of an IP packet that begins with first, or 0.
-func ipEtherType(first byte) uint16 { return [16]uint16{4: etherTypeIPv4, 6: etherTypeIPv6}[first>>4] }
+func ipEtherType(first byte) uint16 { return [16]uint16{4: EtherTypeIPv4, 6: EtherTypeIPv6}[first>>4] }
 
 // leadsToIP reports whether b begins with the EtherType of IP or of a VLAN tag.
 func leadsToIP(b []byte) bool {
 	t := be.Uint16(b)
-	return t == etherTypeIPv4 || t == etherTypeIPv6 || isVLAN(t)
+	return t == EtherTypeIPv4 || t == EtherTypeIPv6 || isVLAN(t)
 }
 
 // shim measures a header between Ethernet and IP, of the given EtherType, at the start of b. It returns the EtherType of
@@ -120,7 +120,7 @@ func (d *Decoder) gre(p *Packet, b []byte) bool {
 	}
 	switch {
 	case flags&routingOrVersion != 0: // Source routing and later versions are not decoded.
-		return d.skip(header{protocolField, protoGRE})
+		return d.skip(header{protocolField, ProtoGRE})
 	case len(b) < size:
 		return d.skip(shortHeader)
 	case etherType == etherTypeERSPAN && flags&sequence == 0: // Type I has no header of its own.

@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import (
 	"bytes"
@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// maxPartial bounds the incomplete datagrams, each of up to 64 KiB. A further
+	// MaxPartial bounds the incomplete datagrams, each of up to 64 KiB. A further
 	// one replaces the oldest.
-	maxPartial = 128
+	MaxPartial = 128
 
-	// partialAge is the longest time between the fragments of a datagram. After it,
+	// PartialAge is the longest time between the fragments of a datagram. After it,
 	// the identification may have been reused (RFC 791 allows 15 s, RFC 8200 60 s).
-	partialAge = 30 * time.Second
+	PartialAge = 30 * time.Second
 )
 
 // A fragKey identifies the datagram to which an IP fragment belongs.
@@ -42,7 +42,7 @@ type span struct{ from, to int }
 type defrag struct {
 	byKey      map[fragKey]*partial
 	order      []*partial // oldest first
-	incomplete []Packet   // datagrams that were abandoned, and that the Reader has yet to report
+	incomplete []Packet   // datagrams that were abandoned, and that NextIncomplete has yet to return
 
 	// The buffers of removed datagrams are used again, but not before the next frame.
 	// Until then, they may hold a payload, or a tunnel with a further fragment.
@@ -71,12 +71,12 @@ func (d *defrag) newPartial(p *Packet, k fragKey) *partial {
 func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id, ip.protocol}
 	x := d.byKey[k]
-	if x != nil && time.Duration(p.Stamp-x.packet.Stamp).Abs() > partialAge {
+	if x != nil && time.Duration(p.Stamp-x.packet.Stamp).Abs() > PartialAge {
 		d.drop(x)
 		x = nil
 	}
 	if x == nil {
-		if len(d.order) == maxPartial {
+		if len(d.order) == MaxPartial {
 			d.drop(d.order[0])
 		}
 		x = d.newPartial(p, k)
@@ -86,15 +86,15 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	if !p.NoPort { // Only the fragment at offset 0 has the UDP header with the ports.
 		x.packet.copyAddresses(p)
 	}
-	// In a tunnel, each fragment has an outer checksum. One wrong checksum prevails, because sumWrong is the highest state.
-	x.packet.sum = max(x.packet.sum, p.sum)
+	// In a tunnel, each fragment has an outer checksum. One wrong checksum prevails, because SumWrong is the highest state.
+	x.packet.Sum = max(x.packet.Sum, p.Sum)
 	x.put(ip.offset, ip.more, ip.data)
 	if lacksLast := x.total < 0; lacksLast || x.size < x.total {
 		return nil, false
 	}
 	d.remove(x)
 	p.copyAddresses(&x.packet)
-	p.sum = x.packet.sum
+	p.Sum = x.packet.Sum
 	if x.hasConflict || len(x.buf) > x.total { // A fragment beyond the last one is a conflict, too.
 		p.Fault = Disagree
 	}
@@ -130,9 +130,25 @@ func (d *defrag) remove(x *partial) {
 // drop reports x as incomplete.
 func (d *defrag) drop(x *partial) {
 	x.packet.Fault = Incomplete
-	if x.key.protocol != protoUDP || isVXLANPort(x.packet.Dst.Port()) {
+	if x.key.protocol != ProtoUDP || isVXLANPort(x.packet.Dst.Port()) {
 		x.packet.forgetAddresses() // A tunnel may carry any stream.
 	}
 	d.incomplete = append(d.incomplete, x.packet)
 	d.remove(x)
+}
+
+// Partial returns the number of datagrams that wait for fragments.
+func (d *Decoder) Partial() int { return len(d.frag.order) }
+
+// AbandonOldest stops waiting for the fragments of the oldest datagram. Partial must be positive.
+func (d *Decoder) AbandonOldest() { d.frag.drop(d.frag.order[0]) }
+
+// NextIncomplete sets p to the next datagram that was abandoned because it lacks fragments. It returns false if there is none.
+func (d *Decoder) NextIncomplete(p *Packet) bool {
+	if len(d.frag.incomplete) == 0 {
+		return false
+	}
+	*p = d.frag.incomplete[0]
+	d.frag.incomplete = d.frag.incomplete[1:]
+	return true
 }

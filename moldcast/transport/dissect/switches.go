@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import (
 	"cmp"
@@ -113,34 +113,4 @@ func stampOf(seconds int64, nanoseconds uint32) moldcast.Stamp {
 		return 0
 	}
 	return moldcast.Stamp(seconds*1e9 + int64(nanoseconds))
-}
-
-// setTimes sets the final times of p by the rule of moldcast.Timestamps. The time of the record in the file takes the place
-// of the host's time.
-func (r *Reader) setTimes(p *Packet) {
-	rule := moldcast.Timestamps{Source: r.options.Timestamps, Offset: r.options.Offset}
-	p.Recorded = p.Stamp
-	if !r.options.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
-		p.Arrival = p.Recorded.Shift(moldcast.Stamp(r.options.Offset))
-		p.Stamp = p.Arrival
-		p.IsExact = true
-		return
-	}
-	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
-	switchTime := p.Exact + moldcast.Stamp(r.options.Offset)
-	switch skew := time.Duration(switchTime - p.Recorded); {
-	case p.Exact == 0:
-		r.notes.corrected(SwitchTimeMissing, p.Frame)
-	case !p.Recorded.IsSet(): // The record has no usable time, so the switch's time cannot be checked and is taken.
-		at = switchTime
-		arrival = switchTime
-		isExact = true
-	case skew.Abs() >= moldcast.NotableSkew:
-		note := r.notes.corrected(SwitchTimeSkewed, p.Frame)
-		note.Group = p.Dst
-		note.Skew = skew
-	}
-	p.Stamp = at
-	p.Arrival = arrival
-	p.IsExact = isExact
 }

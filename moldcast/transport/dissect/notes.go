@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Reader skips the frames that hold no UDP, and corrects odd times. This file counts those frames by their reason, so that
-// an import can tell the user in a few lines what it has left out or changed. The record is the entry of a frame in the
+// A Decoder skips the frames that hold no UDP, and the reader of a file corrects odd times. This file counts those frames by their
+// reason, so that an import can tell the user in a few lines what it has left out or changed. The record is the entry of a frame in the
 // capture file, and has the time of the capturing host. A switch may have written its own time into the frame.
 
 // The kinds of a Note.
@@ -89,12 +89,12 @@ var wrappers = map[header]string{
 	{etherField, 0x8864}: "PPPoE", {etherField, 0x88e5}: "MACsec", {etherField, 0x8903}: "Cisco FabricPath",
 	{etherField, 0x22f3}: "TRILL", {etherField, 0x894f}: "NSH", {etherField, etherTypeArista}: "Arista",
 	{etherField, etherTypeMPLS}: "MPLS", {etherField, etherTypeERSPAN3}: "ERSPAN III",
-	{protocolField, protoGRE}: "GRE", {protocolField, 50}: "IPsec ESP", {protocolField, 51}: "IPsec AH",
+	{protocolField, ProtoGRE}: "GRE", {protocolField, 50}: "IPsec ESP", {protocolField, 51}: "IPsec AH",
 	{protocolField, 115}: "L2TP", {linkField, 105}: "IEEE 802.11", {linkField, 197}: "Endace ERF",
 }
 
-// maxNotes bounds the notes of a file. Further headers share one note.
-const maxNotes = 32
+// MaxNotes bounds the notes of a file. Further headers share one note.
+const MaxNotes = 32
 
 // notes collects the notes of a file in order of appearance.
 type notes struct {
@@ -102,8 +102,12 @@ type notes struct {
 	byHeader map[header]*Note // For a corrected time, the key has the kind of the note as its field.
 }
 
-// corrected counts a frame whose time was changed or is missing.
-func (n *notes) corrected(kind string, frame int64) *Note {
+// KeepNotes makes d count the frames that it skips. That allocates memory, so it is not for a live interface.
+func (d *Decoder) KeepNotes() { d.notes.byHeader = map[header]*Note{} }
+
+// NoteTime counts a frame whose time the caller has changed, or that has none. It needs KeepNotes.
+func (d *Decoder) NoteTime(kind string, frame int64) *Note {
+	n := &d.notes
 	key := header{field: kind}
 	if n.byHeader[key] == nil {
 		n.add(key, Note{Kind: kind, FirstFrame: frame})
@@ -115,7 +119,7 @@ func (n *notes) corrected(kind string, frame int64) *Note {
 
 // skipped counts a frame that was not decoded beyond h.
 func (n *notes) skipped(h header, frame int64) {
-	if n.byHeader[h] == nil && len(n.list) >= maxNotes {
+	if n.byHeader[h] == nil && len(n.list) >= MaxNotes {
 		h = otherHeader
 	}
 	if n.byHeader[h] == nil {
@@ -145,9 +149,9 @@ func (h header) String() string {
 }
 
 // Notes lists what was corrected or skipped so far, in order of appearance.
-func (r *Reader) Notes() []Note {
-	list := make([]Note, len(r.notes.list))
-	for i, n := range r.notes.list {
+func (d *Decoder) Notes() []Note {
+	list := make([]Note, len(d.notes.list))
+	for i, n := range d.notes.list {
 		list[i] = *n
 	}
 	return list

@@ -1,4 +1,4 @@
-package capfile
+package dissect
 
 import "github.com/moldtape/moldtape/moldcast"
 
@@ -10,8 +10,8 @@ import "github.com/moldtape/moldtape/moldcast"
 // A datagram whose fragments never arrive is not reported. Memory is allocated only until the buffers for fragments have
 // grown, and they are bounded.
 func (d *Decoder) DecodeEthernet(data []byte, at moldcast.Stamp, verified bool, p *Packet) bool {
-	// Only a Reader reports the datagrams that lack fragments.
+	// Nobody calls NextIncomplete for a live interface.
 	d.frag.incomplete = d.frag.incomplete[:0]
 	d.verified = verified
-	return d.decode(&frame{data: data, stamp: at, link: linkEthernet}, p)
+	return d.Decode(&Frame{Data: data, Stamp: at, Link: LinkEthernet}, p)
 }
