@@ -2,6 +2,7 @@ package books_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"os"
@@ -51,13 +52,18 @@ func storeIn(t *testing.T, a *store.Archive, channel string, f moldcast.Feed, pa
 	w.SetFeed(f)
 	for i, p := range packets {
 		if p != nil {
-			at := moldcast.StampOf(mdptest.Sent(p))
-			_, err := w.Append(moldcast.Piece{First: moldcast.Seq(i + 1), Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, p), 1), Time: at, Arrival: at})
-			check(t, err)
+			appendPacket(t, w, i, p)
 		}
 	}
 	check(t, a.Flush(t.Context()))
 	return w.View()
+}
+
+// appendPacket stores the packet with an index, which counts from 0.
+func appendPacket(t *testing.T, w *store.Recording, index int, p []byte) {
+	at := moldcast.StampOf(mdptest.Sent(p))
+	_, err := w.Append(moldcast.Piece{First: moldcast.Seq(index + 1), Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, p), 1), Time: at, Arrival: at})
+	check(t, err)
 }
 
 func storeCME(t *testing.T, venue *mdptest.Venue) *store.View {
@@ -289,7 +295,7 @@ func TestTheNearestDefinitionsOfTheFirstAndTheLastDayHold(t *testing.T) {
 	cmeLook(t, rec, "ZTH7", venue.Now)
 }
 
-func TestAHoleLeavesNoOldLevelInTheLoopAndNoOldHalt(t *testing.T) {
+func TestAHoleLeavesNoOldHalt(t *testing.T) {
 	venue := cmeWeek(1)
 	venue.Step = time.Second
 	venue.SetStatus("ES", 21)
@@ -301,7 +307,7 @@ func TestAHoleLeavesNoOldLevelInTheLoopAndNoOldHalt(t *testing.T) {
 	image, err := books.NewImages(cmeOpener(t, mdptest.Schema, 0), slog.New(slog.DiscardHandler)).At(t.Context(), v, moldcast.Seq(lost+1))
 	check(t, err)
 	for _, s := range image.Instruments {
-		if s.IsWhole || s.Status != 0 || len(slices.Concat(s.Lists[:]...)) > 0 {
+		if s.IsWhole || s.Status != 0 {
 			t.Errorf("just after the hole: %+v", s)
 		}
 	}
@@ -364,6 +370,26 @@ func TestTheLoopAndTheLaterPacketsGiveTheSameBooksAsAllPackets(t *testing.T) {
 	got := checkLoops(t, cmeOpener(t, mdptest.Schema, 0), storeCME(t, cmeWeek(1)), 100)
 	if fmt.Sprint(got) != "map[[52 13]:4 [53 13]:4 [54 13]:4]" {
 		t.Errorf("the loops have the templates %v", got)
+	}
+}
+
+// The opening of a group is one event, with many packets in a row that have only statuses.
+func TestTheLoopWaitsForTheEndOfALongEvent(t *testing.T) {
+	venue := cmeWeek(1)
+	before := len(venue.Packets)
+	venue.Step = time.Second
+	venue.Run(1)
+	venue.Packets = venue.Packets[:before+1]
+	first := venue.Packets[before]
+	venue.Packets[before] = first[:12+binary.LittleEndian.Uint16(first[12:])] // Only the first message of the event remains.
+	for range 300 {
+		venue.SetStatus("ES", 17)
+	}
+	v := storeCME(t, venue)
+	image, err := books.NewImages(cmeOpener(t, mdptest.Schema, 0), slog.New(slog.DiscardHandler)).At(t.Context(), v, v.Extent().Next)
+	check(t, err)
+	if image.Next != moldcast.Seq(before+1) {
+		t.Errorf("the loop ends before packet %d, but the event has begun in %d", image.Next, before+1)
 	}
 }
 

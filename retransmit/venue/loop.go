@@ -120,7 +120,7 @@ func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
 	}
 	l.Rounds.partial.Do(func() {
 		l.partial = partial
-		l.Log.Warn("the snapshot loop leaves out the levels that the recording has not shown",
+		l.Log.Warn("the snapshot loop has books that may be outdated or lack levels, because the recording lacks messages",
 			"recording", v.Ref().String(), "books", len(all), "with_unknown_levels", partial)
 	})
 }

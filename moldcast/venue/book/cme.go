@@ -76,8 +76,10 @@ func (d *Decoder) DecodeMore(m *Message) {
 	m.op = opLastPart
 	if p.parser.HasMore() {
 		m.op = opPart
-	} else if part.Time != 0 && !p.isInEvent {
-		d.hasHistory = true // The packet has a time and ends its event, so decoding needs no earlier packet any more.
+	} else if endsEvent := !part.LeavesEventOpen(true); endsEvent && part.Time != 0 {
+		// Decoding needs no earlier packet any more. p.isInEvent cannot show that, because an opening has long runs of statuses
+		// within its event, and those begin none.
+		d.hasHistory = true
 	}
 }
 

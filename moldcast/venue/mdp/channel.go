@@ -74,6 +74,9 @@ type state struct {
 	Losses int    // calls of Lose since the last reset; each instrument notes the count at its last entry
 	Loss   string // describes the last one
 
+	HasBegun   bool // A message was applied.
+	JoinedLate bool // Messages were lost before the first one, and no reset has followed.
+
 	Products map[Product]Status // the trading statuses that were stated for whole groups of instruments
 	Statuses uint64             // counts the statuses, to give each its Order
 	// LostStatus is the unknown status since the last loss. It overrides all earlier ones, because RptSeq does not show the
@@ -93,6 +96,7 @@ func NewChannel(define func(id int32) Definition, l Listener) *Channel {
 func (c *Channel) Lose(reason string) {
 	c.Losses++
 	c.Loss = reason
+	c.JoinedLate = c.JoinedLate || !c.HasBegun
 	c.Statuses++
 	c.LostStatus = Status{Order: c.Statuses}
 	clear(c.Products)
@@ -103,6 +107,7 @@ func (c *Channel) Apply(m *Message) error {
 	if len(c.Instruments) >= MaxInstruments || len(c.Products) >= MaxInstruments {
 		return errFull
 	}
+	c.HasBegun = true
 	c.Time = max(c.Time, m.Time)
 	switch m.kind {
 	case unknown:
@@ -148,14 +153,16 @@ func (c *Channel) markChanged(i *Instrument) {
 
 // misfit handles a message that contradicts the known levels, which can then no longer be trusted.
 func (c *Channel) misfit(i *Instrument, m *Message) {
-	i.markUnknown(fmt.Sprintf("message %d does not fit the book; its depth may not be %d", m.Seq, i.Depth))
+	i.distrust(fmt.Sprintf("message %d does not fit the book; its depth may not be %d", m.Seq, i.Depth))
 	c.listener.Misfit(i)
 }
 
 // reset empties all books. The venue then sends them again, from RptSeq 1.
 func (c *Channel) reset() {
 	c.Losses = 0
+	c.JoinedLate = false
 	for _, i := range c.Instruments {
+		i.BeforeGap = nil
 		i.RptSeq = 0
 		i.Losses = 0
 		i.empty()
@@ -203,7 +210,7 @@ func (c *Channel) applyDefinition(m *Message) {
 	i.Definition = d
 	i.HasOwnDefinition = true
 	if i.Depth != former.Depth || i.ImpliedDepth != former.ImpliedDepth {
-		i.markUnknown(fmt.Sprintf("message %d has changed the depth", m.Seq))
+		i.distrust(fmt.Sprintf("message %d has changed the depth", m.Seq))
 	}
 	c.name(i)
 	if i.Name != former.Name {
@@ -239,6 +246,14 @@ func (c *Channel) applyEntry(m *Message, entry []byte) {
 func (c *Channel) checkRptSeq(i *Instrument, m *Message, rptSeq uint32) {
 	followsLoss := i.Losses != c.Losses
 	skips := rptSeq != i.RptSeq+1
+	// The entries before the first one were sent before the recording began, unless only a hole can explain them.
+	precedeRecording := i.RptSeq == 0 && (c.JoinedLate || !followsLoss)
+	if skips && !precedeRecording {
+		c.keepBeforeGap(i, rptSeq)
+	}
+	if precedeRecording && i.FirstRptSeq == 0 {
+		i.FirstRptSeq = rptSeq
+	}
 	i.RptSeq = rptSeq - 1 // If this is the instrument's very first entry, markUnknown leaves its book known and empty.
 	switch {
 	case skips && followsLoss:
@@ -250,9 +265,19 @@ func (c *Channel) checkRptSeq(i *Instrument, m *Message, rptSeq uint32) {
 		c.markChanged(i)
 	}
 	i.RptSeq = rptSeq
-	i.FirstRptSeq = cmp.Or(i.FirstRptSeq, rptSeq)
+	i.FirstRptSeq = cmp.Or(i.FirstRptSeq, 1)
 	i.Losses = c.Losses
 	i.Time = c.Time
+}
+
+// keepBeforeGap saves the book of an instrument whose entries continue with rptSeq after a gap.
+func (c *Channel) keepBeforeGap(i *Instrument, rptSeq uint32) {
+	switch {
+	case rptSeq <= i.RptSeq: // A reset was lost, so the earlier numbers now stand for other books.
+		i.BeforeGap = new(State)
+	case c.unknownLevels(i) == "":
+		i.BeforeGap = new(i.State.clone())
+	}
 }
 
 func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
@@ -280,37 +305,25 @@ func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
 	}
 }
 
-// Fault returns why the levels of an instrument may differ from the venue's, or "". The Lists of an instrument are its sides:
-// first those of real orders, and from firstImplied on the implied ones.
+// Fault returns why the levels of an instrument may differ from the venue's, or "".
 func (c *Channel) Fault(i *Instrument) string {
+	if i.Losses != c.Losses {
+		return c.Loss
+	}
+	return c.unknownLevels(i)
+}
+
+// unknownLevels returns which levels of an instrument are unknown at its last entry and why, or "".
+func (c *Channel) unknownLevels(i *Instrument) string {
 	// Most instruments never get implied levels, so those would stay unknown for ever.
 	usesImplied := i.HasImplied || i.MayBeImplied && c.HasImplied
 	switch {
-	case i.Losses != c.Losses:
-		return c.Loss
 	case slices.ContainsFunc(i.Lists[:firstImplied], List.hasUnknown):
 		return "some levels are unknown, because " + i.Cause
 	case usesImplied && slices.ContainsFunc(i.Lists[firstImplied:], List.hasUnknown):
 		return "only implied levels are unknown, because " + i.Cause
 	}
 	return ""
-}
-
-// Snapshots copies all instruments, in the order in which they have appeared.
-func (c *Channel) Snapshots() []Snapshot {
-	all := make([]Snapshot, len(c.Instruments))
-	for n, i := range c.Instruments {
-		all[n] = Snapshot{
-			Definition: i.Definition, RptSeq: i.RptSeq, Time: i.Time, Status: c.statusOf(i), IsWhole: c.Fault(i) == "", firstRptSeq: i.FirstRptSeq,
-		}
-		if i.Losses != c.Losses { // Each level may have changed since.
-			continue
-		}
-		for side, list := range i.Lists {
-			all[n].Lists[side] = slices.Clone(list)
-		}
-	}
-	return all
 }
 
 type saved struct {

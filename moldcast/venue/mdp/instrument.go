@@ -96,21 +96,35 @@ func (l List) hasUnknown() bool {
 	return slices.ContainsFunc(l, func(level Level) bool { return level.IsUnknown })
 }
 
+// A State is a book after one of its entries. The zero State is the empty book before the first entry.
+type State struct {
+	Lists  [len(Sides)]List
+	RptSeq uint32         // the venue's counter of the instrument's entries
+	Time   moldcast.Stamp // of the event of that entry
+}
+
+func (s State) clone() State {
+	for side, list := range s.Lists {
+		s.Lists[side] = slices.Clone(list)
+	}
+	return s
+}
+
 // An Instrument is the state of one book. Implied levels are those that CME derives from orders in related instruments.
-// RptSeq is the venue's counter of the instrument's updates. Only its Channel changes an Instrument.
+// Only its Channel changes an Instrument.
 type Instrument struct {
 	Definition
 	HasOwnDefinition bool   // The definition came in the channel's own updates, and was not supplied from elsewhere.
 	Name             string // is unique in the channel: the symbol, or else the id
 
-	Lists      [len(Sides)]List
+	State             // after its last entry
+	BeforeGap  *State // the last whole book before levels became unknown; nil after a late join
 	HasImplied bool   // It has had an entry for an implied level.
 	Cause      string // why some levels are unknown
 
-	RptSeq, FirstRptSeq uint32         // of its last and its first entry; 0 before that
-	Time                moldcast.Stamp // of the last event with an entry
-	Losses              int            // the channel's Losses at its last entry; if there are more now, the lists are in doubt
-	Status              Status
+	FirstRptSeq uint32 // of its first entry since the recording began, even if that was lost; 0 until an entry is applied
+	Losses      int    // the channel's Losses at its last entry; if there are more now, the lists are in doubt
+	Status      Status
 
 	IsPending bool // It has changed in the current event.
 }
@@ -131,6 +145,12 @@ func (i *Instrument) markUnknown(cause string) {
 	i.Cause = cause
 }
 
+// distrust is markUnknown for a cause that may have spoiled the earlier books too, such as a wrong depth.
+func (i *Instrument) distrust(cause string) {
+	i.markUnknown(cause)
+	i.BeforeGap = new(State)
+}
+
 func (i *Instrument) isSorted() bool {
 	for side, sign := range [...]int64{1, -1, 1, -1} {
 		if !i.Lists[side].isSorted(sign) {
@@ -138,38 +158,4 @@ func (i *Instrument) isSorted() bool {
 		}
 	}
 	return true
-}
-
-// A Snapshot is the state of an instrument between two events. Nobody changes it.
-type Snapshot struct {
-	Definition
-	Lists   [len(Sides)]List
-	RptSeq  uint32
-	Time    moldcast.Stamp // of its last event, or 0
-	Status  uint8          // CME's SecurityTradingStatus, or 0 if it is unknown
-	IsWhole bool           // All its levels are known.
-
-	firstRptSeq uint32 // of its first entry in the recording; 0 if it has had none yet
-}
-
-// WithLater completes the snapshots of a channel from ones that were taken later in the same recording. A snapshot must
-// state each instrument's last RptSeq, but after a late join that is unknown until the instrument's first entry. The later
-// snapshots have seen that entry, so the number before it is used. WithLater modifies the slice now.
-func WithLater(now, later []Snapshot) []Snapshot {
-	indexOf := map[int32]int{}
-	for n, s := range now {
-		indexOf[s.ID] = n
-	}
-	for _, s := range later {
-		n, exists := indexOf[s.ID]
-		if !exists {
-			n = len(now)
-			// If its first entry is number 1, its book is known to be empty until then.
-			now = append(now, Snapshot{Definition: s.Definition, IsWhole: s.firstRptSeq == 1})
-		}
-		if now[n].firstRptSeq == 0 {
-			now[n].RptSeq = max(s.firstRptSeq, 1) - 1
-		}
-	}
-	return now
 }

@@ -13,11 +13,13 @@ import (
 // A Book has four sides: direct bids and offers, which are orders in the instrument itself, and implied ones, which CME derives
 // from orders in related instruments. An empty or unknown level is zero.
 //
-// After a snapshot, an unknown instrument or a gap in RptSeq (the counter of an instrument's updates) sets Err.
+// After a snapshot, an unknown instrument or a gap in RptSeq (the counter of an instrument's updates) sets Err. The
+// instrument is then stale until a snapshot replaces its book.
 type Handler struct {
 	Books     map[int32]*Book
 	RptSeqs   map[int32]uint32
 	Symbols   map[int32]string
+	Stale     map[int32]bool
 	Templates map[[2]uint16]int // counts the messages by template and version
 	Last      uint32            // the last packet that the snapshot includes
 	Total     int               // the number of instruments in one round of the snapshots, which repeat in a loop
@@ -31,6 +33,7 @@ type Handler struct {
 func NewHandler(packets ...[]byte) *Handler {
 	h := &Handler{
 		Books: map[int32]*Book{}, RptSeqs: map[int32]uint32{}, Symbols: map[int32]string{}, Templates: map[[2]uint16]int{}, depths: map[int32]int{},
+		Stale: map[int32]bool{},
 	}
 	h.Read(packets...)
 	return h
@@ -44,6 +47,19 @@ func (h *Handler) Read(packets ...[]byte) {
 			template := le.Uint16(m[4:])
 			h.Templates[[2]uint16{template, le.Uint16(m[8:])}]++
 			h.read(template, m[10:], m[10+le.Uint16(m[2:]):le.Uint16(m)])
+		}
+	}
+}
+
+// Recover reads a round of snapshots, but takes only those that have the last RptSeq of a stale instrument.
+func (h *Handler) Recover(round ...[]byte) {
+	offered := NewHandler()
+	offered.depths = h.depths
+	offered.Read(round...)
+	for id := range h.Stale {
+		if offered.RptSeqs[id] == h.RptSeqs[id] {
+			h.Books[id] = offered.Books[id]
+			delete(h.Stale, id)
 		}
 	}
 }
@@ -62,6 +78,7 @@ func cutGroup(b []byte) (entries [][]byte, rest []byte) {
 func (h *Handler) read(template uint16, block, groups []byte) {
 	switch template {
 	case 4: // a reset of the channel
+		clear(h.Stale)
 		for id := range h.Books {
 			h.open(id, 0)
 		}
@@ -120,6 +137,7 @@ func (h *Handler) update(template uint16, e []byte) {
 	if h.Books[id] == nil || rptSeq != h.RptSeqs[id]+1 {
 		if h.Total > 0 { // A snapshot was read.
 			h.Err = fmt.Errorf("the instrument %d has the RptSeq %d after %d", id, rptSeq, h.RptSeqs[id])
+			h.Stale[id] = true
 		}
 		h.open(id, 0)
 	}
