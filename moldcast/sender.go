@@ -107,6 +107,9 @@ func (s *Sender) Kept() Range {
 	return Range{First: max(s.cfg.First, s.ring.floor, s.ring.lowest()), Next: s.sent}
 }
 
+// Expired returns the range of sent messages that have left the ring.
+func (s *Sender) Expired() Range { return Range{First: s.cfg.First, Next: s.Kept().First} }
+
 // Message returns the bytes of a message, or false if it is not in Kept. They are
 // valid until the next call of Next.
 func (s *Sender) Message(q Seq) (data []byte, kept bool) {

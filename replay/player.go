@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
@@ -50,6 +51,7 @@ type Player struct {
 	index       atomic.Pointer[windowIndex]         // finds the window for a request
 	recency     atomic.Uint64                       // the highest RetransmitWindow.recency so far
 	retired     Losses                              // of the loops whose windows were discarded; the conductor owns it
+	late        *late.Reporter
 
 	commands chan func(*conductor) // The conductor runs these between two sends.
 	wake     chan struct{}         // interrupts a wait of the conductor
@@ -73,6 +75,7 @@ func New(c Config) (*Player, error) {
 		}
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
+	p.late = late.NewReporter(c.Log, LateHelp)
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newWindows(1)
 	p.first, p.last = timesOf(c.Streams)

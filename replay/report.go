@@ -28,13 +28,14 @@ type Report struct {
 	MessageRate float64  `json:"messages_per_second"` // over Elapsed; 0 if that is 0
 	Busiest     []Window `json:"busiest_windows"`     // of 1, 10, 100 and 1000 ms
 
-	Holes          uint64 `json:"holes"`           // missing ranges that were not filled
-	Damaged        uint64 `json:"damaged"`         // the skipped holes whose cause is damage in the archive
-	RequestsServed uint64 `json:"requests_served"` // set by the caller
-	Heartbeats     uint64 `json:"heartbeats"`      // recorded or generated
-	SendErrors     uint64 `json:"send_errors"`     // failed calls of Send
-	TX             string `json:"tx"`              // udp, packet or both; see Network.TX
-	Starved        uint64 `json:"starved"`         // how often the sender had to wait for the disk
+	Holes           uint64 `json:"holes"`             // missing ranges that were not filled
+	Damaged         uint64 `json:"damaged"`           // the skipped holes whose cause is damage in the archive
+	RequestsServed  uint64 `json:"requests_served"`   // set by the caller
+	RequestsTooLate uint64 `json:"requests_too_late"` // whose first message had left the request window; set by the caller
+	Heartbeats      uint64 `json:"heartbeats"`        // recorded or generated
+	SendErrors      uint64 `json:"send_errors"`       // failed calls of Send
+	TX              string `json:"tx"`                // udp, packet or both; see Network.TX
+	Starved         uint64 `json:"starved"`           // how often the sender had to wait for the disk
 
 	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops
 	TimeOutliers uint64 `json:"time_outliers"` // packets whose recorded time was ignored

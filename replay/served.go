@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
@@ -182,3 +184,16 @@ func (s Served) Requested(session moldcast.Session, wanted, answered moldcast.Ra
 		window.Requested(wanted, answered)
 	}
 }
+
+// LateHelp names the settings that prevent requests from coming too late.
+const LateHelp = "raise the key request_window, or replay more slowly with --speed or --rate"
+
+// CheckLate counts and logs an admitted request if its first message has left Config.RequestWindow.
+func (s Served) CheckLate(client netip.Addr, session moldcast.Session, wanted, answered moldcast.Range) {
+	if window, found := s.RetransmitWindow(session); found {
+		s.player.late.Check(late.Request{Client: client, Session: session, Wanted: wanted, Answered: answered, Expired: window.expired()})
+	}
+}
+
+// TooLate returns the number of requests that CheckLate has counted.
+func (p *Player) TooLate() uint64 { return p.late.Total() }

@@ -107,6 +107,12 @@ func (s *RetransmitWindow) Bounds() (first, head moldcast.Seq) {
 	return first, head
 }
 
+// expired returns the messages that Config.RequestWindow no longer lets s serve.
+func (s *RetransmitWindow) expired() moldcast.Range {
+	oldest, _ := s.Bounds()
+	return moldcast.Range{First: s.first, Next: oldest}
+}
+
 // Append appends up to count published messages from first on to dst, in at most size bytes. It reads the disk only if cold
 // is set; see store.View.Append. It reports a hole for a message that a seek has skipped, or that has left the window.
 func (s *RetransmitWindow) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {

@@ -1,9 +1,14 @@
 package retransmit
 
-import "github.com/moldtape/moldtape/moldcast"
+import (
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
 
 // An Exchange is one requested range and what the server does with it.
 type Exchange struct {
+	Client   netip.Addr // is not set for a snapshot that is sent
 	Session  moldcast.Session
 	Wanted   moldcast.Range // empty if the request could not be read
 	Answered moldcast.Range // from the first message of the answer to its last
@@ -14,6 +19,11 @@ type Exchange struct {
 	// Next is the first message that the snapshot lacks. It is 0 for a refusal and for a mapping.
 	IsSnapshot bool
 	Next       moldcast.Seq
+}
+
+// WasLookedUp reports whether the request has passed all limits, and was answered unless its messages are old or missing.
+func (x Exchange) WasLookedUp() bool {
+	return x.Why == NoReason || x.Why == BelowFirst || x.Why == Missing
 }
 
 // A RequestHook lets the owner of a server observe and disturb its answers. A replay uses it to learn what its clients

@@ -245,7 +245,7 @@ type outcome struct {
 }
 
 func (o outcome) exchange(r request) Exchange {
-	x := Exchange{Session: r.Session, Wanted: r.Range(), Why: o.why, Err: o.err}
+	x := Exchange{Client: r.from.Addr(), Session: r.Session, Wanted: r.Range(), Why: o.why, Err: o.err}
 	if o.why == NoReason {
 		x.Answered = moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(o.messages)}
 	}

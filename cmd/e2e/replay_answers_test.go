@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -181,4 +182,8 @@ func TestReplayAnswersOnlyWithinItsRequestWindow(t *testing.T) {
 	}
 	d.post("stop")
 	d.proc.Exit(130)
+	warning := regexp.MustCompile(`too late.*127\.0\.0\.1.*oldest_kept.*request_window.*--speed`)
+	if log := d.proc.Stderr.String(); !warning.MatchString(log) {
+		t.Errorf("the late request is not logged:\n%s", log)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -89,6 +90,40 @@ func (v realVenue) recordAndRepair(t *testing.T, dir string) {
 		p.Exit(0)
 	}
 	Run(t, dir, 0, "repair", v.channel+"/latest", "--archive", "later", "--interface", "lo", "--from", server)
+}
+
+// A receiver notices a gap only at the next packet, and a window of one message has moved on by then.
+func TestAReplayReportsLateRequestsInEachProtocol(t *testing.T) {
+	envtest.LongOnly(t)
+	feeds := filepath.Join(envtest.Corpus(t), "../feeds")
+	for _, v := range realVenues {
+		t.Run(v.feed, func(t *testing.T) {
+			dir := t.TempDir()
+			if err := os.WriteFile(filepath.Join(dir, "login"), []byte(v.login+"\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			Run(t, dir, 0, "import", filepath.Join(feeds, v.file+".pcap.zst"), "--channel", "v", "--archive", "venue")
+			line := "239.255.86.3:" + envtest.ReservePort(t)
+			server := freeAddress(t) + strings.Replace(v.options, "GROUP", "239.255.86.8:"+envtest.ReservePort(t), 1)
+			capture := Start(t, dir, "capture", "--channel", "v", "--feed", v.feed, "--interface", "lo", "--line", line, "--start", "live",
+				"--http", "127.0.0.1:0", "--archive", "live", "--request-server", server, "--gap-timeout", "1h")
+			capture.Event("ready")
+			log, err := os.Create(filepath.Join(dir, "replay.err"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer log.Close()
+			replay := Prepare(t, dir, "replay", "v/latest", "--archive", "venue", "--interface", "lo", "--group", line,
+				"--rate", "50000", "--impair", "loss=0.01", "--retransmit-listen", server, "--set", "request_window=1", "--linger", "1h")
+			replay.Cmd.Stderr = log
+			replay.Start(false)
+			warning := regexp.MustCompile(`a request came too late.*127\.0\.0\.1.*request_window`)
+			envtest.Eventually(t, "the warning", func() bool {
+				text, _ := os.ReadFile(log.Name())
+				return warning.Match(text)
+			})
+		})
+	}
 }
 
 // freeAddress returns an address that no other test uses.

@@ -14,10 +14,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-const defaultLinger = 5 * time.Second
+const (
+	defaultLinger   = 5 * time.Second
+	defaultLateHelp = "keep more messages with Config.Ring (beyond 128 MiB, also Config.Advanced.RingBytes), or send more slowly with Config.Rate"
+)
 
 // Config configures a Publisher. Only Group and Session are required.
 type Config struct {
@@ -52,7 +56,9 @@ type Config struct {
 	// Receivers then take the shorter session for complete.
 	AlwaysEnd bool
 
-	Log *slog.Logger // for warnings, such as packets that could not be sent; nil is silent
+	// Log receives warnings, such as of packets that could not be sent. If it is nil, they are dropped, except that of requests
+	// that came too late. That one goes to slog.Default, because a receiver loses messages although Run succeeds.
+	Log *slog.Logger
 
 	Advanced Advanced
 }
@@ -60,6 +66,7 @@ type Config struct {
 // Advanced has the further settings of `moldtape publish`. They may change in any version.
 type Advanced struct {
 	RingBytes int           // the memory limit of the ring, which keeps the newest messages for requests
+	LateHelp  string        // replaces the advice in the warning of late requests, for a program that has other names for Ring and Rate
 	Rates     admit.Config  // limits the requests; Config.Allow replaces its networks
 	Impair    impair.Config // loses or reorders data packets on purpose, to test receivers; Jitter is not supported
 
@@ -98,10 +105,16 @@ func newPublisher(c Config) (*Publisher, error) {
 		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
 	}
 	c.Ring = cmp.Or(c.Ring, moldcast.DefaultRing)
+	lateLog := c.Log
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
+		lateLog = slog.Default()
 	}
-	p := &Publisher{cfg: c, clock: mcast.NewClock(), timer: time.NewTimer(0), dropWarning: rate.Sometimes{Interval: warnEvery}}
+	reporter := late.NewReporter(lateLog, cmp.Or(c.Advanced.LateHelp, defaultLateHelp))
+	p := &Publisher{
+		cfg: c, session: session, clock: mcast.NewClock(), late: reporter,
+		timer: time.NewTimer(0), dropWarning: rate.Sometimes{Interval: warnEvery},
+	}
 	p.closed, p.close = context.WithCancel(context.Background())
 	p.sender, err = moldcast.NewSender(moldcast.SenderConfig{
 		Session: session, Ring: c.Ring, RingBytes: c.Advanced.RingBytes, MTU: c.MTU, PacketMessages: c.PacketMessages, Heartbeat: c.Heartbeat,

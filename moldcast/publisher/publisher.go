@@ -1,6 +1,11 @@
 // Package publisher sends one MoldUDP64 session from your own Go program. It packs and paces
 // the messages, sends heartbeats, answers requests for the newest ones, and ends the session.
 //
+// MoldUDP64 has no flow control, so the sender never waits for a receiver. By default it sends as fast as it can, and keeps only
+// the newest 65,536 messages, which may be less than a tenth of a second. A receiver that falls further behind loses messages.
+// Its requests are then counted in Summary.TooLate, and logged at most every 10 s. Two settings help: a larger Config.Ring
+// keeps more messages, and Config.Rate limits the speed.
+//
 // Its API is stable within version 1, except for [Advanced] and its results. It works on Linux, with IPv4.
 package publisher
 
@@ -20,6 +25,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -57,8 +63,10 @@ func (c channelInput) Next() ([]byte, error) {
 // Run packs the messages with a moldcast.Sender, and sends the packets in batches. Two more goroutines answer requests
 // from the sender's ring and receive the acknowledgements of archives, if those are configured.
 type Publisher struct {
-	cfg   Config
-	clock mcast.Clock
+	cfg     Config
+	session moldcast.Session
+	clock   mcast.Clock
+	late    *late.Reporter
 
 	out            mcast.Socket
 	requests, acks mcast.Socket   // may be nil

@@ -2,11 +2,13 @@ package publisher
 
 import (
 	"net"
+	"net/netip"
 
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/late"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -35,7 +37,7 @@ func (p *Publisher) answerRequests() {
 					p.cfg.Log.Warn("a request from outside the allowed networks is not answered", "from", d.Src,
 						"help", "to answer this client, add its network to the setting allow")
 				})
-			case verdict == admit.Admitted && p.answer(answer, r):
+			case verdict == admit.Admitted && p.answer(answer, r, d.Src.Addr()):
 				answer.Dst = d.Src
 				answer.Local = d.Local // The answer comes from the address to which the request was sent.
 				admitter.Answered(now, d.Src.Addr(), len(answer.Data))
@@ -54,17 +56,21 @@ func (p *Publisher) answerRequests() {
 }
 
 // answer puts the packet for r into out. It returns false if the ring lacks the first message.
-func (p *Publisher) answer(out *mcast.Datagram, r moldcast.Request) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	cfg := p.sender.Config()
-	if r.Session != cfg.Session {
+func (p *Publisher) answer(out *mcast.Datagram, r moldcast.Request, client netip.Addr) bool {
+	if r.Session != p.session {
 		return false
 	}
+	p.mu.Lock()
 	// The count of messages is known only after they are appended, so the header is then written again in place.
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
-	packet, n := p.sender.Append(header, r.First, int(r.Count), moldcast.PayloadSize(cfg.MTU)-len(header))
+	packet, n := p.sender.Append(header, r.First, int(r.Count), moldcast.PayloadSize(p.sender.Config().MTU)-len(header))
+	expired := p.sender.Expired()
+	p.mu.Unlock()
+	out.Data = packet // The next answer reuses the buffer, also after a refusal.
+	if n == 0 {
+		p.late.Check(late.Request{Client: client, Session: r.Session, Wanted: r.Range(), Expired: expired})
+		return false
+	}
 	moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
-	out.Data = packet
-	return n > 0
+	return true
 }

@@ -23,7 +23,8 @@ type Summary struct {
 	Quorum     *QuorumSummary  `json:"quorum,omitempty"` // nil without Advanced.Quorum
 	Requests   uint64          `json:"requests"`
 	Answered   uint64          `json:"answered"`
-	Impaired   impair.Counters `json:"-"` // by Advanced.Impair
+	TooLate    uint64          `json:"too_late"` // requests whose first message had left the ring
+	Impaired   impair.Counters `json:"-"`        // by Advanced.Impair
 }
 
 // QuorumSummary is the progress of Advanced.Quorum, in which archives acknowledge the messages that they have on disk.
@@ -59,7 +60,7 @@ func (p *Publisher) Summary() Summary {
 		Session: p.cfg.Session, NextSeq: uint64(p.sender.Sent()), Ended: sent.Ends > 0,
 		Messages: sent.Messages, Bytes: sent.Bytes, Packets: sent.Packets, Heartbeats: sent.Heartbeats,
 		Elapsed: p.totals.Elapsed, NotSent: p.totals.NotSent + impaired.Lost, Impaired: impaired,
-		Requests: p.totals.Requests, Answered: p.totals.Answered,
+		Requests: p.totals.Requests, Answered: p.totals.Answered, TooLate: p.late.Total(),
 	}
 	p.mu.Unlock()
 	if p.quorum != nil {

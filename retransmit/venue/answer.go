@@ -65,7 +65,7 @@ func wireCount(first, last uint32) uint64 {
 }
 
 // fetch applies the venue's limits to a range of 32-bit numbers, and reads it.
-func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error) {
+func (s *Server) fetch(client netip.Addr, rec Recording, first uint32, count uint64) (answer, error) {
 	switch {
 	case first == 0:
 		return answer{}, errSeqZero
@@ -98,13 +98,16 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
 		return a, errTooOld
 	}
-	s.callHook(&a)
+	s.callHook(client, &a)
 	return a, nil
 }
 
 // callHook passes an answer to the RequestHook, which may withhold it. Refusals reach the hook through Server.count.
-func (s *Server) callHook(a *answer) {
-	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason}
+func (s *Server) callHook(client netip.Addr, a *answer) {
+	x := retransmit.Exchange{
+		Client: client, Session: a.rec.View.Ref().Session,
+		Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason,
+	}
 	if a.isWithheld {
 		x.Answered = moldcast.Range{} // The hook has dropped an earlier range of the same request, and with it this one.
 	}

@@ -136,5 +136,5 @@ func (c *conn) fetchCboe(login recovery.Login, r recovery.CboeRequest) (answer, 
 	if !ok || len(s.groupsOf(r.Unit)) == 0 {
 		return answer{}, errChannel
 	}
-	return s.fetch(rec, r.First, uint64(r.Count))
+	return s.fetch(c.host, rec, r.First, uint64(r.Count))
 }

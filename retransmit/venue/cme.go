@@ -85,7 +85,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if !ok || isOtherChannel {
 		return answer{}, errChannel
 	}
-	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+	return s.fetch(c.host, rec, r.First, wireCount(r.First, r.Last))
 }
 
 // readCME returns the next message, which must be of the given kind. It skips heartbeats.

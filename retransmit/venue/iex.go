@@ -85,7 +85,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		err = s.read(&a)
 		if err == nil {
 			a.pieces = moldcast.Below(a.pieces, rec.upToDiscontinuity(a.held()).Next)
-			s.callHook(&a) // The hook may withhold the answer, to simulate a loss.
+			s.callHook(in.Src.Addr(), &a) // The hook may withhold the answer, to simulate a loss.
 		}
 		hasFailed := err != nil && !isAbsent(err) // If the range is only absent, a later one may still have messages.
 		if left == 0 || hasFailed {
@@ -204,6 +204,9 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 		for rest := wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
 			a := answer{rec: rec, wanted: s.nextPart(rec, rest)}
 			rest.First = a.wanted.Next
+			if a.wanted.First == first { // The hook must also see the older messages, which are not served.
+				a.wanted.First = wanted.First
+			}
 			err := s.read(&a)
 			if isAbsent(err) {
 				continue
@@ -215,7 +218,7 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 			if rec.crossesDiscontinuity(held) {
 				return errDiscontinuity
 			}
-			s.callHook(&a)
+			s.callHook(c.host, &a)
 			if err := c.sendIEX(&a, r); err != nil {
 				return err
 			}

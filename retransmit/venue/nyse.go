@@ -135,7 +135,7 @@ func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	return s.fetch(rec, r.First, wireCount(r.First, r.Last)) // The 32-bit numbers may roll over within the range.
+	return s.fetch(n.conn.host, rec, r.First, wireCount(r.First, r.Last)) // The 32-bit numbers may roll over within the range.
 }
 
 // admit checks the rates, the source ID, the quota and the channel of a request, and returns the recording that answers it.

@@ -45,7 +45,7 @@ var (
 	errDiscontinuity = refuse(retransmit.Missing, "the range crosses a possible restart of the sender; rule that out with `moldtape repair`")
 
 	errTooMany   = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
-	errTooOld    = refuse(retransmit.VenueLimit, "the range is older than the venue permits")
+	errTooOld    = refuse(retransmit.VenueLimit, "the range is older than the venue permits; the key venue_limits: false lifts that limit")
 	errSecond    = refuse(retransmit.VenueLimit, "the venue's quota of this second is spent")
 	errMinute    = refuse(retransmit.VenueLimit, "the venue's quota of this minute is spent")
 	errDay       = refuse(retransmit.VenueLimit, "the venue's quota of this day is spent")
@@ -89,6 +89,7 @@ func (s *Server) warn(client netip.Addr, why retransmit.Reason, err error) {
 // request has reached that hook already, through callHook.
 func (s *Server) record(client netip.Addr, r moldcast.Request, x retransmit.Exchange) {
 	if x.Why != retransmit.NoReason {
+		x.Client = client
 		x.Session = r.Session
 		x.Wanted = r.Range()
 		s.cfg.RequestHook.Permits(x) // There is no answer to withhold, so the result does not matter.

@@ -215,8 +215,9 @@ func (d *demo) record(ctx context.Context) (err error) {
 	link := impair.Config{Loss: d.Loss, Duplicate: d.Duplicate, Reorder: d.Reorder, Depth: 4, Seed: d.Seed}
 	pub, err := publisher.Open(publisher.Config{
 		Group: group.String(), Interface: loopback, Session: d.ref.Session.String(), RequestListen: "127.0.0.1:0",
-		Ring: d.ring, PacketMessages: 4, FullPackets: true, Advanced: publisher.Advanced{RingBytes: 1 << 30, Impair: link},
-		Rate: min(demoRate, float64(d.ring)/demoRingSeconds), Linger: demoPatience, Log: d.Log,
+		Ring: d.ring, PacketMessages: 4, FullPackets: true,
+		Advanced: publisher.Advanced{RingBytes: 1 << 30, Impair: link, LateHelp: "run the demo again when this machine is less busy"},
+		Rate:     min(demoRate, float64(d.ring)/demoRingSeconds), Linger: demoPatience, Log: d.Log,
 	})
 	if err != nil {
 		return err

@@ -36,6 +36,8 @@ type publishCommand struct {
 	Impair         impair.Config    `name:"impair" arg:"LIST" help:"Disturb the packets: loss=0.01,reorder=0.01,duplicate=0.01,drop-every=9."`
 }
 
+const publishLateHelp = "keep more messages with --ring (in at most 128 MiB), or send more slowly with --rate"
+
 func newPublishCommand(e *env) command {
 	c := &publishCommand{env: e}
 	return command{
@@ -92,7 +94,7 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 		Rate: c.Rate, MTU: keys.MTU, PacketMessages: c.PacketMessages, FullPackets: true, AlwaysEnd: true,
 		Heartbeat: keys.Defaults.HeartbeatInterval, Linger: cmp.Or(c.Linger, noLinger), Log: c.log,
 		Advanced: publisher.Advanced{
-			Rates: keys.Admission(), Impair: c.Impair,
+			Rates: keys.Admission(), Impair: c.Impair, LateHelp: publishLateHelp,
 			Quorum: acks, AckListen: string(keys.AckListen), Gate: keys.Gate, GateTimeout: keys.GateTimeout,
 		},
 	}, err
@@ -161,6 +163,9 @@ func printPublished(w io.Writer, s publisher.Summary) {
 	t.Rowf("published", "%s of %v in %v", term.Count(s.Messages, "message"), s.Session, term.Seconds(s.Elapsed))
 	t.Rowf("packets", "%s, of which %s were not sent", term.Comma(s.Packets), term.Comma(s.NotSent))
 	t.Rowf("requests", "%s received, %s answered", term.Comma(s.Requests), term.Comma(s.Answered))
+	if s.TooLate > 0 {
+		t.Rowf("too late", "%s; %s", term.Count(s.TooLate, "request"), publishLateHelp)
+	}
 	if s.Quorum != nil {
 		t.Row("archives", describeQuorum(s.Quorum))
 	}

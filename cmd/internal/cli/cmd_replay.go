@@ -313,6 +313,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	serveErr := tasks.Wait()
 	report.TX = network.TX()
 	report.RequestsServed = services.Servers.Stats().Answered
+	report.RequestsTooLate = player.TooLate()
 	if report.Unconverted > 0 {
 		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
@@ -426,6 +427,9 @@ func printReplayed(w io.Writer, r *replay.Report) {
 	}
 	if r.RequestsServed > 0 {
 		t.Row("answered", term.Count(r.RequestsServed, "request"))
+	}
+	if r.RequestsTooLate > 0 {
+		t.Rowf("too late", "%s; %s", term.Count(r.RequestsTooLate, "request"), replay.LateHelp)
 	}
 	if r.ClockSteps+r.TimeOutliers > 0 {
 		t.Rowf("corrected", "%s, %s", term.Count(r.ClockSteps, "clock step"), term.Count(r.TimeOutliers, "wrong packet time"))

@@ -65,6 +65,9 @@ func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ R
 		if concernsReplay {
 			served.Requested(x.Session, x.Wanted, x.Answered)
 		}
+		if x.WasLookedUp() {
+			served.CheckLate(x.Client, x.Session, x.Wanted, x.Answered)
+		}
 		return true // The answer is always sent.
 	}
 	o.venue.RequestHook = o.mold.RequestHook
