@@ -2,7 +2,6 @@ package books_test
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"os"
@@ -380,8 +379,9 @@ func TestTheLoopWaitsForTheEndOfALongEvent(t *testing.T) {
 	venue.Step = time.Second
 	venue.Run(1)
 	venue.Packets = venue.Packets[:before+1]
-	first := venue.Packets[before]
-	venue.Packets[before] = first[:12+binary.LittleEndian.Uint16(first[12:])] // Only the first message of the event remains.
+	const flags = 12 + 10 + 8 // the offset of MatchEventIndicator
+	venue.Packets[before] = splitMessages(venue.Packets[before])[0]
+	venue.Packets[before][flags] = 0 // The event continues.
 	for range 300 {
 		venue.SetStatus("ES", 17)
 	}
