@@ -62,6 +62,9 @@ func (h *handler) applySnapshot(s snapshottest.Snapshot) {
 		h.next++
 	}
 	maps.DeleteFunc(h.waiting, func(q moldcast.Seq, _ [][]byte) bool { return q < h.next })
+	if h.has("reloads") {
+		h.load()
+	}
 	h.deliver()
 }
 

@@ -25,6 +25,7 @@ const loadTime = 2 * time.Second
 // A handler is the feed handler that the tests of conformance judge. Its arguments are
 // the feed and switches. A switch with the name of a scenario has the fault of that scenario.
 // With the switch loads, it only buffers and sorts for loadTime. The switches after that one then take effect.
+// While it loads, hasty makes it exit at End of Session, and discards makes it buffer nothing. With reloads, it loads after each snapshot.
 type handler struct {
 	feed     string
 	switches []string
@@ -41,6 +42,7 @@ type handler struct {
 	requested            moldcast.Range
 	isRepairing          bool
 	isLoading            bool
+	loaded               <-chan time.Time
 	hasSnapshot          bool
 	requestedAt, arrival time.Time
 }
@@ -55,6 +57,10 @@ func must[T any](value T, err error) T {
 func (h *handler) has(name string) bool { return slices.Contains(h.switches, name) }
 
 func runHandler(args []string) {
+	if args[0] == "levels" {
+		runLevelsHandler(args[1:])
+		return
+	}
 	h := &handler{feed: args[0], switches: args[1:], packets: make(chan []byte), waiting: map[moldcast.Seq][][]byte{}}
 	output := os.Getenv("MOLDTAPE_OUTPUT")
 	if h.has("no-output") {
@@ -88,26 +94,30 @@ func runHandler(args []string) {
 	if h.has("queue") {
 		time.Sleep(3 * time.Second) // It reads its socket, but shows nothing of its work.
 	}
-	var loaded <-chan time.Time
+	h.isLoading = h.has("never-loads")
 	if i := slices.Index(h.switches, "loads"); i >= 0 {
 		h.switches = h.switches[:i]
-		h.isLoading = true
-		loaded = time.After(loadTime)
+		h.load()
 	}
-	h.loop(loaded, stop, args[1:])
+	h.loop(stop, args[1:])
 }
 
-func (h *handler) loop(loaded <-chan time.Time, stop <-chan os.Signal, allSwitches []string) {
+func (h *handler) load() {
+	h.isLoading = true
+	h.loaded = time.After(loadTime)
+}
+
+func (h *handler) loop(stop <-chan os.Signal, allSwitches []string) {
 	for ticks := time.Tick(10 * time.Millisecond); !h.isDone(); h.repair() {
 		select {
-		case <-loaded:
+		case <-h.loaded:
 			h.isLoading = false
 			h.deliver()
 			h.switches = allSwitches
 		case packet := <-h.packets:
 			h.receive(packet)
 			if h.isLoading && h.has("trusts-buffer") && h.head < 370 { // A busy host needs long to reach the fault.
-				loaded = time.After(loadTime)
+				h.load()
 			}
 		case <-ticks:
 			if !h.has("buffered") {
@@ -134,7 +144,7 @@ func (h *handler) awaitLoops() {
 }
 
 func (h *handler) isDone() bool {
-	hasEnded := h.end != 0 && (h.next >= h.end || h.has("end-gap"))
+	hasEnded := h.end != 0 && (h.next >= h.end || h.has("end-gap") || h.isLoading && h.has("hasty"))
 	hasEnded = hasEnded || h.has("exits") && h.next > 10_000 // That saves the timeout where a feed has no end.
 	isSilent := h.next > 400 && time.Since(h.arrival) > 3*time.Second
 	stays := h.has("new-session") || h.has("continues")
@@ -198,9 +208,10 @@ func (h *handler) receive(b []byte) {
 	h.arrival = time.Now()
 	h.last = p
 	h.head = max(h.head, p.Range().Next)
+	discards := h.isLoading && h.has("discards")
 	for q := p.First; p.Msgs.Len() > 0; q++ {
 		message := p.Msgs.Next()
-		if q >= h.next && (h.waiting[q] == nil || h.has("double-feed") || h.has("trusts-buffer")) {
+		if q >= h.next && !discards && (h.waiting[q] == nil || h.has("double-feed") || h.has("trusts-buffer")) {
 			h.waiting[q] = append(h.waiting[q], message)
 		}
 	}

@@ -97,3 +97,29 @@ func TestASecondTryExcusesNoLoss(t *testing.T) {
 		wantText(t, judge(t, t.TempDir(), 1, noPause+flags+" -- sh -c", script, must(os.Executable())), "^fail .*: output")
 	})
 }
+
+// Each handler exits at End of Session even if it is still loading, which a real session would never require.
+func TestNoScenarioFailsAHandlerThatOnlyLoadsSlowly(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const book = " --book -- HANDLER moldudp64 book {group} {snapshot} "
+	wantVerdicts(t, map[string]string{
+		"--only burst,end-gap -- HANDLER moldudp64 hasty loads":                                         "^pass end-gap.*pass burst",
+		"--only burst,duplicate -- HANDLER moldudp64 hasty discards loads":                              "^pass duplicate.*pass burst",
+		"--only clean,gap --start-time 100ms --timeout 1s -- HANDLER moldudp64 hasty loads":             "^pass clean.*pass gap",
+		"--only gap --start-time 100ms --against-clean -- HANDLER moldudp64 text hasty loads":           "^pass clean.*pass gap",
+		"--only burst" + book + "hasty loads":                                                           "^pass burst",
+		"--only gap,tail-gap" + book + "hasty reloads loads":                                            "^pass gap.*pass tail-gap",
+		"--only gap --feed cboe-pitch --start-time 10ms --timeout 100ms -- HANDLER cboe-pitch loads":    "^pass gap",
+		"--only duplicate --start-time 10ms" + book + "hasty loads":                                     "^fail duplicate: .*raise --start-time",
+		"--only clean,gap --wait 2s --start-time 1s --timeout 1s -- HANDLER moldudp64 never-loads text": "^fail clean: .*has not shown that it had started.*skip gap",
+	})
+}
+
+// The handler cannot request, so it needs each packet of the second session.
+func TestANewSessionWaitsForAHandlerThatRestarts(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const script = `run() { moldtape listen --interface lo --group {group} -o "$1"; }; run a; sleep 2; run b; cat a b >{output}`
+	wantText(t, judge(t, t.TempDir(), 0, noPause+"--only new-session -- sh -c", script), "^pass new-session")
+}

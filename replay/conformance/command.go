@@ -20,6 +20,7 @@ const (
 	answersName         parameter = "answers"
 	snapshotName        parameter = "snapshot"
 	snapshotGroupName   parameter = "snapshot_group"
+	ordersGroupName     parameter = "orders_group"
 	definitionGroupName parameter = "definition_group"
 	sessionName         parameter = "session"
 	firstName           parameter = "first"

@@ -16,6 +16,7 @@
 //   - Only the final output is judged, because a handler may buffer it until it exits.
 //     An output that is already wrong ends the run early. If the handler then corrects it, the scenario is repeated.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
+//   - The messages after the fault, and End of Session, wait for a handler that is loading; see start.go.
 //
 // These rules prevent a false pass:
 //
@@ -23,6 +24,7 @@
 //     Unless the output shows a quick start, a second run has the fault during the start. Both must pass.
 //   - A failure is not excused if the handler could get all messages, and its output is wrong. Neither is a failure
 //     after a timeout, because unfinished work cannot be told from a loss.
+//   - Two outputs are compared only if they depend on the feed; see reference.go.
 package conformance
 
 import (
@@ -56,14 +58,16 @@ type Config struct {
 	Feed  string         // of generated messages; default MoldUDP64
 	Seed  uint64         // selects generated messages, and the place of the faults
 
+	Opener *books.Opener // finds the schemas of View, which CME's snapshot loop needs; may be nil
+
 	Only, Skip []string      // names of scenarios
 	Impair     impair.Config // the user's own faults; if there are any, they add the scenario "impair"
 
 	AgainstClean bool          // compare the output with that of the scenario clean, which has no fault
 	Book         bool          // compare it with the final order books instead
 	MaxRequests  int           // a scenario fails if the handler sends more requests
-	Wait         time.Duration // how long the handler may take to join the group
-	StartTime    time.Duration // how long a fault waits for the handler to finish its start; with 0, it does not wait
+	Wait         time.Duration // how long the handler may take to start, if its join or its output shows that
+	StartTime    time.Duration // how long the line waits each time that the handler may be loading; with 0, it does not wait
 	Timeout      time.Duration // how long a wait may last without progress
 	Heartbeat    time.Duration // default 1 s
 
@@ -92,6 +96,7 @@ type suite struct {
 	isGenerated        bool           // The user has named no recording.
 	images             *books.Images  // builds the snapshots and the final books
 	snapshotParameters []parameter    // those of the snapshot services that are offered to the handler
+	noBooks            error          // why no books can be built from the messages, or nil
 	expectsSnapshots   bool           // The handler can request the books, and probably does.
 	runTimeout         time.Duration  // replaces Timeout in the present run; it is longer if the fault comes during the start
 
@@ -101,6 +106,7 @@ type suite struct {
 	appends            bool               // It does not change what it has written.
 	schema             recovery.CMESchema // of the Logon that CME's server sends to it
 	startsWithSnapshot bool               // It requests a snapshot at its start; assumed until a scenario shows otherwise.
+	showsStart         bool               // It writes before the session ends; assumed until a scenario shows otherwise.
 	isSchemaSettled    bool               // No other schema will be tried.
 	hasJoined          bool               // It has joined the group in some run.
 	hasWritten         bool               // It has created its output in some run.
@@ -122,6 +128,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
 	s.appends = !s.anyFormat() // For another format, learnFrom finds that out.
+	s.showsStart = s.mayWrite && !s.Book && s.StartTime > 0
 	defer s.close()
 	if err := s.open(); err != nil {
 		return report, err
@@ -213,6 +220,7 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 	if r.failed() {
 		r.result.Repeat = fmt.Sprintf("--only %s --seed %d", sc.Name, s.Seed)
 		s.reasonToSkipRest = r.reasonToSkipRest()
+		r.noteMissingLoop()
 		r.keepFiles()
 	} else {
 		s.learnFrom(r)

@@ -38,7 +38,7 @@ func (o *output) diagnose(foreign [][]byte) finding {
 		return finding{text: "the handler has not created the file {output}", upTo: anyEvent}
 	case o.book != nil: // The handler writes its final order books.
 		return finding{text: o.book.describeDifference(o.read(0, o.size)), upTo: anyEvent}
-	case o.isComplete() && o.endsAt(len(o.want)):
+	case o.isRight():
 		return finding{}
 	case o.anyFormat: // It writes a format of its own, which is compared with that of a run without faults.
 		return finding{text: o.describeDifference(), upTo: anyEvent}

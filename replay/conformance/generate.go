@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // This file makes up the messages for a conformance test that was given no recording. They are valid messages of the chosen
@@ -55,7 +56,7 @@ func generators(seed uint64, forBook bool) map[string]generator {
 		moldcast.DefaultFeed: {session: "CONFORM001", message: nextITCH},
 		recovery.Cboe:        {session: "260105.1", unit: 1, message: pitch.message},
 		recovery.NYSE:        {session: "20260105", flags: nyseOriginal, resets: true, message: pillar.message},
-		recovery.CME:         {session: "20260105", message: cmeEmptyRefresh},
+		recovery.CME:         {session: "20260105", message: newLevelFlow(seed).packet},
 		recovery.IEX:         {session: "50000001", unit: 1, flags: iexDEEP, message: iexTrade},
 	}
 }
@@ -92,6 +93,7 @@ func (s *suite) generate() (err error) {
 		pieces = slices.Insert(pieces, 0, reset)
 	}
 	s.isGenerated = true
+	s.Opener = books.NewOpener(levelFlowSettings)
 	session, _ := moldcast.ParseSession(g.session)
 	s.sample, err = s.record(moldcast.Feed{Name: s.Feed, Unit: g.unit}, session, pieces)
 	if err != nil {
@@ -100,14 +102,6 @@ func (s *suite) generate() (err error) {
 	s.View = s.sample.view
 	s.Range = s.sample.Range
 	return nil
-}
-
-// cmeEmptyRefresh is a packet with an MDIncrementalRefreshVolume (template 37) without entries.
-func cmeEmptyRefresh(q moldcast.Seq, at moldcast.Stamp) []byte {
-	b := le.AppendUint64(le.AppendUint32(nil, uint32(q)), uint64(at))
-	b = append(b, 24, 0, 11, 0, 37, 0, 1, 0, 9, 0) // size, block length, template, schema, version
-	b = le.AppendUint64(b, uint64(at))
-	return append(b, 0x80, 0, 0, 16, 0, 0) // end of event, padding, and the empty group
 }
 
 // iexTrade is a Trade Report of 100 shares of IEX's test symbol, at 10 dollars.

@@ -20,7 +20,7 @@ const (
 
 	joinTime   = 100 * time.Millisecond // between the handler's join and the first packet
 	settleTime = 250 * time.Millisecond // to wait for a further request, a surplus message, or a crash
-	loopTime   = 500 * time.Millisecond // for a few rounds of CME's snapshot and definition loops
+	loopTime   = time.Second            // for a few rounds of CME's snapshot and definition loops
 	briefTime  = time.Second            // for what a handler does either at once or never
 
 	// maxTimeouts bounds, as a multiple of the timeout, a wait in which progress cannot be seen or cannot be trusted.
@@ -42,6 +42,7 @@ type handler struct {
 	*history
 	suite    *suite
 	process  *process
+	launched time.Time
 	log      logTail
 	sockets  sockets
 	output   output
@@ -154,9 +155,9 @@ func (h *handler) allowedRequests() int {
 	return allowed
 }
 
-// awaitStart waits until the handler has joined the groups that the scenario uses. A handler that captures packets in
+// awaitJoins waits until the handler has joined the groups that the scenario uses. A handler that captures packets in
 // another way joins none, so a missing join is no failure by itself.
-func (h *handler) awaitStart(p plan) {
+func (h *handler) awaitJoins(p plan) {
 	s := h.suite
 	h.isJoined = h.awaitJoin(s.groups.a, s.Wait)
 	if !h.isJoined {
@@ -166,14 +167,14 @@ func (h *handler) awaitStart(p plan) {
 	if p.usesRequests && s.hasAnswerGroup() { // The answers go to a multicast group.
 		h.awaitJoin(s.groups.answers, briefTime) // The wait is brief, because it may join only at the first gap.
 	}
-	if s.hasLoop() && s.command.mentions(snapshotGroupName) { // CME repeats its snapshots on a group, in a loop.
-		h.awaitJoin(s.groups.snapshots, briefTime)
+	for _, loop := range s.loopsInCommand() { // CME repeats its snapshots on a group, in a loop.
+		h.awaitJoin(loop, briefTime)
 		h.await(never, loopTime)
 	}
 	switch {
 	case !p.usesLineB: // There is nothing more to wait for.
-	case s.command.mentions(groupBName): // It is known to use line B, so it gets the full timeout.
-		h.awaitJoin(s.groups.b, s.runTimeout)
+	case s.command.mentions(groupBName): // It is known to use line B, so it gets all the time for a start.
+		h.awaitJoin(s.groups.b, max(s.runTimeout, s.Wait))
 	case !h.awaitJoin(s.groups.b, briefTime) && h.isListening():
 		h.abandon(skipped("the handler has not joined $" + groupBName.variable()))
 	}

@@ -22,9 +22,9 @@ var Loopback = netip.MustParseAddrPort("127.0.0.1:0")
 // groups are the multicast addresses of one Run: lines A and B, the answers to requests, and the snapshot services. Several
 // tests may run on a host at once, so each reserves its own.
 type groups struct {
-	a, b, answers          netip.AddrPort
-	snapshots, definitions netip.AddrPort
-	locks                  []net.Listener
+	a, b, answers                  netip.AddrPort
+	snapshots, orders, definitions netip.AddrPort
+	locks                          []net.Listener
 }
 
 // reserve selects free UDP ports, and derives a group from each. The ports lie below those that Linux assigns for port 0,
@@ -36,7 +36,7 @@ func (g *groups) reserve() error {
 	for _, s := range udpSockets() {
 		bound[uint16(s.LocalPort)] = true
 	}
-	wanted := []*netip.AddrPort{&g.a, &g.b, &g.answers, &g.snapshots, &g.definitions}
+	wanted := []*netip.AddrPort{&g.a, &g.b, &g.answers, &g.snapshots, &g.orders, &g.definitions}
 	for _, i := range rand.Perm(count) {
 		port := uint16(first + i)
 		if bound[port] {

@@ -174,6 +174,10 @@ func (j *judge) explain(f finding) {
 	if advice := j.adviceFor(f); advice != "" {
 		add("%s", advice)
 	}
+	showsNoStart := j.suite.mayWrite && !h.output.hasMessage() && (h.hasEnded || h.output.size == 0)
+	if isUnfinished && showsNoStart {
+		add("Its output has not shown that it had started. If it was still loading, raise --start-time.")
+	}
 }
 
 // adviceFor names the usual mistakes in setting up the test.

@@ -63,6 +63,9 @@ func (o *output) sizeBelow(t *tape, next moldcast.Seq) int {
 func (o *output) isTooLarge() bool { return o.largest > o.limit }
 func (o *output) isComplete() bool { return o.want != nil && o.matched == len(o.want) }
 
+// isRight reports whether the file has the expected bytes, and no others.
+func (o *output) isRight() bool { return o.isComplete() && o.endsAt(len(o.want)) }
+
 // hasMessage reports whether the output shows that the handler has received the feed.
 func (o *output) hasMessage() bool { return !o.anyFormat && o.matched > moldcast.LengthSize }
 

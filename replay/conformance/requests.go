@@ -37,7 +37,8 @@ type Service struct {
 
 	// These groups are valid only if the handler may use them; see SendConfig.
 	Snapshots   netip.AddrPort // NYSE's refreshes, or CME's snapshot loop
-	Definitions netip.AddrPort // CME's other loop
+	Orders      netip.AddrPort // CME's loop for handlers of single orders
+	Definitions netip.AddrPort // CME's loop of instruments
 
 	// RequestHook sees each request before its answer is sent. If it returns false, the server must not send the answer. It
 	// may block in order to hold the answer back.
@@ -78,7 +79,7 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		return "", "", nil
 	}
 	service := Service{
-		Feed: s.Feed, Windows: r.handler.requests.windows, Images: s.imagesForServers(), Tap: r.sender.tap,
+		Feed: s.Feed, Windows: r.handler.requests.windows, Images: r.imagesForServers(), Tap: r.sender.tap,
 		Options: recovery.Options{Schema: s.schema}, AnyChannel: s.isGenerated, RequestHook: r.requestHook,
 	}
 	if s.hasAnswerGroup() {
@@ -91,6 +92,9 @@ func (r *run) serve() (requests, snapshots string, err error) {
 	case s.hasLoop(): // CME
 		service.Snapshots = s.groups.snapshots
 		service.Definitions = s.groups.definitions
+		if s.command.mayUse(ordersGroupName) {
+			service.Orders = s.groups.orders
+		}
 	default:
 		service.HasSnapshotPort = true
 	}
@@ -129,18 +133,20 @@ type requestLog struct {
 
 	mu        sync.Mutex
 	count     int
-	snapshots int // those of count that were for a snapshot
+	snapshots int // those of count that were for a snapshot, and the gaps that CME's loop has closed
 	invalid   int // unusable requests in a row, while a gap was open
 	answered  map[moldcast.Session]*moldcast.Set
-	toLose    moldcast.Seq // The next answer with this message is lost on purpose; 0 is none.
-	shown     []string     // descriptions of the first requests, for a failure
-	silence   string       // a sentence about the last silent connection
+	toLose    moldcast.Seq    // The next answer with this message is lost on purpose; 0 is none.
+	shown     []string        // descriptions of the first requests, for a failure
+	rounds    [3]moldcast.Seq // the positions of the last rounds of CME's loop, the oldest first
+	silence   string          // a sentence about the last silent connection
 }
 
 type requestTotals struct {
 	count, snapshots, invalid int
-	answered                  uint64 // how many different messages were resent
-	hasContact                bool   // The handler has sent a request, or has had a silent connection.
+	answered                  uint64       // how many different messages were resent
+	looped                    moldcast.Seq // Two whole rounds of CME's loop have included the messages below it.
+	hasContact                bool         // The handler has sent a request, or has had a silent connection.
 }
 
 // newRequestLog takes the messages (tape) of each session. It ignores a nil tape.
@@ -200,6 +206,20 @@ func (l *requestLog) requestHook(r Request) (send bool) {
 	return send
 }
 
+// beginRound notes that CME's loop begins a round with the messages below next. No request shows whether the handler reads the
+// loop. So lost messages count as recovered once two whole rounds have included them, and then the output decides.
+func (l *requestLog) beginRound(next moldcast.Seq) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	copy(l.rounds[:], l.rounds[1:])
+	l.rounds[len(l.rounds)-1] = next
+	looped := moldcast.Range{Next: l.rounds[0]}
+	if _, unanswered := l.windows[0].Owed(); !unanswered.Intersect(looped).Empty() {
+		l.snapshots++
+		l.windows[0].Requested(looped, looped)
+	}
+}
+
 // describe returns a phrase about a request and its fate. window is nil if the request names an unknown session.
 func (r Request) describe(window *replay.RetransmitWindow) string {
 	switch {
@@ -226,7 +246,7 @@ func (l *requestLog) refresh() (count int, hasFetched bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.seen.answered
-	l.seen = requestTotals{count: l.count, snapshots: l.snapshots, invalid: l.invalid, hasContact: l.count > 0 || l.silence != ""}
+	l.seen = requestTotals{count: l.count, snapshots: l.snapshots, invalid: l.invalid, looped: l.rounds[0], hasContact: l.count > 0 || l.silence != ""}
 	for _, set := range l.answered {
 		l.seen.answered += set.Count()
 	}

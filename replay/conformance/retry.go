@@ -1,8 +1,6 @@
 package conformance
 
 import (
-	"os"
-
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
@@ -12,7 +10,7 @@ import (
 //
 //	runScenario        once with the fault after the handler's start, and once during it
 //	runFairly          again if the host, or our guess of CME's schema, may have caused a failure
-//	runWithReference   first a run without faults, if the output is compared with that
+//	runWithReference   first a run without faults, if the output is compared with that; see reference.go
 //
 // The suite is the state that all scenarios share. What these functions learn about the handler stays there for the later runs:
 // unreadLimit, schema, isSchemaSettled and cleanOutput. A plan is a scenario with its tape, the messages to send. A finished run
@@ -98,26 +96,6 @@ func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 	core.notef("Two tries failed with the Logon and Logout that CME sends since November 2024 (templates 408 and 409).")
 	core.notef("From here on, the handler gets those of the core schema (templates 15 and 16).")
 	return core, err
-}
-
-// runWithReference runs a plan. With Config.AgainstClean, it first runs the same messages without a fault, unless it has
-// that output already.
-func (s *suite) runWithReference(p plan) (*run, error) {
-	if p.scenario == clean {
-		clear(s.cleanOutput) // So clean runs twice, which shows whether the output is stable.
-	}
-	if s.AgainstClean && s.cleanOutput[p.tape] == nil {
-		r, err := s.run(plan{scenario: clean, tape: p.tape})
-		if err != nil || r.failed() {
-			r.result.Name = p.scenario.Name // The failure is reported for the scenario that needed the reference.
-			return r, err
-		}
-		s.cleanOutput[p.tape], err = os.ReadFile(r.handler.output.path)
-		if err != nil {
-			return r, err
-		}
-	}
-	return s.run(p)
 }
 
 // mayBlameHost reports whether the kernel has dropped packets although the sender has waited for the handler. That is no

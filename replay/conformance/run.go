@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -79,9 +80,9 @@ func (s *suite) run(p plan) (*run, error) {
 	return r, r.err
 }
 
-// play waits for the handler's start, runs the scenario's script, and then waits for the output.
+// play waits until the handler has joined, runs the scenario's script, and then waits for the output.
 func (r *run) play() {
-	r.handler.awaitStart(r.plan)
+	r.handler.awaitJoins(r.plan)
 	if !r.handler.isListening() {
 		return
 	}
@@ -92,7 +93,11 @@ func (r *run) play() {
 	// more packets to finish starting.
 	r.sender.pauseAt = place.short.First - moldcast.Seq(min(gapDistance, place.long.Len()/2))
 	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0 // An early run puts its fault into the start on purpose.
-	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
+	play := r.scenario.play
+	if r.earlyEnd > 0 {
+		play = (*script).control
+	}
+	play(&script{sender: r.sender, plan: r.plan, place: place})
 	settle := settleTime // how long the handler is still watched after its output is complete
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.
@@ -135,8 +140,10 @@ func (r *run) start() (err error) {
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),
 		requestsName: requests, snapshotName: snapshots,
 		snapshotGroupName: s.groups.snapshots.String(), definitionGroupName: s.groups.definitions.String(),
-		sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
+		ordersGroupName: s.groups.orders.String(),
+		sessionName:     r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
 	})
+	r.handler.launched = time.Now()
 	r.handler.process, err = startProcess(args, variables, &r.handler.log)
 	return err
 }

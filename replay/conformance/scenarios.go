@@ -86,6 +86,15 @@ func (s *script) session() {
 	s.finish()
 }
 
+// control is a session without faults that ends early.
+func (s *script) control() {
+	s.heartbeat()
+	s.sendUpTo(s.earlyEnd)
+	s.drain()
+	s.awaitLoad()
+	s.end()
+}
+
 // pauseAfter sends some messages beyond a fault, and then waits until the handler has recovered what was lost.
 func (s *script) pauseAfter(fault moldcast.Seq) {
 	following := s.tape.shortenForRequests(rangeOf(fault, afterFault))
@@ -132,6 +141,8 @@ func (s *script) tailGap() {
 func (s *script) endGap() {
 	s.withhold(s.place.tail)
 	s.heartbeat()
+	s.sendUpTo(s.place.short.First)
+	s.awaitStart() // After the loss, the heartbeats of this wait would show the gap.
 	s.sendUpTo(s.tape.Next)
 	s.end()
 }
@@ -269,6 +280,9 @@ func (s *script) newSession() {
 	s.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
 	s.begin(s.successor)
 	s.heartbeat()
+	s.awaitRestart()
+	s.heartbeat()
+	s.sendUpTo(s.successor.packetEnd(s.successor.First)) // The rest waits until the handler has loaded again.
 	s.finish()
 }
 
@@ -296,6 +310,9 @@ func (s *script) burst() {
 	s.wasUnthrottled = s.isUnthrottled
 	sent := s.play(s.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
 	s.isUnthrottled = false
+	if s.isEarly {
+		s.handler.excusedPackets += int(sent.Packets) // A handler that is loading need not have room for a whole burst.
+	}
 	s.notef("The burst %v had %s. It was due in %.3f s, and took %.3f s.", s.busiest, counted(sent.Packets, "packet"), sent.Scheduled, sent.Elapsed)
 	if !s.wasUnthrottled {
 		s.notef("The line waited for the handler, because that cannot request what the host drops.")
@@ -310,5 +327,6 @@ func (s *script) impaired() {
 	s.excusesLosses = true   // Each impaired packet raises the limit of requests.
 	s.pauseAt = s.tape.First // Any packet may be impaired, so the wait for the handler's start comes at the first.
 	s.heartbeat()
+	s.sendUpTo(s.tape.Next)
 	s.finish()
 }

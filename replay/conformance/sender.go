@@ -75,6 +75,7 @@ type sender struct {
 	ended          bool                     // End of Session was sent
 	lastSent       time.Time
 	holdUntil      time.Time // when held answers are released at the latest
+	awaitedLoads   int       // the result of loads after the last awaitLoad
 	parsed         feed.Packet
 
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
@@ -128,10 +129,13 @@ func (s *sender) moveTo(next moldcast.Seq) {
 	}
 }
 
-// finish sends the rest. End of Session follows only if no gap is open.
+// finish sends the rest once the handler has started. End of Session follows only if no gap is open.
 func (s *sender) finish() {
+	s.flush()
+	s.awaitStart()
 	s.sendUpTo(s.current.Next)
 	if s.awaitRecovery(s.suite.runTimeout) {
+		s.awaitLoad()
 		s.end()
 	}
 }
@@ -248,32 +252,6 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	}
 }
 
-// pauseBeforeFault waits until the handler has started. A handler that buffers and sorts packets during its start would
-// pass a fault that it cannot handle later. Its start may be triggered by the first packets, so the pause comes as late as
-// possible. Only a message in the output shows that the start is over.
-func (s *sender) pauseBeforeFault() {
-	s.flush()
-	if s.suite.startsWithSnapshot {
-		s.awaitFirstSnapshot()
-	}
-	if s.awaitsStart {
-		s.drain()
-		hasStarted := s.handler.output.hasMessage
-		s.startsSlowly = !s.await(hasStarted, settleTime)
-		s.await(hasStarted, s.suite.StartTime)
-	}
-}
-
-// awaitFirstSnapshot waits until the handler has requested its first snapshot. A later snapshot would include the messages
-// of the fault, and so hide it.
-func (s *sender) awaitFirstSnapshot() {
-	h := s.handler
-	if !s.await(func() bool { return h.requests.seen.snapshots > 0 }, s.suite.runTimeout) && h.isListening() {
-		s.suite.startsWithSnapshot = false
-		s.notef("The handler took no snapshot within %v, so no later fault waits for one. If it starts with a snapshot, raise --timeout.", s.suite.runTimeout)
-	}
-}
-
 // awaitRoom waits for the handler if another packet might overflow its socket.
 func (s *sender) awaitRoom() {
 	isFull := s.unread.packets >= s.suite.unreadLimit || s.unread.bytes >= maxUnreadBytes
@@ -322,8 +300,8 @@ func (s *sender) drain() {
 	h := s.handler
 	timeouts := min(max(1, s.unread.packets/maxUnreadPackets), maxTimeouts)
 	limit := time.Duration(timeouts) * s.suite.runTimeout
-	if s.unread.packets == h.sockets.totalSent() {
-		limit = max(limit, s.suite.Wait) // These are the first packets, and the handler may have joined early in its start.
+	if !h.output.hasMessage() {
+		limit = max(limit, s.suite.Wait, s.suite.StartTime) // The handler may still be loading.
 	}
 	h.isDraining = true
 	if s.tap.isHeld {

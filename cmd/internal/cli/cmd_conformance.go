@@ -31,11 +31,11 @@ type conformanceCommand struct {
 	Skip         []string      `name:"skip" arg:"NAMES" help:"Do not run these scenarios."`
 	Impair       impair.Config `name:"impair" arg:"LIST" help:"Add the scenario impair with these faults: drop=53500..53600,loss=0.01."`
 	Seed         uint64        `name:"seed" default:"1" help:"Another seed moves the faults. The same seed sends the same packets."`
-	AgainstClean bool          `name:"against-clean" help:"Accept an output of any format. It must equal that of the scenario clean."`
+	AgainstClean bool          `name:"against-clean" help:"Accept an output of any format. It must depend on the feed, and equal that of the scenario clean."`
 	Book         bool          `name:"book" help:"The output is the final order book, in lines such as AAPL B 320.5 300."`
 	MaxRequests  int           `name:"max-requests" default:"200" range:"0..1000000000" help:"Fail a scenario with more requests."`
-	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Send after this time even if the handler has not joined the group."`
-	StartTime    time.Duration `name:"start-time" default:"3s" range:"0s..24h" help:"Give the handler this time to load its snapshot before a fault."`
+	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Send after this time even if the handler has not joined, or has written nothing."`
+	StartTime    time.Duration `name:"start-time" default:"3s" range:"0s..24h" help:"Give the handler this time to load, at its start and after each snapshot."`
 	Timeout      time.Duration `name:"timeout" default:"5s" range:"1ms..24h" help:"End a scenario after this time without progress."`
 	JUnit        string        `name:"junit" arg:"FILE" help:"Write a JUnit XML report."`
 	Keep         string        `name:"keep" arg:"DIR" default:"conformance-failures" help:"Keep the pcap, output and stderr of each failure here."`
@@ -48,13 +48,14 @@ func newConformanceCommand(e *env) command {
 		short: "Test a feed handler with gaps, duplicates and other faults, and judge its output.",
 		long: `The messages are those of a recording or a capture file, or else generated. All traffic stays on lo.
 COMMAND may have {group}, {group_b}, {requests}, {answers}, {snapshot}, {snapshot_group}, {definition_group},
-{session}, {first} and {output}. They are also variables, such as MOLDTAPE_GROUP.
+{orders_group}, {session}, {first} and {output}. They are also variables, such as MOLDTAPE_GROUP.
 The handler writes each message to {output}, after its length in two big-endian bytes.`,
 		example: `moldtape conformance --junit report.xml -- ./handler --feed '{group}' --requests '{requests}' -o '{output}'
 moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin '{snapshot}' -o '{output}'`,
 		groups: []string{
 			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
 			"How to judge: against-clean book max-requests wait start-time timeout", "What to write: junit keep",
+			"For the snapshot loop of a CME recording: schema market-depth",
 		},
 		flags:    c,
 		realTime: true,
@@ -121,7 +122,7 @@ func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err 
 	cfg := conformance.Config{
 		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
 		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, StartTime: c.StartTime, Timeout: c.Timeout,
-		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario,
+		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Opener: c.cfg.Opener, Keep: c.Keep, Serve: node.ListenScenario,
 	}
 	if !c.json {
 		cfg.Began = func(r *conformance.Report) { printSample(c.stdout, r) }

@@ -232,7 +232,7 @@ type Channel struct {
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
-	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import book console cat export replay retransmit show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
+	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import book console cat export replay conformance retransmit show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
 
 	TimeSource      string `name:"timestamps" default:"host" oneof:"host|nic|metamako|hpt|arista" for:"capture import" help:"Where arrival times are taken: by the host, its network card, or a switch."`
 	TimestampOffset Offset `name:"timestamp_offset" for:"capture import" help:"Add this to those times. With -37s, a clock that counts TAI gives UTC."`
@@ -262,7 +262,7 @@ type Channel struct {
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
 	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once."`
-	MarketDepth       int           `name:"market_depth" range:"1..25" for:"capture import book console export replay retransmit show" help:"The depth of a CME book without a recorded definition. Default: assume 10."`
+	MarketDepth       int           `name:"market_depth" range:"1..25" for:"capture import book console export replay conformance retransmit show" help:"The depth of a CME book without a recorded definition. Default: assume 10."`
 
 	Framing feed.Framing // is the one that Feed names; Load sets it
 }

@@ -26,7 +26,7 @@ func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 	s.send = conformance.SendConfig(netip.AddrPort{})
 	addr := config.Service(conformance.Loopback.String())
 	keys := config.Services{Feed: service.Feed, Interface: s.send.Interface, Requests: addr + config.Service(service.Options.String())}
-	keys.SnapshotGroup = config.SnapshotGroups{Snapshots: service.Snapshots, Definitions: service.Definitions}
+	keys.SnapshotGroup = config.SnapshotGroups{Snapshots: service.Snapshots, Orders: service.Orders, Definitions: service.Definitions}
 	if service.HasSnapshotPort {
 		keys.SnapshotListen = []config.SnapshotPort{{Service: addr}}
 	}
