@@ -77,8 +77,8 @@ type Config struct {
 	Pace      *Pace         // limits the rate of requests; the schedules of a channel share it
 	Seed      uint64        // seeds the random part of the pauses between retries
 
-	// OldestFirst treats gaps from before the start like live ones. A consumer
-	// that delivers in order needs them first.
+	// OldestFirst requests the lowest numbers first, also if they are from before the start or need a retry. A consumer
+	// that delivers in order needs that.
 	OldestFirst bool
 
 	// NoLines says that all gaps are known at the start, and that only the sources can fill them.

@@ -23,11 +23,12 @@ import (
 // Config.Timeout ends for p.
 
 const (
-	minRetry   = 2 * time.Millisecond
-	maxRetry   = 250 * time.Millisecond
-	maxTimeout = 2 * time.Second
-	quickTries = 4               // After this many tries, random loss is an unlikely cause.
-	longGap    = 5 * time.Second // A gap that spans more time goes to a stream first.
+	minRetry     = 2 * time.Millisecond
+	maxRetry     = 250 * time.Millisecond
+	maxTimeout   = 2 * time.Second
+	quickTries   = 4               // After this many tries, random loss is an unlikely cause.
+	inOrderTries = 12              // See part.keepsItsPlace.
+	longGap      = 5 * time.Second // A gap that spans more time goes to a stream first.
 
 	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
@@ -121,10 +122,12 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	}
 	s.remove(p)
 	defer s.insert(p)
-	// Config.Timeout does not run while a range waits in the queue for its first request.
+	// Config.Timeout does not run while a range waits in the queue for its first request, or for lower ranges.
 	p.sent = now
 	if p.tries == 0 {
 		p.deadline = now.Add(s.cfg.Timeout)
+	} else if p.keepsItsPlace() && p.deadline != 0 {
+		p.deadline = p.deadline.Add(now.Sub(p.due))
 	}
 	if source >= 0 && p.rank() == rankLost {
 		s.nextLost = now.Add(lostSpacing)

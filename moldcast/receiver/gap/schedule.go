@@ -42,6 +42,7 @@ type wholeGap struct {
 	spare   bool   // Its requests may use only a part of a quota.
 	isGap   bool   // It has settled, and is counted in GapsOpened.
 
+	isInOrder      bool // Config.OldestFirst is set.
 	wasCountedLost bool // An earlier process has recorded it as lost.
 
 	settle time.Duration  // the length of one round of settling
@@ -82,7 +83,7 @@ type part struct {
 
 // The queue puts ranges that are likely to be answered before those that are not.
 const (
-	rankLive    = iota // a gap of the live stream before its first try
+	rankLive    = iota // a gap of the live stream before its first try; see also keepsItsPlace
 	rankRetried        // the same after a try
 	rankOld            // a gap from before the start, or a lost one that is worth another try at once
 	rankFailing        // requested many times without progress
@@ -93,14 +94,20 @@ func (p *part) rank() int {
 	switch {
 	case p.lost && p.tries > 0:
 		return rankLost
-	case p.requests > quickTries:
+	case p.requests > quickTries && !p.keepsItsPlace():
 		return rankFailing
 	case p.gap.old || p.lost:
 		return rankOld
-	case p.tries > 0:
+	case p.tries > 0 && !p.keepsItsPlace():
 		return rankRetried
 	}
 	return rankLive
+}
+
+// keepsItsPlace reports whether the retries for p are queued by its number, like its first request. That is for ranges which
+// may be part of a repair of minutes. If a retry had to wait for all the rest, a few lost answers would look like a timeout.
+func (p *part) keepsItsPlace() bool {
+	return (p.gap.isInOrder || p.gap.old) && !p.lost && p.requests <= inOrderTries
 }
 
 // requestedEarlier is the order of the queue. Within a rank, live gaps go oldest first. Gaps from before the start go
@@ -261,6 +268,9 @@ func (s *Schedule) split(q moldcast.Seq) {
 		p.Next, p.after = q, at
 		upper.First, upper.before = q, at
 		upper.continues = false
+		if s.cfg.Boundaries { // No answer has just ended below the upper part, so its request needs the lower neighbour.
+			upper.aim.end = 0
+		}
 		s.insert(p)
 		s.insert(&upper)
 	}
@@ -279,7 +289,7 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 		s.insert(p)
 		return
 	}
-	p := newPart(now, h)
+	p := s.newPart(now, h)
 	p.gap.settle = settle
 	p.due = now.Add(settle)
 	s.settledBelow = min(s.settledBelow, p.First)
@@ -294,7 +304,7 @@ func (s *Schedule) canGrow(p *part) bool {
 
 // AddOld notes a gap from before the start, such as a stored hole. It does not settle, and must not overlap another one.
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
-	p := newPart(now, h)
+	p := s.newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
 	p.gap.spare = p.gap.old
 	p.gap.wasCountedLost = h.Time != 0 // Only a stored hole has the time of its recording.
@@ -310,8 +320,8 @@ func (s *Schedule) AllowFullQuota(r moldcast.Range) {
 	s.each(r, func(p *part) { p.gap.spare = false })
 }
 
-func newPart(now moldcast.Instant, h moldcast.Hole) *part {
-	gap := &wholeGap{first: h.Range.First, opened: now, missing: h.Range.Len(), skew: h.Skew}
+func (s *Schedule) newPart(now moldcast.Instant, h moldcast.Hole) *part {
+	gap := &wholeGap{first: h.Range.First, opened: now, missing: h.Range.Len(), skew: h.Skew, isInOrder: s.cfg.OldestFirst}
 	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
 }
 

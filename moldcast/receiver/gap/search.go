@@ -175,8 +175,11 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 			s.noteLastTryAnswered(now, p)
 		}
 		if p.Overlaps(r) {
+			// The request for the part above p begins with the last message of p. That answer says nothing about the rest of p,
+			// which would otherwise be requested backwards from there, in ever longer pieces.
+			isForUpperPart := r.First == p.Next-1 && r.Next > p.Next+1 && p.misses == 0
 			// A part that waits for another answer sends no second request.
-			p.answered = isForLastTry || p.state != requested
+			p.answered = isForLastTry || p.state != requested && !isForUpperPart
 			if r.Next < p.last.Next { // The answer is shorter than the request, so its packet was full.
 				s.perAnswer = (s.perAnswer + r.Len()) / 2
 			}
