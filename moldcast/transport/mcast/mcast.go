@@ -114,6 +114,11 @@ type ListenConfig struct {
 	Delay   time.Duration
 	Urgency Urgency
 
+	// IsPrompt makes a pump read each datagram of a UDP socket at once. That is for a receiver whose user waits for each
+	// message. Otherwise the pump lets a busy line accumulate datagrams for about 0.1 ms, which saves CPU time. All lines of a Hub
+	// must agree.
+	IsPrompt bool
+
 	MaxDatagram int          // ReadBatch cuts a longer one; default moldcast.MaxDatagram, which an Inbox needs
 	Log         *slog.Logger // may be nil
 

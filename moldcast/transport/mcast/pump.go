@@ -147,8 +147,10 @@ func (p *pump) pause(last turn) time.Duration {
 	case p.backend == UDPBackend:
 		// The woken receivers wait for this processor. Hand it over before blocking.
 		runtime.Gosched()
-		pause := unix.NsecToTimespec(int64(udpPause + time.Duration(last.sockets)*pausePerSocket))
-		_ = unix.Nanosleep(&pause, nil)
+		if !p.config.IsPrompt {
+			pause := unix.NsecToTimespec(int64(udpPause + time.Duration(last.sockets)*pausePerSocket))
+			_ = unix.Nanosleep(&pause, nil)
+		}
 		return cmp.Or(last.wakeIn, linkRetry) // Without delayed receivers, it still wakes to retry a failed join.
 	case last.hasRead:
 		runtime.Gosched()
