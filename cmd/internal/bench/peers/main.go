@@ -21,6 +21,7 @@
 //     the same file; see dayJobs. It is 1.7 times as fast as on one core.
 //  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
 //  11. 200 channels cost little more than one channel with as many packets; see plantFigures.
+//  12. A message reaches the OnMessage of package listener in at most twice the time that a plain Go socket needs.
 package main
 
 import (
@@ -86,16 +87,21 @@ func main() {
 	flag.DurationVar(&s.duration, "duration", 0, "the length of the long capture of plant and endurance")
 	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day and books")
 	only := flag.String("only", "", "measure only this part")
+	receiver := flag.String("receive", "", "internal: be the receiver of this kind for the part listen")
 	flag.Parse()
+	if *receiver != "" {
+		receiveAndTime(*receiver)
+		return
+	}
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
 	// These parts run by default, in this order. Endurance and service need --only.
-	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "books", "snapshot", "plant"}
+	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "books", "snapshot", "plant"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
 		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
-		"service": s.service,
+		"service": s.service, "listen": s.listen,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}

@@ -4,7 +4,7 @@
 #
 #   run.sh [--quick | --brief] [--only PART] [--duration DUR] [--messages N] [-v]
 #
-# The parts are size, capture, store, answer, replay, files, day, books, snapshot and plant.
+# The parts are size, capture, store, answer, replay, listen, files, day, books, snapshot and plant.
 # --messages sets the length of the day of day and books. Each message needs 45 bytes in $TMPDIR.
 # The parts endurance and service run only if selected. --duration sets the length of the long
 # capture of plant (8m, and none with --quick), of endurance (20m) and of service (1m).
@@ -17,7 +17,7 @@
 # endurance use nothing else of moldtape, so they can measure an earlier version.
 set -eu
 case "$*" in
-*books* | *plant* | *endurance* | *service*) peers= ;;
+*listen* | *books* | *plant* | *endurance* | *service*) peers= ;;
 *) peers="dumpcap tcpreplay zstd xz" ;;
 esac
 for tool in ip taskset unshare tcpdump $peers; do
