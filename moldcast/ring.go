@@ -15,8 +15,8 @@ const ringPage = 16 << 10
 // nothingPinned is a page number that no page reaches.
 const nothingPinned = math.MaxUint64
 
-// Ring holds the most recently added messages, and finds them by sequence. A Sender answers requests from it, a receiver
-// compares duplicates with it, and an archive uses it as its write buffer.
+// Ring holds the most recently added messages, and finds them by sequence. A Sender answers requests from it, and an archive
+// uses it as its write buffer and compares duplicates with it.
 //
 // Repairs arrive out of order, so the place of a message cannot be computed from its number. Pieces, which are the messages
 // of one packet, are appended to pages in the order of their arrival. Pieces with consecutive numbers in one page form a run,

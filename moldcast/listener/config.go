@@ -13,8 +13,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-const defaultBufferBytes = 64 << 20
-
 // Config configures a Listener. Only Group and OnMessage are required.
 //
 // The callbacks run one after another on the goroutine of Run. An error ends Run, which returns it.
@@ -35,8 +33,8 @@ type Config struct {
 	RequestServer string
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
-	// Session is the name, of 1 to 10 characters. The default is the first session from which a message
-	// arrives, or which ends before any message has arrived.
+	// Session is the name, of 1 to 10 characters. The default is the session of the first message on a line. Until then,
+	// messages are fetched for a session only if no other one sends heartbeats. Set it if the group carries several sessions.
 	Session string
 
 	// From is the first wanted message. Set it to 1 for the whole session. With 0, the
@@ -55,15 +53,16 @@ type Config struct {
 	Flush func() error
 
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
-	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again.
+	// a buffer of BufferBytes, by default 64 MiB.
 	//
-	// A full buffer gives up the oldest gap instead if there is no RequestServer, or if that is dead and OnLoss is set.
-	// A server is dead after about 4 s without an answer, or later with a long GapTimeout.
+	// While the RequestServer is filling a long gap, the messages that do not fit are dropped and requested again. Otherwise the
+	// buffer grows by up to 64 MiB. If the oldest gap is still open then, it is lost before its GapTimeout, so that
+	// no other message is. Without OnLoss, new messages are dropped instead, and the gap waits.
 	Unordered   bool
 	BufferBytes int
 
 	Count   uint64        // ends Run after so many messages; 0 is no limit
-	Timeout time.Duration // Run fails after this time without a packet or a new message; 0 is never
+	Timeout time.Duration // Run fails after this time without a packet or a new message of its session; 0 is never
 	Log     *slog.Logger  // for warnings, such as a silent line; nil is silent
 
 	Advanced Advanced
@@ -101,6 +100,7 @@ func (c *Config) openLines() (*mcast.Inbox, error) {
 		line := c.Advanced.Line
 		line.Interface = interfaces[i]
 		line.Senders = c.Senders
+		line.IsPrompt = true
 		line.Log = cmp.Or(line.Log, c.Log)
 		line.Addr, err = mcast.ParseGroup(group)
 		if err != nil {
@@ -136,6 +136,7 @@ func (c *Config) receiver() (receiver.Config, error) {
 	r.Log = c.Log
 	r.Arbiter.From = moldcast.Seq(c.From)
 	r.Arbiter.KeepOpen = true // A Listener stores nothing, so it could not load a closed session again.
+	r.Arbiter.ProvesEarly = true
 	r.Arbiter.Gap.Timeout = c.GapTimeout
 	r.Arbiter.Gap.OldestFirst = !c.Unordered // An ordered delivery stands still behind the oldest gap.
 	r.EnsureDefaults()

@@ -2,13 +2,10 @@ package listener
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
-
-	"github.com/google/btree"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -25,10 +22,10 @@ import (
 // l.err, which ends the delivery. Two methods are in loss.go: giveUp stops waiting for what is missing in a range, and skipTo
 // reports the numbers that the delivery passes over as lost. A range with only Next set means all messages below that number.
 
-const (
-	recentBytes = 4 << 20 // of each ring that duplicates are compared with
-	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
-)
+// When a gap closes, millions of messages may be ready at once. If the application got them in one go, the sockets would overflow
+// meanwhile. So this backlog is delivered in portions: one piece for each new one, and backlogPerStep after each batch of
+// packets. An application that is fast enough for the feed then also lets the Listener read at the rate of the feed.
+const backlogPerStep = 16
 
 // sink keeps the methods of arbiter.Sink out of the API.
 type sink struct{ *Listener }
@@ -41,44 +38,13 @@ func (l sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	return nil, nil
 }
 
-// wants reports whether a session is selected, or may still be. The arbiter applies Config.Session.
-func (l *Listener) wants(s moldcast.Session) bool {
-	return l.take == nil || l.mayChangeSession() || *l.session == s
-}
-
-// mayChangeSession reports whether only heartbeats have selected the session. They may be those of yesterday, so the first
-// message of another session replaces it. With a snapshot, the choice is final, because the snapshot is fetched for it.
-func (l *Listener) mayChangeSession() bool { return l.take.isEmpty() && l.cfg.Advanced.Snapshot == nil }
-
-// selectTake makes d the take that is delivered.
-func (l *Listener) selectTake(d *delivery) {
-	l.take = d
-	l.session = &d.session
-	l.totals.Doubts = d.doubts
-	d.paused = l.cfg.Advanced.Snapshot != nil
-}
-
-// closeUnwanted closes a session that was not selected. Its packets then count as those of a wrong session.
-func (l *Listener) closeUnwanted() {
-	for t := range l.receiver.Arbiter.Takes {
-		if !l.wants(t.Name) {
-			l.receiver.Arbiter.Reload(arbiter.ID{Session: t.Name})
-			return // Reload changes the list of takes. The next call closes any further one.
-		}
-	}
-}
-
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from a few stray packets.
 func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
 	}
-	d := &delivery{
-		listener: l.Listener, session: id.Session, paused: true,
-		newest: moldcast.NewRing(recentBytes), repaired: moldcast.NewRing(recentBytes),
-		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
-	}
+	d := &delivery{listener: l.Listener, session: id.Session, paused: true, buffer: newBuffer(l.cfg.BufferBytes, l.reserve)}
 	if l.take == nil {
 		l.selectTake(d)
 	}
@@ -93,16 +59,14 @@ func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 //	3 arrives       it is delivered
 //	4 is given up   OnLoss reports it; 5 and 6 are delivered, and next is 7
 //
-// It also remembers the newest messages, because the arbiter compares duplicates and answers with them.
+// It also keeps fingerprints of the messages, because the arbiter compares duplicates and answers with them.
 type delivery struct {
 	listener *Listener
 	session  moldcast.Session
 	doubts   int // counts the possible restarts that are not ruled out
 
-	// The arbiter checks a source of repairs by comparing the highest message. A long repair must
-	// not push that out of memory, so the messages below head have their own ring.
-	newest, repaired *moldcast.Ring
-	head             moldcast.Seq // one past the highest message that has arrived, or 0
+	seen  *fingerprints // nil until a message has arrived
+	state *merge.Take   // what the arbiter knows about this take; see Listener.arbiterTake
 
 	first  moldcast.Seq // where the delivery begins
 	next   moldcast.Seq // Nothing below it is wanted any more. It is 0 until the beginning is known.
@@ -114,34 +78,27 @@ type delivery struct {
 	expired moldcast.Set // the gaps whose time is over, until reviewGaps gives them up
 	passage passage      // which gaps all lines have passed, and since when; see reviewGaps
 
-	buffer *btree.BTreeG[moldcast.Piece]
-	bytes  int // in the buffer
+	buffer buffer
 }
 
-var errBufferFull = errors.New("the buffer is full")
-
-// Append delivers or buffers the new messages of p. If the buffer is full and a source can send them again, it refuses
-// them.
+// Append delivers or buffers the new messages of p. It may refuse them if the buffer is full; see buffer.go.
 func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
-	if l := d.listener; l.mayChangeSession() && d.session != *l.session {
-		l.take.paused = true
+	l := d.listener
+	if !l.hasBegun && d != l.take {
 		l.selectTake(d)
-		d.startAt(d.first)
 	}
-	if d != d.listener.take {
-		d.remember(p)
+	l.begin()
+	if d != l.take {
+		d.remember(p, otherMessages)
 		return 0, nil
 	}
 	if p.First < d.first && d.isEmpty() { // The beginning was only from heartbeats, which may be those of a former sender.
 		d.done.Clear()
 		d.startAt(p.First)
 	}
-	for !d.deliversAtOnce(p.First) && d.isFull() {
-		if d.listener.expectsAnswers() || d.paused {
-			return 0, errBufferFull
-		}
-		oldest, _ := d.buffer.Min() // Nobody would send p again, so the oldest gap makes room.
-		d.giveUp(moldcast.Range{Next: min(oldest.First, p.First)})
+	d.deliverBacklog(1)
+	if !d.done.Includes(p.Range()) && !d.makeRoom(p) {
+		return 0, errBufferFull
 	}
 	for p.Msgs.Len() > 0 {
 		part, done := d.done.Cut(p.Range())
@@ -152,53 +109,44 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 			continue
 		}
 		stored += piece.Msgs.Len()
-		d.remember(piece)
 		if d.deliversAtOnce(piece.First) {
 			d.deliver(piece)
 		} else {
-			piece.Msgs = piece.Msgs.Clone()
-			d.buffer.ReplaceOrInsert(piece)
-			d.bytes += memoryOf(piece)
+			d.buffer.push(piece)
 		}
 		d.advance(part)
+		d.remember(piece, l.recent)
 	}
 	return stored, nil
 }
 
 // isEmpty reports whether no message has arrived.
-func (d *delivery) isEmpty() bool { return d.head == 0 }
+func (d *delivery) isEmpty() bool { return d.seen == nil }
 
 // hasReachedEnd reports whether End of Session is confirmed, and all messages before it are delivered or given up.
 func (d *delivery) hasReachedEnd() bool { return d.end != 0 && d.next >= d.end }
 
-// remember keeps p for comparisons.
-func (d *delivery) remember(p moldcast.Piece) {
-	if next := p.Range().Next; next > d.head {
-		d.head = next
-		d.newest.Add(p)
-	} else {
-		d.repaired.Add(p)
+// remember keeps p for comparisons. The first call decides how many of the highest messages are kept.
+func (d *delivery) remember(p moldcast.Piece, recent int) {
+	if d.seen == nil {
+		d.seen = newFingerprints(recent, d.mayBeCompared)
 	}
+	d.seen.add(p)
+}
+
+// mayBeCompared reports whether the arbiter may still need message q: an answer includes the neighbours of its gap, and a
+// proof repeats messages between which the sender may have restarted.
+func (d *delivery) mayBeCompared(q moldcast.Seq) bool {
+	if d.state == nil {
+		return false // The take is not delivered, so nothing is requested for it.
+	}
+	isBesideGap := !d.done.Includes(moldcast.Range{First: q - 1, Next: q + 2})
+	return isBesideGap || d.state.Discontinuities.AwaitsProofOf(q)
 }
 
 func (d *delivery) deliversAtOnce(q moldcast.Seq) bool {
-	return !d.paused && (q <= d.next || d.listener.cfg.Unordered)
+	return !d.paused && (q <= d.passed || d.listener.cfg.Unordered)
 }
-
-func (d *delivery) isBuffered(q moldcast.Seq) (found bool) {
-	d.buffer.DescendLessOrEqual(moldcast.Piece{First: q}, func(p moldcast.Piece) bool {
-		found = p.Range().Contains(q)
-		return false
-	})
-	return found
-}
-
-func (d *delivery) isFull() bool {
-	return d.bytes >= d.listener.cfg.BufferBytes
-}
-
-// memoryOf returns the bytes that p takes in the buffer.
-func memoryOf(p moldcast.Piece) int { return pieceCost + len(p.Msgs.Framed()) }
 
 // deliver passes the part of p from d.first on to the application. It first reports the messages before p that were given up.
 func (d *delivery) deliver(p moldcast.Piece) {
@@ -211,6 +159,7 @@ func (d *delivery) deliver(p moldcast.Piece) {
 	}
 	d.skipTo(p.First)
 	d.passed = next
+	d.buffer.noteDelivered(p)
 	if l := d.listener; l.err == nil {
 		l.err = l.pass(p)
 	}
@@ -242,19 +191,30 @@ func (l *Listener) pass(p moldcast.Piece) (done error) {
 	return done
 }
 
-// advance marks r as done, and delivers the buffered messages that follow.
+// advance marks r as done. The buffered messages that follow become a backlog.
 func (d *delivery) advance(r moldcast.Range) {
 	d.done.Add(r)
-	if d.paused {
-		return
+	if !d.paused {
+		d.next = d.done.Ranges()[0].Next // startAt marks all from 0 as done, so the first range ends at the first missing message.
 	}
-	d.next = d.done.Ranges()[0].Next // startAt marks all from 0 as done, so the first range ends at the first missing message.
-	for p, ok := d.buffer.Min(); ok && p.First < d.next; p, ok = d.buffer.Min() {
-		d.buffer.DeleteMin()
-		d.bytes -= memoryOf(p)
-		d.deliver(p)
+}
+
+// hasBacklog reports whether the lowest buffered piece no longer waits for a gap.
+func (d *delivery) hasBacklog() bool {
+	return d.buffer.bytes > 0 && !d.paused && d.buffer.lowest().First < d.next
+}
+
+// deliverBacklog delivers at most so many pieces of the backlog. After the last one, it reports the loss that follows.
+func (d *delivery) deliverBacklog(pieces int) {
+	for ; d.hasBacklog(); pieces-- {
+		if pieces == 0 {
+			return
+		}
+		d.deliver(d.buffer.pop())
 	}
-	d.skipTo(d.next)
+	if !d.paused {
+		d.skipTo(d.next)
+	}
 }
 
 // Start receives the first number of the take. It can only raise the beginning of the delivery.
@@ -275,17 +235,13 @@ func (d *delivery) startAt(first moldcast.Seq) {
 
 // Room reports whether repairs from first on could be delivered or buffered now.
 func (d *delivery) Room(first moldcast.Seq) bool {
-	return d.next != 0 && (d.deliversAtOnce(first) || !d.isFull())
+	isWanted := d == d.listener.take && d.next != 0 && !d.listener.isUndecided
+	return isWanted && d.admits(first)
 }
 
-// CompareRecent counts the messages of m that equal, or differ from, the remembered ones. Both rings may hold a message.
+// CompareRecent counts the messages of m that equal, or differ from, the remembered ones.
 func (d *delivery) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
-	same, different = d.newest.Compare(first, m)
-	if same+different < m.Len() {
-		moreSame, moreDifferent := d.repaired.Compare(first, m)
-		return min(same+moreSame, m.Len()), different + moreDifferent
-	}
-	return same, different
+	return d.seen.compare(first, m)
 }
 
 func (d *delivery) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
@@ -298,8 +254,11 @@ func (d *delivery) AddControl(m moldcast.ControlPacket) {
 	}
 }
 
-// Withdraw cancels the End of Session.
-func (d *delivery) Withdraw() { d.end = 0 }
+// Withdraw cancels the End of Session, and the expired gaps that it or a heartbeat had only announced.
+func (d *delivery) Withdraw() {
+	d.end = 0
+	d.expired.Remove(moldcast.Range{First: d.done.Bounds().Next, Next: math.MaxUint64})
+}
 
 // OpenDiscontinuity counts a place where the sender may have restarted, until EndDiscontinuity rules that out.
 func (d *delivery) OpenDiscontinuity(discontinuity moldcast.Doubt) {
@@ -324,14 +283,18 @@ func (*delivery) AddSeqRegression(moldcast.SeqRegression) {}
 func (*delivery) AddLineStats(measure.Second)             {}
 func (*delivery) Refuse(*merge.Packet)                    {}
 
-// SetCurrent ends Run with ErrRestart if another take replaces the delivered one before its end.
+// SetCurrent makes the next step end Run with ErrRestart if another take replaces the delivered one before its end.
 func (d *delivery) SetCurrent(current bool) {
 	if l := d.listener; !current && d == l.take && !d.hasReachedEnd() {
-		l.fail(fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, d.next))
+		l.hasRestarted = true
 	}
 }
 
 // Close gives up the open gaps, so that the buffered messages are delivered.
 func (d *delivery) Close(t, _ *merge.Take) {
+	if d.isEmpty() && d.listener.isUndecided {
+		return // These gaps may be those of a session that nobody wants.
+	}
 	d.giveUp(moldcast.Range{Next: cmp.Or(d.end, t.HighWaterMark)})
+	d.deliverBacklog(math.MaxInt)
 }

@@ -34,6 +34,10 @@ var ErrUnverified = errors.New("the sender may have restarted within the deliver
 var (
 	ErrTimeout = errors.New("no packet arrived")    // see Config.Timeout
 	ErrRestart = errors.New("the sender restarted") // It uses the numbers again, for other messages.
+
+	// ErrReplaced means that the sender has continued with another session, which the error names, and has not ended ours.
+	// That takes 3 s to show, or 10 s if heartbeats of our session still arrive. With Config.Session, those keep it alive.
+	ErrReplaced = errors.New("another session has taken over")
 )
 
 // A Message is one numbered message of the session.
@@ -59,24 +63,34 @@ type Listener struct {
 	clock    mcast.Clock
 	sources  receiver.Config // names the sources of repairs: request servers and peers
 
-	sourceCount int // the number of sources of repairs
+	hasSources bool // of repairs
+	isNamed    bool // Config.Session has selected the session.
+
+	// Tests use smaller values than reserveBytes and recentMessages.
+	reserve, recent int
 
 	isUsed   atomic.Bool // by Run or Close; the first of them closes the inbox
 	isClosed atomic.Bool
 
-	// Run owns the rest.
-	session *moldcast.Session // nil until it is known
-	take    *delivery         // the run of the sender that is delivered; nil before the first packet
-	totals  Summary           // without the counters of the receiver
-	err     error             // ends the delivery; it is receiver.ErrDone after Config.Count
-	began   moldcast.Instant
-	doneAt  moldcast.Instant // when the last wanted message was delivered, or 0
+	// Run owns the rest. sessions.go explains the first group.
+	sessions     []*activity       // what the lines have carried
+	lastNoted    moldcast.Instant  // the newest instant in sessions
+	session      *moldcast.Session // nil until it is known
+	take         *delivery         // the run of the sender that is delivered; nil before the first packet
+	hasBegun     bool              // A message has arrived or a snapshot is being fetched, so session and take are final.
+	isUndecided  bool              // The heartbeats do not show yet which session is in use.
+	hasRestarted bool              // Another take has replaced l.take.
+
+	totals Summary // without the counters of the receiver
+	err    error   // ends the delivery; it is receiver.ErrDone after Config.Count
+	began  moldcast.Instant
+	doneAt moldcast.Instant // when the last wanted message was delivered, or 0
 
 	received    uint64           // the count of stored messages at lastMessage
 	lastMessage moldcast.Instant // when a line or a source of repairs last supplied a new message
 
 	warned       bool // about the current silence
-	wrongSession sync.Once
+	stuckWarning sync.Once
 	lossWarning  rate.Sometimes
 }
 
@@ -108,14 +122,19 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 	c.Log = sources.Log
 	c.BufferBytes = cmp.Or(c.BufferBytes, defaultBufferBytes)
 	l := &Listener{cfg: c, inbox: inbox, clock: sources.Clock, sources: sources, lossWarning: rate.Sometimes{First: 20, Interval: 10 * time.Second}}
-	if len(sources.Arbiter.Sessions) == 1 {
+	l.reserve = reserveBytes
+	l.recent = recentMessages
+	l.isNamed = len(sources.Arbiter.Sessions) == 1
+	l.isUndecided = !l.isNamed
+	if l.isNamed {
 		l.session = &sources.Arbiter.Sessions[0]
 	}
+	sources.OnPacket = l.notePacket
 	l.receiver, err = receiver.New(sources, inbox, sink{l})
 	if err != nil {
 		return nil, err
 	}
-	l.sourceCount = len(l.receiver.Limits())
+	l.hasSources = len(l.receiver.Limits()) > 0
 	return l, nil
 }
 
@@ -134,7 +153,7 @@ func (l *Listener) Close() error {
 
 // Run delivers the session, and closes the sockets. It returns nil only if each message up to
 // End of Session or Config.Count was passed to OnMessage or OnLoss. Otherwise it returns a [Loss],
-// the error of a callback or of ctx, or another error such as [ErrRestart]. If all was
+// the error of a callback or of ctx, or another error such as [ErrRestart] or [ErrReplaced]. If all was
 // delivered without a loss, but a restart is possible, it returns [ErrUnverified].
 //
 // An End of Session counts when no message has followed it for 1.25 s.
@@ -151,6 +170,8 @@ func (l *Listener) Run(ctx context.Context) error {
 		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
 	}
 	switch {
+	case err == ErrRestart: // Only now is it known how far the delivery has come.
+		return fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, l.take.next)
 	case err != nil:
 		return err
 	case l.hasFailed():
@@ -199,30 +220,57 @@ func (l *Listener) hasFailed() bool { return l.err != nil && l.err != receiver.E
 
 // step runs after each batch of packets. It gives up hopeless gaps, and returns an error when Run must end.
 func (l *Listener) step(now moldcast.Instant) error {
-	l.closeUnwanted()
-	l.watchLine(now)
 	if l.isClosed.Load() {
 		l.fail(net.ErrClosed)
 	}
-	if l.err == nil && l.timedOut(now) {
-		return fmt.Errorf("%w on %v for %v (packets of other sessions or senders: %d)", ErrTimeout, l.Addr(), l.cfg.Timeout, l.receiver.Arbiter.Counters.WrongSession)
-	}
-	l.flush()
-	if l.err == receiver.ErrDone {
-		return l.awaitProofs(now)
+	if l.err == nil {
+		if err := l.watch(now); err != nil {
+			return err
+		}
 	}
 	d := l.take
-	if d == nil || d.paused || l.err != nil {
-		return l.err
+	isDelivering := d != nil && !d.paused && !l.isUndecided
+	if isDelivering && l.err == nil {
+		l.reviewGaps(now)
+		d.deliverBacklog(backlogPerStep)
 	}
-	l.reviewGaps(now)
+	l.flush()
 	switch {
+	case l.err == receiver.ErrDone:
+		return l.awaitProofs(now)
+	case l.err != nil || !isDelivering:
+		return l.err
+	case d.hasBacklog():
+		l.inbox.Kick() // The next step must not wait for a packet.
+		return nil
 	case !d.hasReachedEnd():
 		return nil
 	case d.first > d.end: // The first wanted message lies behind the End of Session.
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
 	}
 	return l.awaitProofs(now)
+}
+
+// watch returns an error if the session does not continue. What has arrived of it is still delivered afterwards.
+func (l *Listener) watch(now moldcast.Instant) error {
+	if l.hasRestarted {
+		return ErrRestart
+	}
+	if err := l.reviewSessions(now); err != nil {
+		return err
+	}
+	l.warnOfSilence(now)
+	if !l.timedOut(now) {
+		return nil
+	}
+	if l.isStuck() {
+		return fmt.Errorf("%w with messages on %v for %v; the heartbeats of session %v announce the messages %v, which nothing has supplied",
+			ErrTimeout, l.Addr(), l.cfg.Timeout, *l.session, l.take.expired.Bounds())
+	}
+	if others := l.otherSessions(); len(others) > 0 && l.session != nil {
+		return fmt.Errorf("%w for session %v on %v for %v; the lines have carried the other sessions %v", ErrTimeout, *l.session, l.Addr(), l.cfg.Timeout, others)
+	}
+	return fmt.Errorf("%w on %v for %v (packets of other senders: %d)", ErrTimeout, l.Addr(), l.cfg.Timeout, l.receiver.Arbiter.Counters.WrongSession)
 }
 
 // awaitProofs ends Run after the last message. It delays that while a request may still rule out a possible restart.
@@ -245,18 +293,17 @@ func (l *Listener) timedOut(now moldcast.Instant) bool {
 		l.received = n
 		l.lastMessage = now
 	}
-	quiet := now.Sub(max(l.began, l.lastMessage, l.lastPacket()))
-	if l.cfg.Timeout <= 0 || quiet < l.cfg.Timeout {
+	last := max(l.began, l.lastMessage)
+	if !l.isStuck() {
+		last = max(last, l.lastPacket())
+	}
+	if l.cfg.Timeout <= 0 || now.Sub(last) < l.cfg.Timeout {
 		return false
 	}
 	// After an End of Session, confirmed or not, silence is expected. The timeouts of the last gaps then limit the wait.
 	ended := l.take != nil && l.take.end != 0 || l.receiver.Arbiter.Ending()
-	return !ended && l.inbox.Idle()
-}
-
-// lastPacket returns when line A or line B last delivered a packet, or 0.
-func (l *Listener) lastPacket() moldcast.Instant {
-	return max(l.receiver.LastPacket(0), l.receiver.LastPacket(1))
+	hasBacklog := l.take != nil && l.take.hasBacklog()
+	return !ended && !hasBacklog && l.inbox.Idle()
 }
 
 // isSilent reports whether the lines have missed three heartbeats, although the session has not announced its end.
@@ -264,35 +311,54 @@ func (l *Listener) isSilent(now moldcast.Instant) bool {
 	return now.Sub(max(l.lastPacket(), l.began)) > l.receiver.Arbiter.Silence() && !l.receiver.Arbiter.Ending()
 }
 
-// watchLine warns once for each silence, and once if only packets of other sessions arrive.
-func (l *Listener) watchLine(now moldcast.Instant) {
-	silent := l.isSilent(now)
-	if silent && !l.warned {
-		l.warnSilent()
-	}
-	l.warned = silent
-	if c := &l.receiver.Arbiter.Counters; c.WrongSession > 0 && c.Packets == 0 && now.Sub(l.began) > l.receiver.Arbiter.Silence() {
-		l.wrongSession.Do(func() { l.cfg.Log.Warn("packets arrive, but none is of the wanted session", "session", l.session) })
-	}
+// isStuck reports whether heartbeats announce messages that no source has supplied in time, and no message has arrived at all.
+// reviewGaps does not report those as lost, so the heartbeats must not count as a sign that all is well.
+func (l *Listener) isStuck() bool {
+	return l.take != nil && l.take.isEmpty() && l.take.expired.Len() > 0
 }
 
-func (l *Listener) warnSilent() {
-	if l.receiver.Malformed() != nil && l.receiver.Arbiter.Counters.Packets == 0 {
+// warnOfSilence warns once for each silence, and once if only heartbeats arrive although messages are missing.
+func (l *Listener) warnOfSilence(now moldcast.Instant) {
+	if l.isStuck() {
+		l.stuckWarning.Do(func() {
+			l.cfg.Log.Warn("heartbeats announce messages that nothing has supplied; they count as lost when a later message or the end arrives",
+				"session", l.session, "range", l.take.expired.Bounds())
+		})
+	}
+	wasSilent := l.warned
+	l.warned = l.isSilent(now)
+	switch {
+	case wasSilent || !l.warned:
+	case len(l.sessions) > 0 && l.lastPacket() == 0:
+		l.cfg.Log.Warn("packets arrive, but none is of the wanted session", "session", l.session, "others", l.otherSessions())
+	case len(l.sessions) == 0 && l.receiver.Malformed() != nil:
 		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; a replay of another feed needs --as moldudp64", "why", l.receiver.Malformed())
-		return
+	default:
+		line := l.inbox.Line(0)
+		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "session", l.session, "check", l.inbox.Diagnose(0))
 	}
-	line := l.inbox.Line(0)
-	l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
 }
 
-// forgetDelivered stops the requests for lost messages that the delivery has already passed. It returns the arbiter's
-// state of the delivered take, or nil if the arbiter has closed it.
-func (l *Listener) forgetDelivered() *merge.Take {
+// arbiterTake returns what the arbiter knows about the delivered take, or nil if there is none. The arbiter creates that state
+// after the delivery, so it is looked up when it is first needed.
+func (l *Listener) arbiterTake() *merge.Take {
+	if l.take == nil {
+		return nil
+	}
 	for t := range l.receiver.Arbiter.Takes {
 		if t.Writer == l.take {
-			t.Forget(l.take.next)
+			l.take.state = t
 			return t
 		}
 	}
 	return nil
+}
+
+// forgetDelivered stops the requests for lost messages that the delivery has already passed. It returns arbiterTake.
+func (l *Listener) forgetDelivered() *merge.Take {
+	t := l.arbiterTake()
+	if t != nil {
+		t.Forget(l.take.next)
+	}
+	return t
 }

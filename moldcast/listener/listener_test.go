@@ -58,6 +58,7 @@ type rig struct {
 	network   *mcasttest.Network
 	line      mcast.Socket
 	low, head atomic.Uint64 // of what the venue answers
+	cost      atomic.Int64  // the nanoseconds that the application needs for a message
 	delivered moldcast.Set
 	lost      moldcast.Set
 	result    chan error
@@ -93,6 +94,7 @@ func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Confi
 				t.Errorf("message %d is %x", m.Seq, m.Data)
 			}
 			pass(&r.delivered, m.Seq, m.Seq)
+			time.Sleep(time.Duration(r.cost.Load()))
 			return nil
 		}
 		if onLoss := d.OnLoss; onLoss != nil {
@@ -297,7 +299,6 @@ func TestASlowLineMayLoseTheFirstPacketOfTheOther(t *testing.T) {
 }
 
 func TestTheFirstMessageSelectsTheSession(t *testing.T) {
-	yesterday := must(moldcast.ParseSession("YESTERDAY"))
 	for _, sources := range []receiver.Config{{}, {Arbiter: fromOne}} {
 		for _, early := range []int{0, 5} { // heartbeats of today
 			listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
@@ -320,35 +321,37 @@ func TestTheFirstMessageSelectsTheSession(t *testing.T) {
 	}
 }
 
-// The larger buffer holds 5 s of the feed.
-func TestADeadServerCostsOnlyWhatOverflowsBeforeItIsSilent(t *testing.T) {
-	sources := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
-	for buffer, most := range map[int]uint64{1 << 20: 20, 2000: 50_000} {
-		listen(t, mcasttest.Config{}, sources, Config{BufferBytes: buffer, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+// The buffer and its reserve hold a quarter of a second of the feed.
+func TestADeadSourceCostsOnlyTheGaps(t *testing.T) {
+	for _, sources := range []receiver.Config{
+		{Servers: []receiver.Server{{Addr: mcast.At(venue)}}},
+		{Peers: receivertest.Peers(&receivertest.Peer{Down: true})},
+	} {
+		listen(t, mcasttest.Config{}, sources, Config{BufferBytes: 2000, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+			r.receiver.Do(t.Context(), func() { r.reserve = 50_000 })
 			r.low.Store(1 << 40)
 			r.publish('a', 1, 100)
-			r.publish('a', 111, 120_000)
-			r.publish('a', 120_011, 240_000)
+			r.publish('a', 111, 20_000)
+			r.publish('a', 20_011, 40_000)
 			r.Close()
-			<-r.result
-			if s := r.Summary(); s.Lost > most || s.Lost+s.Delivered != 240_000 {
-				t.Errorf("with a buffer of %d bytes: %+v", buffer, s)
-			}
+			r.wait(t, net.ErrClosed.Error(), "[1..100 111..20000 20011..40000]")
 		})
 	}
 }
 
-func TestADeadPeerCostsOnlyWhatOverflowsWithinOneTimeout(t *testing.T) {
-	sources := receiver.Config{Peers: receivertest.Peers(&receivertest.Peer{Down: true})}
-	listen(t, mcasttest.Config{}, sources, Config{BufferBytes: 2000, GapTimeout: time.Second, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+// The application needs over 2 s for the messages that have waited behind the gap. The server forgets a second gap sooner.
+func TestGapsAreRepairedWhileTheApplicationCatchesUp(t *testing.T) {
+	sources := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
+	listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
+		r.low.Store(1 << 40)
 		r.publish('a', 1, 100)
-		r.publish('a', 111, 60_000)
-		r.publish('a', 60_011, 120_000)
-		r.Close()
-		<-r.result
-		if s := r.Summary(); s.Lost > 30_000 || s.Lost+s.Delivered != 120_000 {
-			t.Errorf("%+v", s)
-		}
+		r.publish('a', 111, 30_000)
+		r.cost.Store(int64(80 * time.Microsecond))
+		r.low.Store(1)
+		r.publish('a', 30_001, 40_000) // The next retry closes the first gap.
+		r.publish('a', 40_011, 45_000)
+		r.low.Store(45_000) // The server's ring has moved on.
+		r.end(t, "<nil>", "[1..45000]")
 	})
 }
 
@@ -429,6 +432,17 @@ func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 		r.publish('a', 1, 1000)
 		r.publish('b', 1, 3000)
 		r.end(t, "restarted session DAY", "[1..1000]")
+	})
+}
+
+func TestARestartDoesNotDiscardTheMessagesBehindAGap(t *testing.T) {
+	sources := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
+	listen(t, mcasttest.Config{}, sources, Config{OnLoss: carryOn}, func(t *testing.T, r *rig) {
+		r.low.Store(1 << 40)
+		r.publish('a', 1, 1000)
+		r.publish('a', 1011, 2000)
+		r.publish('b', 1, 3000)
+		r.end(t, "restarted session DAY; the delivery has ended before message 2001", "[1..1000 1011..2000]")
 	})
 }
 

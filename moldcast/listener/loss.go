@@ -1,13 +1,9 @@
 package listener
 
 import (
-	"cmp"
-	"time"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
-	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
 // This file decides when a gap is given up, and reports the loss. An ordered delivery stands still behind a gap, so it
@@ -35,13 +31,15 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 	if d.isEmpty() && d.end == 0 {
 		return
 	}
-	for _, r := range d.expired.Ranges() {
-		d.giveUp(r)
+	// If the application is slow, the answers may have arrived in time, and still wait behind other packets.
+	if d.expired.Len() > 0 && l.inbox.Idle() {
+		for _, r := range d.expired.Ranges() {
+			d.giveUp(r)
+		}
+		d.expired.Clear()
 	}
-	d.expired.Clear()
 	t := l.forgetDelivered() // the arbiter's state of the delivered messages, or nil
-	onlyLinesCanFill := l.sourceCount == 0
-	if !onlyLinesCanFill || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
+	if l.hasSources || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
 		return
 	}
 	if waitsAtPassedGap := d.next < d.passage.below; waitsAtPassedGap {
@@ -63,25 +61,6 @@ func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
 	// Followers are the senders that have recently continued t. Shortly after the beginning, a line may not have sent yet.
 	mayStillBegin := t.Followers() < l.sources.Lines && now.Sub(t.Began) <= l.receiver.Arbiter.Silence()
 	return t.Followers() > 0 && !mayStillBegin && !t.IsUndecided() && l.inbox.Idle()
-}
-
-// expectsAnswers reports whether a full buffer should drop new messages, because a source may send them again. If all
-// sources are dead, each drop would only be the next gap, so the oldest gap is given up instead. Without OnLoss, giving up
-// would end Run, so waiting is never worse.
-func (l *Listener) expectsAnswers() bool {
-	// A source must have been silent for a while. A server that works, and only lacks the gap, answers a probe in that time.
-	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10))
-	gaps := &l.sources.Arbiter.Gap
-	for source := range l.sourceCount {
-		isSilent := l.receiver.Arbiter.SilentAt(since, source) != 0
-		// A peer has failed for longer than a gap waits, which is its timeout plus the Patience for outages.
-		outlastsGap := l.receiver.Outage(source)-gaps.Patience > cmp.Or(gaps.Timeout, gap.DefaultTimeout)
-		isDead := isSilent || outlastsGap
-		if l.cfg.OnLoss == nil || !isDead {
-			return true
-		}
-	}
-	return false
 }
 
 // giveUp lets the delivery pass over what is missing in r. An ordered delivery reports the loss when it gets there, in skipTo.

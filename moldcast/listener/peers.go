@@ -65,7 +65,10 @@ func (l *Listener) usePeers(ctx context.Context) {
 		running := l.receiver.Do(ctx, func() {
 			session = l.session
 			silent = session != nil && l.isSilent(l.clock.Now())
-			needsSnapshot = l.take != nil && l.take.paused // The delivery of a session is paused only for its snapshot.
+			needsSnapshot = l.take != nil && l.take.paused && !l.isUndecided // The selected take is paused only for its snapshot.
+			if needsSnapshot {
+				l.begin()
+			}
 		})
 		if !running {
 			return
@@ -214,7 +217,7 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 // wrong. It compares the lowest buffered message. If that is impossible, the result is false.
 func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 	var live moldcast.Piece
-	if !l.receiver.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
+	if !l.receiver.Do(ctx, func() { live = l.take.buffer.lowest() }) || live.First == 0 {
 		return false
 	}
 	conn, err := l.sources.Connect(ctx, addr, l.sources.Peers.Login(*l.session, live.First))
@@ -236,7 +239,7 @@ func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 func (l *Listener) connects(ctx context.Context, conn *receiver.Connection, seq moldcast.Seq) bool {
 	var buffered, forgotten bool
 	running := l.receiver.Do(ctx, func() {
-		buffered = l.take.isBuffered(seq)
+		buffered = l.take.buffer.contains(seq)
 		forgotten = seq < l.take.next // An earlier try had a newer snapshot, so this message is no longer requested.
 	})
 	if !running || forgotten {

@@ -92,6 +92,9 @@ type Config struct {
 	// LineCopies, if set, also receives each line as a unit of a raw feed.
 	LineCopies arbiter.Sink
 
+	// OnPacket, if set, sees each valid packet of a line before the arbiter, whatever its session. It must not keep or change it.
+	OnPacket func(now moldcast.Instant, p *merge.Packet)
+
 	// Congested, if set, is called before each 32 datagrams. While it returns true, the
 	// datagrams stay in the inbox, and a stop delays the handover of the sockets.
 	Congested func(now moldcast.Instant) bool
@@ -282,6 +285,9 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 	p.Resent = p.Resent || p.Unavailable // A packet that declines a request is from a retransmission group too.
 	if r.Arbiter.Wants(p.Session) {
 		r.senders[d.Line].note(now, p)
+	}
+	if r.cfg.OnPacket != nil {
+		r.cfg.OnPacket(now, p)
 	}
 	r.Arbiter.Offer(now, p)
 }

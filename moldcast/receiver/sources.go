@@ -115,7 +115,6 @@ type Sources struct {
 
 	list    []Source // the servers, the peers, then the venues
 	streams []*stream
-	outages [gap.MaxSources]outage // since when each peer fails, by its index in list
 	venues  []VenueSource
 
 	calls   chan func() // wait for the owning goroutine

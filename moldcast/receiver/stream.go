@@ -80,39 +80,11 @@ func (s *Sources) Recovering() []Recovering {
 	return list
 }
 
-// An outage is a series of failures of a peer, without a reply between them.
-type outage struct {
-	mu          sync.Mutex
-	first, last moldcast.Instant
-}
-
-func (o *outage) noteFailure(now moldcast.Instant) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.first = moldcast.MinNonZero(o.first, now)
-	o.last = now
-}
-
-func (o *outage) end() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.first, o.last = 0, 0
-}
-
-// Outage returns for how long all requests to a peer have failed. It is 0 for other sources.
-func (s *Sources) Outage(source int) time.Duration {
-	o := &s.outages[source]
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.last.Sub(o.first)
-}
-
 // A stream is one connection to a peer, which fetches one range after the other on its own goroutine. It waits for the
 // receiver after each chunk, so it reads no faster than the sink stores.
 type stream struct {
 	sources *Sources
 	addr    string
-	outage  *outage // of the peer
 	queue   chan fill.Request
 	status  atomic.Pointer[Recovering] // nil between two ranges
 
@@ -123,9 +95,8 @@ type stream struct {
 	retryAt  moldcast.Instant
 }
 
-// newStream returns a stream of the source that is added next.
 func (s *Sources) newStream(addr string) *stream {
-	added := &stream{sources: s, addr: addr, outage: &s.outages[len(s.list)], queue: make(chan fill.Request, 2*gap.MaxOutstanding)}
+	added := &stream{sources: s, addr: addr, queue: make(chan fill.Request, 2*gap.MaxOutstanding)}
 	s.streams = append(s.streams, added)
 	return added
 }
@@ -170,10 +141,8 @@ func IsPeerFault(err error) bool {
 func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	cfg := &s.sources.cfg
 	if err == nil || ctx.Err() != nil {
-		s.outage.end()
 		return
 	}
-	s.outage.noteFailure(cfg.Clock.Now())
 	s.disconnect()
 	isReported := cfg.Peers.AreWatched && IsPeerFault(err) // The receiver's owner reports such faults itself.
 	if s.failures == 0 && !isReported {
@@ -264,7 +233,6 @@ func (s *stream) deliver(req *fill.Request, e soup.Event) bool {
 	answer.Unchecked = s.conn.Unchecked() // where the peer itself suspects a restart of the sender
 	req.First = e.First + moldcast.Seq(e.Msgs.Len())
 	s.failures = 0
-	s.outage.end()
 	s.noteProgress(req, e.Msgs.Len(), answer.Stamp)
 	s.answers = s.answers[:0]
 	for e.Msgs.Len() > 0 {

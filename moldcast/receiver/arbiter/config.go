@@ -34,6 +34,10 @@ type Config struct {
 	// closed after a minute of silence.
 	KeepOpen bool
 
+	// ProvesEarly requests the proof for the repaired part of a gap while the rest is still missing. It is for a Sink without an
+	// archive, which must remember the messages until they are proved. Otherwise a proof waits, because it is useless if a hole stays.
+	ProvesEarly bool
+
 	// Offline is for packets from a file. Jumps need no confirmation, and the
 	// numbers of sessions, takes and senders are not limited.
 	Offline bool
@@ -49,7 +53,7 @@ func (cfg *Config) limits() merge.Limits {
 func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	return &merge.Channel{
 		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
-		Offline: cfg.Offline, Limits: cfg.limits(), NamesSessions: len(cfg.Sessions) > 0,
+		Offline: cfg.Offline, Limits: cfg.limits(), NamesSessions: len(cfg.Sessions) > 0, ProvesEarly: cfg.ProvesEarly,
 		Counters: counters,
 	}
 }

@@ -260,10 +260,21 @@ func (t *Table) Show(s Shown) {
 	for _, boundaries := range s.Boundaries() {
 		t.shown.Add(boundaries)
 	}
+	if t.shown.Len() > maxRanges { // What the ended discontinuities have left must not displace the progress of a long repair.
+		isUseless := func(r moldcast.Range) bool { return !t.Touches(r) }
+		t.shown = moldcast.SetOf(slices.DeleteFunc(slices.Clone(t.shown.Ranges()), isUseless))
+	}
 	for t.shown.Len() > maxRanges {
 		t.shown.Remove(t.shown.Ranges()[0]) // That only costs another request.
 	}
 	t.End(func(d *Discontinuity) bool { return t.shown.Includes(Boundaries(d.Range)) })
+}
+
+// AwaitsProofOf reports whether a proof may still have to repeat the message q. That is so if q lies in a provable
+// discontinuity, and no answer has shown the boundary before or after it.
+func (t *Table) AwaitsProofOf(q moldcast.Seq) bool {
+	isInDoubt := t.Reaches(q) && slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Contains(q) })
+	return isInDoubt && !t.shown.Includes(moldcast.Range{First: q, Next: q + 2})
 }
 
 // Unshown returns the boundaries of r that no answer has shown.

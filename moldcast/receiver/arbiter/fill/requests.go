@@ -157,7 +157,11 @@ func (rp *repairer) poll() moldcast.Instant {
 		t.StoreRefused() // A packet for which the disk had no room is stored first, because requests include stored neighbours.
 		rp.scheduleProofs()
 	}
-	next := min(t.Gaps.Poll(ch.Now, t.HighWaterMark), rp.proofs.Poll(ch.Now, t.HighWaterMark), rp.pollRefused())
+	first, second := t.Gaps, rp.proofs
+	if ch.ProvesEarly { // A long repair uses all requests that the rate allows, so its proofs would never get a turn.
+		first, second = second, first
+	}
+	next := min(first.Poll(ch.Now, t.HighWaterMark), second.Poll(ch.Now, t.HighWaterMark), rp.pollRefused())
 	t.SettleFailovers(rp.respondedAt)
 	return next
 }
@@ -177,20 +181,23 @@ func (rp *repairer) pollRefused() moldcast.Instant {
 }
 
 // scheduleProofs schedules requests for the parts of each discontinuity that no answer has covered. It skips a
-// discontinuity that still has a hole, because the repair of that hole may be the proof.
+// discontinuity that still has a hole, because the repair of that hole may be the proof. With ProvesEarly, the part below
+// that hole does not wait.
 func (rp *repairer) scheduleProofs() {
 	t := rp.take
 	for _, open := range t.Discontinuities.Provable() {
 		missing := t.Gaps.Missing(open.Range)
 		requested := rp.proofs.Missing(continuity.Boundaries(open.Range))
-		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty() // Both sides are stored, and no proof is scheduled.
-		if !isDue {
+		isStored := missing.Empty() && open.Last() < t.Head // It has both sides, and all between them.
+		if !requested.Empty() || !isStored && !rp.channel.ProvesEarly {
 			continue
 		}
-		for _, boundaries := range t.Discontinuities.Unshown(open.Range.Intersect(t.Stored())) {
+		provable := open.Range.Intersect(t.Stored())
+		provable.Next = moldcast.MinNonZero(provable.Next, missing.First)
+		for _, boundaries := range t.Discontinuities.Unshown(provable) {
 			rp.proofs.AddOld(rp.channel.Now, moldcast.Hole{Range: boundaries})
 		}
-		if rp.channel.Lines > 1 && t.IsAtFailover(&open) {
+		if isStored && rp.channel.Lines > 1 && t.IsAtFailover(&open) {
 			rp.checkServers(open.Last())
 		}
 	}

@@ -31,6 +31,7 @@ type Channel struct {
 	Limits    Limits
 
 	NamesSessions bool // Only sessions with given names are recorded.
+	ProvesEarly   bool
 
 	Now      moldcast.Instant // of the call in progress
 	Skew     moldcast.Stamp   // how far a card's or switch's clock was ahead of the host's at the newest packet

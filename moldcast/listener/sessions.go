@@ -1,0 +1,252 @@
+package listener
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+)
+
+// This file selects the session that is delivered, and notices when the sender has left it. A capture records every session,
+// so it needs neither. A Listener delivers one, and the lines may carry others: the site that sent yesterday's session may
+// still send its heartbeats, and a sender may start a new session without ending the old one.
+//
+// Only a message on a line shows for certain which session is in use. So, unless Config.Session names one:
+//
+//	the first message                                      selects its session
+//	only one session sends heartbeats or ends              its messages are requested, and the first answer selects it
+//	several sessions do                                    nothing is requested, and the Listener waits for a message
+//	they all announce wanted messages, and none is sent    Run fails, and names them
+//
+// The selection is final, because the application has then received something. If another session takes over, Run fails with
+// ErrReplaced; see activity.isReplacedBy.
+
+const (
+	maxSessions = 16 // that a Listener watches; the one with the oldest packet is forgotten first
+
+	// idlePatience is how long a session that sends only heartbeats may leave open whether it is the one in use.
+	idlePatience = 10 * time.Second
+)
+
+// An activity says what the lines have carried of one session. An instant is 0 if there was no such packet.
+type activity struct {
+	session   moldcast.Session
+	packets   int
+	announced moldcast.Seq // one past the highest message that its packets have shown to exist
+
+	firstPacket, lastPacket   moldcast.Instant
+	firstMessage, lastMessage moldcast.Instant
+
+	isLogged bool
+}
+
+// notePacket is called for each packet of a line, of any session.
+func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
+	// The packets of one batch have the same instant, but the rules need their order.
+	now = max(now, l.lastNoted+1)
+	l.lastNoted = now
+	a := l.activityOf(p.Session)
+	if a == nil {
+		a = l.addActivity(activity{session: p.Session, firstPacket: now})
+	}
+	a.packets++
+	a.announced = max(a.announced, p.Range().Next)
+	a.lastPacket = now
+	if p.Kind == moldcast.Data {
+		a.firstMessage = moldcast.MinNonZero(a.firstMessage, now)
+		a.lastMessage = now
+	}
+}
+
+// activityOf returns nil if no line has carried the session.
+func (l *Listener) activityOf(s moldcast.Session) *activity {
+	for _, a := range l.sessions {
+		if a.session == s {
+			return a
+		}
+	}
+	return nil
+}
+
+func (l *Listener) addActivity(a activity) *activity {
+	if len(l.sessions) < maxSessions {
+		l.sessions = append(l.sessions, new(a))
+		return l.sessions[len(l.sessions)-1]
+	}
+	var oldest *activity
+	for _, o := range l.sessions {
+		if !l.isSelected(o) && (oldest == nil || o.lastPacket < oldest.lastPacket) {
+			oldest = o
+		}
+	}
+	*oldest = a
+	return oldest
+}
+
+func (l *Listener) isSelected(a *activity) bool { return l.session != nil && a.session == *l.session }
+
+// mayChangeSession reports whether at most heartbeats and ends have suggested the session so far.
+func (l *Listener) mayChangeSession() bool { return !l.hasBegun && !l.isNamed }
+
+// wants reports whether a session is selected, or may still be.
+func (l *Listener) wants(s moldcast.Session) bool { return l.mayChangeSession() || *l.session == s }
+
+// lastPacket returns when a line last delivered a packet of a wanted session, or 0.
+func (l *Listener) lastPacket() (last moldcast.Instant) {
+	for _, a := range l.sessions {
+		if l.wants(a.session) {
+			last = max(last, a.lastPacket)
+		}
+	}
+	return last
+}
+
+// otherSessions returns the names of the sessions on the lines, except the selected one.
+func (l *Listener) otherSessions() (names []moldcast.Session) {
+	for _, a := range l.sessions {
+		if !l.isSelected(a) {
+			names = append(names, a.session)
+		}
+	}
+	return names
+}
+
+// reviewSessions runs after each batch of packets. It returns an error if Run must end because of another session.
+func (l *Listener) reviewSessions(now moldcast.Instant) error {
+	l.logOtherSessions()
+	if l.mayChangeSession() {
+		return l.chooseSession(now)
+	}
+	l.closeUnwanted()
+	return l.findSuccessor(now)
+}
+
+func (l *Listener) logOtherSessions() {
+	for _, a := range l.sessions {
+		if l.take != nil && !l.isSelected(a) && a.packets > 1 && !a.isLogged {
+			a.isLogged = true
+			l.cfg.Log.Warn("the lines carry more than one session", "session", l.session, "other", a.session)
+		}
+	}
+}
+
+// chooseSession follows the heartbeats and ends until a message arrives. It sets l.isUndecided, which delays all requests.
+func (l *Listener) chooseSession(now moldcast.Instant) error {
+	silence := l.receiver.Arbiter.Silence()
+	var live []*activity
+	for _, a := range l.sessions {
+		if now.Sub(a.lastPacket) <= silence {
+			live = append(live, a)
+		}
+	}
+	if len(live) == 1 {
+		l.selectSession(live[0].session)
+	}
+	// Another session may only be between two heartbeats, so a new one waits for one and a half intervals.
+	isNew := func(a *activity) bool { return now.Sub(a.firstPacket) < silence/2 }
+	l.isUndecided = len(live) > 1 || len(live) == 1 && (isNew(live[0]) || !l.isSelected(live[0]))
+	// Waiting is right if one of the sessions may not have begun, as before the open, or if it has only just appeared.
+	isWorthWaiting := func(a *activity) bool {
+		hasWantedMessages := l.cfg.From != 0 && uint64(a.announced) > l.cfg.From
+		return !hasWantedMessages || now.Sub(a.firstPacket) < idlePatience
+	}
+	if len(live) < 2 || slices.ContainsFunc(live, isWorthWaiting) || !l.inbox.Idle() {
+		return nil
+	}
+	return fmt.Errorf("the sessions %v and %v both announce messages on %v, but neither sends any; select one of them by its name",
+		live[0].session, live[1].session, l.Addr())
+}
+
+// selectSession selects the current take of a session, if it has one.
+func (l *Listener) selectSession(s moldcast.Session) {
+	for t := range l.receiver.Arbiter.Takes {
+		if d := t.Writer.(*delivery); t.Name == s && t.IsCurrent() && d != l.take {
+			l.selectTake(d)
+		}
+	}
+}
+
+// selectTake makes d the take that is delivered.
+func (l *Listener) selectTake(d *delivery) {
+	if l.take != nil {
+		l.take.paused = true
+	}
+	l.take = d
+	l.session = &d.session
+	l.totals.Doubts = d.doubts
+	d.paused = l.cfg.Advanced.Snapshot != nil
+	if d.first != 0 {
+		d.startAt(d.first)
+	}
+}
+
+// begin makes the selection final.
+func (l *Listener) begin() {
+	l.hasBegun = true
+	l.isUndecided = false
+}
+
+// closeUnwanted closes a session that was not selected. Its packets then count as those of a wrong session.
+func (l *Listener) closeUnwanted() {
+	for t := range l.receiver.Arbiter.Takes {
+		if !l.wants(t.Name) {
+			l.receiver.Arbiter.Reload(arbiter.ID{Session: t.Name})
+			return // Reload changes the list of takes. The next call closes any further one.
+		}
+	}
+}
+
+// findSuccessor returns ErrReplaced if another session has taken over from the selected one.
+func (l *Listener) findSuccessor(now moldcast.Instant) error {
+	own := l.activityOf(*l.session)
+	if own == nil {
+		return nil // A session that the user has named may begin much later.
+	}
+	silence := l.receiver.Arbiter.Silence()
+	for _, other := range l.sessions {
+		switch {
+		case other == own, other.packets < 2: // A single packet may be damaged.
+		case !l.isNamed && own.lastMessage == 0 && other.lastMessage != 0:
+			// The heartbeats were misleading. The rest of their session is of no use, so it is not even reported as lost.
+			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now the lines carry messages of session %v; "+
+				"select one of them by its name", ErrReplaced, own.session, other.session))
+		case own.isReplacedBy(now, other, silence, l.isNamed) && l.hasAllThatCanArrive(now):
+			return fmt.Errorf("%w: session %v has stopped without an End of Session after message %d, and the lines now carry session %v",
+				ErrReplaced, own.session, own.announced-1, other.session)
+		}
+	}
+	return nil
+}
+
+// isReplacedBy reports whether other has taken over from a. A sender counts as stopped after the time silence.
+//
+// Two sessions may also share a group for good, and one of them may be idle or have an outage. So it matters whether a has
+// continued after the first message of other. isNamed says that the user has selected a, and so knows of the other sessions.
+func (a *activity) isReplacedBy(now moldcast.Instant, other *activity, silence time.Duration, isNamed bool) bool {
+	// A slower line may still deliver the old session for a while.
+	hasContinued := func(last moldcast.Instant) bool { return last.Sub(other.firstMessage) > silence }
+	if now.Sub(a.lastPacket) <= silence {
+		// a sends at least heartbeats, but those may come from a site that the feed has left.
+		isOvertaken := other.lastMessage > a.lastMessage && !hasContinued(a.lastMessage)
+		return !isNamed && isOvertaken && now.Sub(max(a.lastMessage, other.firstMessage)) > idlePatience
+	}
+	// Heartbeats that began earlier may be yesterday's, and must not end the Listener during a failover of today's sender.
+	beginsAfterwards := other.firstPacket > a.lastPacket
+	hasTakenOver := other.firstMessage != 0 && !hasContinued(a.lastPacket) && other.lastPacket > a.lastPacket
+	outlives := !isNamed && other.lastMessage > a.lastPacket
+	return beginsAfterwards || hasTakenOver || outlives
+}
+
+// hasAllThatCanArrive reports whether the selected session has neither an End of Session nor anything else to wait for.
+func (l *Listener) hasAllThatCanArrive(now moldcast.Instant) bool {
+	if t := l.arbiterTake(); t != nil && (t.End != 0 || t.Gaps.Open() > 0 && l.hasBegun || l.take.hasBacklog()) {
+		return false
+	}
+	// After a silence of the lines, a peer is asked how far the session has come. That gets as much time again.
+	awaitsPeer := len(l.sources.Peers.Addrs) > 0 && now.Sub(cmp.Or(l.lastMessage, l.began)) < 2*l.receiver.Arbiter.Silence()
+	return !awaitsPeer && l.inbox.Idle()
+}
