@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -159,5 +160,26 @@ func TestASpinServerHasTheNetworksAndLoginsOfTheRequestServer(t *testing.T) {
 			t.Errorf("%s with the password %s got %q, want %q", c.from, c.password, got, c.want)
 		}
 		conn.Close()
+	}
+}
+
+func TestBothCommandsSendCMEsLoopsWithoutOrders(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.store("es", "cme-mdp3", cmeFeed(50), newGroup(t, 11))
+	for command, want := range map[string]uint32{
+		"replay es --group 127.0.0.1:9 --from-seq 21 --set paused=true --http 127.0.0.1:0": 20,
+		"retransmit --feed cme-mdp3 --channel es":                                          50,
+	} {
+		snapshots, definitions := newGroup(t, 12), newGroup(t, 13)
+		nextSnapshot, nextDefinition := joinGroup(t, snapshots), joinGroup(t, definitions)
+		Start(t, p.dir, strings.Fields(command+" --interface lo --snapshot-group "+snapshots+",definitions="+definitions)...).Event("ready")
+		const templateAt, blockAt = 16, 22
+		if d := nextSnapshot(); d[templateAt] != 52 || binary.LittleEndian.Uint32(d[blockAt:]) != want {
+			t.Errorf("%s: want the snapshot of packet %d, got %x", command, want, d)
+		}
+		if d := nextDefinition(); d[templateAt] != 54 {
+			t.Errorf("%s: want the definition of a future, got %x", command, d)
+		}
 	}
 }

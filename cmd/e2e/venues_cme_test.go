@@ -163,12 +163,10 @@ func TestCMEBooksSayWhatTheyLack(t *testing.T) {
 			t.Errorf("%s: want %q in\n%s%s", args, want, stdout, stderr)
 		}
 	}
-	replay := strings.Fields("replay es --group 127.0.0.1:9 --linger 1h --interface lo --snapshot-group " + newGroup(t, 12))
-	if _, stderr, code := outputs(t, dir, replay...); code == 0 || !strings.Contains(stderr, "with --schema FILE") {
-		t.Errorf("a loop without a schema has the exit code %d, and the error %s", code, stderr)
+	for flags, want := range map[string]string{"": "real books need the venue's schema", "--schema cme.xml": "with_unknown_levels"} {
+		p := Start(t, dir, strings.Fields("replay es --group 127.0.0.1:9 --linger 1h --interface lo "+flags+" --snapshot-group "+newGroup(t, 12))...)
+		envtest.Eventually(t, want, func() bool { return strings.Contains(p.Stderr.String(), want) })
 	}
-	p := Start(t, dir, append(replay, "--schema", "cme.xml")...)
-	envtest.Eventually(t, "the warning", func() bool { return strings.Contains(p.Stderr.String(), "with_unknown_levels") })
 }
 
 // firstRound returns the packets of a loop until its numbers begin again.

@@ -40,7 +40,8 @@ func NewOpener(settings func(*store.View) (Settings, error)) *Opener {
 // Open is Opener.Open for the feeds that need no schema.
 func Open(v *store.View) (*Recording, error) { return (*Opener)(nil).Open(v) }
 
-// Open finds the protocol of a recording. Errors wrap ErrNoBooks, or io.EOF if it has no message yet.
+// Open finds the protocol of a recording. Errors wrap ErrNoBooks, perhaps with book.ErrNoSchema,
+// or io.EOF if it has no message yet.
 func (o *Opener) Open(v *store.View) (*Recording, error) {
 	sample, err := v.SampleAt(0, 1) // the first packet that can be read
 	if err != nil {
@@ -99,7 +100,7 @@ func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
 	}
 }
 
-// noSchema is an error that matches ErrNoBooks, but has its own text, which names the schema.
+// noSchema is an error that matches both ErrNoBooks and book.ErrNoSchema, but has its own text, which names the schema.
 type noSchema struct{ error }
 
-func (noSchema) Unwrap() error { return ErrNoBooks }
+func (noSchema) Unwrap() []error { return []error{ErrNoBooks, book.ErrNoSchema} }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/store"
@@ -40,8 +41,8 @@ func NewRounds() *Rounds {
 // Loop imitates the snapshot loop of one CME channel. CME has no requests for snapshots. Instead it sends the books of all
 // instruments to a multicast group again and again, and a feed handler that joins late waits for one whole round.
 //
-// Books can be built only with the venue's SBE schema. Without it, nothing is sent, because a handler would take any round
-// for the truth.
+// Books can be built only with the venue's SBE schema. Without it, each round has one empty placeholder, which lets a
+// handler start.
 type Loop struct {
 	Recordings func() []Recording // only the first one is used
 	Images     Images             // builds an image, the state of all books, from the stored messages
@@ -52,7 +53,8 @@ type Loop struct {
 	// These send to the groups for price books, order books and instrument definitions. Only Snapshots is required.
 	Snapshots, Orders, Definitions mcast.Socket
 
-	partial int // the books with an unknown level, as last logged
+	schemaless *store.View // the recording for which the placeholder stands
+	partial    int         // the books with an unknown level, as last logged
 }
 
 // Run sends until ctx is done.
@@ -78,7 +80,7 @@ func (l *Loop) sendRound(ctx context.Context) error {
 	if len(sample) == 0 {
 		return err
 	}
-	image, err := l.Images.At(ctx, v, present.next)
+	image, err := l.imageAt(ctx, present)
 	if err != nil {
 		return err
 	}
@@ -87,7 +89,27 @@ func (l *Loop) sendRound(ctx context.Context) error {
 		Version: mdp.Version(sample[0].Msgs.Next()), Channel: l.Channel, Instruments: image.Instruments,
 		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(image.Next-1, 1)),
 	}
-	return errors.Join(sendPaced(ctx, l.Snapshots, round.Prices), sendPaced(ctx, l.Orders, round.Orders), sendPaced(ctx, l.Definitions, round.Definitions))
+	snapshots := round.Prices
+	// round.Prices has the books of price levels. round.Orders adds empty books of single orders, which some handlers need to start,
+	// and on which a handler of prices may fail. But no handler keeps a book for the placeholder, so without a schema the group
+	// Snapshots can carry both kinds.
+	if v == l.schemaless {
+		snapshots = round.Orders
+	}
+	return errors.Join(sendPaced(ctx, l.Snapshots, snapshots), sendPaced(ctx, l.Orders, round.Orders), sendPaced(ctx, l.Definitions, round.Definitions))
+}
+
+// imageAt returns the books at m, or the placeholder if the recording has no schema.
+func (l *Loop) imageAt(ctx context.Context, m moment) (*book.Image, error) {
+	if m.view != l.schemaless {
+		image, err := l.Images.At(ctx, m.view, m.next)
+		if !errors.Is(err, book.ErrNoSchema) {
+			return image, err
+		}
+		l.schemaless = m.view
+		l.Log.Warn("the snapshot loop has only an empty placeholder; real books need the venue's schema", "reason", err)
+	}
+	return &book.Image{Next: m.next, Instruments: []mdp.Snapshot{recovery.CMEPlaceholder()}}, nil
 }
 
 // logPartial warns when the number of books with an unknown level has changed.

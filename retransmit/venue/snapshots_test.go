@@ -20,8 +20,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
-	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
@@ -619,22 +619,13 @@ func TestAnUnknownRequestIsNamed(t *testing.T) {
 	}
 }
 
-// oneInstrument has an empty book at each position.
-type oneInstrument struct{ venue.Images }
-
-func (oneInstrument) At(_ context.Context, _ *store.View, next moldcast.Seq) (*book.Image, error) {
-	s := mdp.Snapshot{Definition: mdp.Undefined(1, 0), Status: mdp.ReadyToTrade}
-	s.Symbol = "MOLDTAPE"
-	return &book.Image{Next: next, Instruments: []mdp.Snapshot{s}}, nil
-}
-
-func TestCMEsLoopFollowsTheReplay(t *testing.T) {
+func TestCMEsLoopFollowsTheReplayWithoutASchema(t *testing.T) {
 	recordings, at := replayed(t, madeTake(t, cme, 0, 1, 5))
 	snapshots, definitions := newGroup(), newGroup()
 	log := slog.New(slog.DiscardHandler)
 	loop := venue.Loop{
-		Recordings: recordings, Images: oneInstrument{}, Rounds: venue.NewRounds(), Log: log,
-		Channel: 310, Orders: snapshots, Definitions: definitions,
+		Recordings: recordings, Images: books.NewImages(nil, log), Rounds: venue.NewRounds(), Log: log,
+		Channel: 310, Snapshots: snapshots, Definitions: definitions,
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan error)

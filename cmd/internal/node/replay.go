@@ -3,10 +3,12 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
@@ -46,7 +48,7 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 	// The order books of each recording with a snapshot service are built now, so that the first client need not wait.
 	for _, r := range s.snapshotted {
 		err := s.images.Prepare(ctx, r.View, r.Served.Position())
-		if err != nil {
+		if err != nil && !errors.Is(err, book.ErrNoSchema) { // CME's snapshot loop reports a missing schema itself.
 			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
 		}
 	}

@@ -17,6 +17,7 @@ package book
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
@@ -39,6 +40,9 @@ const (
 
 // RecentTrades is the number of trades that a Book remembers.
 const RecentTrades = 10
+
+// ErrNoSchema means that the books of CME cannot be built, because no schema fits the messages.
+var ErrNoSchema = errors.New("the books of CME need its schema")
 
 // Builds reports whether the package has an adapter for a protocol.
 func Builds(p *fields.Protocol) bool { return venues[p] != nil }

@@ -32,6 +32,14 @@ const (
 	cmeNullPrice    = math.MaxInt64
 )
 
+// CMEPlaceholder returns a made-up instrument for a loop whose books cannot be built. Some handlers never start with a loop
+// of no instruments.
+func CMEPlaceholder() mdp.Snapshot {
+	s := mdp.Snapshot{Definition: mdp.Undefined(1, 0), Status: mdp.ReadyToTrade, IsWhole: true}
+	s.Symbol = "MOLDTAPE"
+	return s
+}
+
 // A CMERound is one round of the loops of a channel.
 type CMERound struct {
 	Version     uint16 // of the recording's schema
