@@ -308,8 +308,13 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 		if err != nil || p.Fault != dissect.Incomplete {
 			t.Fatal(p, err)
 		}
-		if count++; x.Partial() > dissect.MaxPartial {
-			t.Fatal("the memory for fragments exceeds its bound", x.Partial())
+		count++
+		abandoned := 0
+		for rest := *x.Decoder; rest.NextIncomplete(new(dissect.Packet)); { // The reader keeps them, because this is a copy.
+			abandoned++
+		}
+		if x.Partial() > dissect.MaxPartial || abandoned > 2 {
+			t.Fatal("the memory for fragments exceeds its bound", x.Partial(), abandoned)
 		}
 	}
 	if count != n {
