@@ -66,6 +66,9 @@ func (o *output) isComplete() bool { return o.want != nil && o.matched == len(o.
 // isRight reports whether the file has the expected bytes, and no others.
 func (o *output) isRight() bool { return o.isComplete() && o.endsAt(len(o.want)) }
 
+// showsStart reports whether the handler has written a message, or anything in a format of its own.
+func (o *output) showsStart() bool { return o.hasMessage() || o.anyFormat && o.size > 0 }
+
 // hasMessage reports whether the output shows that the handler has received the feed.
 func (o *output) hasMessage() bool { return !o.anyFormat && o.matched > moldcast.LengthSize }
 

@@ -300,7 +300,7 @@ func (s *sender) drain() {
 	h := s.handler
 	timeouts := min(max(1, s.unread.packets/maxUnreadPackets), maxTimeouts)
 	limit := time.Duration(timeouts) * s.suite.runTimeout
-	if !h.output.hasMessage() {
+	if !h.output.showsStart() {
 		limit = max(limit, s.suite.Wait, s.suite.StartTime) // The handler may still be loading.
 	}
 	h.isDraining = true

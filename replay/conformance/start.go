@@ -79,7 +79,6 @@ func (s *sender) awaitStart() {
 	if !s.suite.showsStart {
 		return
 	}
-	hasWritten := func() bool { return h.output.hasMessage() || h.output.anyFormat && h.output.size > 0 }
-	s.await(func() bool { return hasWritten() || time.Since(h.launched) >= s.suite.Wait }, s.suite.Wait)
-	s.suite.showsStart = hasWritten() || !h.isListening()
+	s.await(func() bool { return h.output.showsStart() || time.Since(h.launched) >= s.suite.Wait }, s.suite.Wait)
+	s.suite.showsStart = h.output.showsStart() || !h.isListening()
 }

@@ -34,7 +34,7 @@ type conformanceCommand struct {
 	AgainstClean bool          `name:"against-clean" help:"Accept an output of any format. It must depend on the feed, and equal that of the scenario clean."`
 	Book         bool          `name:"book" help:"The output is the final order book, in lines such as AAPL B 320.5 300."`
 	MaxRequests  int           `name:"max-requests" default:"200" range:"0..1000000000" help:"Fail a scenario with more requests."`
-	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Send after this time even if the handler has not joined, or has written nothing."`
+	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Wait at most this long for the handler's join, or for its first output."`
 	StartTime    time.Duration `name:"start-time" default:"3s" range:"0s..24h" help:"Give the handler this time to load, at its start and after each snapshot."`
 	Timeout      time.Duration `name:"timeout" default:"5s" range:"1ms..24h" help:"End a scenario after this time without progress."`
 	JUnit        string        `name:"junit" arg:"FILE" help:"Write a JUnit XML report."`
