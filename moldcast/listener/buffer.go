@@ -18,6 +18,8 @@ import (
 //	nothing fills it until the reserve is used up     the gap is given up, and no other message is lost
 //
 // A source that only answers other requests is no evidence. It may forget the dropped messages like those of the gap.
+// If a source stops in the middle of a long gap, that gap keeps its whole timeout. Giving it up would not save the messages that
+// were dropped so far, and a server that is only restarting still supplies everything.
 
 const (
 	defaultBufferBytes = 64 << 20
@@ -86,6 +88,10 @@ func (b *buffer) isFull() bool       { return b.bytes >= b.limit }
 func (b *buffer) hasNoReserve() bool { return b.bytes-b.limit >= b.reserve }
 func (b *buffer) isCatchingUp() bool { return b.repairedInRow >= catchUpMessages }
 
+// prefersRequests reports whether new messages should be dropped and requested later. Even a working source may fail, so that
+// begins as late as it can. The other half of the reserve is for the answers.
+func (b *buffer) prefersRequests() bool { return b.isCatchingUp() && b.bytes-b.limit >= b.reserve/2 }
+
 // isStalled reports whether the whole reserve has not been enough time for a source to repair the first missing message.
 func (b *buffer) isStalled() bool { return b.overflow >= b.reserve && !b.isCatchingUp() }
 
@@ -105,15 +111,15 @@ func (b *buffer) noteDelivered(p moldcast.Piece) {
 // admits reports whether messages from q on may be delivered or buffered now. The first missing message always may.
 func (d *delivery) admits(q moldcast.Seq) bool {
 	isNext := q <= d.next && !d.paused
-	canWait := d.buffer.isCatchingUp() && q > d.next+lookAhead // The source is working, and can send it again.
+	canWait := d.buffer.prefersRequests() && q > d.next+lookAhead
 	return isNext || !canWait && !d.buffer.hasNoReserve()
 }
 
 // makeRoom applies the rule for a full buffer before p is added. It returns false if p must be dropped.
 func (d *delivery) makeRoom(p moldcast.Piece) bool {
 	b := &d.buffer
-	// The packet after a loss on the lines is kept. If the source has the same hole, the requests could otherwise not find
-	// where the dropped messages continue behind it.
+	// The packet after a loss on the lines is kept while the reserve lasts. If the source has the same hole, the requests could
+	// otherwise not find where the dropped messages continue behind it.
 	followsLoss := p.First > b.offered
 	b.offered = max(b.offered, p.Range().Next)
 	if !b.isFull() {

@@ -55,9 +55,9 @@ type Config struct {
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
 	// a buffer of BufferBytes, by default 64 MiB.
 	//
-	// While the RequestServer is filling a long gap, the messages that do not fit are dropped and requested again. Otherwise the
-	// buffer grows by up to 64 MiB. If the oldest gap is still open then, it is lost before its GapTimeout, so that
-	// no other message is. Without OnLoss, new messages are dropped instead, and the gap waits.
+	// A full buffer has a reserve of 64 MiB. If that is used up too, the oldest gap is lost before its GapTimeout, so that no
+	// other message is. But if the RequestServer is in the middle of filling a long gap, as after a late join, new messages are
+	// dropped and requested again. The same happens without OnLoss.
 	Unordered   bool
 	BufferBytes int
 

@@ -65,8 +65,7 @@ type delivery struct {
 	session  moldcast.Session
 	doubts   int // counts the possible restarts that are not ruled out
 
-	seen  *fingerprints // nil until a message has arrived
-	state *merge.Take   // what the arbiter knows about this take; see Listener.arbiterTake
+	seen *fingerprints // nil until a message has arrived
 
 	first  moldcast.Seq // where the delivery begins
 	next   moldcast.Seq // Nothing below it is wanted any more. It is 0 until the beginning is known.
@@ -89,7 +88,7 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 	}
 	l.begin()
 	if d != l.take {
-		d.remember(p, otherMessages)
+		d.remember(p)
 		return 0, nil
 	}
 	if p.First < d.first && d.isEmpty() { // The beginning was only from heartbeats, which may be those of a former sender.
@@ -115,7 +114,7 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 			d.buffer.push(piece)
 		}
 		d.advance(part)
-		d.remember(piece, l.recent)
+		d.remember(piece)
 	}
 	return stored, nil
 }
@@ -126,10 +125,14 @@ func (d *delivery) isEmpty() bool { return d.seen == nil }
 // hasReachedEnd reports whether End of Session is confirmed, and all messages before it are delivered or given up.
 func (d *delivery) hasReachedEnd() bool { return d.end != 0 && d.next >= d.end }
 
-// remember keeps p for comparisons. The first call decides how many of the highest messages are kept.
-func (d *delivery) remember(p moldcast.Piece, recent int) {
+// remember keeps p for comparisons.
+func (d *delivery) remember(p moldcast.Piece) {
 	if d.seen == nil {
-		d.seen = newFingerprints(recent, d.mayBeCompared)
+		size := otherMessages
+		if d == d.listener.take {
+			size = d.listener.recent
+		}
+		d.seen = newFingerprints(size, d.mayBeCompared)
 	}
 	d.seen.add(p)
 }
@@ -137,11 +140,12 @@ func (d *delivery) remember(p moldcast.Piece, recent int) {
 // mayBeCompared reports whether the arbiter may still need message q: an answer includes the neighbours of its gap, and a
 // proof repeats messages between which the sender may have restarted.
 func (d *delivery) mayBeCompared(q moldcast.Seq) bool {
-	if d.state == nil {
+	t := d.listener.arbiterTake()
+	if d != d.listener.take || t == nil {
 		return false // The take is not delivered, so nothing is requested for it.
 	}
 	isBesideGap := !d.done.Includes(moldcast.Range{First: q - 1, Next: q + 2})
-	return isBesideGap || d.state.Discontinuities.AwaitsProofOf(q)
+	return isBesideGap || t.Discontinuities.AwaitsProofOf(q)
 }
 
 func (d *delivery) deliversAtOnce(q moldcast.Seq) bool {

@@ -3,6 +3,7 @@ package listener
 import (
 	"hash/crc32"
 	"maps"
+	"math/bits"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -36,14 +37,14 @@ type fingerprint struct {
 	sum uint32
 }
 
-// newFingerprints keeps the highest size messages, and the others while isNeeded returns true for them.
+// newFingerprints keeps the highest size messages, and the others while isNeeded returns true for them. size is a power of 2.
 func newFingerprints(size int, isNeeded func(moldcast.Seq) bool) *fingerprints {
 	return &fingerprints{recent: make([]fingerprint, size), older: map[moldcast.Seq]uint32{}, untilSweep: minSweep, isNeeded: isNeeded}
 }
 
 func (f *fingerprints) place(q moldcast.Seq) (index moldcast.Seq, lap uint32) {
-	size := moldcast.Seq(len(f.recent))
-	return q % size, uint32(q/size) + 1
+	size := uint(len(f.recent))
+	return q & moldcast.Seq(size-1), uint32(q>>bits.TrailingZeros(size)) + 1
 }
 
 // add remembers the messages of p.

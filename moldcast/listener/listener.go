@@ -339,15 +339,10 @@ func (l *Listener) warnOfSilence(now moldcast.Instant) {
 	}
 }
 
-// arbiterTake returns what the arbiter knows about the delivered take, or nil if there is none. The arbiter creates that state
-// after the delivery, so it is looked up when it is first needed.
+// arbiterTake returns what the arbiter knows about the delivered take, or nil if there is none.
 func (l *Listener) arbiterTake() *merge.Take {
-	if l.take == nil {
-		return nil
-	}
 	for t := range l.receiver.Arbiter.Takes {
 		if t.Writer == l.take {
-			l.take.state = t
 			return t
 		}
 	}

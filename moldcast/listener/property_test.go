@@ -37,6 +37,7 @@ const (
 	shortServer   serverKind = "short"     // It lacks the first half of what was sent before the listener joined.
 	holeyServer   serverKind = "holey"     // It works, but lacks all that the lines have lost.
 	deadServer    serverKind = "dead"      // It never answers.
+	dyingServer   serverKind = "dying"     // It stops for good, a moment after the listener has joined.
 	pausingServer serverKind = "restarted" // It is down for 4 s, a moment after the listener has joined.
 )
 
@@ -69,7 +70,7 @@ func drawPlan(random *rand.Rand) feedPlan {
 		every: oneOf(random, 20*time.Microsecond, time.Millisecond, 10*time.Millisecond),
 		loss:  oneOf(random, 0, 0.002, 0.03), burst: oneOf(random, 1, 3, 40),
 		lagOfB:  oneOf(random, -1, -1, 0, 3*time.Millisecond),
-		server:  oneOf(random, noServer, healthyServer, healthyServer, lossyServer, shortServer, holeyServer, deadServer, pausingServer),
+		server:  oneOf(random, noServer, healthyServer, healthyServer, lossyServer, shortServer, holeyServer, deadServer, dyingServer, pausingServer),
 		latency: oneOf(random, 50*time.Microsecond, time.Millisecond, 20*time.Millisecond),
 
 		hasOldSite: random.IntN(3) == 0, hasSuccessor: random.IntN(4) == 0, isUnordered: random.IntN(4) == 0, isNamed: random.IntN(4) == 0,
@@ -145,7 +146,7 @@ func (r *feedRun) answer(request moldcast.Request) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	sinceJoin := time.Since(r.began)
-	isDown := r.server == pausingServer && sinceJoin > 200*time.Millisecond && sinceJoin < 4200*time.Millisecond
+	isDown := sinceJoin > 200*time.Millisecond && (r.server == dyingServer || r.server == pausingServer && sinceJoin < 4200*time.Millisecond)
 	if isDown || r.server == deadServer || r.server == lossyServer && r.random.IntN(10) == 0 {
 		return nil
 	}
@@ -313,7 +314,8 @@ func (r *feedRun) check(l *Listener, err error) {
 	}
 	var unavailable moldcast.Set
 	for q := moldcast.Seq(1); q < r.head; q++ {
-		if !r.onLines.Contains(q) && !r.serverHolds(q) {
+		isHeld := r.serverHolds(q) && (r.server != dyingServer || r.supplied.Contains(q))
+		if !r.onLines.Contains(q) && !isHeld {
 			unavailable.Add(moldcast.Only(q))
 		}
 	}

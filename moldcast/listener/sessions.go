@@ -246,7 +246,7 @@ func (l *Listener) hasAllThatCanArrive(now moldcast.Instant) bool {
 	if t := l.arbiterTake(); t != nil && (t.End != 0 || t.Gaps.Open() > 0 && l.hasBegun || l.take.hasBacklog()) {
 		return false
 	}
-	// After a silence of the lines, a peer is asked how far the session has come. That gets as much time again.
+	// After a silence of the lines, a peer reports how far the session has come, which may take as long again.
 	awaitsPeer := len(l.sources.Peers.Addrs) > 0 && now.Sub(cmp.Or(l.lastMessage, l.began)) < 2*l.receiver.Arbiter.Silence()
 	return !awaitsPeer && l.inbox.Idle()
 }

@@ -219,7 +219,7 @@ type Publish struct {
 
 // Listen are the keys of the listen command.
 type Listen struct {
-	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap. It grows by up to 64MiB while no source fills that gap."`
+	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap. It has a reserve of 64MiB."`
 	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost."`
 	SnapshotBytes  Size          `name:"snapshot_bytes" default:"1GiB" range:"1.." help:"Exit with 1 if the snapshot is larger than this."`
 }

@@ -12,7 +12,8 @@
 // It is lost after Config.Timeout without progress, and at least three tries if there is a source. The loss is reported
 // once, and the range is still requested every few seconds. While the owner has no room for a range, it is not requested,
 // and Config.Timeout does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
-// first, because senders forget old messages first. With Config.OldestFirst, only the numbers count.
+// first, because senders forget old messages first. With Config.OldestFirst, the lowest numbers go first. In those two cases, a
+// range keeps its place for 12 tries, and Config.Timeout does not run while it waits there. Other retries wait for new gaps.
 //
 // A request includes the stored message before its range and the one after it, so that the owner can
 // compare the answer. It stays within the window of its source. The source that answered last gets the

@@ -42,7 +42,7 @@ type wholeGap struct {
 	spare   bool   // Its requests may use only a part of a quota.
 	isGap   bool   // It has settled, and is counted in GapsOpened.
 
-	isInOrder      bool // Config.OldestFirst is set.
+	keepsPlace     bool // It is from before the start, or Config.OldestFirst is set; see part.keepsItsPlace.
 	wasCountedLost bool // An earlier process has recorded it as lost.
 
 	settle time.Duration  // the length of one round of settling
@@ -107,11 +107,11 @@ func (p *part) rank() int {
 // keepsItsPlace reports whether the retries for p are queued by its number, like its first request. That is for ranges which
 // may be part of a repair of minutes. If a retry had to wait for all the rest, a few lost answers would look like a timeout.
 func (p *part) keepsItsPlace() bool {
-	return (p.gap.isInOrder || p.gap.old) && !p.lost && p.requests <= inOrderTries
+	return p.gap.keepsPlace && !p.lost && p.requests <= inOrderTries
 }
 
 // requestedEarlier is the order of the queue. Within a rank, live gaps go oldest first. Gaps from before the start go
-// newest first, because senders forget old messages first. Retries go by their time.
+// newest first, because senders forget old messages first. The other ranks go by their time.
 func requestedEarlier(a, b *part) bool {
 	order := cmp.Compare(a.rank(), b.rank())
 	switch {
@@ -306,6 +306,7 @@ func (s *Schedule) canGrow(p *part) bool {
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := s.newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
+	p.gap.keepsPlace = true
 	p.gap.spare = p.gap.old
 	p.gap.wasCountedLost = h.Time != 0 // Only a stored hole has the time of its recording.
 	if h.Reason == moldcast.Unrecoverable {
@@ -321,7 +322,7 @@ func (s *Schedule) AllowFullQuota(r moldcast.Range) {
 }
 
 func (s *Schedule) newPart(now moldcast.Instant, h moldcast.Hole) *part {
-	gap := &wholeGap{first: h.Range.First, opened: now, missing: h.Range.Len(), skew: h.Skew, isInOrder: s.cfg.OldestFirst}
+	gap := &wholeGap{first: h.Range.First, opened: now, missing: h.Range.Len(), skew: h.Skew, keepsPlace: s.cfg.OldestFirst}
 	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
 }
 
