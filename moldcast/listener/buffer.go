@@ -2,6 +2,7 @@ package listener
 
 import (
 	"errors"
+	"time"
 
 	"github.com/google/btree"
 
@@ -11,27 +12,30 @@ import (
 // This file has the buffer in which an ordered delivery keeps the messages behind a gap, and the rule for a full one.
 //
 // Something must then be dropped: either the oldest gap, or the new messages, in the hope that a source sends them again. If
-// that hope fails, a loss of 100 messages becomes one of millions. So the buffer first grows into a reserve, and watches
-// the oldest gap meanwhile:
+// that hope fails, a loss of 100 messages becomes one of millions. So the buffer first grows into a reserve, and the decision
+// depends on what happens to the oldest gap meanwhile:
 //
-//	a source keeps filling it, as after a late join   new messages are dropped, and requested again later
 //	nothing fills it until the reserve is used up     the gap is given up, and no other message is lost
+//	a source keeps filling it, as after a late join   new messages are dropped, and requested again later
+//	that source stops                                 the dropping goes on until it has doubled what is missing
 //
-// A source that only answers other requests is no evidence. It may forget the dropped messages like those of the gap.
-// If a source stops in the middle of a long gap, that gap keeps its whole timeout. Giving it up would not save the messages that
-// were dropped so far, and a server that is only restarting still supplies everything.
+// A source that only answers other requests is no evidence. It may forget the dropped messages like those of the gap. The last
+// rule lets a server restart during a late join, where giving up the gap would cost far more than a few seconds of the feed.
 
 const (
 	defaultBufferBytes = 64 << 20
 	reserveBytes       = 64 << 20
 	pieceCost          = 96 // bytes of memory of a buffered piece beside its messages
 
-	// A delivery is catching up if it has passed on so many repaired messages in a row while its buffer was full. That takes
-	// dozens of answers, so a short gap does not count.
-	catchUpMessages = 1000
+	// reserveTime is how long the reserve takes new messages while a source is filling the gap. So a short repair needs no
+	// further requests, and a late join on a slow feed needs little more memory than the user has allowed.
+	reserveTime = 10 * time.Second
 
-	// lookAhead is how many messages after the first missing one may still enter the reserve while the delivery is catching
-	// up. It lets package gap keep its parallel requests in flight.
+	// repairPause is the longest time between two answers of a source that is still filling the oldest gap.
+	repairPause = time.Second
+
+	// lookAhead is how many messages after the first missing one are needed so soon that dropping them saves nothing. If they are
+	// repaired, they may even exceed the reserve by a quarter, so that package gap can keep its parallel requests in flight.
 	lookAhead = 1 << 17
 )
 
@@ -43,9 +47,10 @@ type buffer struct {
 	bytes          int
 	limit, reserve int // bytes
 
-	offered       moldcast.Seq // one past the highest message that has arrived, even if it was dropped
-	repairedInRow int          // the repaired messages that were delivered in a row while the buffer was full
-	overflow      int          // the bytes that have found the buffer full since the last repaired message was delivered
+	offered    moldcast.Seq     // one past the highest message that has arrived, even if it was dropped
+	fullSince  moldcast.Instant // when it has begun to use its reserve, or 0
+	repairedAt moldcast.Instant // when a repaired message was last delivered, or 0
+	dropped    uint64           // the messages that were dropped since then
 }
 
 func newBuffer(limit, reserve int) buffer {
@@ -86,33 +91,40 @@ func (b *buffer) contains(q moldcast.Seq) (found bool) {
 
 func (b *buffer) isFull() bool       { return b.bytes >= b.limit }
 func (b *buffer) hasNoReserve() bool { return b.bytes-b.limit >= b.reserve }
-func (b *buffer) isCatchingUp() bool { return b.repairedInRow >= catchUpMessages }
 
-// prefersRequests reports whether new messages should be dropped and requested later. Even a working source may fail, so that
-// begins as late as it can. The other half of the reserve is for the answers.
-func (b *buffer) prefersRequests() bool { return b.isCatchingUp() && b.bytes-b.limit >= b.reserve/2 }
-
-// isStalled reports whether the whole reserve has not been enough time for a source to repair the first missing message.
-func (b *buffer) isStalled() bool { return b.overflow >= b.reserve && !b.isCatchingUp() }
-
-// noteDelivered must be called for each piece that the application receives, whether it was buffered or not.
-func (b *buffer) noteDelivered(p moldcast.Piece) {
-	isRepaired := p.Flags&moldcast.Repaired != 0
-	if isRepaired {
-		b.overflow = 0
-	}
-	if isRepaired && b.isFull() {
-		b.repairedInRow += p.Msgs.Len()
-	} else {
-		b.repairedInRow = 0
-	}
+// noteRepair must be called when the application receives a repaired message.
+func (b *buffer) noteRepair(now moldcast.Instant) {
+	b.repairedAt = now
+	b.dropped = 0
 }
 
-// admits reports whether messages from q on may be delivered or buffered now. The first missing message always may.
-func (d *delivery) admits(q moldcast.Seq) bool {
-	isNext := q <= d.next && !d.paused
-	canWait := d.buffer.prefersRequests() && q > d.next+lookAhead
-	return isNext || !canWait && !d.buffer.hasNoReserve()
+func (b *buffer) isBeingRepaired(now moldcast.Instant) bool {
+	return b.repairedAt != 0 && now.Sub(b.repairedAt) <= repairPause
+}
+
+// refusesNew reports whether the buffer has no room for messages that are not needed soon.
+func (b *buffer) refusesNew(now moldcast.Instant) bool {
+	isCatchingUp := b.fullSince != 0 && now.Sub(b.fullSince) > reserveTime && b.isBeingRepaired(now)
+	return b.hasNoReserve() || b.isFull() && isCatchingUp
+}
+
+// admitsRepair reports whether requested messages from q on may be delivered or buffered now.
+func (d *delivery) admitsRepair(q moldcast.Seq) bool {
+	b := &d.buffer
+	isNeededSoon := q <= d.next+lookAhead && b.bytes-b.limit < b.reserve+b.reserve/4
+	return !b.isFull() || d.isNext(q) || isNeededSoon || !b.refusesNew(d.listener.clock.Now())
+}
+
+// isNext reports whether nothing below q is missing any more.
+func (d *delivery) isNext(q moldcast.Seq) bool { return q <= d.next && !d.paused }
+
+// waitsForSource reports whether new messages are dropped rather than the oldest gap.
+func (d *delivery) waitsForSource(now moldcast.Instant) bool {
+	b := &d.buffer
+	missing := uint64(b.offered) - min(d.done.Count(), uint64(b.offered)) // It includes the dropped messages.
+	mayReturn := b.dropped > 0 && b.dropped < missing/2
+	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
+	return b.isBeingRepaired(now) || mayReturn || d.paused || d.listener.cfg.OnLoss == nil
 }
 
 // makeRoom applies the rule for a full buffer before p is added. It returns false if p must be dropped.
@@ -123,20 +135,26 @@ func (d *delivery) makeRoom(p moldcast.Piece) bool {
 	followsLoss := p.First > b.offered
 	b.offered = max(b.offered, p.Range().Next)
 	if !b.isFull() {
+		b.fullSince = 0
+		b.dropped = 0
 		return true
 	}
-	b.overflow += memoryOf(p)
-	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
-	mayGiveUp := b.isStalled() && !d.paused && d.listener.cfg.OnLoss != nil
-	for b.hasNoReserve() {
-		switch {
-		case d.hasBacklog():
-			d.deliverBacklog(1)
-		case mayGiveUp && p.First > d.next:
-			d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})
-		default:
-			return d.admits(p.First)
-		}
+	now := d.listener.clock.Now()
+	b.fullSince = moldcast.MinNonZero(b.fullSince, now)
+	for b.hasNoReserve() && d.hasBacklog() {
+		d.deliverBacklog(1)
 	}
-	return followsLoss || d.admits(p.First)
+	if p.Flags&moldcast.Repaired != 0 {
+		return d.admitsRepair(p.First)
+	}
+	if b.hasNoReserve() && !d.isNext(p.First) && !d.waitsForSource(now) {
+		d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})
+		return true // The backlog makes room before the next piece.
+	}
+	deservesReserve := followsLoss || p.First <= d.next+lookAhead
+	if d.isNext(p.First) || !b.refusesNew(now) || deservesReserve && !b.hasNoReserve() {
+		return true
+	}
+	b.dropped += uint64(p.Msgs.Len())
+	return false
 }

@@ -34,7 +34,8 @@ type Config struct {
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
 	// Session is the name, of 1 to 10 characters. The default is the session of the first message on a line. Until then,
-	// messages are fetched for a session only if no other one sends heartbeats. Set it if the group carries several sessions.
+	// a session is fetched or ended only if no other one has sent packets. So a Listener may take yesterday's session if that
+	// alone still repeats its heartbeat or end. Set Session if that may happen, or check Summary.Session.
 	Session string
 
 	// From is the first wanted message. Set it to 1 for the whole session. With 0, the

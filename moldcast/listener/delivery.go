@@ -138,14 +138,16 @@ func (d *delivery) remember(p moldcast.Piece) {
 }
 
 // mayBeCompared reports whether the arbiter may still need message q: an answer includes the neighbours of its gap, and a
-// proof repeats messages between which the sender may have restarted.
+// proof repeats messages between which the sender may have restarted. A sample of the others lets it recognize a line that
+// lags by millions of messages, which would otherwise look like a restart.
 func (d *delivery) mayBeCompared(q moldcast.Seq) bool {
 	t := d.listener.arbiterTake()
 	if d != d.listener.take || t == nil {
 		return false // The take is not delivered, so nothing is requested for it.
 	}
 	isBesideGap := !d.done.Includes(moldcast.Range{First: q - 1, Next: q + 2})
-	return isBesideGap || t.Discontinuities.AwaitsProofOf(q)
+	isSample := q%sampleEvery == 0 && q+sampledMessages > t.Head
+	return isSample || isBesideGap || t.Discontinuities.AwaitsProofOf(q)
 }
 
 func (d *delivery) deliversAtOnce(q moldcast.Seq) bool {
@@ -163,7 +165,9 @@ func (d *delivery) deliver(p moldcast.Piece) {
 	}
 	d.skipTo(p.First)
 	d.passed = next
-	d.buffer.noteDelivered(p)
+	if p.Flags&moldcast.Repaired != 0 {
+		d.buffer.noteRepair(d.listener.clock.Now())
+	}
 	if l := d.listener; l.err == nil {
 		l.err = l.pass(p)
 	}
@@ -240,7 +244,7 @@ func (d *delivery) startAt(first moldcast.Seq) {
 // Room reports whether repairs from first on could be delivered or buffered now.
 func (d *delivery) Room(first moldcast.Seq) bool {
 	isWanted := d == d.listener.take && d.next != 0 && !d.listener.isUndecided
-	return isWanted && d.admits(first)
+	return isWanted && d.admitsRepair(first)
 }
 
 // CompareRecent counts the messages of m that equal, or differ from, the remembered ones.

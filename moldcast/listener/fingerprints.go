@@ -12,7 +12,11 @@ const (
 	recentMessages = 1 << 20 // 8 MiB of fingerprints
 	otherMessages  = 1 << 12 // replaces recentMessages for a take that is not delivered
 	maxOlder       = 1 << 20 // about 40 MB; beyond it, a doubt may stay open although a source could rule it out
-	minSweep       = 1 << 12
+
+	sampleEvery     = 1 << 10 // Of the highest sampledMessages, one in so many is kept.
+	sampledMessages = 1 << 25
+
+	minSweep = 1 << 12
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

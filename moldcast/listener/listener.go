@@ -35,8 +35,9 @@ var (
 	ErrTimeout = errors.New("no packet arrived")    // see Config.Timeout
 	ErrRestart = errors.New("the sender restarted") // It uses the numbers again, for other messages.
 
-	// ErrReplaced means that the sender has continued with another session, which the error names, and has not ended ours.
-	// That takes 3 s to show, or 10 s if heartbeats of our session still arrive. With Config.Session, those keep it alive.
+	// ErrReplaced means that the sender has continued with another session, Summary.Successor, and has not ended ours.
+	// That takes 3 s to show, or 10 s if the new one has only heartbeats, or ours still has.
+	// With Config.Session, the heartbeats of that session keep it alive.
 	ErrReplaced = errors.New("another session has taken over")
 )
 
@@ -75,6 +76,7 @@ type Listener struct {
 	// Run owns the rest. sessions.go explains the first group.
 	sessions     []*activity       // what the lines have carried
 	lastNoted    moldcast.Instant  // the newest instant in sessions
+	resumedAt    moldcast.Instant  // when a packet of any session last followed a pause
 	session      *moldcast.Session // nil until it is known
 	take         *delivery         // the run of the sender that is delivered; nil before the first packet
 	hasBegun     bool              // A message has arrived or a snapshot is being fetched, so session and take are final.
@@ -170,8 +172,10 @@ func (l *Listener) Run(ctx context.Context) error {
 		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
 	}
 	switch {
-	case err == ErrRestart: // Only now is it known how far the delivery has come.
-		return fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, l.take.next)
+	case err != nil && l.hasFailed() && err != l.err: // The messages that had waited behind a gap could not all be delivered.
+		return fmt.Errorf("%w; %w", err, l.err)
+	case errors.Is(err, ErrRestart) && !l.hasFailed(): // Only now is it known how far the delivery has come.
+		return fmt.Errorf("%w; the delivery has ended before message %d", err, l.take.next)
 	case err != nil:
 		return err
 	case l.hasFailed():
@@ -254,7 +258,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 // watch returns an error if the session does not continue. What has arrived of it is still delivered afterwards.
 func (l *Listener) watch(now moldcast.Instant) error {
 	if l.hasRestarted {
-		return ErrRestart
+		return fmt.Errorf("%w session %v", ErrRestart, *l.session)
 	}
 	if err := l.reviewSessions(now); err != nil {
 		return err
@@ -303,7 +307,8 @@ func (l *Listener) timedOut(now moldcast.Instant) bool {
 	// After an End of Session, confirmed or not, silence is expected. The timeouts of the last gaps then limit the wait.
 	ended := l.take != nil && l.take.end != 0 || l.receiver.Arbiter.Ending()
 	hasBacklog := l.take != nil && l.take.hasBacklog()
-	return !ended && !hasBacklog && l.inbox.Idle()
+	isAmbiguous := l.isUndecided && len(l.sessions) > 1 // The end may be that of yesterday's session.
+	return (!ended || isAmbiguous) && !hasBacklog && l.inbox.Idle()
 }
 
 // isSilent reports whether the lines have missed three heartbeats, although the session has not announced its end.

@@ -437,13 +437,30 @@ func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 
 func TestARestartDoesNotDiscardTheMessagesBehindAGap(t *testing.T) {
 	sources := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
-	listen(t, mcasttest.Config{}, sources, Config{OnLoss: carryOn}, func(t *testing.T, r *rig) {
-		r.low.Store(1 << 40)
-		r.publish('a', 1, 1000)
-		r.publish('a', 1011, 2000)
-		r.publish('b', 1, 3000)
-		r.end(t, "restarted session DAY; the delivery has ended before message 2001", "[1..1000 1011..2000]")
-	})
+	for _, c := range []struct {
+		onLoss         func(Loss) error
+		err, delivered string
+	}{
+		{carryOn, "restarted session DAY; the delivery has ended before message 2001", "[1..1000 1011..2000]"},
+		{nil, "restarted session DAY; the messages 1001..1010 are lost", "[1..1000]"},
+	} {
+		listen(t, mcasttest.Config{}, sources, Config{OnLoss: c.onLoss}, func(t *testing.T, r *rig) {
+			r.low.Store(1 << 40)
+			r.publish('a', 1, 1000)
+			r.publish('a', 1011, 2000)
+			r.publish('b', 1, 3000)
+			r.end(t, c.err, c.delivered)
+		})
+	}
+}
+
+// Line B begins 5 s late, with messages that the listener no longer remembers in full. Line A then dies.
+func TestALineThatLagsFarIsNoRestart(t *testing.T) {
+	plan := feedPlan{
+		packets: 8000, perPacket: 30, size: 12, every: time.Millisecond, lagOfB: 5 * time.Second, lifeOfA: 7000,
+		server: healthyServer, latency: time.Millisecond, reserve: reserveBytes, recent: 1 << 12,
+	}
+	playPlan(t, plan, envtest.Rand(0, 1))
 }
 
 func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {

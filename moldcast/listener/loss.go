@@ -86,11 +86,21 @@ func (l *Listener) reportLoss(r moldcast.Range) {
 		return
 	}
 	l.totals.Lost += r.Len()
-	l.lossWarning.Do(func() { l.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
+	l.lossWarning.Do(func() { l.warnOfLoss(r) })
 	loss := Loss{First: uint64(r.First), Last: uint64(r.Next - 1)}
 	if l.cfg.OnLoss == nil {
 		l.err = loss
 		return
 	}
 	l.err = l.cfg.OnLoss(loss)
+}
+
+func (l *Listener) warnOfLoss(r moldcast.Range) {
+	log := l.cfg.Log
+	for i, server := range l.sources.Servers {
+		if l.receiver.Arbiter.SilentAt(l.clock.Now(), i) != 0 {
+			log = log.With("silent_request_server", server.String())
+		}
+	}
+	log.Warn("messages are lost", "range", r, "messages", r.Len())
 }

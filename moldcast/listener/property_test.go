@@ -51,6 +51,7 @@ type feedPlan struct {
 	loss      float64       // the chance that a line begins to lose packets
 	burst     int           // the most packets that it then loses
 	lagOfB    time.Duration // negative without line B
+	lifeOfA   int           // the packets after which line A dies; 0 is never
 	server    serverKind
 	latency   time.Duration
 
@@ -189,9 +190,12 @@ func repeat(ctx context.Context, line mcast.Socket, packet []byte) {
 }
 
 // sendLine sends today's session on a line, and then what follows it. The first packet is never lost.
-func (r *feedRun) sendLine(ctx context.Context, line mcast.Socket, random *rand.Rand) {
+func (r *feedRun) sendLine(ctx context.Context, line mcast.Socket, life int, random *rand.Rand) {
 	next, losing := moldcast.Seq(r.distance+1), 0
 	for n := range r.packets {
+		if n == life && life > 0 {
+			return
+		}
 		messages := moldcast.Range{First: next, Next: next + moldcast.Seq(r.perPacket)}
 		next = messages.Next
 		if losing == 0 && n > 0 && random.Float64() < r.loss {
@@ -298,7 +302,7 @@ func (r *feedRun) play() (*Listener, error) {
 		random := rand.New(rand.NewPCG(r.random.Uint64(), 0))
 		senders.Go(func() {
 			time.Sleep(lead + time.Duration(number)*r.lagOfB)
-			r.sendLine(ctx, line, random)
+			r.sendLine(ctx, line, []int{r.lifeOfA, 0}[number], random)
 		})
 	}
 	return l, l.Run(ctx)
@@ -307,9 +311,9 @@ func (r *feedRun) play() (*Listener, error) {
 // check compares the result with what the lines and the server could supply.
 func (r *feedRun) check(l *Listener, err error) {
 	t := r.t
-	if isReplaced := errors.Is(err, ErrReplaced) && strings.Contains(err.Error(), "TOMORROW"); r.hasSuccessor && isReplaced {
-		err = nil
-	} else if r.hasSuccessor || err != nil {
+	isReplaced := errors.Is(err, ErrReplaced) && strings.Contains(err.Error(), "TOMORROW") && l.Summary().Successor == "TOMORROW"
+	lacksProof := r.server == dyingServer && err == ErrUnverified // The server has died between the repair and its proof.
+	if r.hasSuccessor != isReplaced || !isReplaced && !lacksProof && err != nil {
 		t.Errorf("Run returns %v", err)
 	}
 	var unavailable moldcast.Set
@@ -320,7 +324,7 @@ func (r *feedRun) check(l *Listener, err error) {
 		}
 	}
 	s := l.Summary()
-	if s.Delivered != r.delivered.Count() || s.Lost != r.lost.Count() || s.Delivered+s.Lost != uint64(r.head-1) {
+	if s.Session != "DAY" || s.Delivered != r.delivered.Count() || s.Lost != r.lost.Count() || s.Delivered+s.Lost != uint64(r.head-1) {
 		t.Errorf("of %d messages, %d are delivered and %d lost", r.head-1, r.delivered.Count(), r.lost.Count())
 	}
 	if !r.mayOutrunB() && !slices.Equal(r.lost.Ranges(), unavailable.Ranges()) {
@@ -359,13 +363,19 @@ func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
 
 // The live messages are far more than the buffer holds, and than the listener remembers.
 func TestALongCatchUpDropsLiveMessagesAndFetchesThemAgain(t *testing.T) {
-	for _, server := range []serverKind{healthyServer, pausingServer} {
-		plan := feedPlan{
-			distance: 400_000, packets: 5000, perPacket: 30, size: 12, every: time.Millisecond, lagOfB: -1,
-			server: server, latency: 5 * time.Millisecond, buffer: 64 << 10, reserve: 1 << 20, recent: 1 << 12,
-		}
+	for name, plan := range map[string]feedPlan{
+		"it lasts too long":      {server: healthyServer, latency: 200 * time.Millisecond, every: 5 * time.Millisecond, reserve: reserveBytes},
+		"the reserve is used up": {server: pausingServer, latency: 5 * time.Millisecond, every: time.Millisecond, reserve: 200_000},
+	} {
+		plan.distance = 400_000
+		plan.packets = 5000
+		plan.perPacket = 30
+		plan.size = 12
+		plan.lagOfB = -1
+		plan.buffer = 64 << 10
+		plan.recent = 1 << 12
 		if s := playPlan(t, plan, envtest.Rand(0, 1)); s.BufferDropped == 0 {
-			t.Errorf("the buffer was never full: %+v", s)
+			t.Errorf("%s: nothing was dropped: %+v", name, s)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package listener
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -20,7 +19,7 @@ import (
 //	the first message                                      selects its session
 //	only one session sends heartbeats or ends              its messages are requested, and the first answer selects it
 //	several sessions do                                    nothing is requested, and the Listener waits for a message
-//	they all announce wanted messages, and none is sent    Run fails, and names them
+//	they all announce wanted messages, or have ended       Run fails, and names them
 //
 // The selection is final, because the application has then received something. If another session takes over, Run fails with
 // ErrReplaced; see activity.isReplacedBy.
@@ -30,6 +29,9 @@ const (
 
 	// idlePatience is how long a session that sends only heartbeats may leave open whether it is the one in use.
 	idlePatience = 10 * time.Second
+
+	// outagePatience is how long a silent session is still expected to send its first message.
+	outagePatience = time.Minute
 )
 
 // An activity says what the lines have carried of one session. An instant is 0 if there was no such packet.
@@ -41,6 +43,7 @@ type activity struct {
 	firstPacket, lastPacket   moldcast.Instant
 	firstMessage, lastMessage moldcast.Instant
 
+	hasEnded bool // Its newest packet is an End of Session.
 	isLogged bool
 }
 
@@ -48,6 +51,9 @@ type activity struct {
 func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	// The packets of one batch have the same instant, but the rules need their order.
 	now = max(now, l.lastNoted+1)
+	if now.Sub(l.lastNoted) > l.receiver.Arbiter.Silence()/2 {
+		l.resumedAt = now
+	}
 	l.lastNoted = now
 	a := l.activityOf(p.Session)
 	if a == nil {
@@ -56,6 +62,7 @@ func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	a.packets++
 	a.announced = max(a.announced, p.Range().Next)
 	a.lastPacket = now
+	a.hasEnded = p.Kind == moldcast.End
 	if p.Kind == moldcast.Data {
 		a.firstMessage = moldcast.MinNonZero(a.firstMessage, now)
 		a.lastMessage = now
@@ -137,37 +144,37 @@ func (l *Listener) logOtherSessions() {
 // chooseSession follows the heartbeats and ends until a message arrives. It sets l.isUndecided, which delays all requests.
 func (l *Listener) chooseSession(now moldcast.Instant) error {
 	silence := l.receiver.Arbiter.Silence()
-	var live []*activity
+	var candidates []*activity
 	for _, a := range l.sessions {
-		if now.Sub(a.lastPacket) <= silence {
-			live = append(live, a)
+		// A session stays a candidate during a silence, which may be an outage. Only a single packet is forgotten.
+		if a.packets > 1 || now.Sub(a.lastPacket) <= silence {
+			candidates = append(candidates, a)
 		}
 	}
-	if len(live) == 1 {
-		l.selectSession(live[0].session)
-	}
-	// Another session may only be between two heartbeats, so a new one waits for one and a half intervals.
-	isNew := func(a *activity) bool { return now.Sub(a.firstPacket) < silence/2 }
-	l.isUndecided = len(live) > 1 || len(live) == 1 && (isNew(live[0]) || !l.isSelected(live[0]))
-	// Waiting is right if one of the sessions may not have begun, as before the open, or if it has only just appeared.
-	isWorthWaiting := func(a *activity) bool {
-		hasWantedMessages := l.cfg.From != 0 && uint64(a.announced) > l.cfg.From
-		return !hasWantedMessages || now.Sub(a.firstPacket) < idlePatience
-	}
-	if len(live) < 2 || slices.ContainsFunc(live, isWorthWaiting) || !l.inbox.Idle() {
+	// Another session may only be between two heartbeats, so the first one waits for one and a half intervals.
+	l.isUndecided = len(candidates) != 1 || !l.isSelected(candidates[0]) || now.Sub(candidates[0].firstPacket) < silence/2
+	if len(candidates) < 2 {
 		return nil
 	}
-	return fmt.Errorf("the sessions %v and %v both announce messages on %v, but neither sends any; select one of them by its name",
-		live[0].session, live[1].session, l.Addr())
-}
-
-// selectSession selects the current take of a session, if it has one.
-func (l *Listener) selectSession(s moldcast.Session) {
-	for t := range l.receiver.Arbiter.Takes {
-		if d := t.Writer.(*delivery); t.Name == s && t.IsCurrent() && d != l.take {
-			l.selectTake(d)
+	isWithheld := false // A session would be fetched or ended if it were alone.
+	for _, a := range candidates {
+		hasWantedMessages := l.cfg.From != 0 && uint64(a.announced) > l.cfg.From
+		switch {
+		case now.Sub(a.lastPacket) > outagePatience:
+		case !hasWantedMessages && !a.hasEnded, now.Sub(a.firstPacket) < idlePatience:
+			return nil // Its first message may follow, as at the open.
+		default:
+			isWithheld = true
 		}
 	}
+	if !isWithheld || !l.inbox.Idle() {
+		return nil
+	}
+	var names []moldcast.Session
+	for _, a := range candidates {
+		names = append(names, a.session)
+	}
+	return fmt.Errorf("the sessions %v have sent only heartbeats or ends on %v, which do not show the one in use; select it by its name", names, l.Addr())
 }
 
 // selectTake makes d the take that is delivered.
@@ -207,14 +214,17 @@ func (l *Listener) findSuccessor(now moldcast.Instant) error {
 		return nil // A session that the user has named may begin much later.
 	}
 	silence := l.receiver.Arbiter.Silence()
+	mayResume := now.Sub(l.resumedAt) < silence // After an outage of the lines, another session may only be the first to arrive.
 	for _, other := range l.sessions {
 		switch {
 		case other == own, other.packets < 2: // A single packet may be damaged.
 		case !l.isNamed && own.lastMessage == 0 && other.lastMessage != 0:
 			// The heartbeats were misleading. The rest of their session is of no use, so it is not even reported as lost.
+			l.totals.Successor = other.session.String()
 			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now the lines carry messages of session %v; "+
 				"select one of them by its name", ErrReplaced, own.session, other.session))
-		case own.isReplacedBy(now, other, silence, l.isNamed) && l.hasAllThatCanArrive(now):
+		case !mayResume && own.isReplacedBy(now, other, silence, l.isNamed) && l.hasAllThatCanArrive(now):
+			l.totals.Successor = other.session.String()
 			return fmt.Errorf("%w: session %v has stopped without an End of Session after message %d, and the lines now carry session %v",
 				ErrReplaced, own.session, own.announced-1, other.session)
 		}
@@ -234,10 +244,11 @@ func (a *activity) isReplacedBy(now moldcast.Instant, other *activity, silence t
 		isOvertaken := other.lastMessage > a.lastMessage && !hasContinued(a.lastMessage)
 		return !isNamed && isOvertaken && now.Sub(max(a.lastMessage, other.firstMessage)) > idlePatience
 	}
-	// Heartbeats that began earlier may be yesterday's, and must not end the Listener during a failover of today's sender.
-	beginsAfterwards := other.firstPacket > a.lastPacket
+	// Heartbeats must not end the Listener during a failover of its sender. Those that began earlier may be yesterday's, and new
+	// ones may come from the standby.
+	beginsAfterwards := other.firstPacket > a.lastPacket && now.Sub(a.lastPacket) > idlePatience
 	hasTakenOver := other.firstMessage != 0 && !hasContinued(a.lastPacket) && other.lastPacket > a.lastPacket
-	outlives := !isNamed && other.lastMessage > a.lastPacket
+	outlives := !isNamed && other.lastMessage.Sub(a.lastPacket) > silence/2 // So the lines are working.
 	return beginsAfterwards || hasTakenOver || outlives
 }
 

@@ -2,6 +2,9 @@ package listener
 
 // Summary has the totals of a Listener. They count messages, unless noted.
 type Summary struct {
+	Session   string `json:"session"`             // the selected one, or "" before its first packets
+	Successor string `json:"successor,omitempty"` // the session that has taken over, after ErrReplaced
+
 	Received   uint64 `json:"received"` // including duplicates
 	Delivered  uint64 `json:"delivered"`
 	Duplicates uint64 `json:"duplicates"`
@@ -33,7 +36,12 @@ func (l *Listener) Summary() Summary {
 	// The receiver's QueueDropped is the sum of two counts: the drops of the sockets' queues, and those of the arbiter, as when
 	// the delivery's buffer is full. The summary separates them.
 	bufferDropped := l.receiver.Arbiter.Counters.QueueDropped
+	var session string
+	if l.session != nil {
+		session = l.session.String()
+	}
 	return Summary{
+		Session: session, Successor: l.totals.Successor,
 		Received: c.Messages + c.Duplicates, Delivered: l.totals.Delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
 		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: l.totals.Lost, NAKSent: c.NaksSent,
 		Streamed: c.Streamed, Reconnects: l.receiver.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,

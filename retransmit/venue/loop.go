@@ -120,7 +120,7 @@ func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
 	}
 	l.Rounds.partial.Do(func() {
 		l.partial = partial
-		l.Log.Warn("the snapshot loop has books that may be outdated or lack levels, because the recording lacks messages",
+		l.Log.Warn("the snapshot loop has books that may be outdated or lack levels, because the recording begins late or has holes",
 			"recording", v.Ref().String(), "books", len(all), "with_unknown_levels", partial)
 	})
 }
