@@ -31,7 +31,8 @@ func packetsOf(name string) <-chan []byte {
 }
 
 // runLevelsHandler builds the price books of CME. It starts and recovers only with the snapshot loop, and writes the books at
-// SIGTERM. With the switch gap it ignores losses, and with idle it ignores the whole line.
+// SIGTERM. With the switch gap it ignores losses, and with idle it ignores the whole line. With position, it
+// writes only the number that it has reached, and with only-loop, it takes its books from each round.
 func runLevelsHandler(switches []string) {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
@@ -52,7 +53,7 @@ func runLevelsHandler(switches []string) {
 				definitions = append(definitions, p)
 			}
 		case p := <-snapshots:
-			if !isDefined || books.Total > 0 && len(waiting) == 0 {
+			if !isDefined || books.Total > 0 && len(waiting) == 0 && !slices.Contains(switches, "only-loop") {
 				round = mdptest.NewHandler()
 				continue
 			}
@@ -76,6 +77,9 @@ func runLevelsHandler(switches []string) {
 			for _, id := range slices.Sorted(maps.Keys(books.Books)) {
 				text = fmt.Appendln(text, id, books.Books[id])
 			}
+			if slices.Contains(switches, "position") {
+				text = fmt.Appendln(nil, "last packet", books.Last)
+			}
 			must(0, os.WriteFile(os.Getenv("MOLDTAPE_OUTPUT"), text, 0o644))
 			return
 		}
@@ -98,6 +102,8 @@ func TestACMEHandlerStartsAndRecoversWithTheRealLoop(t *testing.T) {
 		"--only gap " + generated + "{orders_group} by-order":           "^pass clean.*pass gap",
 		"--only gap --seed 5 " + generated + "{snapshot_group} gap":     "^pass clean.*fail gap: the output differs",
 		"--only gap " + generated + "{snapshot_group} idle":             `^fail clean: the output does not depend on the feed.*"560 books.*skip gap`,
+		"--only gap " + generated + "{snapshot_group} position":         `^fail clean: .* with other contents .*"last packet 10000.*skip gap`,
+		"--only gap " + generated + "{snapshot_group} idle only-loop":   "^pass clean.*pass gap",
 	})
 }
 

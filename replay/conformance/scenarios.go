@@ -86,10 +86,9 @@ func (s *script) session() {
 	s.finish()
 }
 
-// control is a session without faults that ends early.
-func (s *script) control() {
+// emptySession ends before the first message.
+func (s *script) emptySession() {
 	s.heartbeat()
-	s.sendUpTo(s.earlyEnd)
 	s.drain()
 	s.awaitLoad()
 	s.end()

@@ -36,6 +36,7 @@ type Images struct {
 	source   *books.Images
 	view     *store.View
 	earliest moldcast.Seq // A snapshot includes the messages below it, even before they are sent.
+	latest   moldcast.Seq // From this message on, a snapshot gets a new number but keeps its books; 0 is no limit.
 
 	beginRound func(next moldcast.Seq) // is called before each round of CME's loop, and may delay it; may be nil
 }
@@ -45,7 +46,16 @@ func (i Images) At(ctx context.Context, _ *store.View, next moldcast.Seq) (*book
 	if i.beginRound != nil {
 		i.beginRound(next)
 	}
-	return i.source.At(ctx, i.view, max(next, i.earliest))
+	next = max(next, i.earliest)
+	isFrozen := i.latest > 0 && next > i.latest
+	if !isFrozen {
+		return i.source.At(ctx, i.view, next)
+	}
+	image, err := i.source.At(ctx, i.view, i.latest)
+	if err == nil {
+		image.Next = next
+	}
+	return image, err
 }
 
 // Prepare does nothing, because prepareBooks has done the slow work before the handler started.
@@ -54,6 +64,9 @@ func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return
 func (r *run) imagesForServers() Images {
 	s := r.suite
 	images := Images{source: s.images, view: s.View}
+	if r.control.altered != nil {
+		images.latest = r.control.withheld.First // Otherwise a snapshot would supply what the control run withholds.
+	}
 	if s.hasLoop() && s.takesSnapshotsAsRepairs() {
 		images.beginRound = func(next moldcast.Seq) {
 			r.sender.tap.awaitRelease() // A round is an answer, which a scenario may hold back.
