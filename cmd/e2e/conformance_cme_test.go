@@ -102,7 +102,7 @@ func TestACMEHandlerStartsAndRecoversWithTheRealLoop(t *testing.T) {
 		"--only gap " + generated + "{orders_group} by-order":           "^pass clean.*pass gap",
 		"--only gap --seed 5 " + generated + "{snapshot_group} gap":     "^pass clean.*fail gap: the output differs",
 		"--only gap " + generated + "{snapshot_group} idle":             `^fail clean: the output does not depend on the feed.*"560 books.*skip gap`,
-		"--only gap " + generated + "{snapshot_group} position":         `^fail clean: .* with other contents .*"last packet 10000.*skip gap`,
+		"--only gap " + generated + "{snapshot_group} position":         `^fail clean: .* without the messages 401.*"last packet 10000.*skip gap`,
 		"--only gap " + generated + "{snapshot_group} idle only-loop":   "^pass clean.*pass gap",
 	})
 }

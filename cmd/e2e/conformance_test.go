@@ -469,21 +469,14 @@ func TestHandlerOfTheGuide(t *testing.T) {
 func TestAnOutputThatDoesNotDependOnTheFeedIsNoPass(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	const all, middle = "without the messages 1..10000", "with other contents in the messages 401..9996"
+	const all, middle = "without the messages 1..10000", "without the messages 401..9996"
 	const receive = `MOLDTAPE_OUTPUT=messages "$0" HANDLER "$1" exits; `
-	const count = `trap : TERM; MOLDTAPE_OUTPUT=lines "$0" HANDLER "$1" exits text; wc -l <lines >{output}`
 	type vacuous struct{ feed, script, change string }
 	sideBySide(t, map[string]vacuous{
 		"a banner":              {"moldudp64", "echo symbol,price >{output}; " + receive, all},
 		"a constant at the end": {"cboe-pitch", "trap : TERM; " + receive + "echo {} >{output}", all},
 		"only stdout":           {"nyse-pillar", "echo 0 books >{output}; " + receive + "cksum messages", all},
 		"only the beginning":    {"iex-tp", "trap : TERM; " + receive + "head -c 100 messages >{output}", middle},
-		"only the end":          {"moldudp64", "trap : TERM; " + receive + "tail -c 40 messages >{output}", middle},
-		"a count of Nasdaq":     {"moldudp64", count, middle},
-		"a count of Cboe":       {"cboe-pitch", count, middle},
-		"a count of NYSE":       {"nyse-pillar", count, middle},
-		"a count of CME":        {"cme-mdp3", count, middle},
-		"a count of IEX":        {"iex-tp", count, middle},
 		"empty at the end":      {"moldudp64", receive + "echo $(($(wc -c <messages) > 0 && $(wc -c <messages) < 100000)) orders >{output}", all},
 	}, func(t *testing.T, _ string, c vacuous) {
 		report := judge(t, t.TempDir(), 1, noPause+"--against-clean --timeout 3s --feed "+c.feed+" -- sh -c", c.script, must(os.Executable()), c.feed)
@@ -491,13 +484,16 @@ func TestAnOutputThatDoesNotDependOnTheFeedIsNoPass(t *testing.T) {
 	})
 }
 
-func TestAHashOfTheMessagesIsAReference(t *testing.T) {
+func TestAnOutputThatShowsALossIsAReference(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	const script = `trap : TERM; MOLDTAPE_OUTPUT=messages "$0" HANDLER "$1" exits; cksum <messages >{output}`
-	feeds := map[string]string{"Nasdaq": "moldudp64", "Cboe": "cboe-pitch", "NYSE": "nyse-pillar", "CME": "cme-mdp3", "IEX": "iex-tp"}
-	sideBySide(t, feeds, func(t *testing.T, _, feed string) {
-		report := judge(t, t.TempDir(), 0, noPause+"--against-clean --only gap --feed "+feed+" -- sh -c", script, must(os.Executable()), feed)
+	const hash = `trap : TERM; MOLDTAPE_OUTPUT=messages "$0" HANDLER "$1" exits; cksum <messages >{output}`
+	const count = `trap : TERM; MOLDTAPE_OUTPUT=lines "$0" HANDLER "$1" exits text; wc -l <lines >{output}`
+	type honest struct{ feed, script string }
+	sideBySide(t, map[string]honest{
+		"Nasdaq": {"moldudp64", count}, "Cboe": {"cboe-pitch", hash}, "NYSE": {"nyse-pillar", count}, "CME": {"cme-mdp3", hash}, "IEX": {"iex-tp", hash},
+	}, func(t *testing.T, _ string, c honest) {
+		report := judge(t, t.TempDir(), 0, noPause+"--against-clean --only gap --feed "+c.feed+" -- sh -c", c.script, must(os.Executable()), c.feed)
 		wantText(t, report, "^pass clean.*pass gap")
 	})
 }

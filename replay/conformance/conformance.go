@@ -24,7 +24,7 @@
 //     Unless the output shows a quick start, a second run has the fault during the start. Both must pass.
 //   - A failure is not excused if the handler could get all messages, and its output is wrong. Neither is a failure
 //     after a timeout, because unfinished work cannot be told from a loss.
-//   - Two outputs are compared only if they depend on the content of the messages; see reference.go.
+//   - Two outputs are compared only if a loss would change them; see reference.go.
 package conformance
 
 import (

@@ -56,7 +56,7 @@ type plan struct {
 	successor    *tape          // the second session of the scenario new-session
 	busiest      moldcast.Range // the second that the scenario burst sends at twice its speed
 	missed       moldcast.Range // the messages that count as sent before the handler starts
-	control      control        // zero except in a control run; see reference.go
+	withheld     moldcast.Range // only in a control run: the messages that the handler cannot get; see reference.go
 	usesLineB    bool
 	usesRequests bool
 	isEarly      bool // The fault comes while the handler may still be starting.

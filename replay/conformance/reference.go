@@ -3,29 +3,19 @@ package conformance
 import (
 	"fmt"
 	"os"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // This file implements `conformance --against-clean`. The output of a run without faults is the reference, with which the
 // output of each scenario is compared. A run is one start of the handler under test, and a tape is the messages that it gets.
 //
-// Equal outputs prove nothing if the handler would write the same without the content of the messages that the faults take
-// away. So a reference counts only if two control runs give other outputs. Neither has a fault.
+// Equal outputs prove nothing if a loss would not change them. So a reference counts only if two control runs give other outputs.
+// Each withholds messages, which no request or snapshot supplies either:
 //
-//   - The first session has no messages. It exposes a constant text, or a book that is empty again at the end.
-//   - The second has the same numbers, packets, beginning and end as the tape, but other messages in between. It exposes an
-//     output that shows only numbers or counts, or only the start or the end, such as a list of instruments.
-
-// A control describes a control run.
-type control struct {
-	withheld moldcast.Range // the messages whose content the handler cannot get
-	altered  *tape          // is sent and resent instead of the plan's tape; with nil, nothing is sent
-}
-
-func (c control) sendsNothing() bool { return !c.withheld.Empty() && c.altered == nil }
+//   - All messages. That exposes a constant text, or a book that is empty again at the end.
+//   - All from the place of the faults up to the last few. That exposes an output that shows only the start or the end, such as a
+//     list of instruments or the last sequence number.
 
 // runWithReference runs a plan. With Config.AgainstClean, it first makes the reference, unless the tape has one already.
 func (s *suite) runWithReference(p plan) (*run, error) {
@@ -56,12 +46,8 @@ func (s *suite) makeReference(t *tape) (*run, error) {
 	// Only a few messages stay at the end, because a few hundred can rewrite every level of a small book.
 	place := placesIn(t, s.Seed)
 	middle := moldcast.Range{First: place.short.First, Next: place.tail.First}
-	altered, err := s.alter(t, middle)
-	if err != nil {
-		return whole, err
-	}
-	for _, c := range []control{{withheld: t.Range}, {withheld: middle, altered: altered}} {
-		r, err := s.run(plan{scenario: clean, tape: t, control: c})
+	for _, withheld := range []moldcast.Range{t.Range, middle} {
+		r, err := s.run(plan{scenario: clean, tape: t, withheld: withheld})
 		if err != nil {
 			return r, err
 		}
@@ -73,62 +59,19 @@ func (s *suite) makeReference(t *tape) (*run, error) {
 	return whole, nil
 }
 
-// alter returns a copy of t in which each message of a range is replaced by the shortest of them. That message is valid in
-// the feed, whatever its format is, and it makes no packet longer.
-func (s *suite) alter(t *tape, r moldcast.Range) (*tape, error) {
-	filler := t.shortestIn(r)
-	pieces := slices.Clone(t.pieces)
-	var saved uint64 // bytes
-	for i, p := range t.pieces {
-		var framed []byte
-		for q, rest := p.First, p.Msgs; rest.Len() > 0; q++ {
-			message := rest.Next()
-			if r.Contains(q) {
-				message = s.withNumberOf(message, filler)
-			}
-			framed = moldcast.AppendMessage(framed, message)
-		}
-		pieces[i].Msgs = moldcast.MessagesOf(framed, p.Msgs.Len())
-		pieces[i].Header.Offset -= min(p.Header.Offset, saved) // IEX counts the bytes of a session.
-		saved += uint64(len(p.Msgs.Framed()) - len(framed))
-	}
-	return s.record(t.view.Feed(), t.session(), pieces)
-}
-
-// withNumberOf returns filler as a replacement for original. If the feed numbers its packets, a message is a whole datagram
-// and includes its number. Only the framing knows where that is, so each place is tried.
-func (s *suite) withNumberOf(original, filler []byte) []byte {
-	const numberSize = 4 // The numbers of a tape differ in no more bytes.
-	var want, got feed.Packet
-	if s.framing.Properties().Counts != feed.CountsPackets || s.framing.Parse(original, &want) != nil {
-		return filler
-	}
-	for at := range filler {
-		renumbered := slices.Clone(filler)
-		copy(renumbered[at:], original[at:min(at+numberSize, len(original))])
-		if s.framing.Parse(renumbered, &got) == nil && got.First == want.First {
-			return renumbered
-		}
-	}
-	return original
-}
-
 // rejectReference fails a control run whose output equals the reference.
 func (r *run) rejectReference() {
 	reference := r.handler.output.want
-	change := "without the messages"
-	if r.control.altered != nil {
-		change = "with other contents in the messages"
-	}
 	r.notes = nil
 	r.result = Result{
 		Verdict: Fail,
-		Reason:  fmt.Sprintf("the output does not depend on the feed, because it is the same %s %v", change, r.control.withheld),
+		Reason:  fmt.Sprintf("the output does not depend on the feed, because it is the same without the messages %v", r.withheld),
 		Details: []string{
 			fmt.Sprintf("Both runs wrote %s: %s. No fault could show in that.", counted(len(reference), "byte"), excerpt(reference)),
-			"The handler must write to {output} what it builds from the messages, and not only their numbers or a count.",
-			"Check that it accepts their session and instruments.",
+			"The handler must write to {output} what it builds from the messages. Check that it accepts their session and instruments.",
 			"If its books are rightly empty at the end, select other messages of a recording with --from-time and --to-time.",
 		},
 	}
 }
+
+func (p plan) isControl() bool { return !p.withheld.Empty() }

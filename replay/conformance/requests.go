@@ -115,7 +115,8 @@ func (r *run) serve() (requests, snapshots string, err error) {
 func (r *run) requestHook(request Request) (send bool) {
 	send = r.handler.requests.requestHook(request)
 	r.sender.tap.awaitRelease() // It blocks while the scenario holds the answers back.
-	return send
+	isWithheld := !request.IsSnapshot && request.Answered.Overlaps(r.withheld)
+	return send && !isWithheld
 }
 
 // maxInvalid is how many unusable requests in a row fail a scenario. The timeout would not stop such a handler, because it

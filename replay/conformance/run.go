@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -36,13 +35,12 @@ func (r *run) failed() bool { return r.result.Verdict == Fail }
 
 func (s *suite) newRun(p plan) *run {
 	r := &run{history: &history{ctx: s.ctx}, plan: p, suite: s, dir: filepath.Join(s.dir, "run"), result: Result{Name: p.scenario.Name}}
-	sent := cmp.Or(p.control.altered, p.tape)
 	r.handler = &handler{
 		history: r.history, suite: s, sockets: newSockets(&s.groups),
-		output: newOutput(filepath.Join(r.dir, outputFile), s, p.tape), requests: newRequestLog(sent, p.successor),
+		output: newOutput(filepath.Join(r.dir, outputFile), s, p.tape), requests: newRequestLog(p.tape, p.successor),
 	}
 	r.sender = &sender{history: r.history, suite: s, handler: r.handler}
-	r.sender.begin(sent)
+	r.sender.begin(p.tape)
 	r.sender.miss(p.missed) // The range is empty unless the handler is to join late.
 	return r
 }
@@ -96,8 +94,8 @@ func (r *run) play() {
 	r.sender.pauseAt = place.short.First - moldcast.Seq(min(gapDistance, place.long.Len()/2))
 	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0 // An early run puts its fault into the start on purpose.
 	play := r.scenario.play
-	if r.control.sendsNothing() {
-		play = (*script).emptySession
+	if r.isControl() {
+		play = (*script).control
 	}
 	play(&script{sender: r.sender, plan: r.plan, place: place})
 	settle := settleTime // how long the handler is still watched after its output is complete

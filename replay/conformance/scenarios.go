@@ -86,9 +86,13 @@ func (s *script) session() {
 	s.finish()
 }
 
-// emptySession ends before the first message.
-func (s *script) emptySession() {
+// control sends a session without the withheld messages, and does not wait for a recovery.
+func (s *script) control() {
 	s.heartbeat()
+	if s.withheld.Next < s.tape.Next { // Otherwise the session ends before them.
+		s.withhold(s.withheld)
+		s.sendUpTo(s.tape.Next)
+	}
 	s.drain()
 	s.awaitLoad()
 	s.end()

@@ -64,8 +64,8 @@ func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return
 func (r *run) imagesForServers() Images {
 	s := r.suite
 	images := Images{source: s.images, view: s.View}
-	if r.control.altered != nil {
-		images.latest = r.control.withheld.First // Otherwise a snapshot would supply what the control run withholds.
+	if r.isControl() {
+		images.latest = r.withheld.First // Otherwise a snapshot would supply what the control run withholds.
 	}
 	if s.hasLoop() && s.takesSnapshotsAsRepairs() {
 		images.beginRound = func(next moldcast.Seq) {

@@ -218,18 +218,6 @@ func (t *tape) shortenForRequests(messages moldcast.Range) moldcast.Range {
 	return leading(messages, uint64(max(2*shortFault, fitting)))
 }
 
-// shortestIn returns the shortest message of a range, which must not be empty.
-func (t *tape) shortestIn(r moldcast.Range) []byte {
-	rest := t.messagesFrom(r.First)
-	shortest := rest.Next()
-	for range r.Len() - 1 {
-		if message := rest.Next(); len(message) < len(shortest) {
-			shortest = message
-		}
-	}
-	return shortest
-}
-
 // firstEmpty returns the number of the first message without bytes, or 0.
 func (t *tape) firstEmpty() moldcast.Seq {
 	rest := t.messagesFrom(t.First)
