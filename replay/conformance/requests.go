@@ -113,10 +113,12 @@ func (r *run) serve() (requests, snapshots string, err error) {
 }
 
 func (r *run) requestHook(request Request) (send bool) {
+	if !request.IsSnapshot && request.Answered.Overlaps(r.withheld) {
+		return false // It is not logged either, so that it counts as no progress, and the control run ends.
+	}
 	send = r.handler.requests.requestHook(request)
 	r.sender.tap.awaitRelease() // It blocks while the scenario holds the answers back.
-	isWithheld := !request.IsSnapshot && request.Answered.Overlaps(r.withheld)
-	return send && !isWithheld
+	return send
 }
 
 // maxInvalid is how many unusable requests in a row fail a scenario. The timeout would not stop such a handler, because it

@@ -44,7 +44,7 @@ type Images struct {
 // At returns the books after all messages below next.
 func (i Images) At(ctx context.Context, _ *store.View, next moldcast.Seq) (*book.Image, error) {
 	if i.beginRound != nil {
-		i.beginRound(next)
+		i.beginRound(moldcast.MinNonZero(next, i.latest))
 	}
 	next = max(next, i.earliest)
 	isFrozen := i.latest > 0 && next > i.latest
