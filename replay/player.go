@@ -80,7 +80,7 @@ func New(c Config) (*Player, error) {
 	p.newWindows(1)
 	p.first, p.last = timesOf(c.Streams)
 	// A stream in a venue's own format may begin with a long run of recorded heartbeats, the lead. Unless the pace
-	// shortens pauses, the user has to wait for them, and is told so.
+	// shortens pauses, the user has to wait for them, and gets a note.
 	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed} // Nothing but the speed is set.
 	lead := leadOf(c.Streams, p.first)
 	p.first = p.first.Add(-lead)

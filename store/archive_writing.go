@@ -33,7 +33,7 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	if !ref.Valid() {
 		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)
 	}
-	// If the recording had segments and its folder is gone, it was deleted by hand. Its messages must not count as stored.
+	// If the recording had segments and its folder is missing, it was deleted by hand. Its messages must not count as stored.
 	if v := a.views.view(ref); v.lastSegment.Load() > 0 && !a.local.has(ref) {
 		a.views.drop(v)
 	}

@@ -37,7 +37,7 @@ type segmentFiles struct {
 	unlisted map[uint64]*segment.Info // the seal of each file without a line, or nil if it has none of this recording
 }
 
-// An auditExcerpt is what the audit log said about one recording when the two were last compared. It is a copy, so a refresh
+// An auditExcerpt is what the audit log held about one recording when the two were last compared. It is a copy, so a refresh
 // can use it again without reading or locking that log.
 type auditExcerpt struct {
 	recorded inventory.Recorded // the segments that were sealed and pruned

@@ -53,7 +53,7 @@ func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	// Opening the index updates its file, which users who may only read cannot do. After an error, they are only slower.
 	s.indexing.Do(func() { _, _ = index.Open(s.writer.dir.disk) })
 	err := cmp.Or(failure, unreadable)
-	writerReportsIt := errors.Is(err, ErrNotArchive) // The directory is gone, which the writer notices itself.
+	writerReportsIt := errors.Is(err, ErrNotArchive) // The directory is missing, which the writer notices itself.
 	if err == nil || writerReportsIt || s.writer.closed.Load() {
 		return false
 	}

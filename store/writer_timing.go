@@ -46,7 +46,7 @@ func (loop *writeLoop) noteTiming(run uint16, rec record.Record) {
 		note = impliedTiming
 		note.Offset = loop.timestamps.Offset
 	}
-	w := &loop.journal.runs[run] // w.timing is what the notes of this run have said so far.
+	w := &loop.journal.runs[run] // w.timing is what the notes of this run have stated so far.
 	if note != w.timing {
 		loop.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}

@@ -112,7 +112,7 @@ func (c *channel) isContinued(p *merge.Packet) bool {
 	return i >= 0 && positionOf(p).continuesWith(c.waiting[i])
 }
 
-// ignoreOutliers corrects what the arbiter is told about a stored take: the times of its ends (h), and of its highest message
+// ignoreOutliers corrects what the arbiter receives about a stored take: the times of its ends (h), and of its highest message
 // (held). An outlier keeps its own time in the archive, so the take would otherwise seem to reach into another day. The median
 // of the first or the last packets replaces such a time.
 func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {

@@ -26,7 +26,7 @@ const confirmEvery = 10 * time.Second
 
 // dueSegments returns the names of the segments that may be uploaded now. The audit log must have a segment before the bucket
 // does, or readers would take it for a foreign one. A journal is removed only after its seal is logged, so a segment is due
-// once its journal is gone.
+// once its journal is deleted.
 func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
 	dir, _ := a.Disk() // Only a directory has an uploader.
 	due := map[string]bool{}

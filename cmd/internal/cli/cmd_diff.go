@@ -100,7 +100,7 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 	files, dir := strings.Join(e.files.names, " "), here.Dir()
 	_ = e.printResult(report, func(w io.Writer) { report.print(w, e.zone, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
 	if report.Outcome != compare.Same {
-		return errReported // The report has said why, so only the exit code is left to set.
+		return errReported // The report has the reason, so only the exit code is left to set.
 	}
 	return e.checkFiles() // If this side was read from capture files, a cut or damaged one fails the command.
 }

@@ -19,7 +19,7 @@ import (
 //
 // The Schedule has the missing ranges of one recording. s.parts holds all of them, s.queue the ready ones, and s.timers the
 // others, by p.due. These are sorted trees, so a part is changed between s.remove and s.insert. Nothing is sent here: s.owner
-// sends the requests, and is told of the losses. p.tries counts the tries since the last progress, and p.deadline is when
+// sends the requests, and records the losses. p.tries counts the tries since the last progress, and p.deadline is when
 // Config.Timeout ends for p.
 
 const (

@@ -123,7 +123,7 @@ func (r *Router) decide(snd *sender, force bool) {
 // judgeFirst judges a probation of a session that has no take.
 func (r *Router) judgeFirst(pr *probation, force bool) decision {
 	switch {
-	case !pr.Empty(), r.channel.NamesSessions: // It spans messages, or the user has asked for this session by name.
+	case !pr.Empty(), r.channel.NamesSessions: // It spans messages, or the user has selected this session by name.
 		return firstTake
 	case pr.Packets[0].Kind == moldcast.End && r.host.HasOtherSender(pr.sender.Line, pr.sender.Addr):
 		return stale // It is the end of a session that was never received.
