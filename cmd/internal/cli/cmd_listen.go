@@ -38,7 +38,7 @@ func newListenCommand(e *env) command {
 	return command{
 		use:   "listen --group G:P",
 		short: "Receive a MoldUDP64 session, repair its gaps, and write each message once.",
-		long:  "It stops at End of Session, and fails if another session takes over. --set end_timeout=DUR limits a silence. With --output -, the ready event and the summary go to stderr.",
+		long:  "It stops at End of Session, and fails if another session takes over. --set end_timeout=DUR limits a silence.\nWith --output -, the ready event and the summary go to stderr.",
 		example: `moldtape listen --group 239.255.0.1:26400 --interface lo --request-server source:26401 -o - --format ndjson
 moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itch --strict`,
 		groups: []string{
