@@ -12,50 +12,48 @@ import (
 // This file has the buffer in which an ordered delivery keeps the messages behind a gap, and the rule for a full one.
 //
 // Something must then be dropped: either the oldest gap, or the new messages, in the hope that a source sends them again. If
-// that hope fails, a loss of 100 messages becomes one of millions. So the buffer first grows into a reserve, and the decision
-// depends on what happens to the oldest gap meanwhile:
+// that hope fails, a loss of 100 messages becomes one of millions. So the decision depends on what has happened to the oldest
+// gap while the buffer filled up:
 //
-//	nothing fills it until the reserve is used up     the gap is given up, and no other message is lost
+//	nothing is filling it                             the gap is given up, and no other message is lost
 //	a source keeps filling it, as after a late join   new messages are dropped, and requested again later
-//	that source stops                                 the dropping goes on until it has doubled what is missing
+//	that source stops                                 the gap is given up when as many messages are dropped as it lacks
 //
 // A source that only answers other requests is no evidence. It may forget the dropped messages like those of the gap. The last
 // rule lets a server restart during a late join, where giving up the gap would cost far more than a few seconds of the feed.
 
 const (
 	defaultBufferBytes = 64 << 20
-	reserveBytes       = 64 << 20
 	pieceCost          = 96 // bytes of memory of a buffered piece beside its messages
 
-	// reserveTime is how long the reserve takes new messages while a source is filling the gap. So a short repair needs no
-	// further requests, and a late join on a slow feed needs little more memory than the user has allowed.
-	reserveTime = 10 * time.Second
+	// reserveBytes is added to Config.BufferBytes. Otherwise a small buffer would be full before any source could answer.
+	reserveBytes = 64 << 20
 
 	// repairPause is the longest time between two answers of a source that is still filling the oldest gap.
 	repairPause = time.Second
 
 	// lookAhead is how many messages after the first missing one are needed so soon that dropping them saves nothing. If they are
-	// repaired, they may even exceed the reserve by a quarter, so that package gap can keep its parallel requests in flight.
-	lookAhead = 1 << 17
+	// repaired, they may exceed the limit by lookAheadBytes, so that package gap can keep its parallel requests in flight.
+	lookAhead      = 1 << 17
+	lookAheadBytes = 16 << 20
 )
 
 var errBufferFull = errors.New("the buffer is full")
 
 // A buffer holds pieces, which are the messages of one packet, in the order of their numbers.
 type buffer struct {
-	pieces         *btree.BTreeG[moldcast.Piece]
-	bytes          int
-	limit, reserve int // bytes
+	pieces *btree.BTreeG[moldcast.Piece]
+	bytes  int
+	limit  int // bytes
 
 	offered    moldcast.Seq     // one past the highest message that has arrived, even if it was dropped
-	fullSince  moldcast.Instant // when it has begun to use its reserve, or 0
-	repairedAt moldcast.Instant // when a repaired message was last delivered, or 0
+	repairedAt moldcast.Instant // when a source last supplied the first missing message, or 0
 	dropped    uint64           // the messages that were dropped since then
 }
 
-func newBuffer(limit, reserve int) buffer {
+func newBuffer(limit int) buffer {
 	byFirst := func(a, b moldcast.Piece) bool { return a.First < b.First }
-	return buffer{pieces: btree.NewG(16, byFirst), limit: limit, reserve: reserve}
+	return buffer{pieces: btree.NewG(16, byFirst), limit: limit}
 }
 
 // memoryOf returns the bytes that p takes in the buffer.
@@ -89,10 +87,10 @@ func (b *buffer) contains(q moldcast.Seq) (found bool) {
 	return found
 }
 
-func (b *buffer) isFull() bool       { return b.bytes >= b.limit }
-func (b *buffer) hasNoReserve() bool { return b.bytes-b.limit >= b.reserve }
+func (b *buffer) isFull() bool { return b.bytes >= b.limit }
 
-// noteRepair must be called when the application receives a repaired message.
+// noteRepair must be called when a source supplies the first missing message. Answers further up do not count, because a source
+// that fills a gap from its end has usually forgotten the beginning.
 func (b *buffer) noteRepair(now moldcast.Instant) {
 	b.repairedAt = now
 	b.dropped = 0
@@ -102,17 +100,11 @@ func (b *buffer) isBeingRepaired(now moldcast.Instant) bool {
 	return b.repairedAt != 0 && now.Sub(b.repairedAt) <= repairPause
 }
 
-// refusesNew reports whether the buffer has no room for messages that are not needed soon.
-func (b *buffer) refusesNew(now moldcast.Instant) bool {
-	isCatchingUp := b.fullSince != 0 && now.Sub(b.fullSince) > reserveTime && b.isBeingRepaired(now)
-	return b.hasNoReserve() || b.isFull() && isCatchingUp
-}
-
 // admitsRepair reports whether requested messages from q on may be delivered or buffered now.
 func (d *delivery) admitsRepair(q moldcast.Seq) bool {
 	b := &d.buffer
-	isNeededSoon := q <= d.next+lookAhead && b.bytes-b.limit < b.reserve+b.reserve/4
-	return !b.isFull() || d.isNext(q) || isNeededSoon || !b.refusesNew(d.listener.clock.Now())
+	isNeededSoon := q <= d.next+lookAhead && b.bytes-b.limit < lookAheadBytes
+	return !b.isFull() || d.isNext(q) || isNeededSoon
 }
 
 // isNext reports whether nothing below q is missing any more.
@@ -130,31 +122,22 @@ func (d *delivery) waitsForSource(now moldcast.Instant) bool {
 // makeRoom applies the rule for a full buffer before p is added. It returns false if p must be dropped.
 func (d *delivery) makeRoom(p moldcast.Piece) bool {
 	b := &d.buffer
-	// The packet after a loss on the lines is kept while the reserve lasts. If the source has the same hole, the requests could
-	// otherwise not find where the dropped messages continue behind it.
-	followsLoss := p.First > b.offered
 	b.offered = max(b.offered, p.Range().Next)
-	if !b.isFull() {
-		b.fullSince = 0
-		b.dropped = 0
-		return true
-	}
-	now := d.listener.clock.Now()
-	b.fullSince = moldcast.MinNonZero(b.fullSince, now)
-	for b.hasNoReserve() && d.hasBacklog() {
+	for b.isFull() && d.hasBacklog() {
 		d.deliverBacklog(1)
 	}
-	if p.Flags&moldcast.Repaired != 0 {
-		return d.admitsRepair(p.First)
-	}
-	if b.hasNoReserve() && !d.isNext(p.First) && !d.waitsForSource(now) {
-		d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})
-		return true // The backlog makes room before the next piece.
-	}
-	deservesReserve := followsLoss || p.First <= d.next+lookAhead
-	if d.isNext(p.First) || !b.refusesNew(now) || deservesReserve && !b.hasNoReserve() {
+	switch {
+	case !b.isFull():
+		b.dropped = 0
 		return true
+	case d.isNext(p.First):
+		return true
+	case p.Flags&moldcast.Repaired != 0:
+		return d.admitsRepair(p.First)
+	case d.waitsForSource(d.listener.clock.Now()):
+		b.dropped += uint64(p.Msgs.Len())
+		return false
 	}
-	b.dropped += uint64(p.Msgs.Len())
-	return false
+	d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})
+	return true // The backlog makes room before the next piece.
 }

@@ -54,9 +54,9 @@ type Config struct {
 	Flush func() error
 
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
-	// a buffer of BufferBytes, by default 64 MiB.
+	// a buffer of BufferBytes, by default 64 MiB, plus a reserve of 64 MiB.
 	//
-	// A full buffer has a reserve of 64 MiB. If that is used up too, the oldest gap is lost before its GapTimeout, so that no
+	// If the buffer and its reserve are full, the oldest gap is lost before its GapTimeout, so that no
 	// other message is. But if the RequestServer is in the middle of filling a long gap, as after a late join, new messages are
 	// dropped and requested again. The same happens without OnLoss.
 	Unordered   bool

@@ -44,7 +44,7 @@ func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
 	}
-	d := &delivery{listener: l.Listener, session: id.Session, paused: true, buffer: newBuffer(l.cfg.BufferBytes, l.reserve)}
+	d := &delivery{listener: l.Listener, session: id.Session, paused: true, buffer: newBuffer(l.bufferLimit)}
 	if l.take == nil {
 		l.selectTake(d)
 	}
@@ -108,6 +108,9 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 			continue
 		}
 		stored += piece.Msgs.Len()
+		if p.Flags&moldcast.Repaired != 0 && d.isNext(piece.First) {
+			d.buffer.noteRepair(l.clock.Now())
+		}
 		if d.deliversAtOnce(piece.First) {
 			d.deliver(piece)
 		} else {
@@ -165,9 +168,6 @@ func (d *delivery) deliver(p moldcast.Piece) {
 	}
 	d.skipTo(p.First)
 	d.passed = next
-	if p.Flags&moldcast.Repaired != 0 {
-		d.buffer.noteRepair(d.listener.clock.Now())
-	}
 	if l := d.listener; l.err == nil {
 		l.err = l.pass(p)
 	}

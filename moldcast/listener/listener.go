@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -67,8 +68,9 @@ type Listener struct {
 	hasSources bool // of repairs
 	isNamed    bool // Config.Session has selected the session.
 
-	// Tests use smaller values than reserveBytes and recentMessages.
-	reserve, recent int
+	// Tests use smaller values for these.
+	bufferLimit int // bytes; see buffer.go
+	recent      int // messages; see fingerprints
 
 	isUsed   atomic.Bool // by Run or Close; the first of them closes the inbox
 	isClosed atomic.Bool
@@ -122,9 +124,8 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 		return nil, errors.New("a listener cannot have a negative GapTimeout, Timeout or BufferBytes")
 	}
 	c.Log = sources.Log
-	c.BufferBytes = cmp.Or(c.BufferBytes, defaultBufferBytes)
 	l := &Listener{cfg: c, inbox: inbox, clock: sources.Clock, sources: sources, lossWarning: rate.Sometimes{First: 20, Interval: 10 * time.Second}}
-	l.reserve = reserveBytes
+	l.bufferLimit = min(cmp.Or(c.BufferBytes, defaultBufferBytes), math.MaxInt-reserveBytes) + reserveBytes
 	l.recent = recentMessages
 	l.isNamed = len(sources.Arbiter.Sessions) == 1
 	l.isUndecided = !l.isNamed

@@ -153,11 +153,19 @@ func (r *rig) wait(t *testing.T, wantErr, want string) {
 	}
 }
 
+// limitBuffer replaces the size of the buffer and its reserve. Call it before the first packet.
+func (r *rig) limitBuffer(t *testing.T, bytes int) {
+	r.receiver.Do(t.Context(), func() { r.bufferLimit = bytes })
+}
+
 func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 	network := mcasttest.Config{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
 	for name, d := range map[string]Config{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferBytes: 4 << 10}} {
 		t.Run(name, func(t *testing.T) {
 			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}, d, func(t *testing.T, r *rig) {
+				if d.BufferBytes > 0 {
+					r.limitBuffer(t, d.BufferBytes)
+				}
 				r.publish('a', 10_001, 60_000)
 				r.end(t, "<nil>", "[1..60000]")
 			})
@@ -321,14 +329,14 @@ func TestTheFirstMessageSelectsTheSession(t *testing.T) {
 	}
 }
 
-// The buffer and its reserve hold a quarter of a second of the feed.
+// The buffer holds a quarter of a second of the feed.
 func TestADeadSourceCostsOnlyTheGaps(t *testing.T) {
 	for _, sources := range []receiver.Config{
 		{Servers: []receiver.Server{{Addr: mcast.At(venue)}}},
 		{Peers: receivertest.Peers(&receivertest.Peer{Down: true})},
 	} {
-		listen(t, mcasttest.Config{}, sources, Config{BufferBytes: 2000, OnLoss: carryOn}, func(t *testing.T, r *rig) {
-			r.receiver.Do(t.Context(), func() { r.reserve = 50_000 })
+		listen(t, mcasttest.Config{}, sources, Config{OnLoss: carryOn}, func(t *testing.T, r *rig) {
+			r.limitBuffer(t, 50_000)
 			r.low.Store(1 << 40)
 			r.publish('a', 1, 100)
 			r.publish('a', 111, 20_000)
@@ -370,7 +378,8 @@ func TestAPauseDoesNotLoseWhatHasArrivedMeanwhile(t *testing.T) {
 }
 
 func TestWithoutASourceAFullBufferLosesOnlyTheGap(t *testing.T) {
-	listen(t, mcasttest.Config{}, receiver.Config{}, Config{BufferBytes: 2000, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{OnLoss: carryOn}, func(t *testing.T, r *rig) {
+		r.limitBuffer(t, 2000)
 		r.publish('a', 1, 100)
 		r.publish('a', 111, 9000)
 		r.end(t, "<nil>", "[1..100 111..9000]")
@@ -458,7 +467,7 @@ func TestARestartDoesNotDiscardTheMessagesBehindAGap(t *testing.T) {
 func TestALineThatLagsFarIsNoRestart(t *testing.T) {
 	plan := feedPlan{
 		packets: 8000, perPacket: 30, size: 12, every: time.Millisecond, lagOfB: 5 * time.Second, lifeOfA: 7000,
-		server: healthyServer, latency: time.Millisecond, reserve: reserveBytes, recent: 1 << 12,
+		server: healthyServer, latency: time.Millisecond, recent: 1 << 12,
 	}
 	playPlan(t, plan, envtest.Rand(0, 1))
 }

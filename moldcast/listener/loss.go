@@ -8,7 +8,8 @@ import (
 
 // This file decides when a gap is given up, and reports the loss. An ordered delivery stands still behind a gap, so it
 // should not wait in vain. With a source of repairs, a gap is given up when its requests have timed out. Without one, only
-// another line can still fill it, so it is given up 100 ms after all lines have passed it.
+// another line can still fill it, so it is given up 100 ms after all lines have passed it. A full buffer may end the wait
+// earlier; see buffer.go.
 //
 // A Listener has one delivery, l.take, which passes the messages to the application and buffers those behind a gap. d.done has
 // the messages that are delivered, buffered or given up, and d.next is the first one that is still wanted. An ordered delivery

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -58,8 +59,9 @@ type feedPlan struct {
 	hasOldSite   bool // Yesterday's heartbeats still arrive, and the server holds that session.
 	hasSuccessor bool // Another session follows, and there is no End of Session.
 
-	isUnordered, isNamed    bool
-	buffer, reserve, recent int
+	isUnordered, isNamed bool
+	buffer, recent       int
+	limit                int // replaces the buffer and its reserve, unless it is 0
 }
 
 func oneOf[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }
@@ -75,7 +77,7 @@ func drawPlan(random *rand.Rand) feedPlan {
 		latency: oneOf(random, 50*time.Microsecond, time.Millisecond, 20*time.Millisecond),
 
 		hasOldSite: random.IntN(3) == 0, hasSuccessor: random.IntN(4) == 0, isUnordered: random.IntN(4) == 0, isNamed: random.IntN(4) == 0,
-		buffer: oneOf(random, 2000, 64<<10, 0), reserve: reserveBytes, recent: oneOf(random, 1<<12, 1<<16),
+		buffer: oneOf(random, 2000, 64<<10, 0), recent: oneOf(random, 1<<12, 1<<16),
 	}
 	if random.IntN(8) == 0 { // No answer has room for two messages, so answers cannot overlap.
 		p.size = 900
@@ -83,7 +85,7 @@ func drawPlan(random *rand.Rand) feedPlan {
 		p.distance /= 20
 	}
 	if p.server == noServer || p.server == deadServer {
-		p.reserve = oneOf(random, 10_000, 200_000, reserveBytes)
+		p.limit = oneOf(random, 10_000, 200_000, 0)
 	}
 	return p
 }
@@ -262,7 +264,7 @@ func (r *feedRun) open() *Listener {
 		cfg.Advanced.Receiver.Requests = must(r.network.Listen(mcast.ListenConfig{}))
 	}
 	l := must(newListener(cfg, inbox))
-	l.reserve = r.reserve
+	l.bufferLimit = cmp.Or(r.limit, l.bufferLimit)
 	l.recent = r.recent
 	return l
 }
@@ -275,7 +277,13 @@ func (r *feedRun) wasInTime(messages moldcast.Range) bool {
 
 func (r *feedRun) mayOutrunB() bool {
 	inFlight := (int(r.lagOfB/r.every) + r.burst + 2) * (pieceCost + r.perPacket*(r.size+2))
-	return r.lagOfB >= 0 && inFlight >= r.reserve
+	return r.lagOfB >= 0 && r.limit > 0 && inFlight >= r.limit
+}
+
+// mayOutrunServer reports whether a small buffer may be full before the server has supplied all that it holds. The loss may then
+// include those messages, but still none that has arrived.
+func (r *feedRun) mayOutrunServer() bool {
+	return r.limit > 0 && (r.server == shortServer || r.server == pausingServer)
 }
 
 // play runs the feed, and returns the listener and the result of its Run.
@@ -327,12 +335,16 @@ func (r *feedRun) check(l *Listener, err error) {
 	if s.Session != "DAY" || s.Delivered != r.delivered.Count() || s.Lost != r.lost.Count() || s.Delivered+s.Lost != uint64(r.head-1) {
 		t.Errorf("of %d messages, %d are delivered and %d lost", r.head-1, r.delivered.Count(), r.lost.Count())
 	}
-	if !r.mayOutrunB() && !slices.Equal(r.lost.Ranges(), unavailable.Ranges()) {
+	if !r.mayOutrunB() && !r.mayOutrunServer() && !slices.Equal(r.lost.Ranges(), unavailable.Ranges()) {
 		t.Errorf("lost are %.20v, want %.20v", r.lost.Ranges(), unavailable.Ranges())
 	}
 	// An answer repeats one message. Each gap, and each part that is requested in parallel, ends with a shorter answer.
-	perAnswer := uint64(max(1, 1400/(r.size+2)-1))
-	if most := s.Recovered/perAnswer*5/4 + 4*s.Gaps + 200; r.server == healthyServer && s.NAKSent > most {
+	// If an answer has room for only one message, the repeated message needs a request of its own.
+	needed := 2 * s.Recovered
+	if perAnswer := uint64(1400/(r.size+2) - 1); perAnswer > 0 {
+		needed = s.Recovered / perAnswer
+	}
+	if most := needed*5/4 + 4*s.Gaps + 200; r.server == healthyServer && s.NAKSent > most {
 		t.Errorf("%d requests, want at most %d", s.NAKSent, most)
 	}
 }
@@ -361,18 +373,34 @@ func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
 	}
 }
 
+// The buffer holds 2.5 s of the feed, as the smallest one does at 25 MB/s.
+func TestAFullBufferMakesNoLossLarger(t *testing.T) {
+	for seed := range uint64(envtest.Scaled(80, 6)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			random := envtest.Rand(seed, 2)
+			plan := drawPlan(random)
+			plan.packets = 4000
+			plan.perPacket = 30
+			plan.size = 12
+			plan.every = 2500 * time.Microsecond
+			plan.limit = 1000 * (pieceCost + plan.perPacket*(plan.size+2))
+			playPlan(t, plan, random)
+		})
+	}
+}
+
 // The live messages are far more than the buffer holds, and than the listener remembers.
 func TestALongCatchUpDropsLiveMessagesAndFetchesThemAgain(t *testing.T) {
 	for name, plan := range map[string]feedPlan{
-		"it lasts too long":      {server: healthyServer, latency: 200 * time.Millisecond, every: 5 * time.Millisecond, reserve: reserveBytes},
-		"the reserve is used up": {server: pausingServer, latency: 5 * time.Millisecond, every: time.Millisecond, reserve: 200_000},
+		"a distant server":       {server: healthyServer, latency: 50 * time.Millisecond, every: 5 * time.Millisecond},
+		"a server that restarts": {server: pausingServer, latency: 5 * time.Millisecond, every: time.Millisecond},
 	} {
 		plan.distance = 400_000
 		plan.packets = 5000
 		plan.perPacket = 30
 		plan.size = 12
 		plan.lagOfB = -1
-		plan.buffer = 64 << 10
+		plan.limit = 260_000
 		plan.recent = 1 << 12
 		if s := playPlan(t, plan, envtest.Rand(0, 1)); s.BufferDropped == 0 {
 			t.Errorf("%s: nothing was dropped: %+v", name, s)
@@ -393,7 +421,6 @@ func TestAVeryLateJoinWithALossyServerIsComplete(t *testing.T) {
 		plan.lagOfB = -1
 		plan.server = lossyServer
 		plan.latency = 50 * time.Microsecond
-		plan.reserve = reserveBytes
 		plan.recent = 1 << 12
 		playPlan(t, plan, envtest.Rand(0, 1))
 	}
