@@ -2,7 +2,6 @@ package listener
 
 import (
 	"errors"
-	"time"
 
 	"github.com/google/btree"
 
@@ -12,15 +11,14 @@ import (
 // This file has the buffer in which an ordered delivery keeps the messages behind a gap, and the rule for a full one.
 //
 // Something must then be dropped: either the oldest gap, or the new messages, in the hope that a source sends them again. If
-// that hope fails, a loss of 100 messages becomes one of millions. So the decision depends on what has happened to the oldest
-// gap while the buffer filled up:
+// that hope fails, a loss of 100 messages becomes one of millions. So new messages are dropped only while the repairs have a
+// lead over the lines. Each repaired message adds one to that lead, and each new message of a line takes one away:
 //
-//	nothing is filling it                             the gap is given up, and no other message is lost
-//	a source keeps filling it, as after a late join   new messages are dropped, and requested again later
-//	that source stops                                 the gap is given up when as many messages are dropped as it lacks
+//	the source is dead, or slower than the feed        there is no lead, so the oldest gap is given up, and nothing else
+//	it is faster, as it must be after a late join      new messages are dropped, and requested again later
+//	it then stops                                      the lead lasts for a while, so that the source can restart
 //
-// A source that only answers other requests is no evidence. It may forget the dropped messages like those of the gap. The last
-// rule lets a server restart during a late join, where giving up the gap would cost far more than a few seconds of the feed.
+// Fewer messages are dropped than were repaired. So whatever the source does next, no more are lost than the lines have lost.
 
 const (
 	defaultBufferBytes = 64 << 20
@@ -28,9 +26,6 @@ const (
 
 	// reserveBytes is added to Config.BufferBytes. Otherwise a small buffer would be full before any source could answer.
 	reserveBytes = 64 << 20
-
-	// repairPause is the longest time between two answers of a source that is still filling the oldest gap.
-	repairPause = time.Second
 
 	// lookAhead is how many messages after the first missing one are needed so soon that dropping them saves nothing. If they are
 	// repaired, they may exceed the limit by lookAheadBytes, so that package gap can keep its parallel requests in flight.
@@ -46,9 +41,8 @@ type buffer struct {
 	bytes  int
 	limit  int // bytes
 
-	offered    moldcast.Seq     // one past the highest message that has arrived, even if it was dropped
-	repairedAt moldcast.Instant // when a source last supplied the first missing message, or 0
-	dropped    uint64           // the messages that were dropped since then
+	offered moldcast.Seq // one past the highest message that a line has delivered, even if it was dropped
+	lead    uint64       // the messages by which the repairs are ahead of the lines; see the top of this file
 }
 
 func newBuffer(limit int) buffer {
@@ -89,17 +83,6 @@ func (b *buffer) contains(q moldcast.Seq) (found bool) {
 
 func (b *buffer) isFull() bool { return b.bytes >= b.limit }
 
-// noteRepair must be called when a source supplies the first missing message. Answers further up do not count, because a source
-// that fills a gap from its end has usually forgotten the beginning.
-func (b *buffer) noteRepair(now moldcast.Instant) {
-	b.repairedAt = now
-	b.dropped = 0
-}
-
-func (b *buffer) isBeingRepaired(now moldcast.Instant) bool {
-	return b.repairedAt != 0 && now.Sub(b.repairedAt) <= repairPause
-}
-
 // admitsRepair reports whether requested messages from q on may be delivered or buffered now.
 func (d *delivery) admitsRepair(q moldcast.Seq) bool {
 	b := &d.buffer
@@ -110,32 +93,44 @@ func (d *delivery) admitsRepair(q moldcast.Seq) bool {
 // isNext reports whether nothing below q is missing any more.
 func (d *delivery) isNext(q moldcast.Seq) bool { return q <= d.next && !d.paused }
 
-// waitsForSource reports whether new messages are dropped rather than the oldest gap.
-func (d *delivery) waitsForSource(now moldcast.Instant) bool {
+// spendLead must be called for each piece of a line. It reports whether the repairs had enough lead to drop p.
+func (d *delivery) spendLead(p moldcast.Piece) bool {
 	b := &d.buffer
-	missing := uint64(b.offered) - min(d.done.Count(), uint64(b.offered)) // It includes the dropped messages.
-	mayReturn := b.dropped > 0 && b.dropped < missing/2
-	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
-	return b.isBeingRepaired(now) || mayReturn || d.paused || d.listener.cfg.OnLoss == nil
+	isCopy := p.Range().Next <= b.offered // The other line has delivered p too, or p was overtaken.
+	if isCopy {
+		return b.lead > 0
+	}
+	if !b.isFull() { // The success of an earlier, longer repair must not put more at risk than waiting can still save.
+		missing := uint64(p.First) - min(d.done.Count(), uint64(p.First))
+		b.lead = min(b.lead, missing)
+	}
+	b.offered = p.Range().Next
+	cost := uint64(p.Msgs.Len())
+	hasLead := b.lead >= cost
+	b.lead -= min(b.lead, cost)
+	return hasLead
 }
 
 // makeRoom applies the rule for a full buffer before p is added. It returns false if p must be dropped.
 func (d *delivery) makeRoom(p moldcast.Piece) bool {
 	b := &d.buffer
-	b.offered = max(b.offered, p.Range().Next)
 	for b.isFull() && d.hasBacklog() {
 		d.deliverBacklog(1)
 	}
+	if p.Flags&moldcast.Repaired != 0 {
+		isAdmitted := d.admitsRepair(p.First)
+		if isAdmitted {
+			b.lead += uint64(p.Msgs.Len())
+		}
+		return isAdmitted
+	}
+	hasLead := d.spendLead(p)
 	switch {
-	case !b.isFull():
-		b.dropped = 0
+	case !b.isFull(), d.isNext(p.First):
 		return true
-	case d.isNext(p.First):
-		return true
-	case p.Flags&moldcast.Repaired != 0:
-		return d.admitsRepair(p.First)
-	case d.waitsForSource(d.listener.clock.Now()):
-		b.dropped += uint64(p.Msgs.Len())
+	case hasLead, d.paused:
+		return false
+	case d.listener.cfg.OnLoss == nil: // Giving up a gap would end Run, so waiting is never worse.
 		return false
 	}
 	d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})

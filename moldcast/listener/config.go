@@ -56,9 +56,9 @@ type Config struct {
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
 	// a buffer of BufferBytes, by default 64 MiB, plus a reserve of 64 MiB.
 	//
-	// If the buffer and its reserve are full, the oldest gap is lost before its GapTimeout, so that no
-	// other message is. But if the RequestServer is in the middle of filling a long gap, as after a late join, new messages are
-	// dropped and requested again. The same happens without OnLoss.
+	// If the buffer and its reserve are full, the oldest gap is lost before its GapTimeout, so that no other message is. But while
+	// the RequestServer is faster than the feed, as it must be after a late join, new messages are dropped and requested again.
+	// Even if it then fails, no more messages are lost than the lines have lost. Without OnLoss, new ones are always dropped.
 	Unordered   bool
 	BufferBytes int
 

@@ -74,8 +74,9 @@ type delivery struct {
 	done   moldcast.Set // the messages that are delivered, buffered or given up
 	paused bool         // Nothing is delivered until this take is selected, and the snapshot has arrived.
 
-	expired moldcast.Set // the gaps whose time is over, until reviewGaps gives them up
-	passage passage      // which gaps all lines have passed, and since when; see reviewGaps
+	expired   moldcast.Set     // the gaps whose time is over, until reviewGaps gives them up
+	revivedAt moldcast.Instant // when a message of those gaps last arrived nevertheless, or 0
+	passage   passage          // which gaps all lines have passed, and since when; see reviewGaps
 
 	buffer buffer
 }
@@ -108,8 +109,8 @@ func (d *delivery) Append(p moldcast.Piece) (stored int, err error) {
 			continue
 		}
 		stored += piece.Msgs.Len()
-		if p.Flags&moldcast.Repaired != 0 && d.isNext(piece.First) {
-			d.buffer.noteRepair(l.clock.Now())
+		if d.expired.Overlaps(part) {
+			d.revivedAt = l.clock.Now()
 		}
 		if d.deliversAtOnce(piece.First) {
 			d.deliver(piece)

@@ -40,7 +40,16 @@ var (
 	// That takes 3 s to show, or 10 s if the new one has only heartbeats, or ours still has.
 	// With Config.Session, the heartbeats of that session keep it alive.
 	ErrReplaced = errors.New("another session has taken over")
+
+	// ErrAmbiguous means that several sessions send only heartbeats or ends, so no message shows which one is in use. If one
+	// of them was alone at first, its messages may have been delivered. Set Config.Session.
+	ErrAmbiguous = errors.New("the session in use is unknown")
 )
+
+// errDeliveryFailed stops the receiver when Listener.err is set. That may be an application's error, which cannot be compared.
+var errDeliveryFailed = errors.New("the delivery has failed")
+
+const outdatedPackets = "heartbeats or ends with earlier numbers; the sender has restarted, or only its former site is left"
 
 // A Message is one numbered message of the session.
 type Message struct {
@@ -78,7 +87,7 @@ type Listener struct {
 	// Run owns the rest. sessions.go explains the first group.
 	sessions     []*activity       // what the lines have carried
 	lastNoted    moldcast.Instant  // the newest instant in sessions
-	resumedAt    moldcast.Instant  // when a packet of any session last followed a pause
+	resumedAt    moldcast.Instant  // when a packet of any session last followed a possible outage
 	session      *moldcast.Session // nil until it is known
 	take         *delivery         // the run of the sender that is delivered; nil before the first packet
 	hasBegun     bool              // A message has arrived or a snapshot is being fetched, so session and take are final.
@@ -173,9 +182,11 @@ func (l *Listener) Run(ctx context.Context) error {
 		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
 	}
 	switch {
-	case err != nil && l.hasFailed() && err != l.err: // The messages that had waited behind a gap could not all be delivered.
+	case err == errDeliveryFailed:
+		return l.err
+	case err != nil && l.hasFailed(): // The messages that had waited behind a gap could not all be delivered.
 		return fmt.Errorf("%w; %w", err, l.err)
-	case errors.Is(err, ErrRestart) && !l.hasFailed(): // Only now is it known how far the delivery has come.
+	case errors.Is(err, ErrRestart): // Only now is it known how far the delivery has come.
 		return fmt.Errorf("%w; the delivery has ended before message %d", err, l.take.next)
 	case err != nil:
 		return err
@@ -243,8 +254,10 @@ func (l *Listener) step(now moldcast.Instant) error {
 	switch {
 	case l.err == receiver.ErrDone:
 		return l.awaitProofs(now)
-	case l.err != nil || !isDelivering:
-		return l.err
+	case l.err != nil:
+		return errDeliveryFailed
+	case !isDelivering:
+		return nil
 	case d.hasBacklog():
 		l.inbox.Kick() // The next step must not wait for a packet.
 		return nil
@@ -271,6 +284,9 @@ func (l *Listener) watch(now moldcast.Instant) error {
 	if l.isStuck() {
 		return fmt.Errorf("%w with messages on %v for %v; the heartbeats of session %v announce the messages %v, which nothing has supplied",
 			ErrTimeout, l.Addr(), l.cfg.Timeout, *l.session, l.take.expired.Bounds())
+	}
+	if l.hasOnlyOutdated() {
+		return fmt.Errorf("%w for session %v on %v for %v, except %s", ErrTimeout, *l.session, l.Addr(), l.cfg.Timeout, outdatedPackets)
 	}
 	if others := l.otherSessions(); len(others) > 0 && l.session != nil {
 		return fmt.Errorf("%w for session %v on %v for %v; the lines have carried the other sessions %v", ErrTimeout, *l.session, l.Addr(), l.cfg.Timeout, others)
@@ -332,9 +348,11 @@ func (l *Listener) warnOfSilence(now moldcast.Instant) {
 		})
 	}
 	wasSilent := l.warned
-	l.warned = l.isSilent(now)
+	l.warned = l.isSilent(now) && (wasSilent || l.inbox.Idle()) // With a slow application, packets may only be waiting.
 	switch {
 	case wasSilent || !l.warned:
+	case l.hasOnlyOutdated():
+		l.cfg.Log.Warn("no packets, except "+outdatedPackets, "session", l.session)
 	case len(l.sessions) > 0 && l.lastPacket() == 0:
 		l.cfg.Log.Warn("packets arrive, but none is of the wanted session", "session", l.session, "others", l.otherSessions())
 	case len(l.sessions) == 0 && l.receiver.Malformed() != nil:

@@ -175,6 +175,11 @@ func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 
 func carryOn(Loss) error { return nil }
 
+// An errorList panics if it is compared with another one.
+type errorList []string
+
+func (e errorList) Error() string { return strings.Join(e, "; ") }
+
 func TestALossEndsRunUnlessOnLossAcceptsIt(t *testing.T) {
 	for _, c := range []struct {
 		onLoss         func(Loss) error
@@ -182,6 +187,7 @@ func TestALossEndsRunUnlessOnLossAcceptsIt(t *testing.T) {
 	}{
 		{nil, "the messages 201..300 are lost", "[101..200]"},
 		{func(Loss) error { return io.ErrClosedPipe }, "closed pipe", "[101..200]"},
+		{func(Loss) error { return errorList{"unacceptable"} }, "unacceptable", "[101..200]"},
 		{carryOn, "<nil>", "[101..200 301..400]"},
 	} {
 		listen(t, mcasttest.Config{}, receiver.Config{}, Config{OnLoss: c.onLoss}, func(t *testing.T, r *rig) {

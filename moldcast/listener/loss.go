@@ -1,9 +1,12 @@
 package listener
 
 import (
+	"cmp"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
 // This file decides when a gap is given up, and reports the loss. An ordered delivery stands still behind a gap, so it
@@ -33,7 +36,9 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 		return
 	}
 	// If the application is slow, the answers may have arrived in time, and still wait behind other packets.
-	if d.expired.Len() > 0 && l.inbox.Idle() {
+	// A gap may also have expired before its source came back. It then gets its whole time again with each answer.
+	isRevived := d.revivedAt != 0 && now.Sub(d.revivedAt) < cmp.Or(l.cfg.GapTimeout, gap.DefaultTimeout)
+	if d.expired.Len() > 0 && !isRevived && l.inbox.Idle() {
 		for _, r := range d.expired.Ranges() {
 			d.giveUp(r)
 		}

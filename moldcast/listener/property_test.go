@@ -37,6 +37,7 @@ const (
 	lossyServer   serverKind = "lossy"     // It loses a tenth of its answers.
 	shortServer   serverKind = "short"     // It lacks the first half of what was sent before the listener joined.
 	holeyServer   serverKind = "holey"     // It works, but lacks all that the lines have lost.
+	slowServer    serverKind = "slow"      // It answers one request in 20 ms, and keeps only the newest 50,000 messages.
 	deadServer    serverKind = "dead"      // It never answers.
 	dyingServer   serverKind = "dying"     // It stops for good, a moment after the listener has joined.
 	pausingServer serverKind = "restarted" // It is down for 4 s, a moment after the listener has joined.
@@ -112,6 +113,7 @@ type feedRun struct {
 
 	mu       sync.Mutex
 	random   *rand.Rand
+	answered time.Time    // when the server last accepted a request
 	head     moldcast.Seq // one past the highest message that was sent
 	onLines  moldcast.Set
 	supplied moldcast.Set // what has reached the listener's sockets so far, from a line or the server
@@ -139,6 +141,8 @@ func (r *feedRun) serverHolds(q moldcast.Seq) bool {
 		return false
 	case shortServer:
 		return q > moldcast.Seq(r.distance/2) && q < r.head
+	case slowServer:
+		return q+50_000 >= r.head && q < r.head
 	case holeyServer:
 		return q <= moldcast.Seq(r.distance) || r.onLines.Contains(q)
 	}
@@ -153,6 +157,10 @@ func (r *feedRun) answer(request moldcast.Request) []byte {
 	if isDown || r.server == deadServer || r.server == lossyServer && r.random.IntN(10) == 0 {
 		return nil
 	}
+	if r.server == slowServer && time.Since(r.answered) < 20*time.Millisecond {
+		return nil
+	}
+	r.answered = time.Now()
 	holds := r.serverHolds
 	if request.Session != day {
 		holds = func(q moldcast.Seq) bool { return q <= 500 }
@@ -270,9 +278,9 @@ func (r *feedRun) open() *Listener {
 }
 
 // wasInTime reports whether any of some messages has reached the listener before it had to give them up. A slower line is too
-// late if it lags by more than a small buffer holds.
+// late if it lags by more than a small buffer holds. An answer counts only after its source is checked, which a slow server delays.
 func (r *feedRun) wasInTime(messages moldcast.Range) bool {
-	return r.supplied.Overlaps(messages) && !r.mayOutrunB()
+	return r.supplied.Overlaps(messages) && !r.mayOutrunB() && r.server != slowServer
 }
 
 func (r *feedRun) mayOutrunB() bool {
@@ -281,9 +289,9 @@ func (r *feedRun) mayOutrunB() bool {
 }
 
 // mayOutrunServer reports whether a small buffer may be full before the server has supplied all that it holds. The loss may then
-// include those messages, but still none that has arrived.
+// include those messages.
 func (r *feedRun) mayOutrunServer() bool {
-	return r.limit > 0 && (r.server == shortServer || r.server == pausingServer)
+	return r.limit > 0 && slices.Contains([]serverKind{shortServer, slowServer, pausingServer}, r.server)
 }
 
 // play runs the feed, and returns the listener and the result of its Run.
@@ -335,6 +343,9 @@ func (r *feedRun) check(l *Listener, err error) {
 	if s.Session != "DAY" || s.Delivered != r.delivered.Count() || s.Lost != r.lost.Count() || s.Delivered+s.Lost != uint64(r.head-1) {
 		t.Errorf("of %d messages, %d are delivered and %d lost", r.head-1, r.delivered.Count(), r.lost.Count())
 	}
+	if lacking := uint64(r.head-1) - r.onLines.Count(); !r.mayOutrunB() && s.Lost > lacking {
+		t.Errorf("%d messages are lost, but the lines have lost only %d", s.Lost, lacking)
+	}
 	if !r.mayOutrunB() && !r.mayOutrunServer() && !slices.Equal(r.lost.Ranges(), unavailable.Ranges()) {
 		t.Errorf("lost are %.20v, want %.20v", r.lost.Ranges(), unavailable.Ranges())
 	}
@@ -379,6 +390,10 @@ func TestAFullBufferMakesNoLossLarger(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 2)
 			plan := drawPlan(random)
+			if seed%4 == 0 {
+				plan.server = slowServer
+				plan.distance = 20_000 + random.IntN(20_000)
+			}
 			plan.packets = 4000
 			plan.perPacket = 30
 			plan.size = 12
@@ -392,11 +407,12 @@ func TestAFullBufferMakesNoLossLarger(t *testing.T) {
 // The live messages are far more than the buffer holds, and than the listener remembers.
 func TestALongCatchUpDropsLiveMessagesAndFetchesThemAgain(t *testing.T) {
 	for name, plan := range map[string]feedPlan{
-		"a distant server":       {server: healthyServer, latency: 50 * time.Millisecond, every: 5 * time.Millisecond},
-		"a server that restarts": {server: pausingServer, latency: 5 * time.Millisecond, every: time.Millisecond},
+		"a distant server":       {server: healthyServer, latency: 50 * time.Millisecond},
+		"a server that restarts": {server: pausingServer, latency: 5 * time.Millisecond},
 	} {
 		plan.distance = 400_000
 		plan.packets = 5000
+		plan.every = 5 * time.Millisecond
 		plan.perPacket = 30
 		plan.size = 12
 		plan.lagOfB = -1
@@ -406,6 +422,23 @@ func TestALongCatchUpDropsLiveMessagesAndFetchesThemAgain(t *testing.T) {
 			t.Errorf("%s: nothing was dropped: %+v", name, s)
 		}
 	}
+}
+
+// The gap has expired when the server answers for the first time. The idle feed gives no other occasion to report it.
+func TestAServerThatReturnsStillFillsAnExpiredGap(t *testing.T) {
+	sources := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
+	listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
+		r.low.Store(1 << 40)
+		r.head.Store(20_001)
+		for second := range 30 {
+			must(r.line.Send([][]byte{moldcast.AppendHeader(nil, day, 20_001, 0)}))
+			time.Sleep(time.Second)
+			if second == 14 {
+				r.low.Store(1)
+			}
+		}
+		r.end(t, "<nil>", "[1..20000]")
+	})
 }
 
 // At the full size, the repair lasts longer than a gap may wait, and needs thousands of proofs.

@@ -3,6 +3,7 @@ package listener
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -19,7 +20,7 @@ import (
 //	the first message                                      selects its session
 //	only one session sends heartbeats or ends              its messages are requested, and the first answer selects it
 //	several sessions do                                    nothing is requested, and the Listener waits for a message
-//	they all announce wanted messages, or have ended       Run fails, and names them
+//	they all announce wanted messages, or have ended       Run fails with ErrAmbiguous
 //
 // The selection is final, because the application has then received something. If another session takes over, Run fails with
 // ErrReplaced; see activity.isReplacedBy.
@@ -30,7 +31,7 @@ const (
 	// idlePatience is how long a session that sends only heartbeats may leave open whether it is the one in use.
 	idlePatience = 10 * time.Second
 
-	// outagePatience is how long a silent session is still expected to send its first message.
+	// outagePatience is how long a silent session is still expected to continue while another one is in use.
 	outagePatience = time.Minute
 )
 
@@ -40,8 +41,9 @@ type activity struct {
 	packets   int
 	announced moldcast.Seq // one past the highest message that its packets have shown to exist
 
-	firstPacket, lastPacket   moldcast.Instant
-	firstMessage, lastMessage moldcast.Instant
+	firstPacket, lastPacket   moldcast.Instant // lastPacket leaves out outdated heartbeats and ends.
+	firstMessage, lastMessage moldcast.Instant // lastMessage leaves out copies, such as those of a slower line.
+	lastOutdated              moldcast.Instant // of a heartbeat or end that precedes messages that have arrived
 
 	hasEnded bool // Its newest packet is an End of Session.
 	isLogged bool
@@ -51,7 +53,9 @@ type activity struct {
 func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	// The packets of one batch have the same instant, but the rules need their order.
 	now = max(now, l.lastNoted+1)
-	if now.Sub(l.lastNoted) > l.receiver.Arbiter.Silence()/2 {
+	// Only the first pause after a packet of our session may be an outage. Further ones are the slow heartbeats of another session.
+	followsPause := now.Sub(l.lastNoted) > l.receiver.Arbiter.Silence()/2
+	if followsPause && l.lastPacket() >= l.resumedAt {
 		l.resumedAt = now
 	}
 	l.lastNoted = now
@@ -61,12 +65,27 @@ func (l *Listener) notePacket(now moldcast.Instant, p *merge.Packet) {
 	}
 	a.packets++
 	a.announced = max(a.announced, p.Range().Next)
+	var head moldcast.Seq // one past the highest message that has arrived; it is known only for the selected session
+	if l.isSelected(a) && l.take != nil && !l.take.isEmpty() {
+		head = l.take.done.Bounds().Next
+	}
+	if p.Kind != moldcast.Data && p.First < head { // A former site or a restarted sender does not show that the session is alive.
+		a.lastOutdated = now
+		return
+	}
 	a.lastPacket = now
 	a.hasEnded = p.Kind == moldcast.End
 	if p.Kind == moldcast.Data {
 		a.firstMessage = moldcast.MinNonZero(a.firstMessage, now)
+	}
+	if p.Kind == moldcast.Data && p.Range().Next > head {
 		a.lastMessage = now
 	}
+}
+
+// hasOnlyOutdated reports whether outdated heartbeats or ends of the selected session have followed its last other packet.
+func (l *Listener) hasOnlyOutdated() bool {
+	return slices.ContainsFunc(l.sessions, func(a *activity) bool { return l.isSelected(a) && a.lastOutdated > a.lastPacket })
 }
 
 // activityOf returns nil if no line has carried the session.
@@ -156,25 +175,20 @@ func (l *Listener) chooseSession(now moldcast.Instant) error {
 	if len(candidates) < 2 {
 		return nil
 	}
-	isWithheld := false // A session would be fetched or ended if it were alone.
-	for _, a := range candidates {
+	isAlive := func(a *activity) bool { return now.Sub(a.lastPacket) <= outagePatience }
+	mayOpen := func(a *activity) bool { // Its first message may follow, and would then select it.
 		hasWantedMessages := l.cfg.From != 0 && uint64(a.announced) > l.cfg.From
-		switch {
-		case now.Sub(a.lastPacket) > outagePatience:
-		case !hasWantedMessages && !a.hasEnded, now.Sub(a.firstPacket) < idlePatience:
-			return nil // Its first message may follow, as at the open.
-		default:
-			isWithheld = true
-		}
+		isNew := now.Sub(a.firstPacket) < idlePatience
+		return isAlive(a) && (isNew || !hasWantedMessages && !a.hasEnded)
 	}
-	if !isWithheld || !l.inbox.Idle() {
+	if slices.ContainsFunc(candidates, mayOpen) || !slices.ContainsFunc(candidates, isAlive) || !l.inbox.Idle() {
 		return nil
 	}
 	var names []moldcast.Session
 	for _, a := range candidates {
 		names = append(names, a.session)
 	}
-	return fmt.Errorf("the sessions %v have sent only heartbeats or ends on %v, which do not show the one in use; select it by its name", names, l.Addr())
+	return fmt.Errorf("%w: the sessions %v have sent only heartbeats or ends on %v; select one by its name", ErrAmbiguous, names, l.Addr())
 }
 
 // selectTake makes d the take that is delivered.
@@ -214,11 +228,15 @@ func (l *Listener) findSuccessor(now moldcast.Instant) error {
 		return nil // A session that the user has named may begin much later.
 	}
 	silence := l.receiver.Arbiter.Silence()
-	mayResume := now.Sub(l.resumedAt) < silence // After an outage of the lines, another session may only be the first to arrive.
+	isGuess := !l.isNamed && own.firstMessage == 0 // Only heartbeats or ends have selected the session.
+	mayResume := now.Sub(l.resumedAt) < silence    // After an outage of the lines, another session may only be the first to arrive.
 	for _, other := range l.sessions {
 		switch {
 		case other == own, other.packets < 2: // A single packet may be damaged.
-		case !l.isNamed && own.lastMessage == 0 && other.lastMessage != 0:
+		case isGuess && other.firstMessage == 0 && other.announced > 1: // That session has messages too, so it may be the right one.
+			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now those of session %v arrive too; "+
+				"select one of them by its name", ErrAmbiguous, own.session, other.session))
+		case isGuess && other.firstMessage != 0:
 			// The heartbeats were misleading. The rest of their session is of no use, so it is not even reported as lost.
 			l.totals.Successor = other.session.String()
 			l.fail(fmt.Errorf("%w: session %v was fetched because only its heartbeats arrived, but now the lines carry messages of session %v; "+
@@ -235,21 +253,22 @@ func (l *Listener) findSuccessor(now moldcast.Instant) error {
 // isReplacedBy reports whether other has taken over from a. A sender counts as stopped after the time silence.
 //
 // Two sessions may also share a group for good, and one of them may be idle or have an outage. So it matters whether a has
-// continued after the first message of other. isNamed says that the user has selected a, and so knows of the other sessions.
+// had new messages after the first one of other. isNamed says that the user has selected a, and so knows of the other sessions.
 func (a *activity) isReplacedBy(now moldcast.Instant, other *activity, silence time.Duration, isNamed bool) bool {
 	// A slower line may still deliver the old session for a while.
-	hasContinued := func(last moldcast.Instant) bool { return last.Sub(other.firstMessage) > silence }
+	hasContinued := a.lastMessage.Sub(other.firstMessage) > silence
 	if now.Sub(a.lastPacket) <= silence {
 		// a sends at least heartbeats, but those may come from a site that the feed has left.
-		isOvertaken := other.lastMessage > a.lastMessage && !hasContinued(a.lastMessage)
+		isOvertaken := other.lastMessage > a.lastMessage && !hasContinued
 		return !isNamed && isOvertaken && now.Sub(max(a.lastMessage, other.firstMessage)) > idlePatience
 	}
 	// Heartbeats must not end the Listener during a failover of its sender. Those that began earlier may be yesterday's, and new
 	// ones may come from the standby.
 	beginsAfterwards := other.firstPacket > a.lastPacket && now.Sub(a.lastPacket) > idlePatience
-	hasTakenOver := other.firstMessage != 0 && !hasContinued(a.lastPacket) && other.lastPacket > a.lastPacket
-	outlives := !isNamed && other.lastMessage.Sub(a.lastPacket) > silence/2 // So the lines are working.
-	return beginsAfterwards || hasTakenOver || outlives
+	hasTakenOver := other.firstMessage != 0 && !hasContinued && other.lastPacket > a.lastPacket
+	outlives := !isNamed && other.lastMessage.Sub(a.lastPacket) > silence/2                       // So the lines are working.
+	hasGivenWay := other.firstMessage != 0 && other.lastPacket.Sub(a.lastPacket) > outagePatience // However long both have overlapped.
+	return beginsAfterwards || hasTakenOver || outlives || hasGivenWay
 }
 
 // hasAllThatCanArrive reports whether the selected session has neither an End of Session nor anything else to wait for.

@@ -46,6 +46,10 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 	oldSite := phase{yesterday, 0, forever, beat, 501}
 	morning := phase{day, 0, 10, data, 1}
 	afternoon := []phase{{day, 40, 50, data, 101}, {day, 50, forever, end, 201}}
+	slowSuccessor := []phase{morning}
+	for second := 12; second < 400; second += 2 {
+		slowSuccessor = append(slowSuccessor, phase{tomorrow, second, second + 1, beat, 1})
+	}
 	for _, c := range []struct {
 		name    string
 		cfg     Config
@@ -59,10 +63,20 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 			want: "map[D:100]", wantErr: ErrReplaced, names: "DAY TOMORROW 100"},
 		{name: "only its heartbeats follow", phases: []phase{morning, {tomorrow, 60, forever, beat, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
+		{name: "its heartbeats are 2 s apart", phases: slowSuccessor, want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
 		{name: "it follows a named session", cfg: Config{Session: "DAY"}, phases: []phase{morning, {tomorrow, 0, 10, beat, 1}, {tomorrow, 10, 12, data, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
 		{name: "it overlaps the old one", phases: []phase{morning, {tomorrow, 2, forever, data, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
+		{name: "it overlaps a named session", cfg: Config{Session: "DAY"}, phases: []phase{morning, {tomorrow, 2, forever, data, 1}},
+			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
+		{name: "it overlaps the old one, and is then idle", phases: []phase{morning, {tomorrow, 2, 4, data, 1}, {tomorrow, 4, forever, beat, 21}},
+			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
+		{name: "copies of the old one arrive late", cfg: Config{Session: "DAY"},
+			phases: []phase{morning, {day, 5, 15, data, 1}, {tomorrow, 10, 11, data, 1}, {tomorrow, 11, 30, beat, 11}},
+			want:   "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
+		{name: "the sender restarts without messages", cfg: Config{Timeout: 3 * time.Second}, phases: []phase{morning, {day, 10, forever, beat, 1}},
+			want: "map[D:100]", wantErr: ErrTimeout, names: "DAY restarted"},
 		{name: "the old site still sends heartbeats", phases: []phase{morning, {day, 10, forever, beat, 101}, {tomorrow, 20, 22, data, 1}},
 			want: "map[D:100]", wantErr: ErrReplaced, names: "TOMORROW"},
 		{name: "the last messages are still repaired", phases: []phase{morning, {day, 10, 11, beat, 151}, {tomorrow, 11, forever, data, 1}},
@@ -88,12 +102,14 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 		{name: "yesterday's ends before the open", want: "map[D:200]",
 			phases: append(afternoon, phase{yesterday, 0, forever, end, 501}, phase{day, 0, 40, beat, 1})},
 		{name: "yesterday's heartbeats stop", phases: []phase{{yesterday, 0, 5, beat, 501}, {day, 1, 30, beat, 201}, {day, 30, 31, end, 201}},
-			want: "map[]", wantErr: errAny, names: "YESTERDAY DAY"},
+			want: "map[]", wantErr: ErrAmbiguous, names: "YESTERDAY DAY"},
 		{name: "today's heartbeats pause before the open", want: "map[D:200]",
 			phases: append(afternoon, phase{yesterday, 0, forever, end, 501}, phase{day, 0, 20, beat, 1})},
 		{name: "yesterday's heartbeats alone, until the open", phases: append(afternoon, oldSite),
 			want: "map[Y:500]", wantErr: ErrReplaced, names: "YESTERDAY DAY"},
-		{name: "two idle sessions", phases: []phase{oldSite, {day, 0, forever, beat, 201}}, want: "map[]", wantErr: errAny, names: "YESTERDAY DAY"},
+		{name: "yesterday's heartbeats alone, and then today's", phases: []phase{oldSite, {day, 3, forever, beat, 201}},
+			want: "map[Y:500]", wantErr: ErrAmbiguous, names: "YESTERDAY DAY"},
+		{name: "two idle sessions", phases: []phase{oldSite, {day, 0, forever, beat, 201}}, want: "map[]", wantErr: ErrAmbiguous, names: "YESTERDAY DAY"},
 		{name: "one idle session", phases: []phase{{day, 0, 30, beat, 201}, {day, 30, 31, end, 201}}, want: "map[D:200]"},
 		{name: "one idle session and a dead server", cfg: Config{Timeout: 3 * time.Second}, isDead: true, phases: []phase{{day, 0, forever, beat, 201}},
 			want: "map[]", wantErr: ErrTimeout, names: "DAY 1..200"},
@@ -104,7 +120,7 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 				if got := fmt.Sprint(delivered); got != c.want {
 					t.Errorf("delivered %s, want %s", got, c.want)
 				}
-				if !errors.Is(err, c.wantErr) && (c.wantErr != errAny || err == nil) {
+				if !errors.Is(err, c.wantErr) {
 					t.Fatalf("Run returns %v, want %v", err, c.wantErr)
 				}
 				for _, name := range strings.Fields(c.names) {
@@ -116,8 +132,6 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 		})
 	}
 }
-
-var errAny = errors.New("any error")
 
 // playPhases returns the result of a Listener with From 1, and the number of its messages by the first letter of their session.
 func playPhases(t *testing.T, cfg Config, phases []phase, isServerDead bool) (map[string]int, error) {
