@@ -53,7 +53,7 @@ func applyBelow(r *books.Reader, next moldcast.Seq) {
 	}
 }
 
-// Like some real ones, each handler reads only the first round after a gap, and does not wait for a better one.
+// After a gap in RptSeq, each handler reads the loop until that has the last RptSeq of the instrument.
 func TestAHandlerThatJoinsAtAnyMomentHasEachBookThatIsOK(t *testing.T) {
 	compared := 0
 	for seed := range uint64(envtest.Size(60, 6)) {
@@ -87,9 +87,8 @@ func TestAHandlerThatJoinsAtAnyMomentHasEachBookThatIsOK(t *testing.T) {
 			}
 			applyBelow(r, next)
 			for joined, h := range handlers {
-				if h.Err != nil {
+				if len(h.Stale) > 0 {
 					h.Recover(round...)
-					h.Err = nil
 				}
 				for _, i := range mdptest.Instruments {
 					b := r.Books.Book(i.Symbol)
@@ -120,14 +119,21 @@ func splitMessages(packet []byte) (packets [][]byte) {
 	return packets
 }
 
-// The loop of a capture cannot look ahead. Its holes are repaired at random, and it may begin at checkpoints.
-func TestTheLoopOfACaptureHasTheLevelsOfItsRptSeq(t *testing.T) {
+// The loop of a replay can look ahead, and that of a capture cannot. The holes are repaired at random, and the loop may begin at
+// checkpoints.
+func TestTheLoopHasTheLevelsOfItsRptSeq(t *testing.T) {
 	for seed := range uint64(envtest.Size(40, 6)) {
 		all, held := lossyWeek(seed, false)
 		w, err := newArchive(t).RecordNew("es", session)
 		check(t, err)
 		w.SetFeed(moldcast.Feed{Name: feed.CMEName})
 		v, random := w.View(), envtest.Rand(seed, 102)
+		isReplay := seed%2 == 1
+		for n, packet := range held {
+			if isReplay && packet != nil {
+				appendPacket(t, w, n, packet)
+			}
+		}
 		images := books.NewImages(cmeOpener(t, mdptest.Schema, 0), slog.New(slog.DiscardHandler))
 		venue := mdptest.NewHandler()
 		truth := map[[2]uint32]string{} // the books by id and RptSeq
@@ -143,7 +149,9 @@ func TestTheLoopOfACaptureHasTheLevelsOfItsRptSeq(t *testing.T) {
 				lost = append(lost, n)
 				continue
 			}
-			appendPacket(t, w, n, packet)
+			if !isReplay {
+				appendPacket(t, w, n, packet)
+			}
 			if venue.IsInEvent || random.IntN(10) > 0 {
 				continue
 			}

@@ -46,7 +46,6 @@ type channelBooks struct {
 	origin         string         // identifies the files of the messages that reader has applied; see hasBooksOf
 	later          []mdp.Snapshot // instruments of CME that will appear soon; see findLaterInstruments
 	nextSearch     moldcast.Seq   // the position at which findLaterInstruments must search again
-	searched       Checkpoint     // where its last search has ended, and how many messages it lacked
 	restartWarning rate.Sometimes // CME's snapshot loop takes ten images a second, and must not flood the log.
 	depthWarning   sync.Once
 
@@ -232,24 +231,17 @@ func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
 
 // findLaterInstruments finds the instruments that the books of CME will soon have, by running a copy of the books ahead. A
 // recording reveals its instruments one by one, but a handler builds only the books that its first snapshot has named.
-// The copy also shows which books with unknown levels become whole.
 func (c *channelBooks) findLaterInstruments(ctx context.Context) error {
 	const packets = 200_000 // how far the copy runs ahead
 	r := c.reader
-	if !r.rec.cfg.IsCME() {
-		return nil
-	}
-	isRepaired := c.searched.Missing > MissingBelow(r.rec.view, c.searched.Seq)
-	if r.Seq() < c.nextSearch && !isRepaired {
+	if !r.rec.cfg.IsCME() || r.Seq() < c.nextSearch {
 		return nil
 	}
 	books, err := book.Load(r.rec.cfg, r.Books.Save())
 	if err != nil {
 		return err
 	}
-	ahead := r.rec.reader(books, Checkpoint{Seq: r.Seq(), Missing: r.missing})
-	err = ahead.advance(ctx, r.Seq()+packets)
-	c.searched = Checkpoint{Seq: ahead.Seq(), Missing: ahead.missing}
+	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+packets)
 	c.later = books.Image(0, 0).Instruments // Only the instruments are used, so the image needs no position and no time.
 	c.nextSearch = r.Seq() + packets*3/4    // So the search is always at least a quarter of its length ahead.
 	return err

@@ -5,10 +5,10 @@ package mdp
 //
 //	no entry since a hole         its last book; the next entry shows the handler whether that is still current
 //	unknown levels after a gap    the book before the gap, so that the handler sees the gap too, and waits
-//	not whole since a late join   the known levels, because there is no other book
 //
-// A handler shifts the levels that it lacks like empty ones, so its book becomes whole together with ours. But some handlers
-// wait for only a few rounds. So the known levels are also sent if the recording shows that later entries complete them.
+// The one exception is a book that has never been whole since a late join. Its known levels are sent, because there is no other
+// book, and a handler could otherwise not start. The handler shifts the levels that it lacks like empty ones, so its book
+// becomes whole together with ours.
 
 // A Snapshot is what a loop sends for an instrument. Nobody changes it.
 type Snapshot struct {
@@ -18,7 +18,6 @@ type Snapshot struct {
 	IsWhole bool  // It is certain to be the venue's present book.
 
 	firstRptSeq uint32 // as in Instrument
-	partial     *State // the present book with its unknown levels, if State is an earlier one
 }
 
 // Snapshots copies all instruments between two events, in the order in which they have appeared.
@@ -27,15 +26,15 @@ func (c *Channel) Snapshots() []Snapshot {
 	for n, i := range c.Instruments {
 		all[n] = Snapshot{Definition: i.Definition, State: i.State.clone(), Status: c.statusOf(i), IsWhole: c.Fault(i) == "", firstRptSeq: i.FirstRptSeq}
 		if i.BeforeGap != nil && c.unknownLevels(i) != "" {
-			all[n].partial = new(all[n].State)
 			all[n].State = *i.BeforeGap
 		}
 	}
 	return all
 }
 
-// WithLater improves the snapshots of a channel with ones that were taken later in the same recording. It adds the
-// instruments that will appear, and selects the partial books that will become whole. It modifies the slice now.
+// WithLater completes the snapshots of a channel from ones that were taken later in the same recording. A snapshot must
+// state each instrument's last RptSeq, but after a late join that is unknown until the instrument's first entry. The later
+// snapshots have seen that entry, so the number before it is used. WithLater modifies the slice now.
 func WithLater(now, later []Snapshot) []Snapshot {
 	indexOf := map[int32]int{}
 	for n, s := range now {
@@ -45,19 +44,12 @@ func WithLater(now, later []Snapshot) []Snapshot {
 		n, exists := indexOf[s.ID]
 		if !exists {
 			n = len(now)
-			now = append(now, Snapshot{Definition: s.Definition})
+			// If its first entry is number 1, its book is known to be empty until then.
+			now = append(now, Snapshot{Definition: s.Definition, IsWhole: s.firstRptSeq == 1})
 		}
-		now[n].learn(&s)
+		if now[n].firstRptSeq == 0 {
+			now[n].RptSeq = max(s.firstRptSeq, 1) - 1
+		}
 	}
 	return now
-}
-
-func (s *Snapshot) learn(later *Snapshot) {
-	if s.firstRptSeq == 0 && later.firstRptSeq > 0 { // After a late join, only the first entry shows the present RptSeq.
-		s.RptSeq = later.firstRptSeq - 1
-		s.IsWhole = s.RptSeq == 0
-	}
-	if becomesWhole := s.partial != nil && later.Time > s.partial.Time; becomesWhole {
-		s.State = *s.partial
-	}
 }
