@@ -111,7 +111,7 @@ func TestNoScenarioFailsAHandlerThatOnlyLoadsSlowly(t *testing.T) {
 		"--only burst" + book + "hasty loads":                                                           "^pass burst",
 		"--only gap,tail-gap" + book + "hasty reloads loads":                                            "^pass gap.*pass tail-gap",
 		"--only gap --feed cboe-pitch --start-time 10ms --timeout 100ms -- HANDLER cboe-pitch loads":    "^pass gap",
-		"--only duplicate --start-time 10ms" + book + "hasty loads":                                     "^fail duplicate: .*raise --start-time",
+		"--only duplicate --start-time 10ms" + book + "hasty never-loads":                               "^fail duplicate: .*raise --start-time",
 		"--only clean,gap --wait 2s --start-time 1s --timeout 1s -- HANDLER moldudp64 never-loads text": "^fail clean: .*has not shown that it had started.*skip gap",
 	})
 }

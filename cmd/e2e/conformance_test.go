@@ -195,8 +195,8 @@ func TestWrongOutputEndsTheScenario(t *testing.T) {
 	messages := judge(t, t.TempDir(), 1, line+"-- HANDLER moldudp64 clean")
 	wantText(t, messages, "^fail silence: output 1 should be message 1, but is message 2")
 
-	// Only the fifth start is wrong. It follows the two of clean, and its two control runs.
-	const script = `echo >>starts; test $(wc -l <starts) = 5 && flaw=clean; exec "$0" HANDLER moldudp64 text slow $flaw`
+	// Only the sixth start is wrong. It follows the two of clean, and its three control runs.
+	const script = `echo >>starts; test $(wc -l <starts) = 6 && flaw=clean; exec "$0" HANDLER moldudp64 text slow $flaw`
 	report := judge(t, t.TempDir(), 1, line+"--against-clean -- sh -c", script, must(os.Executable()))
 	wantText(t, report, "^pass clean.*fail silence: the output differs from that of clean at byte 1")
 	if max(messages.Seconds, report.Seconds) >= silence {
@@ -469,15 +469,16 @@ func TestHandlerOfTheGuide(t *testing.T) {
 func TestAnOutputThatDoesNotDependOnTheFeedIsNoPass(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	const all, middle = "without the messages 1..10000", "without the messages 401..9996"
+	const all, rest = "without the messages 1..10000", "without the messages 401..10000"
 	const receive = `MOLDTAPE_OUTPUT=messages "$0" HANDLER "$1" exits; `
 	type vacuous struct{ feed, script, change string }
 	sideBySide(t, map[string]vacuous{
-		"a banner":              {"moldudp64", "echo symbol,price >{output}; " + receive, all},
-		"a constant at the end": {"cboe-pitch", "trap : TERM; " + receive + "echo {} >{output}", all},
-		"only stdout":           {"nyse-pillar", "echo 0 books >{output}; " + receive + "cksum messages", all},
-		"only the beginning":    {"iex-tp", "trap : TERM; " + receive + "head -c 100 messages >{output}", middle},
-		"empty at the end":      {"moldudp64", receive + "echo $(($(wc -c <messages) > 0 && $(wc -c <messages) < 100000)) orders >{output}", all},
+		"a banner":                   {"moldudp64", "echo symbol,price >{output}; " + receive, all},
+		"a constant at the end":      {"cboe-pitch", "trap : TERM; " + receive + "echo {} >{output}", all},
+		"only stdout":                {"nyse-pillar", "echo 0 books >{output}; " + receive + "cksum messages", all},
+		"only the beginning":         {"iex-tp", "trap : TERM; " + receive + "head -c 100 messages >{output}", rest},
+		"only after a whole session": {"moldudp64", receive + "test -s messages && echo 0 books >{output}", rest},
+		"empty at the end":           {"moldudp64", receive + "echo $(($(wc -c <messages) > 0 && $(wc -c <messages) < 100000)) orders >{output}", all},
 	}, func(t *testing.T, _ string, c vacuous) {
 		report := judge(t, t.TempDir(), 1, noPause+"--against-clean --timeout 3s --feed "+c.feed+" -- sh -c", c.script, must(os.Executable()), c.feed)
 		wantText(t, report, "^fail clean: the output does not depend on the feed, because it is the same "+c.change+" .*skip burst")

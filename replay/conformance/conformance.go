@@ -106,7 +106,7 @@ type suite struct {
 	appends            bool               // It does not change what it has written.
 	schema             recovery.CMESchema // of the Logon that CME's server sends to it
 	startsWithSnapshot bool               // It requests a snapshot at its start; assumed until a scenario shows otherwise.
-	showsStart         bool               // It writes before the session ends; assumed until a scenario shows otherwise.
+	writesEarly        bool               // It writes before the session ends; assumed until a scenario shows otherwise.
 	isSchemaSettled    bool               // No other schema will be tried.
 	hasJoined          bool               // It has joined the group in some run.
 	hasWritten         bool               // It has created its output in some run.
@@ -128,7 +128,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
 	s.appends = !s.anyFormat() // For another format, learnFrom finds that out.
-	s.showsStart = s.mayWrite && !s.Book && s.StartTime > 0
+	s.writesEarly = s.mayWrite && !s.Book && s.StartTime > 0
 	defer s.close()
 	if err := s.open(); err != nil {
 		return report, err

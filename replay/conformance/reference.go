@@ -10,10 +10,12 @@ import (
 // This file implements `conformance --against-clean`. The output of a run without faults is the reference, with which the
 // output of each scenario is compared. A run is one start of the handler under test, and a tape is the messages that it gets.
 //
-// Equal outputs prove nothing if a loss would not change them. So a reference counts only if two control runs give other outputs.
+// Equal outputs prove nothing if a loss would not change them. So a reference counts only if three control runs give other outputs.
 // Each withholds messages, which no request or snapshot supplies either:
 //
-//   - All messages. That exposes a constant text, or a book that is empty again at the end.
+//   - All messages. That exposes a book that is empty again at the end.
+//   - All from the place of the faults on, so that the session is shorter, but has no gap. That exposes a constant text, even if
+//     the handler writes it only after a session that has messages and is complete.
 //   - All from the place of the faults up to the last few. That exposes an output that shows only the start or the end, such as a
 //     list of instruments or the last sequence number.
 
@@ -46,7 +48,8 @@ func (s *suite) makeReference(t *tape) (*run, error) {
 	// Only a few messages stay at the end, because a few hundred can rewrite every level of a small book.
 	place := placesIn(t, s.Seed)
 	middle := moldcast.Range{First: place.short.First, Next: place.tail.First}
-	for _, withheld := range []moldcast.Range{t.Range, middle} {
+	rest := moldcast.Range{First: place.short.First, Next: t.Next}
+	for _, withheld := range []moldcast.Range{t.Range, rest, middle} {
 		r, err := s.run(plan{scenario: clean, tape: t, withheld: withheld})
 		if err != nil {
 			return r, err

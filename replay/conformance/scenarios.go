@@ -88,11 +88,13 @@ func (s *script) session() {
 
 // control sends a session without the withheld messages, and does not wait for a recovery.
 func (s *script) control() {
-	s.heartbeat()
-	if s.withheld.Next < s.tape.Next { // Otherwise the session ends before them.
+	end := s.withheld.First // If no message follows the withheld ones, the session ends before them.
+	if s.withheld.Next < s.tape.Next {
 		s.withhold(s.withheld)
-		s.sendUpTo(s.tape.Next)
+		end = s.tape.Next
 	}
+	s.heartbeat()
+	s.sendUpTo(end)
 	s.drain()
 	s.awaitLoad()
 	s.end()

@@ -76,9 +76,9 @@ func (s *sender) awaitLoad() {
 func (s *sender) awaitStart() {
 	h := s.handler
 	s.awaitLoad()
-	if !s.suite.showsStart {
+	if !s.suite.writesEarly {
 		return
 	}
 	s.await(func() bool { return h.output.showsStart() || time.Since(h.launched) >= s.suite.Wait }, s.suite.Wait)
-	s.suite.showsStart = h.output.showsStart() || !h.isListening()
+	s.suite.writesEarly = h.output.showsStart() || !h.isListening()
 }
