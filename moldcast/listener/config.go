@@ -16,7 +16,8 @@ import (
 // Config configures a Listener. Only Group and OnMessage are required.
 //
 // The callbacks run one after another on the goroutine of Run. An error ends Run, which returns it.
-// While they run, about 64 MiB of packets can wait. Further ones become a gap.
+// While they run, about 64 MiB of packets can wait. Further ones become a gap. If every End of Session is among them, only
+// Timeout or the context ends Run.
 type Config struct {
 	// Group is a multicast group such as "239.255.0.1:26400", or a unicast address
 	// of this host. Port 0 selects a free port; see Listener.Addr.

@@ -143,7 +143,7 @@ type Evidence struct {
 // Node are the keys of a capture node as a whole.
 type Node struct {
 	UntilEnd   bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
-	EndTimeout time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
+	EndTimeout time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet. For listen, only its session counts."`
 	Serve      bool          `name:"serve" for:"capture retransmit" help:"Serve each channel in its venue's protocol, with its snapshots and live books."`
 	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
@@ -220,7 +220,7 @@ type Publish struct {
 // Listen are the keys of the listen command.
 type Listen struct {
 	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap. It has a reserve of 64MiB."`
-	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost."`
+	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost. A full buffer ends the wait."`
 	SnapshotBytes  Size          `name:"snapshot_bytes" default:"1GiB" range:"1.." help:"Exit with 1 if the snapshot is larger than this."`
 }
 
