@@ -81,12 +81,13 @@ func (b *buffer) contains(q moldcast.Seq) (found bool) {
 	return found
 }
 
-func (b *buffer) isFull() bool { return b.bytes >= b.limit }
+func (b *buffer) isFull() bool    { return b.bytes >= b.limit }
+func (b *buffer) mayExceed() bool { return b.bytes-b.limit < lookAheadBytes }
 
 // admitsRepair reports whether requested messages from q on may be delivered or buffered now.
 func (d *delivery) admitsRepair(q moldcast.Seq) bool {
 	b := &d.buffer
-	isNeededSoon := q <= d.next+lookAhead && b.bytes-b.limit < lookAheadBytes
+	isNeededSoon := q <= d.next+lookAhead && b.mayExceed()
 	return !b.isFull() || d.isNext(q) || isNeededSoon
 }
 
@@ -124,14 +125,16 @@ func (d *delivery) makeRoom(p moldcast.Piece) bool {
 		}
 		return isAdmitted
 	}
-	hasLead := d.spendLead(p)
-	switch {
-	case !b.isFull(), d.isNext(p.First):
+	followsLoss := p.First > b.offered
+	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
+	waitsForSource := d.spendLead(p) || d.paused || d.listener.cfg.OnLoss == nil
+	if !b.isFull() || d.isNext(p.First) {
 		return true
-	case hasLead, d.paused:
-		return false
-	case d.listener.cfg.OnLoss == nil: // Giving up a gap would end Run, so waiting is never worse.
-		return false
+	}
+	if waitsForSource {
+		// The packet after a loss on the lines is kept. If the source has the same hole, the requests could otherwise not find
+		// where the dropped messages continue behind it.
+		return followsLoss && b.mayExceed()
 	}
 	d.giveUp(moldcast.Range{Next: min(b.lowest().First, p.First)})
 	return true // The backlog makes room before the next piece.

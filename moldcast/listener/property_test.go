@@ -172,7 +172,7 @@ func (r *feedRun) answer(request moldcast.Request) []byte {
 	if part.Empty() {
 		return nil
 	}
-	if request.Session == day {
+	if request.Session == day && !r.mayOutrunServer() {
 		r.supply(part)
 	}
 	return r.packet(request.Session, part)
@@ -278,7 +278,7 @@ func (r *feedRun) open() *Listener {
 }
 
 // wasInTime reports whether any of some messages has reached the listener before it had to give them up. A slower line is too
-// late if it lags by more than a small buffer holds. An answer counts only after its source is checked, which a slow server delays.
+// late if it lags by more than a small buffer holds. A slow server may have a lead for a moment, and then forget what was dropped.
 func (r *feedRun) wasInTime(messages moldcast.Range) bool {
 	return r.supplied.Overlaps(messages) && !r.mayOutrunB() && r.server != slowServer
 }
@@ -289,7 +289,7 @@ func (r *feedRun) mayOutrunB() bool {
 }
 
 // mayOutrunServer reports whether a small buffer may be full before the server has supplied all that it holds. The loss may then
-// include those messages.
+// include those messages, even if their answers have arrived.
 func (r *feedRun) mayOutrunServer() bool {
 	return r.limit > 0 && slices.Contains([]serverKind{shortServer, slowServer, pausingServer}, r.server)
 }
@@ -326,6 +326,8 @@ func (r *feedRun) play() (*Listener, error) {
 
 // check compares the result with what the lines and the server could supply.
 func (r *feedRun) check(l *Listener, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	t := r.t
 	isReplaced := errors.Is(err, ErrReplaced) && strings.Contains(err.Error(), "TOMORROW") && l.Summary().Successor == "TOMORROW"
 	lacksProof := r.server == dyingServer && err == ErrUnverified // The server has died between the repair and its proof.
