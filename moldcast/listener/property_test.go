@@ -378,6 +378,7 @@ func playPlan(t *testing.T, plan feedPlan, random *rand.Rand) (s Summary) {
 
 // The distance of the join, the rate, the losses, the server, the buffer and the other sessions are random.
 func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
+	envtest.RepeatFinding(t, 2222222222222, "220") // The search for the oldest message of a distant server ran out of time.
 	for seed := range uint64(envtest.Scaled(300, 30)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 1)

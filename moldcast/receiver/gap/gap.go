@@ -29,7 +29,8 @@
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is unknown.
 // The pauses double up to 250 ms, and are up to a quarter shorter at random. If the server has answered
-// anything since the gap opened, they double after every second try. Only a first try measures the round trip.
+// anything since the gap opened, they double after every second try. Only a first try measures the round trip,
+// or a second one that begins elsewhere.
 // A server is silent 3 s after the fourth unanswered request in a row. It then gets less than two requests a second.
 // A [Pace] limits the rate of all requests, and allows a short burst.
 //

@@ -234,7 +234,7 @@ func (s *Schedule) request(p *part, source int) {
 	if r.First != p.last.First {
 		p.earlierFirst = p.last.First
 	}
-	p.previousLen = p.last.Len()
+	p.previous = p.last
 	p.last = r
 	s.owner.Request(source, r, p.isSpare())
 }

@@ -29,7 +29,7 @@ import (
 type search struct {
 	aim          aim
 	last         moldcast.Range // the last request, also to a stream
-	previousLen  uint64         // the length of the request before it
+	previous     moldcast.Range // the request before it
 	earlierFirst moldcast.Seq   // the first number of the newest request that began elsewhere than last
 	answered     bool           // Answered has seen the awaited answer, and its Fill follows.
 
@@ -198,15 +198,19 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	})
 }
 
-// noteLastTryAnswered draws conclusions from the answer to the last request for p. A first try measures the round trip. If
-// a retry was shorter than the failed request before it, the server may ignore long requests.
+// noteLastTryAnswered draws conclusions from the answer to the last request for p. It measures the round trip if no other try
+// can have caused it. If a retry was shorter than the failed request before it, the server may ignore long requests.
 func (s *Schedule) noteLastTryAnswered(now moldcast.Instant, p *part) {
 	server := s.sources[p.source].server
 	s.cfg.Pace.answered()
-	if p.tries == 1 {
+	// While a search finds the oldest message of a ring, no first try is answered. Without a measurement, the timeout would
+	// double with each step.
+	beginsElsewhere := p.tries == 2 && p.previous.First != p.last.First
+	if p.tries == 1 || beginsElsewhere {
 		server.measure(now.Sub(p.sent))
-	} else if p.previousLen > p.last.Len()+1 { // The difference is more than a neighbour.
-		server.lowerLimit(now, p.previousLen)
+	}
+	if p.tries != 1 && p.previous.Len() > p.last.Len()+1 { // The difference is more than a neighbour.
+		server.lowerLimit(now, p.previous.Len())
 	}
 }
 
