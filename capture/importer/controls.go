@@ -88,7 +88,7 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	})
 	hash := t.hash(m, t.View().Groups())
 	n := c.controls.counts[hash]
-	// Each file counts from 0. Packets without a datagram cannot be told apart, so only one of them is stored.
+	// Each file counts from 0. Packets without a datagram cannot be distinguished, so only one of them is stored.
 	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 {
 		n.file, n.seen = file, 0
 	}

@@ -101,7 +101,8 @@ func (d *delivery) spendLead(p moldcast.Piece) bool {
 	if isCopy {
 		return b.lead > 0
 	}
-	if !b.isFull() { // The success of an earlier, longer repair must not put more at risk than waiting can still save.
+	// A long repair leaves a large lead. That must not let the buffer drop millions of messages for a later gap of 100.
+	if !b.isFull() {
 		missing := uint64(p.First) - min(d.done.Count(), uint64(p.First))
 		b.lead = min(b.lead, missing)
 	}
@@ -126,11 +127,12 @@ func (d *delivery) makeRoom(p moldcast.Piece) bool {
 		return isAdmitted
 	}
 	followsLoss := p.First > b.offered
-	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
-	waitsForSource := d.spendLead(p) || d.paused || d.listener.cfg.OnLoss == nil
+	hasLead := d.spendLead(p)
 	if !b.isFull() || d.isNext(p.First) {
 		return true
 	}
+	// Without OnLoss, giving up a gap would end Run, so waiting is never worse.
+	waitsForSource := hasLead || d.paused || d.listener.cfg.OnLoss == nil
 	if waitsForSource {
 		// The packet after a loss on the lines is kept. If the source has the same hole, the requests could otherwise not find
 		// where the dropped messages continue behind it.

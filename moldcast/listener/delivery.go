@@ -75,7 +75,7 @@ type delivery struct {
 	paused bool         // Nothing is delivered until this take is selected, and the snapshot has arrived.
 
 	expired   moldcast.Set     // the gaps whose time is over, until reviewGaps gives them up
-	revivedAt moldcast.Instant // when a message of those gaps last arrived nevertheless, or 0
+	revivedAt moldcast.Instant // when a message of an expired gap last arrived, or 0
 	passage   passage          // which gaps all lines have passed, and since when; see reviewGaps
 
 	buffer buffer

@@ -266,8 +266,10 @@ func (a *activity) isReplacedBy(now moldcast.Instant, other *activity, silence t
 	// ones may come from the standby.
 	beginsAfterwards := other.firstPacket > a.lastPacket && now.Sub(a.lastPacket) > idlePatience
 	hasTakenOver := other.firstMessage != 0 && !hasContinued && other.lastPacket > a.lastPacket
-	outlives := !isNamed && other.lastMessage.Sub(a.lastPacket) > silence/2                       // So the lines are working.
-	hasGivenWay := other.firstMessage != 0 && other.lastPacket.Sub(a.lastPacket) > outagePatience // However long both have overlapped.
+	// If both sessions have sent messages side by side, later packets of other show that the lines work, and that a has stopped.
+	// A session that the user has named gets more time to return.
+	outlives := !isNamed && other.lastMessage.Sub(a.lastPacket) > silence/2
+	hasGivenWay := other.firstMessage != 0 && other.lastPacket.Sub(a.lastPacket) > outagePatience
 	return beginsAfterwards || hasTakenOver || outlives || hasGivenWay
 }
 

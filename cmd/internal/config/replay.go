@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// This file has what is special in the configuration of a replay: how its file is told from that of a capture, where its
+// This file has what is special in the configuration of a replay: how its file differs from that of a capture, where its
 // channels are sent, and the options of its player.
 
 // Factor is a multiple of a speed. The word max is +Inf.

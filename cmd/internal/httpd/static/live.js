@@ -17,7 +17,7 @@ import {queryOf} from './place.js';
  * @typedef {object} Subscription is what is known of a symbol. It outlasts its sockets.
  * @property {string} url
  * @property {string} symbol
- * @property {boolean} hasArchive whether the node can be asked for earlier trades
+ * @property {boolean} hasArchive whether the node answers requests for earlier trades
  * @property {api.Frame | null} frame the last one
  * @property {LiveBook | null} book
  * @property {api.Trade[]} trades the oldest first
