@@ -15,6 +15,8 @@
 # If MOLDTAPE_CORPUS is set, the files */nasdaq*.pcap and */*.itch below it are measured, too.
 # If MOLDTAPE_BIN is set, that program runs instead of a new build. The parts plant and
 # endurance use nothing else of moldtape, so they can measure an earlier version.
+# If MOLDTAPE_BASELINE names the program of an earlier version, the parts that wait for a
+# file or a bucket run it in turns with the new build, and add a row for each pair.
 set -eu
 case "$*" in
 *listen* | *books* | *plant* | *endurance* | *service*) peers= ;;
@@ -33,6 +35,7 @@ tmp=$(realpath "$(mktemp -d)")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT TERM
 [ -z "${MOLDTAPE_BIN:-}" ] || cp "$MOLDTAPE_BIN" "$tmp/moldtape"
+[ -z "${MOLDTAPE_BASELINE:-}" ] || cp "$MOLDTAPE_BASELINE" "$tmp/moldtape-baseline"
 cd "$(dirname "$0")"
 [ -e "$tmp/moldtape" ] || (cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
 [ -z "$peers" ] || go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
