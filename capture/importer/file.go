@@ -132,7 +132,8 @@ func formatOf(name string, head []byte) capfile.Format {
 // ndjsonStart matches a line with a message, but not a vendor's manifest.
 var ndjsonStart = regexp.MustCompile(`^\{.*"data"\s*:\s*"`)
 
-// A progressReader adds the bytes that it reads to the progress of an import.
+// A progressReader adds the bytes that it reads to the progress of an import. Each compressed file has its own goroutine that
+// reads it.
 type progressReader struct {
 	r  io.Reader
 	im *importer
@@ -140,6 +141,8 @@ type progressReader struct {
 
 func (p progressReader) Read(b []byte) (int, error) {
 	n, err := p.r.Read(b)
+	p.im.progressMu.Lock()
+	defer p.im.progressMu.Unlock()
 	p.im.done += uint64(n)
 	p.im.Progress(p.im.done, p.im.total)
 	return n, err

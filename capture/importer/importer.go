@@ -23,6 +23,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -70,7 +71,7 @@ type Config struct {
 	Stdin    io.Reader                               // the file "-"
 	Open     func() (*store.Archive, error)          // called only if there is something to import, so a useless file creates no archive
 	Seal     func(*store.Archive, []store.Ref) error // called last with the recordings of the files, if all messages are durable
-	Progress func(done, total uint64)                // in bytes read
+	Progress func(done, total uint64)                // in bytes read; other goroutines may call it, one at a time
 	Log      *slog.Logger
 	By       string // the user, for the audit log
 }
@@ -102,6 +103,7 @@ type importer struct {
 	unreadable  []string                               // the inputs that were left out, with the reasons
 	batch       *batch                                 // the files that are being read
 	done, total uint64                                 // bytes, for Config.Progress; a capture file counts once for each pass
+	progressMu  sync.Mutex                             // guards done while a file is open
 	isRead      bool                                   // all files were read without an error
 	streams     *streams                               // the result of the first pass
 	sorter      sorter                                 // puts datagrams into the order of time

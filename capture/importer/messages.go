@@ -8,8 +8,6 @@ import (
 	"io/fs"
 	"math"
 
-	"github.com/klauspost/readahead"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
@@ -60,13 +58,11 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 		return err
 	}
 	defer raw.Close()
-	plain, _, closePlain, err := capfile.Decompress(progressReader{raw, im})
+	content, _, closeContent, err := capfile.DecompressAhead(progressReader{raw, im})
 	if err != nil {
 		return im.readFailed(f, &message{}, err)
 	}
-	defer closePlain()
-	content := readahead.NewReader(plain) // Another core decompresses.
-	defer content.Close()
+	defer closeContent()
 	f.mayBeExport = true // Nothing in a message file shows whether moldtape has written it.
 	k := &packer{file: f, channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session = im.beginSession(f)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"github.com/klauspost/readahead"
 	"github.com/pierrec/lz4/v4"
 	"github.com/ulikunitz/xz"
 )
@@ -63,6 +64,21 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 		return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
 	}
 	return out, true, closer, nil
+}
+
+// DecompressAhead is Decompress for a file that is read to its end: another goroutine decompresses up to 1 MiB in advance.
+// That goroutine reads r until the returned function is called, which waits for it. So a read of r must not block for ever.
+func DecompressAhead(r io.Reader) (out io.Reader, compressed bool, closer func(), err error) {
+	content, compressed, closeContent, err := Decompress(r)
+	if err != nil || !compressed {
+		return content, compressed, closeContent, err
+	}
+	const buffers, size = 4, 256 << 10
+	ahead, _ := readahead.NewReaderSize(content, buffers, size) // It fails only for wrong sizes.
+	return ahead, true, func() {
+		ahead.Close()
+		closeContent()
+	}, nil
 }
 
 // peekMagic returns the first bytes after any skippable frames, which zstd and lz4 have in common.

@@ -27,9 +27,9 @@ type Reader struct {
 }
 
 // NewReader opens r as a capture file. It returns a *FormatError or an error of r.
-// The caller must call Close.
+// The caller must call Close. Until then another goroutine may read r; see DecompressAhead.
 func NewReader(r io.Reader, o dissect.Options) (*Reader, error) {
-	in, compressed, closer, err := Decompress(r)
+	in, compressed, closer, err := DecompressAhead(r)
 	if err != nil {
 		if compressed {
 			return nil, &FormatError{Err: ErrCompressed, Detail: err.Error()}
