@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
@@ -67,6 +68,10 @@ type Options struct {
 	// the end of a session does not start it.
 	Batch bool
 
+	// Temporary is for an archive that is deleted when its process ends, and whose messages still exist elsewhere, such as in
+	// a capture file. Nothing is synced, and a new segment is not read back. Such an archive must not be the source of a repair.
+	Temporary bool
+
 	// HostClock reads the state of the clock that stamps the messages. A writer calls it at
 	// its start, every minute, and at the end of a journal. Only a capture may set it.
 	HostClock func() Clock
@@ -80,6 +85,9 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	if o.FS == nil {
 		o.FS = vfs.Default
+	}
+	if o.Temporary {
+		o.FS = disk.WithoutSyncs(o.FS)
 	}
 	if o.Clock == nil {
 		o.Clock = time.Now

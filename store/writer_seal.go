@@ -247,6 +247,9 @@ func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 
 // compareTable reads a new segment and compares every packet with the journal.
 func (r runSeal) compareTable(ctx context.Context, name string, m record.Magic) error {
+	if r.dir.opts.Temporary { // Its journal is not the only copy, and each reader still checks the checksums.
+		return nil
+	}
 	open := r.dir.disk.Opener(name)
 	t, err := segment.Open(open, m)
 	if err != nil {
