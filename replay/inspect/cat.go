@@ -69,8 +69,11 @@ func (m *Cat) add(ctx context.Context, c *input) error {
 
 // Run prints the stored messages. It continues after a hole, but then ends with an error that
 // wraps ErrIncomplete. The error for a closed pipe wraps syscall.EPIPE.
-func (m *Cat) Run(ctx context.Context) error {
-	return m.finish(m.merge(ctx, store.Forever, m.readings...))
+func (m *Cat) Run(ctx context.Context) error { return m.RunUpTo(ctx, store.Forever) }
+
+// RunUpTo prints the first lines of Run. It ends when the next packet of each recording is later than upTo.
+func (m *Cat) RunUpTo(ctx context.Context, upTo moldcast.Stamp) error {
+	return m.finish(m.merge(ctx, upTo, m.readings...))
 }
 
 // finish writes the remaining lines and the closing notes, and returns the result of a run that has ended with err.
@@ -120,7 +123,8 @@ type reading struct {
 	follower *store.Follower // reads the cursor during Follow, and stops at a gap that may still be filled; else nil
 	index    int             // breaks ties between equal times
 
-	block []moldcast.Piece // packets that are read, but not printed yet
+	block  []moldcast.Piece // packets that are read, but not printed yet
+	joined []moldcast.Piece // memory for addFollowing
 	// time is the place in the merge: the time of the first packet in block. Without a packet, it is store.Forever, or 0 if
 	// the other readings must wait for this one.
 	time moldcast.Stamp
@@ -153,11 +157,32 @@ func (r *reading) fill(ctx context.Context) error {
 			return unlessEOF(err)
 		}
 	}
+	if len(r.block) == 1 {
+		if err := r.addFollowing(ctx); err != nil {
+			return err
+		}
+	}
 	// The earlier of the next two times counts, so that one time in the far future cannot hold back all later packets.
 	// The result stays below Forever, which means that there is no packet.
 	following := &r.block[min(1, len(r.block)-1)]
 	r.time = min(r.block[0].Time, following.Time, store.Forever-1)
 	return nil
+}
+
+// addFollowing appends the next block to the last packet of the current one, unless a hole lies between them. So the order of
+// the lines does not depend on where blocks end, which changes when a journal is sealed.
+func (r *reading) addFollowing(ctx context.Context) error {
+	_, isStored := r.view.Covers(moldcast.Only(r.cursor.Seq()))
+	if !isStored || r.follower != nil {
+		return nil
+	}
+	last := r.block[0]
+	last.Msgs = last.Msgs.Clone() // The cursor reuses its memory.
+	r.block = nil
+	err := r.readBlock(ctx)
+	r.joined = append(append(r.joined[:0], last), r.block...)
+	r.block = r.joined
+	return unlessEOF(err)
 }
 
 func (r *reading) readBlock(ctx context.Context) (err error) {
