@@ -43,16 +43,41 @@ func (r Record) decodeBlock(buf *block.Buffer) []moldcast.Piece {
 	return pieces
 }
 
+// AppendPackets appends all that Packets yields. It is several times faster, because it parses each packet in its place.
+func (r Record) AppendPackets(dst []moldcast.Piece) []moldcast.Piece {
+	next := r.First
+	for b := r.Body; ; {
+		dst = append(dst, moldcast.Piece{})
+		p := &dst[len(dst)-1]
+		size := moldcast.ParsePiece(p, b, next)
+		if size == 0 {
+			return dst[:len(dst)-1]
+		}
+		next = p.Range().Next
+		b = b[size:]
+	}
+}
+
 // appendPieces appends the messages of a record of KindPackets that lie within a
 // range. It stops at a malformed packet, so the caller treats the rest as damaged.
 func (r Record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []moldcast.Piece {
-	for p := range r.Packets(within.First) {
+	kept := len(dst)
+	dst = r.AppendPackets(dst)
+	for i := kept; i < len(dst); i++ {
+		p := &dst[i]
+		if p.Range().Next <= within.First {
+			continue
+		}
 		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); err != nil || p.First >= within.Next {
 			break
 		}
-		dst = append(dst, Clip(p, within))
+		p.Clip(within)
+		if kept < i {
+			dst[kept] = *p
+		}
+		kept++
 	}
-	return dst
+	return dst[:kept]
 }
 
 // Clip returns the part of p that lies in r. They must overlap.

@@ -37,7 +37,7 @@ func (g *Growing) AddRecord(rec record.Record) {
 	case len(g.counts.Seconds) >= MaxSeconds:
 		g.uncounted += rec.Seqs().Len()
 	default:
-		g.packets = slices.AppendSeq(g.packets[:0], rec.Packets(0))
+		g.packets = rec.AppendPackets(g.packets[:0])
 		g.counts.Add(g.packets)
 	}
 }

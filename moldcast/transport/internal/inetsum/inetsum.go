@@ -11,27 +11,30 @@ import (
 // than 2^16, so the caller may add further words with +.
 func Add(b []byte, sum uint64) uint64 {
 	// The words are added in little-endian order. That only swaps the bytes of the result (section 2).
+	const wordSize = 8
+	if len(b) < wordSize {
+		var padded [wordSize]byte
+		copy(padded[:], b)
+		b = padded[:]
+	}
+	// The lengths of datagrams vary, so each loop costs a mispredicted branch. The bytes after the last whole word need none:
+	// they are read from the end of b, and shifted into their place.
 	le := binary.LittleEndian
-	var swapped uint64
-	for ; len(b) >= 32; b = b[32:] {
-		swapped += uint64(le.Uint32(b)) + uint64(le.Uint32(b[4:])) + uint64(le.Uint32(b[8:])) + uint64(le.Uint32(b[12:])) +
-			uint64(le.Uint32(b[16:])) + uint64(le.Uint32(b[20:])) + uint64(le.Uint32(b[24:])) + uint64(le.Uint32(b[28:]))
+	swapped := le.Uint64(b[len(b)-wordSize:]) >> (64 - 8*(uint(len(b))%wordSize))
+	var carries uint64
+	for at := 0; at <= len(b)-wordSize; at += wordSize {
+		var carry uint64
+		swapped, carry = bits.Add64(swapped, le.Uint64(b[at:at+wordSize:at+wordSize]), 0)
+		carries += carry
 	}
-	for ; len(b) >= 4; b = b[4:] {
-		swapped += uint64(le.Uint32(b))
-	}
-	for i, c := range b {
-		swapped += uint64(c) << (8 * i)
-	}
-	return sum + uint64(bits.ReverseBytes16(Fold(swapped)))
+	return sum + uint64(bits.ReverseBytes16(Fold(swapped>>32+swapped&0xffffffff+carries)))
 }
 
 // Fold reduces a sum to 16 bits, by adding the carries back in as ones' complement requires.
 func Fold(sum uint64) uint16 {
-	sum = sum>>32 + sum&0xffffffff // below 2^33
-	sum = sum>>32 + sum&0xffffffff
-	sum = sum>>16 + sum&0xffff
-	return uint16(sum>>16 + sum&0xffff)
+	// A number plus its rotation by half its width has the ones' complement sum of both halves in its upper half.
+	half := uint32((sum + bits.RotateLeft64(sum, 32)) >> 32)
+	return uint16((half + bits.RotateLeft32(half, 16)) >> 16)
 }
 
 // Pseudo sums the pseudo header of a UDP datagram of n bytes (RFC 768, RFC 8200
