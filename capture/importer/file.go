@@ -32,6 +32,7 @@ type file struct {
 	firstTime moldcast.Stamp          // of the first datagram of a capture file that has a time, or 0
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
+	disorder  moldcast.Stamp          // the most by which the time of a datagram lies below that of an earlier one
 
 	// These describe the lines of feeds in a capture file. They decide which files are read together; see batches.go.
 	flows       []*capfile.Flow
@@ -164,4 +165,33 @@ func CutFile(arg string) (name, rest string, ok bool) {
 func (f *file) hasFormat() bool {
 	head, _ := f.head() // The import reports the error.
 	return formatOf(f.Name, head) != ""
+}
+
+// ArchiveSize estimates how many bytes the archive of some files needs. The estimate is generous for real feeds, whose archives
+// have at most the size of a compressed file, or a third of a plain one. It counts nothing for a pipe or an unreadable file.
+func ArchiveSize(names []string) (size uint64) {
+	for _, name := range names {
+		info, err := os.Stat(name)
+		switch {
+		case err != nil || !info.Mode().IsRegular():
+		case isCompressed(name):
+			size += uint64(info.Size())
+		default:
+			size += uint64(info.Size()) / 3
+		}
+	}
+	return size
+}
+
+func isCompressed(name string) bool {
+	raw, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer raw.Close()
+	_, compressed, closeContent, err := capfile.Decompress(raw)
+	if err == nil {
+		closeContent()
+	}
+	return compressed
 }

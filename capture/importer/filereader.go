@@ -111,7 +111,10 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 		queue = append(queue, s)
 	}
 	slices.SortStableFunc(queue, (*fileReader).compare)
-	for len(queue) > 0 {
+	for count := 0; len(queue) > 0; count++ {
+		if im.isPreviewDue(count) {
+			im.previewCaptures(queue)
+		}
 		s := queue[0]
 		if s.flow != nil {
 			im.sorter.push(&s.packet, s.flow)

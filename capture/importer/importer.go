@@ -67,6 +67,11 @@ type Config struct {
 
 	Now func() time.Time // the time of day; default time.Now
 
+	// Preview may be nil, and is only for an import into an empty archive. It is called at most once, early in a long import,
+	// which waits for it. That is first tried after PreviewAfter packets or messages, at least 1, and then after twice as many.
+	Preview      func(Beginning)
+	PreviewAfter int
+
 	// These are required.
 	Stdin    io.Reader                               // the file "-"
 	Open     func() (*store.Archive, error)          // called only if there is something to import, so a useless file creates no archive
@@ -112,6 +117,8 @@ type importer struct {
 	isReadLast  map[netip.AddrPort]bool                // those of the corrected lines that the second pass reads last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
+
+	previewAt int // the number of packets or messages after which the next preview is tried
 
 	// These continue from one message file to the next.
 	nextSeq  moldcast.Seq // for the next message without a number
@@ -171,7 +178,7 @@ func newImporter(cfg Config) *importer {
 		cfg.Now = time.Now
 	}
 	return &importer{
-		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
+		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1), previewAt: cfg.PreviewAfter,
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
 	}
 }

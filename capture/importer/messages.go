@@ -87,6 +87,9 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 		if im.messages%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if im.isPreviewDue(int(im.messages)) {
+			im.previewMessages()
+		}
 		err := next(m)
 		seq := cmp.Or(m.Seq, im.nextSeq)
 		switch {

@@ -91,6 +91,7 @@ func (im *importer) repeatFor(takes []*take) *importer {
 	again := newImporter(im.Config)
 	again.Log = slog.New(slog.DiscardHandler)
 	again.Progress = func(_, _ uint64) {}
+	again.Preview = nil
 	again.files = im.files
 	again.wrongClocks = im.wrongClocks
 	again.isReadLast = im.isReadLast

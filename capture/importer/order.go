@@ -3,8 +3,10 @@ package importer
 import (
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/dissect"
+	"github.com/moldtape/moldtape/store"
 )
 
 // A capture of several ports is only roughly in the order of time. But a message must be
@@ -39,13 +41,14 @@ func (s *sorter) len() int { return int(s.end - s.first) }
 
 // push adds a copy of p. The ring must not be full.
 func (s *sorter) push(p *dissect.Packet, flow *capfile.Flow) {
-	d := datagram{Packet: *p, flow: flow}
-	d.Payload = append(s.at(s.end).Payload[:0], p.Payload...) // The free slot still has the buffer of an earlier datagram.
-	i := s.end
-	for ; i > s.first && d.precedes(s.at(i-1)); i-- {
-		*s.at(i) = *s.at(i - 1)
+	free := s.at(s.end)
+	buffer := free.Payload[:0] // The free slot still has the buffer of an earlier datagram.
+	free.Packet = *p
+	free.Payload = append(buffer, p.Payload...)
+	free.flow = flow
+	for i := s.end; i > s.first && s.at(i).precedes(s.at(i-1)); i-- {
+		*s.at(i), *s.at(i - 1) = *s.at(i - 1), *s.at(i)
 	}
-	*s.at(i) = d
 	s.end++
 }
 
@@ -54,4 +57,13 @@ func (s *sorter) pop() *datagram {
 	d := s.at(s.first)
 	s.first++
 	return d
+}
+
+// earliest returns the lowest time of the datagrams, or store.Forever if there is none.
+func (s *sorter) earliest() moldcast.Stamp {
+	earliest := store.Forever
+	for i := s.first; i < s.end; i++ {
+		earliest = min(earliest, s.at(i).Stamp)
+	}
+	return earliest
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/dissect"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // A batchReader turns the datagrams of capture files into packets of their channels. It takes them from the sorter, which has
@@ -83,13 +82,10 @@ func (c *batchReader) addMerged(p *dissect.Packet, cause error) error {
 
 // addPayload imports the payload of p, or one part of it.
 func (c *batchReader) addPayload(p *dissect.Packet, payload []byte) error {
-	out, to := &c.out, c.target
+	out, to := &c.out, &c.target
 	file := c.im.files[p.File]
 	err := c.flow.Feed.Parse(payload, &out.Packet)
-	// In a feed whose numbers cover only one line, the lines cannot be merged. So each becomes a unit with its own recording.
-	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
-		out.Unit = uint32(to.line) + 1
-	}
+	out.Unit = to.unitOf(out.Unit)
 	out.Line = int(to.line)
 	out.File = p.File
 	out.Sender = p.Src
@@ -123,7 +119,14 @@ func (c *batchReader) addPayload(p *dissect.Packet, payload []byte) error {
 		file.mayBeExport = true
 	}
 	c.session = out.Session
-	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: cmp.Or(p.Arrival, out.Stamp), Line: to.line, IsExact: p.IsExact}
+	origin := out.Origin
+	*origin = merge.Origin{} // A literal with all fields would be copied, which is slower.
+	origin.Pos = p.Pos
+	origin.Frame = p.Frame
+	origin.Untimed = isUntimed
+	origin.Arrival = cmp.Or(p.Arrival, out.Stamp)
+	origin.Line = to.line
+	origin.IsExact = p.IsExact
 	// A retransmission only fills gaps. But a group of them whose lines are unknown is stored like a line of its own.
 	out.Resent = (out.Resent || c.flow.Resends) && !to.hasUnknownLines
 	if out.Resent && out.Reset {

@@ -43,10 +43,11 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 	}
 	var recent [2]destination     // Nearly all packets go to two lines, so this saves the map access.
 	dataBefore := s.DataPackets() // The count rises with the first packet of f that has a message.
-	var today moldcast.Stamp
+	var today, latest moldcast.Stamp
 	// The files may be scanned more than once.
 	f.firstTime = 0
 	f.began = 0
+	f.disorder = 0
 	f.period.from = math.MaxInt64 // It stays so in a file without a feed, which is then sorted last.
 	f.lines = map[*capfile.Flow]period{}
 	f.days = map[moldcast.Stamp]bool{}
@@ -55,6 +56,8 @@ func (im *importer) scanFile(ctx context.Context, f *file, s *streams) (fileScan
 		if f.firstTime == 0 {
 			f.firstTime = p.Stamp
 		}
+		latest = max(latest, p.Stamp)
+		f.disorder = max(f.disorder, latest-p.Stamp)
 		if p.NoPort {
 			scan.addPortless(p)
 			return

@@ -52,6 +52,15 @@ type target struct {
 	seen traffic // its senders and units; only a dry run collects them
 }
 
+// unitOf returns the unit under which a packet of the venue's unit is stored. In a feed whose numbers cover only one line, the
+// lines cannot be merged. So each becomes a unit with its own recording.
+func (to *target) unitOf(unit uint32) uint32 {
+	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
+		return uint32(to.line) + 1
+	}
+	return unit
+}
+
 // scanAll reads every capture file once into a new Survey.
 func (im *importer) scanAll(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}

@@ -229,6 +229,9 @@ func (a *Arbiter) Busy() bool {
 	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
 }
 
+// IsUndecided reports whether packets wait for a decision, and so are not stored yet.
+func (a *Arbiter) IsUndecided() bool { return slices.ContainsFunc(a.sessions, (*session).isUndecided) }
+
 // Ending reports whether a session has announced its end, and all other takes are over too. A take is over if no more live
 // messages are expected for it.
 func (a *Arbiter) Ending() bool {

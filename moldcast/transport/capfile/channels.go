@@ -78,6 +78,25 @@ func (s *sample) keep(m messageID, seen occurrence) {
 	}
 }
 
+// A Start is the lowest sequence number that a stream has of one session and unit.
+type Start struct {
+	Session moldcast.Session // zero in a feed without session names
+	Unit    uint32
+	First   moldcast.Seq // 0 if no message has a number
+}
+
+// Starts returns one Start for each session and unit of a stream, in no particular order.
+func (f *Flow) Starts() (starts []Start) {
+	for id, s := range f.best.sessions {
+		start := Start{Session: id.session, Unit: id.unit}
+		if s.messages > 0 {
+			start.First = s.bounds.First
+		}
+		starts = append(starts, start)
+	}
+	return starts
+}
+
 // Relation describes what two streams have in common.
 type Relation uint8
 
