@@ -2,6 +2,10 @@ package store
 
 import (
 	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // Messages have the first claim to the disk, because a lost packet cannot be computed again. These methods let other jobs ask
@@ -14,6 +18,9 @@ func (a *Archive) Space() *Space {
 	}
 	return a.local.space()
 }
+
+// SpaceOf is Archive.Space for a folder that has no archive yet.
+func SpaceOf(dir string) *Space { return disk.Dir{FS: vfs.Default, Root: dir}.Space(0) }
 
 // CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files
 // that can wait. It leaves the last free space to the capture.

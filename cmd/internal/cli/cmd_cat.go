@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
@@ -31,6 +34,8 @@ type catCommand struct {
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
 
+	to            io.Writer      // gets the lines
+	upTo          moldcast.Stamp // ends a preview; else store.Forever
 	output        *inspect.Cat
 	namesChannels bool               // each line begins with its channel
 	firstChannel  string             // the channel of the first span; lines of any other channel always name theirs
@@ -62,8 +67,18 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	}
 	c.Symbols = symbols
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
+	out := &preview{to: c.stdout.w}
+	c.to = out
+	c.upTo = store.Forever
+	reading, stop := context.WithCancel(ctx)
+	defer stop()
+	source := sourceNames{names: args, needed: args}
+	if c.mayPreview(args) {
+		source.preview = func(b importer.Beginning) { out.print(c.previewLines(ctx, b), stop) }
+	}
 	// This opens the archive. If the arguments are capture files, it imports them into a temporary one.
-	err = c.withSource(ctx, sourceNames{names: args, needed: args}, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
+	err = c.withSource(reading, source, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
+	err = out.finish(err)
 	switch {
 	case errors.Is(err, syscall.EPIPE):
 		return nil
@@ -74,7 +89,7 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 }
 
 func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
-	c.output = inspect.NewCat(a, c.stdout.w)
+	c.output = inspect.NewCat(a, c.to)
 	c.seen = map[store.Ref]bool{}
 	c.Follow = c.Follow && c.beginFollowing(a, names)
 	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart) // Apart: each whole recording resolves 09:30 or +5s for itself.
@@ -89,7 +104,7 @@ func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) 
 	if c.Follow {
 		return c.output.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) })
 	}
-	err = c.output.Run(ctx)
+	err = c.output.RunUpTo(ctx, c.upTo)
 	if err == nil && c.output.Printed == 0 {
 		c.notef("%v: %v%s", spans[0], errNothingSelected, c.clockHint(spans[0].View, byArrival))
 	}

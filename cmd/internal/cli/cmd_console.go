@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -29,7 +31,7 @@ func newConsoleCommand(e *env) command {
 	return command{
 		use:     "console [FILE...]",
 		short:   "Show the archive, or capture files, in a browser.",
-		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR.",
+		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR,\nand the page shows the progress meanwhile.",
 		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 127.0.0.1:8081",
 		groups:  []string{"Flags: http schema", fileGroup},
 		flags:   c,
@@ -41,16 +43,36 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
 		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
 	}
-	return c.withSource(ctx, sourceNames{names: files}, func(a *store.Archive, _ []string) error {
+	if len(files) > 0 {
+		return c.showFiles(ctx, files)
+	}
+	return c.withSource(ctx, sourceNames{}, func(a *store.Archive, _ []string) error { return c.serveConsole(ctx, c.env, a, nil) })
+}
+
+// showFiles serves a page with the progress while it reads capture files, and then their console at the same address.
+func (c *consoleCommand) showFiles(ctx context.Context, files []string) error {
+	c.cfg.HTTP = c.HTTP
+	progress := &httpd.Progress{Files: term.Some(files)}
+	var address node.Ready
+	handOver, err := node.ServeEarly(c.nodeOptions(), progress.Handler(), &address)
+	if err != nil {
+		return err
+	}
+	defer func() { handOver().Close() }()
+	c.noteConsole(address)
+	source := sourceNames{names: files, fileOptions: fileOptions{showsStorage: true, progress: progress.Update}}
+	return c.withSource(ctx, source, func(a *store.Archive, _ []string) error {
 		// If there are many recordings, the server loads and judges only the recent ones. The user wants to see all recordings
 		// of the files, so they are loaded here.
-		if len(files) > 0 {
-			if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
-				return err
-			}
+		if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
+			return err
 		}
-		return c.serveConsole(ctx, c.env, a)
+		return c.serveConsole(ctx, c.env, a, handOver())
 	})
+}
+
+func (e *env) noteConsole(r node.Ready) {
+	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(r))
 }
 
 func (f ConsoleFlags) check() error {
@@ -62,10 +84,13 @@ func (f ConsoleFlags) check() error {
 }
 
 // serveConsole runs the server of "moldtape retransmit" with only its HTTP port, until ctx is done. The console also shows the
-// faults of the capture files, and the possible feeds in them that were not imported (unread).
-func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive) error {
+// faults of the capture files, and the possible feeds in them that were not imported (unread). socket is nil, unless the port
+// is open already and the user knows its address.
+func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive, socket net.Listener) error {
 	e.cfg.HTTP = f.HTTP
-	n, err := node.OpenServer(e.nodeOptions(), a, node.Selection{})
+	options := e.nodeOptions()
+	options.HTTPSocket = socket
+	n, err := node.OpenServer(options, a, node.Selection{})
 	if err != nil {
 		return err
 	}
@@ -80,7 +105,9 @@ func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive
 	if err := e.printEvent(ready, func(io.Writer) {}); err != nil { // Only scripts get the event. People get the note below.
 		return err
 	}
-	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(ready))
+	if socket == nil {
+		e.noteConsole(ready)
+	}
 	n.Start(ctx)
 	<-n.Ended()
 	return nil

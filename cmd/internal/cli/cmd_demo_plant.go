@@ -72,7 +72,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 		return err
 	}
 	temporary := filepath.Join(dir, "archive")
-	a, _, err := e.importInto(ctx, cmp.Or(o.Archive, temporary), []string{file}, nil)
+	a, _, err := e.importInto(ctx, cmp.Or(o.Archive, temporary), fileImport{files: []string{file}})
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 		return err
 	}
 	e.notef("One of %d channels had an incident at yesterday's open. Open its timeline, click the mark, and type the symbol ZAA.", plantChannels)
-	return o.serveConsole(ctx, e, a)
+	return o.serveConsole(ctx, e, a, nil)
 }
 
 // plantChannel returns the configuration of channel n, counted from 1, and the datagrams that arrive on its two lines.

@@ -83,7 +83,8 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
-	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
+	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: true}}
+	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
 		if err == nil && !c.At.IsSet() && !c.Bursts {
 			c.days, err = verify.Days(ctx, a, c.zone.Now(), names)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
+	"sync"
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
@@ -27,6 +29,16 @@ var errNoFeed = errors.New("no packets of a known feed")
 type sourceNames struct {
 	names  []string // recordings, or else FILE and FILE/RECORDING
 	needed []string // the recordings that a bucket must list, which saves listing the rest; nil for all
+	fileOptions
+}
+
+// fileOptions say what a command needs if it reads capture files.
+type fileOptions struct {
+	showsStorage bool // It prints the size and the segments of the archive.
+
+	// These are called while capture files are read, and may be nil. See importer.Config.
+	progress func(done, total uint64)
+	preview  func(importer.Beginning)
 }
 
 // fileFlags are those of each command that reads capture files in place of recordings.
@@ -89,7 +101,7 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 		return err
 	}
 	defer remove()
-	a, all, err := e.importInto(ctx, dir, slices.Compact(files), framing)
+	a, all, err := e.readTemporarily(ctx, dir, fileImport{fileOptions: s.fileOptions, files: slices.Compact(files), framing: framing})
 	if err != nil {
 		return err
 	}
@@ -122,26 +134,54 @@ func isFile(name string) bool {
 	return ok && recording == ""
 }
 
-// importInto imports the files into a new archive in dir. It returns that archive, open for reading, and the names of its
+// longRead is the estimated size of an archive, in bytes, from which a user waits for the import of its files.
+const longRead = 64 << 20
+
+// otherFolder ends the messages about a lack of temporary space.
+const otherFolder = "set TMPDIR to a folder with more space, or run `moldtape import --archive DIR FILE`"
+
+// readTemporarily is importInto for a temporary archive in dir. It adds advice about the space and the time that this takes.
+func (e *env) readTemporarily(ctx context.Context, dir string, job fileImport) (*store.Archive, []string, error) {
+	needed := importer.ArchiveSize(job.files)
+	if space := store.SpaceOf(dir); space != nil && space.FreeBytes < needed {
+		e.notef("note: reading this may need %s in %s, which has %s free; %s", term.Bytes(needed), os.TempDir(), term.Bytes(space.FreeBytes), otherFolder)
+	}
+	isLong := needed >= longRead
+	job.isTemporary = true
+	// Full journals are sealed in the background, which saves space. Sealing the last ones would mostly cost time.
+	job.skipsLastSeal = isLong && !job.showsStorage
+	a, names, err := e.importInto(ctx, dir, job)
+	if errors.Is(err, store.ErrDiskFull) {
+		return nil, nil, fmt.Errorf("%w; %s", err, otherFolder)
+	}
+	if err == nil && isLong {
+		e.notef("Each command reads the file anew. After `moldtape import`, name the recording instead, and the command begins at once.")
+	}
+	return a, names, err
+}
+
+// A fileImport describes how importInto reads capture files.
+type fileImport struct {
+	fileOptions
+	files   []string
+	framing feed.Framing // nil detects it
+
+	isTemporary   bool // see store.Options.Temporary
+	skipsLastSeal bool
+}
+
+// importInto imports files into a new archive in dir. It returns that archive, open for reading, and the names of its
 // recordings. It also sets e.files.
-func (e *env) importInto(ctx context.Context, dir string, files []string, framing feed.Framing) (a *store.Archive, names []string, err error) {
-	update, endBar := term.ByteBar(e.stderr, "read")
-	named, lines := namedChannels(e.cfg)
-	r, err := importer.Import(ctx, importer.Config{
-		Feed: framing, Named: named, Lines: lines, AssumesDate: true, Progress: update, Log: e.log, By: who(),
-		Open: func() (*store.Archive, error) {
-			// A temporary archive reserves no free space. MinFree is 1 byte, because 0 would select the default.
-			return store.OpenWriter(dir, store.Options{Batch: true, MinFree: 1, Log: e.log})
-		},
-		Seal: func(a *store.Archive, _ []store.Ref) error { return a.Seal(ctx, func(store.Progress) {}) },
-	}, files)
-	endBar()
+func (e *env) importInto(ctx context.Context, dir string, job fileImport) (a *store.Archive, names []string, err error) {
+	r, err := e.runImport(ctx, dir, job)
+	if r != nil { // The notes also explain a preview, after which the import may have been cancelled.
+		printEach(e.stderr, "note: %v", r.Notes)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
-	printEach(e.stderr, "note: %v", r.Notes)
 	e.noteFaults(r)
-	e.files = readFiles{names: files, faults: r.FaultList, unread: r.Unread}
+	e.files = readFiles{names: job.files, faults: r.FaultList, unread: r.Unread}
 	for i, s := range r.Sessions {
 		names = append(names, s.Ref.Exact())
 		if len(r.Sessions) <= fewRecordings {
@@ -150,10 +190,42 @@ func (e *env) importInto(ctx context.Context, dir string, files []string, framin
 	}
 	switch {
 	case len(names) == 0:
-		return nil, nil, fmt.Errorf("%s has %w; name its feed with --feed NAME, or see the flags of `moldtape import`", files[0], errNoFeed)
+		return nil, nil, fmt.Errorf("%s has %w; name its feed with --feed NAME, or see the flags of `moldtape import`", job.files[0], errNoFeed)
 	case r.Faults > 0 && e.cfg.Strict:
 		return nil, nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
 	}
 	a, err = store.Open(dir, store.Options{Log: e.log, Hours: e.cfg.Hours})
 	return a, names, err
+}
+
+func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*importer.Report, error) {
+	update, end := term.ByteBar(e.stderr, "read")
+	endBar := sync.OnceFunc(end)
+	defer endBar()
+	named, lines := namedChannels(e.cfg)
+	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Log: e.log, By: who()}
+	cfg.Open = func() (*store.Archive, error) {
+		// The archive reserves no free space. MinFree is 1 byte, because 0 would select the default.
+		return store.OpenWriter(dir, store.Options{Batch: true, Temporary: job.isTemporary, MinFree: 1, Log: e.log})
+	}
+	cfg.Seal = func(a *store.Archive, _ []store.Ref) error {
+		if job.skipsLastSeal {
+			return nil
+		}
+		return a.Seal(ctx, nil)
+	}
+	cfg.Progress = func(done, total uint64) {
+		update(done, total)
+		if job.progress != nil {
+			job.progress(done, total)
+		}
+	}
+	if job.preview != nil {
+		cfg.PreviewAfter = previewAfter
+		cfg.Preview = func(b importer.Beginning) {
+			endBar() // It would be drawn over the output.
+			job.preview(b)
+		}
+	}
+	return importer.Import(ctx, cfg, job.files)
 }

@@ -102,12 +102,17 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 		mux.HandleFunc("GET /pcap", c.withArchive(limit(semaphore.NewWeighted(maxDownloads), c.withSpan(c.servePcap))))
 	}
 	mux.Handle("/", next)
+	return withPageHeaders(mux)
+}
+
+// withPageHeaders keeps other sites from embedding our pages, and the browser from showing an old one.
+func withPageHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Content-Security-Policy", contentPolicy) // A policy from http_config applies too.
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-cache")
-		mux.ServeHTTP(w, r)
+		next.ServeHTTP(w, r)
 	})
 }
 

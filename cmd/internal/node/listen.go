@@ -150,14 +150,16 @@ func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
 	if err != nil {
 		return nil, s.config.Wrong("http_config", err)
 	}
-	return s.listenHTTP(security, ready)
+	return s.listenHTTP(nil, security, ready)
 }
 
-// listenHTTP opens the HTTP port. It refuses an address that other hosts can reach, unless passwords or the key allow
-// protect it.
-func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Port, error) {
+// listenHTTP opens the HTTP port, unless l is its socket already. It refuses an address that other hosts can reach, unless
+// passwords or the key allow protect it.
+func (s *Services) listenHTTP(l net.Listener, security httpd.Security, ready *Ready) (_ *httpd.Port, err error) {
 	c, log := s.config, s.log
-	l, err := s.listenTCP(c.HTTP)
+	if l == nil {
+		l, err = s.listenTCP(c.HTTP)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", c.HTTP, err)
 	}

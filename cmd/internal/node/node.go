@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,9 @@ type Options struct {
 	Reloads    bool          // The node has a configuration file, which it can reload.
 	User       string        // for the audit log
 	LogDropped func() uint64 // counts the log lines that were lost
+
+	// HTTPSocket is nil, or the result of ServeEarly's handOver. The node then serves HTTP on it, and opens no other port for that.
+	HTTPSocket net.Listener
 }
 
 // A role has the steps in which the two kinds of node, Capture and Server, differ.

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -47,7 +48,7 @@ func (n *node) webParts(c *config.Config, w site) []part {
 		if securityErr != nil {
 			return fmt.Errorf("%w; this file is read again only at a reload", c.Wrong("http_config", securityErr))
 		}
-		port, err := s.listenHTTP(security, &s.ready)
+		port, err := s.listenHTTP(n.HTTPSocket, security, &s.ready)
 		if err != nil {
 			return err
 		}
@@ -56,6 +57,38 @@ func (n *node) webParts(c *config.Config, w site) []part {
 	}
 	settings := settingsOf(c.HTTP, c.HTTPHosts, c.HTTPMessages, security.Digest, securityErr, mayBeExposed(c, security), c.LiveClients, c.BookChanges, w.settings)
 	return []part{{name: "http", kind: health.NotServing, settings: settings, open: open}}
+}
+
+// ServeEarly opens the HTTP port of a node that cannot be opened yet, enters it in ready, and serves h there with the usual
+// protection. handOver ends that, and returns the socket for Options.HTTPSocket. The socket stays open in between, so a
+// browser is never refused. The caller must call handOver and close the socket, and may do both again.
+func ServeEarly(o Options, h http.Handler, ready *Ready) (handOver func() net.Listener, err error) {
+	port, err := newServices(o.Config, o.Log).ListenHTTP(ready)
+	if err != nil {
+		return nil, err
+	}
+	socket, err := duplicate(port.Listener) // Serve closes the original.
+	if err != nil {
+		port.Listener.Close()
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = port.Serve(ctx, h) }) // The node meets the same error, and reports it.
+	return func() net.Listener {
+		stop()
+		serving.Wait()
+		return socket
+	}, nil
+}
+
+func duplicate(l net.Listener) (net.Listener, error) {
+	file, err := l.(*net.TCPListener).File()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return net.FileListener(file)
 }
 
 // serveSite adds the task that serves w on port to s, and the update that applies a new list of allowed networks.

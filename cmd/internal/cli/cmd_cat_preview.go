@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+)
+
+// `cat FILE | head` and `cat FILE | less` should not wait for the import of the whole file. So cat runs twice. The first run is
+// the preview: it prints the beginning of the recordings, as soon as the importer knows that to be final. The second run prints
+// the finished archive, and leaves out the lines of the preview after comparing them. So the output is that of a single run.
+
+// previewAfter is the number of packets or messages that are imported before a preview. That takes only a moment. And the feeds
+// of one venue begin with the same reference data, so fewer messages may not show how to decode them.
+const previewAfter = 1 << 17
+
+// maxPreview bounds the bytes of a preview. It exceeds the buffer of a pipe, so that the write fails when `head` has ended.
+const maxPreview = 1 << 20
+
+var errPreviewDiffers = errors.New("the first lines were printed before the file was read to its end, and the rest of the file " +
+	"changes them; write the output to a file with `> FILE`, or run `moldtape import` first")
+
+// A preview is the stdout of cat. It passes on all that follows the lines of the preview.
+type preview struct {
+	to      io.Writer
+	printed []byte         // the part of the preview that the second run has not repeated yet
+	writing errgroup.Group // writes the preview
+}
+
+// mayPreview reports whether the flags and the arguments allow a preview. A range may be relative to the end of a recording,
+// and --strict must fail before the first line. Nobody waits for the first line of a regular file.
+func (c *catCommand) mayPreview(args []string) bool {
+	if f, ok := c.stdout.w.(*os.File); ok {
+		if info, err := f.Stat(); err != nil || info.Mode().IsRegular() {
+			return false
+		}
+	}
+	printsAll := c.RangeFlags == RangeFlags{} && !c.Follow
+	namesWholeFiles := !slices.ContainsFunc(args, func(name string) bool { return !isFile(name) })
+	return printsAll && namesWholeFiles && !c.cfg.Strict
+}
+
+// previewLines returns the first lines of the output, or none if cat fails. It prints no notes, because the second run does.
+func (c *catCommand) previewLines(ctx context.Context, b importer.Beginning) []byte {
+	var lines firstBytes
+	quiet := &env{json: c.json, cfg: c.cfg, zone: c.zone, log: c.log, stderr: term.NewStderr(io.Discard), remarks: map[string]int{}}
+	defer quiet.stderr.Finish("", stderrHurry)
+	var names []string
+	for _, ref := range b.Refs {
+		names = append(names, ref.Exact())
+	}
+	first := &catCommand{env: quiet, Symbols: c.Symbols, Types: c.Types, to: &lines, upTo: b.UpTo}
+	_ = first.cat(ctx, b.Archive, names) // The second run reports an error.
+	return lines[:bytes.LastIndexByte(lines, '\n')+1]
+}
+
+// firstBytes keeps the first maxPreview bytes that are written to it, and then fails.
+type firstBytes []byte
+
+func (f *firstBytes) Write(b []byte) (int, error) {
+	n := min(len(b), maxPreview-len(*f))
+	*f = append(*f, b[:n]...)
+	if n < len(b) {
+		return n, io.ErrShortWrite
+	}
+	return n, nil
+}
+
+// print writes the preview in the background, so that a pager does not stop the import. If that fails, it calls stopImport.
+func (p *preview) print(lines []byte, stopImport func()) {
+	p.printed = lines
+	p.writing.Go(func() error {
+		_, err := p.to.Write(lines)
+		if err != nil {
+			stopImport()
+		}
+		return err
+	})
+}
+
+func (p *preview) Write(b []byte) (int, error) {
+	if err := p.writing.Wait(); err != nil {
+		return 0, err
+	}
+	repeated := min(len(b), len(p.printed))
+	if !bytes.Equal(b[:repeated], p.printed[:repeated]) {
+		return 0, errPreviewDiffers
+	}
+	p.printed = p.printed[repeated:]
+	n, err := p.to.Write(b[repeated:])
+	return repeated + n, err
+}
+
+// finish returns the result of a command that has ended with err.
+func (p *preview) finish(err error) error {
+	if writeErr := p.writing.Wait(); writeErr != nil { // It has cancelled the import.
+		return writeErr
+	}
+	if err == nil && len(p.printed) > 0 {
+		return errPreviewDiffers
+	}
+	return err
+}
