@@ -111,13 +111,19 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	}
 	own := moldtapeRecorder(neverFull)
 	const plain, compressed = false, true
-	m := s.medians( // m[i][0] is the median result of measurement i.
+	measurements := []func() []float64{
 		measurement(own, plain), measurement(dumpcap(), plain), measurement(tcpdump(bufferMiB), plain),
-		measurement(own, compressed), measurement(dumpcap(), compressed))
+		measurement(dumpcap(), compressed),
+	}
+	for _, program := range programs() {
+		own.argv = runBy(program, own.argv)
+		measurements = append(measurements, measurement(own, compressed))
+	}
+	m := s.medians(measurements...) // m[i][0] is the median result of measurement i.
 	ownCPU := m[0][0]
 	dumpcapCPU := m[1][0]
 	tcpdumpCPU := m[2][0]
-	ownCompressedCPU, dumpcapCompressedCPU := m[3][0], m[4][0]
+	dumpcapCompressedCPU, ownCompressedCPU := m[3][0], m[4][0]
 	limit := 1.0   // of our CPU time divided by that of dumpcap
 	if p == full { // Goal 2 allows more for full packets.
 		limit = 4
@@ -125,5 +131,9 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	figure := fmt.Sprintf("CPU time of a capture per packet, without sealing (%s)", p.name)
 	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`dumpcap`", other: dumpcapCPU, lowerIsBetter: true, goal: 2, limit: limit})
 	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`tcpdump`", other: tcpdumpCPU, lowerIsBetter: true})
-	s.add(row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, tool: "`dumpcap` and `zstd -3`", other: dumpcapCompressedCPU, lowerIsBetter: true})
+	sealing := row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, lowerIsBetter: true}
+	s.add(sealing.against("`dumpcap` and `zstd -3`", dumpcapCompressedCPU).withGoal(13, 1))
+	for _, ofBaseline := range m[5:] {
+		s.add(sealing.against("the baseline", ofBaseline[0]))
+	}
 }

@@ -22,6 +22,8 @@
 //  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
 //  11. 200 channels cost little more than one channel with as many packets; see plantFigures.
 //  12. A message reaches the OnMessage of package listener in at most twice the time that a plain Go socket needs.
+//  13. On two cores, a .pcap.zst is imported in half the time of version 1.2. verify reads it in 5 times the time of zstd -d,
+//     and cat prints its first line in twice that time. With sealing, a capture needs less CPU time than dumpcap and zstd.
 package main
 
 import (
@@ -85,7 +87,7 @@ func main() {
 	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
 	flag.DurationVar(&s.duration, "duration", 0, "the length of the long capture of plant and endurance")
-	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day and books")
+	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day, books and large; open has half of it")
 	only := flag.String("only", "", "measure only this part")
 	receiver := flag.String("receive", "", "internal: be the receiver of this kind for the part listen")
 	flag.Parse()
@@ -96,17 +98,17 @@ func main() {
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	// These parts run by default, in this order. Endurance and service need --only.
-	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "books", "snapshot", "plant"}
+	// These parts run by default, in this order. Endurance, service and large need --only.
+	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
 		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
-		"service": s.service, "listen": s.listen,
+		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {
-		log.Fatalf("--only %s: want endurance, service or one of %v", *only, names)
+		log.Fatalf("--only %s: want endurance, service, large or one of %v", *only, names)
 	}
 	var failures error
 	for _, name := range names {

@@ -4,9 +4,9 @@
 #
 #   run.sh [--quick | --brief] [--only PART] [--duration DUR] [--messages N] [-v]
 #
-# The parts are size, capture, store, answer, replay, listen, files, day, books, snapshot and plant.
-# --messages sets the length of the day of day and books. Each message needs 45 bytes in $TMPDIR.
-# The parts endurance and service run only if selected. --duration sets the length of the long
+# The parts are size, capture, store, answer, replay, listen, files, day, open, books, snapshot and plant.
+# --messages sets the length of the day of day, books and large. Each message needs 70 bytes in $TMPDIR.
+# The parts endurance, service and large run only if selected. --duration sets the length of the long
 # capture of plant (8m, and none with --quick), of endurance (20m) and of service (1m).
 #
 # A full run takes about 70 minutes, and --quick about 18. --brief only

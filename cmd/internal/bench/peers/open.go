@@ -1,0 +1,190 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+)
+
+// This file measures goal 13: how long a user waits for a command that reads a compressed pcap of a trading day. Each packet has
+// one message, which is the slowest case.
+
+const dayCapture, consoleAddress = "day.pcap.zst", "127.0.0.1:18080"
+
+// An openJob is a wait for a command.
+type openJob struct {
+	figure string
+	wait   func(program string) float64 // returns seconds
+
+	// These are the goals, as multiples of the times of `zstd -d` and of version 1.2. With 0, the row only informs.
+	limit, limitOfBaseline float64
+}
+
+// open times the commands in turns with zstd and the baseline. Other load only adds to a wall time, so each figure is the
+// best of its runs.
+func (s *benchmark) open() {
+	writeCapture(s.dayLength/2, []netip.AddrPort{group}, 0)
+	defer removeAll(dayCapture, dayArchive)
+	s.notef("The pcap of a day has %s in %s.", term.Count(s.dayLength/2, "packet"), term.Bytes(uint64(diskBytes(dayCapture))))
+	for _, job := range []openJob{
+		{figure: "`import`", wait: timeImport, limitOfBaseline: 0.5},
+		{figure: "`verify`", wait: timeVerify, limit: 5},
+		{figure: "the first line of `cat`", wait: timeFirstLine, limit: 2},
+		{figure: "the first page of `console`", wait: timeFirstPage},
+	} {
+		var ofZstd []float64
+		times := map[string][]float64{}
+		for range s.runs {
+			ofZstd = append(ofZstd, wallTime(bothCores, []string{"zstd", "-d", "-f", dayCapture, "-o", os.DevNull}))
+			for _, program := range programs() {
+				times[program] = append(times[program], job.wait(program))
+			}
+		}
+		r := row{figure: "a day as .pcap.zst: " + job.figure, unit: " s", own: slices.Min(times["moldtape"]), lowerIsBetter: true}
+		s.add(r.against("`zstd -d`", slices.Min(ofZstd)).withGoal(13, job.limit))
+		if earlier := times[baseline]; earlier != nil {
+			s.add(r.against("the baseline", slices.Min(earlier)).withGoal(13, job.limitOfBaseline))
+		}
+	}
+}
+
+func (r row) against(tool string, value float64) row {
+	r.tool = tool
+	r.other = value
+	return r
+}
+
+// withGoal returns r with a goal, unless limit is 0.
+func (r row) withGoal(goal int, limit float64) row {
+	if limit != 0 {
+		r.goal = goal
+		r.limit = limit
+	}
+	return r
+}
+
+func timeImport(program string) float64 {
+	removeAll(dayArchive)
+	return wallTime(bothCores, runBy(program, moldtape(dayArchive, "import", dayCapture)))
+}
+
+func timeVerify(program string) float64 {
+	return wallTime(bothCores, []string{program, "verify", dayCapture})
+}
+
+func timeFirstLine(program string) float64 {
+	return wallTime(bothCores, []string{"sh", "-c", program + " cat " + dayCapture + " | head -1 | grep -q system_event"})
+}
+
+func timeFirstPage(program string) float64 {
+	began := time.Now()
+	p := start(bothCores, []string{"env", "TMPDIR=.", program, "console", dayCapture, "--http", consoleAddress})
+	defer p.kill()
+	for !hasPage() {
+		if !p.running() || time.Since(began) > patience {
+			p.fail(errors.New("it serves no page"))
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	return time.Since(began).Seconds()
+}
+
+func hasPage() bool {
+	response, err := http.Get("http://" + consoleAddress)
+	if err != nil {
+		return false
+	}
+	response.Body.Close()
+	return response.StatusCode == http.StatusOK
+}
+
+// large shows the time, the memory and the temporary space that verify and console need for a day with two lines and a hole.
+// Set its length with --messages.
+func (s *benchmark) large() {
+	lineB := netip.AddrPortFrom(group.Addr().Next(), group.Port())
+	writeCapture(s.dayLength, []netip.AddrPort{group, lineB}, moldcast.Seq(s.dayLength/2))
+	defer removeAll(dayCapture)
+	s.notef("The large pcap has %s on two lines in %s.", term.Count(s.dayLength, "message"), term.Bytes(uint64(diskBytes(dayCapture))))
+	ofZstd := wallTime(bothCores, []string{"zstd", "-d", "-f", dayCapture, "-o", os.DevNull})
+	s.watchRead(ofZstd, `incomplete: `, "verify", dayCapture)
+	s.watchRead(ofZstd, moldtapeReady, "console", dayCapture, "--http", consoleAddress)
+}
+
+// watchRead runs a command until its output matches done, and adds its rows.
+func (s *benchmark) watchRead(ofZstd float64, done string, args ...string) {
+	temporary := must(filepath.Abs("temporary"))
+	check(os.Mkdir(temporary, 0o700))
+	defer removeAll(temporary)
+	began := time.Now()
+	p := start(bothCores, slices.Concat([]string{"env", "TMPDIR=" + temporary, "moldtape"}, args))
+	defer p.kill()
+	var space float64
+	for p.running() && p.find(done) == nil {
+		space = max(space, changingBytes(temporary))
+		time.Sleep(100 * time.Millisecond)
+	}
+	elapsed := time.Since(began).Seconds()
+	p.kill()
+	if p.find(done) == nil {
+		p.fail(errors.New("it has ended without its result"))
+	}
+	figure := "a large pcap: `" + args[0] + "`"
+	kibibytes := p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss
+	s.add(row{figure: figure, unit: " s", own: elapsed, tool: "`zstd -d`", other: ofZstd, lowerIsBetter: true})
+	s.add(row{figure: "its most memory", unit: " MB", own: float64(kibibytes) * 1024 / 1e6})
+	s.add(row{figure: "its most temporary space", unit: " MB", own: space / 1e6})
+}
+
+// changingBytes is diskBytes for a folder whose files may vanish meanwhile.
+func changingBytes(dir string) (total float64) {
+	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			total += float64(info.Size())
+		}
+		return nil
+	})
+	return total
+}
+
+// writeCapture writes dayCapture: a day of so many messages on each of the lines. No line has the message lost.
+func writeCapture(messages int, lines []netip.AddrPort, lost moldcast.Seq) {
+	writeDay(dayFile, messages)
+	defer removeAll(dayFile)
+	day := must(os.Open(dayFile))
+	defer day.Close()
+	zstd := exec.Command("taskset", "--cpu-list", toolCore, "zstd", "-3", "-q", "-f", "-o", dayCapture)
+	pipe := must(zstd.StdinPipe())
+	check(zstd.Start())
+	out := must(capfile.NewWriter(pipe, capfile.Pcap))
+	in, name := capfile.NewBinaryReader(day), must(moldcast.ParseSession("DAY"))
+	midnight := moldcast.StampOf(fields.ITCHMidnight(time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)))
+	var packet []byte
+	for seq := moldcast.Seq(1); ; seq++ {
+		message, err := in.Next()
+		if err == io.EOF {
+			break
+		}
+		check(err)
+		sent, _ := fields.ITCHTime(message)
+		packet = moldcast.AppendMessage(moldcast.AppendHeader(packet[:0], name, seq, 1), message)
+		for _, line := range lines {
+			if seq != lost {
+				check(out.Write(midnight+moldcast.Stamp(sent), line, packet))
+			}
+		}
+	}
+	check(errors.Join(out.Flush(), pipe.Close(), zstd.Wait()))
+}
