@@ -3,6 +3,7 @@ package retransmit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -56,6 +57,9 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 func (c *Catalog) Spelled(name moldcast.Session) *store.View {
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
+		if !c.IsLoaded(spelling) { // The bucket is down, and the current take is unknown.
+			return nil
+		}
 		if slices.ContainsFunc(c.archive.Resident().Named(spelling), c.serves) {
 			return c.named(spelling)
 		}
@@ -115,7 +119,10 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 	}
 	// The end is at least 1, because 0 would mean no limit. OwnLines saves reading the whole audit log.
 	period := store.Query{From: max(t.From, t.To-longestTake), To: max(t.To, 1), Check: store.OwnLines}
-	_, _ = c.archive.Load(period) // It loads more candidates. If the archive cannot be read, the Follower logs that.
+	_, err := c.archive.Load(period) // It loads more candidates. If the archive cannot be read, the Follower logs that.
+	if errors.Is(err, store.ErrUnavailable) {
+		return name, nil, false // The best candidate may be in a bucket that is down.
+	}
 	isNamedByDate := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
 		otherSession := !isNamedByDate && !soup.SameName(v.Ref().Session, name)

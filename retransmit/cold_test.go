@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -174,4 +175,26 @@ func TestOldMessagesAreReadOnAllCores(t *testing.T) {
 			t.Errorf("%d reads at the same time, want 16", got)
 		}
 	})
+}
+
+// halfLoaded has a take of each session in memory, but cannot load the others while it is down.
+type halfLoaded struct {
+	memSessions
+	isDown, isLoaded atomic.Bool
+}
+
+func (s *halfLoaded) IsLoaded(moldcast.Session) bool { return s.isLoaded.Load() }
+func (s *halfLoaded) Load(moldcast.Session)          { s.isLoaded.Store(!s.isDown.Load()) }
+
+func TestNoTakeAnswersUntilAllAreLoaded(t *testing.T) {
+	sessions := &halfLoaded{memSessions: memSessions{s1: newMemView(1, 100, func(int) int { return 40 })}}
+	r := run(t, Config{Sessions: sessions})
+	for answered, isDown := range []bool{true, false} {
+		sessions.isDown.Store(isDown)
+		r.send(ask(client1, s1, 1, 1))
+		r.settle()
+		if st := r.Stats(); st.Answered != uint64(answered) || st.Unanswered[ReadFailed] != 1 {
+			t.Fatalf("down: %v, %s", isDown, counted(st))
+		}
+	}
 }

@@ -41,6 +41,8 @@ const (
 	wantFor = 250 * time.Millisecond // A request waits about this long for Upstream.
 )
 
+var errNotLoaded = errors.New("the recordings of the session cannot be loaded")
+
 // deferred tracks the requests that wait for the disk or for Upstream.
 type deferred struct {
 	running sync.WaitGroup
@@ -178,10 +180,15 @@ func (j *job) run(ctx context.Context) {
 
 // load loads the session, or waits for the job that does.
 func (j *job) load() {
+	loader := j.server.cfg.Sessions.(SessionLoader)
 	_, _, _ = j.server.deferred.blocks.Do(j.Session.String(), func() (any, error) {
-		j.server.cfg.Sessions.(SessionLoader).Load(j.Session)
+		loader.Load(j.Session)
 		return nil, nil
 	})
+	if !loader.IsLoaded(j.Session) { // The bucket is down. The takes in memory may lack the current one, so none answers.
+		j.outcome = outcome{why: ReadFailed, err: errNotLoaded}
+		return
+	}
 	j.view, j.outcome = j.server.lookUpLoaded(&j.out[0], j.request)
 }
 

@@ -24,6 +24,7 @@ type Archive struct {
 	views     *Registry // the Views that are loaded
 	backend   Backend
 	local     *directory // the backend, or nil if that is no directory
+	distant   Distant    // the backend, or nil if that is a directory
 	writer    *writer    // nil unless the archive was opened with OpenWriter
 
 	resident  Resident      // see Archive.Resident
@@ -79,9 +80,10 @@ func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.
 
 // OpenBackend returns an Archive that lies in another place than a directory; package bucket uses it.
 // It does not call the backend, which later puts the recordings that it finds into the Registry.
-func OpenBackend(b Backend, o Options) (*Archive, *Registry) {
+func OpenBackend(b Distant, o Options) (*Archive, *Registry) {
 	a := newArchive(o)
 	a.backend = b
+	a.distant = b
 	return a, a.views
 }
 

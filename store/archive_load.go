@@ -73,6 +73,12 @@ func (q Query) selects(i Info) bool {
 	return times.From <= q.period().To && q.From <= times.To
 }
 
+// maySelect is selects for a recording that is not loaded, of which the audit log has the times t.
+func (q Query) maySelect(r Ref, t Times) bool {
+	isInPeriod := t.From <= q.period().To && q.From <= t.To
+	return r.MayBeIn(q.Channel) && (isInPeriod || q.WithNeighbours)
+}
+
 // Recordings is the result of [Archive.Load].
 type Recordings struct {
 	// Views are ready to be read and judged. They are in the order of channel, session and take.
@@ -200,6 +206,8 @@ func (a *Archive) loadPeriod(q Query) (Shared, error) {
 	case q.Check == WholeLog: // A verdict must not depend on the times in the index, which are never compared with the files.
 		all, err := a.Load(Query{NeedsView: func(x *CachedInfo) bool { return q.selects(x.Info) }})
 		return all.Shared, err
+	case a.distant != nil:
+		return Shared{}, a.distant.LoadWhere(q.maySelect)
 	case q.WithNeighbours:
 		return Shared{}, a.loadWithNeighbours(q.Channel, q.period())
 	}

@@ -42,8 +42,8 @@ func (r *Resident) Named(s moldcast.Session) []*View { return r.archive.views.Na
 // of each channel, and updates those that are in memory. It is cheap enough for twenty calls a second.
 func (r *Resident) Update() error {
 	a, d := r.archive, r.archive.local // local is the archive's directory, or nil for a bucket.
-	if d == nil {                      // A bucket has no index, and is loaded whole.
-		return a.refresh()
+	if d == nil {
+		return a.distant.LoadNewest()
 	}
 	var refs []Ref
 	// refresh calls the function only if the archive has changed, or after some time. It loads the recordings that the function
@@ -52,7 +52,7 @@ func (r *Resident) Update() error {
 		x, err := d.index()
 		// A small archive is loaded whole. So is one without an index, because a server must work even if the audit log, from
 		// which the index is built, cannot be read.
-		if err != nil || x.Len() <= fewRecordings {
+		if err != nil || x.Len() <= FewRecordings {
 			refs, err = d.listAll()
 			return refs, err
 		}
@@ -104,7 +104,7 @@ func withSameNames(x *index.Index, refs []Ref) []Ref {
 // HasAll reports whether Named has all recordings of a session name. It neither allocates nor reads the disk.
 func (r *Resident) HasAll(s moldcast.Session) bool {
 	if r.archive.local == nil {
-		return true // A bucket is loaded whole.
+		return !r.archive.distant.Hides(s)
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -113,12 +113,16 @@ func (r *Resident) HasAll(s moldcast.Session) bool {
 	return isFollowed || x == nil || !x.Has(s) // Without an entry in the index, there is nothing more to load.
 }
 
-// LoadNamed loads the recordings of a session name, unless HasAll is true.
+// LoadNamed loads the recordings of a session name, unless HasAll is true. That stays false while a bucket cannot be read.
 func (r *Resident) LoadNamed(s moldcast.Session) {
 	if r.HasAll(s) {
 		return
 	}
 	d := r.archive.local
+	if d == nil {
+		_ = r.archive.distant.LoadWhere(func(ref Ref, _ Times) bool { return ref.Session == s }) // Update reports the error.
+		return
+	}
 	refs := d.cache.locations.Load().Named(s)
 	for _, ref := range d.existing(slices.Clone(refs)) {
 		_ = d.views.view(ref).Refresh() // The error is in Info.Fault.
@@ -138,7 +142,7 @@ func (r *Resident) noteFollowed(refs []Ref) {
 // call, except for the newest ones. So the work of a node does not grow with the days that it has run.
 func (r *Resident) UnloadIdle() {
 	a := r.archive
-	if len(r.Views()) <= fewRecordings {
+	if len(r.Views()) <= FewRecordings {
 		return
 	}
 	// Loading the newest recording of each channel counts as a use, so those stay.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
@@ -45,6 +46,21 @@ type Backend interface {
 	// Remove logs the entry and deletes a segment. Only Change.Remove calls it, after it has checked that the Reason allows
 	// the deletion.
 	Remove(context.Context, File, AuditEntry, disk.Reason) error
+}
+
+// A Distant is a Backend that is no directory. Each recording costs it requests, so it may hide older sessions until they are
+// needed. List and Load show all that they select.
+type Distant interface {
+	Backend
+
+	// LoadNewest updates the recordings that are shown, and adds at least the newest ones of each channel.
+	LoadNewest() error
+
+	// LoadWhere is LoadNewest, and also shows the sessions that have a wanted recording. The times are those in the audit log.
+	LoadWhere(isWanted func(Ref, Times) bool) error
+
+	// Hides reports whether some recording of a session name is not shown yet. It neither waits nor allocates.
+	Hides(moldcast.Session) bool
 }
 
 // NotUploaded is the reason of Backend.Keeps for a segment whose upload is not proved.

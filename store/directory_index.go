@@ -16,8 +16,8 @@ import (
 // keeps in memory. A load may then compare the View with the audit log, which shows whether files were deleted; a Check says how
 // thoroughly. An info (CachedInfo) is a stored summary of a recording, which many jobs can use instead of a View.
 
-// A directory with at most so many recordings is always loaded whole, so that the status of a server lists them all.
-const fewRecordings = 200
+// FewRecordings is the size up to which a server loads an archive whole, so that its status lists all recordings.
+const FewRecordings = 200
 
 // indexCache is the content of the file "index" in memory; see package index. Each of its two parts is read
 // when it is first needed: a command for one day needs only the locations, and a job for all recordings only the infos.
@@ -59,10 +59,10 @@ func (d *directory) loadWithJournals(refs []Ref) error {
 	return err
 }
 
-// isLarge reads the audit log, and reports whether it names more than fewRecordings.
+// isLarge reads the audit log, and reports whether it names more than FewRecordings.
 func (d *directory) isLarge() (isLarge bool) {
 	// The load that follows reports an error.
-	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { isLarge = len(log.Recordings) > fewRecordings })
+	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { isLarge = len(log.Recordings) > FewRecordings })
 	return isLarge
 }
 

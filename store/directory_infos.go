@@ -182,7 +182,7 @@ func (c *infoCache) update(d *directory) error {
 	if err != nil {
 		return err
 	}
-	share := fewRecordings           // how many recordings of the round this update checks
+	share := FewRecordings           // how many recordings of the round this update checks
 	if c.basis != reader.infoBasis { // This is the first update, or any info may be out of date.
 		c.byRef = map[Ref]*CachedInfo{}
 		_ = index.ReadInfos(d.disk, &c.byRef) // After an error, all infos are computed again.

@@ -141,6 +141,7 @@
 // A directory loads only the recordings that a query needs (directory_index.go). Its index finds
 // them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
 // A job that concerns all recordings sets [Query.NeedsView], and gets a [CachedInfo] of each one that needs no work.
+// The bucket of a server hides its older sessions until they are needed; see [Distant].
 //
 // # The path of a message
 //

@@ -136,3 +136,33 @@ func TestADeletedRecordingHidesNoOtherInABucket(t *testing.T) {
 		}
 	}
 }
+
+func TestAServerOfALargeBucketReadsADayWhenAClientNamesIt(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	var last *plantNode
+	for number := range 4 {
+		last = newPlantNode(t, s, number, "")
+		last.importDays(0, 1, 26)
+	}
+	dir := onBucket(t, s, plainURL)
+	writeFile(t, path.Join(dir, "server.yaml"), []byte("retransmit_listen: 127.0.0.1:0\n"))
+	s.Requests()
+	server := Start(t, dir, "retransmit", "--config", "server.yaml")
+	asker := NewAsker(t, server.Event("ready")["retransmit"].(string))
+	if got := daysRead(t, s); got != "26" {
+		t.Errorf("the start has read the days %s, want only the last one", got)
+	}
+	for _, day := range []string{"03", "17"} {
+		r := moldcast.Request{First: 1, Count: 2}
+		copy(r.Session[:], "MARCH"+day+"_"+last.groups[0][10:12])
+		if p, err := moldcast.Parse(asker.Ask(r, r)); err != nil || p.Session != r.Session || p.Range() != r.Range() {
+			t.Errorf("%+v is answered with %v %v: %v", r, p.Session, p.Range(), err)
+		}
+		server.Reload()
+		if got := daysRead(t, s); got != day {
+			t.Errorf("a request for the day %s and a reload have read the days %s", day, got)
+		}
+	}
+}

@@ -91,9 +91,10 @@ func (c *backend) readNodeLogs(l listing, pieces map[string][]logObject, logs ma
 		}
 		logs[node] = log
 		unread = append(unread, all[len(log.pieces):]...)
-		// A bundle repeats many pieces in one object. It speeds up the first read of a command that names a few recordings,
+		// A bundle repeats many pieces in one object. It speeds up the first read of a command that needs few recordings,
 		// but would hide a damaged piece from a check.
-		mayUseBundles := len(c.client.opts.Names) > 0 && !c.client.opts.ChecksLogs
+		needsFew := len(c.client.opts.Names) > 0 || c.client.opts.OnDemand
+		mayUseBundles := needsFew && !c.client.opts.ChecksLogs
 		if len(log.pieces) == 0 && mayUseBundles {
 			bundled[node] = c.readBundles(l, all)
 		}

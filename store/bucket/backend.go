@@ -31,7 +31,7 @@ const (
 	parallelReads = 32
 )
 
-// A backend lets a store.Archive read a bucket as if it were a directory. It implements store.Backend.
+// A backend lets a store.Archive read a bucket as if it were a directory. It implements store.Distant.
 //
 // A bucket has no manifests and no locks, and several nodes (archives) upload to it at any time. So a refresh derives
 // everything from one listing of all objects:
@@ -49,6 +49,7 @@ type backend struct {
 	bucket   *s3.Bucket
 	onlyNode string    // the ID of the one node that is shown, or "" for all
 	own      ownLog    // the audit log of what this process does to the bucket
+	demand   *demand   // it hides nothing without Options.OnDemand
 	cleanUp  sync.Once // the first deletion of a prune also aborts abandoned uploads
 
 	mu        sync.Mutex                // held during a refresh; it guards the rest
@@ -59,13 +60,14 @@ type backend struct {
 	shown     map[*store.View]take      // the copies that each View consists of
 	logs      auditLogs
 	checked   *checkedListing // the last listing
-	scope     scope           // the sessions that are hidden, because Options.Names do not select them
+	scope     scope           // the sessions that are hidden, because Options.Names or the demand do not select them
 }
 
 // openBackend opens s3://BUCKET/PREFIX, which may end with the ID of a node.
 func openBackend(url string, o Options) (_ *backend, err error) {
 	o.URL = ""
 	c := &backend{client: newClient(o), checked: &checkedListing{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
+	c.demand = newDemand()
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -88,7 +90,8 @@ func openBackend(url string, o Options) (_ *backend, err error) {
 func (c *backend) Name() string { return c.bucket.URL(c.onlyNode) }
 
 func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
-	if err := c.refresh(); err != nil {
+	anyTake := disk.Selection{Channel: s.Channel, Session: s.Session} // The bucket may number a take differently than its node.
+	if err := c.LoadWhere(func(r store.Ref, _ store.Times) bool { return anyTake.Has(r) }); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(store.RefsOf(c.views.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
@@ -96,8 +99,11 @@ func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
 
 // Load refreshes all recordings, whichever Views the caller names, because each listing is compared with the audit logs as a
 // whole. With the check store.WholeLog, it also returns the faults and notes that belong to no recording.
-func (c *backend) Load(_ []*store.View, check store.Check) (store.Shared, error) {
-	if err := c.refresh(); err != nil || check != store.WholeLog {
+func (c *backend) Load(views []*store.View, check store.Check) (store.Shared, error) {
+	if needsOnlyShown := len(views) > 0 && check != store.WholeLog; needsOnlyShown {
+		return store.Shared{}, c.refresh()
+	}
+	if err := c.LoadWhere(func(store.Ref, store.Times) bool { return true }); err != nil || check != store.WholeLog {
 		return store.Shared{}, err
 	}
 	c.mu.Lock()
@@ -125,9 +131,10 @@ func (c *backend) refresh() error {
 	isFirst := c.checked.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	// A first listing that hides nothing reads all seals. That takes long, but says nothing about the cost of later ones.
-	hasReadAllSeals := isFirst && len(c.scope) == 0
-	if c.err == nil && !hasReadAllSeals {
+	// The first listing of a server, or one that hides nothing, reads many seals. That takes long, but says nothing about
+	// the cost of later ones.
+	hasReadManySeals := isFirst && (len(c.scope) == 0 || c.client.opts.OnDemand)
+	if c.err == nil && !hasReadManySeals {
 		c.next = c.next.Add(pauseFactor * time.Since(began))
 	}
 	return c.err
@@ -150,8 +157,7 @@ func (c *backend) read() error {
 	if err != nil {
 		return err
 	}
-	c.checked = s
-	return c.show()
+	return c.show(s)
 }
 
 // list lists the bucket, reads its new logs and seals, and compares them.
@@ -177,21 +183,30 @@ func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 //
 // A date also selects its neighbours: the recordings before and after it. A void recording, such as one that a user has
 // deleted, is no neighbour, but only its seals show that it is void. So whenever the seals reveal one, its directory is added
-// to void, and the selection is made again.
+// to void, and the selection is made again. A server passes over more recordings in the same way, to find the current ones.
 func (c *backend) compareInScope(l listing, previous *checkedListing, void map[string]bool) (*checkedListing, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
 	parts := c.partsIn(keys) // A part is one node's copy of one recording.
-	c.scope = c.scopeOf(parts, void)
+	onDemand := c.client.opts.OnDemand
+	hidden := partsByName{}
+	if onDemand {
+		c.scope = c.demand.scopeOf(l, parts, void)
+		hidden = c.scope.hiddenOf(parts)
+	} else {
+		c.scope = c.scopeOf(parts, void)
+	}
 	maps.DeleteFunc(parts, func(_ string, p *part) bool { return !c.scope.shows(p.ref) })
 	keys = slices.DeleteFunc(keys, func(key string) bool { return !c.scope.shows(segments[key].ref) })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
 	s := c.compare(l, parts, previous)
+	s.hidden = hidden
 	voidBefore := len(void)
 	for _, p := range s.parts {
-		if p.facts().Provenance.IsVoid() {
+		isPassedOver := onDemand && len(hidden) > 0 && !p.mayBeCurrent()
+		if p.facts().Provenance.IsVoid() || isPassedOver {
 			void[p.dir] = true
 		}
 	}

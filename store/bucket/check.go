@@ -32,6 +32,7 @@ type checkedListing struct {
 	gaps    []logGap           // in the audit logs of the nodes that are shown
 	shared  store.Shared       // the faults and notes that belong to no recording
 	pending map[store.Ref]bool // the sessions with segments that may still arrive, by channel and session (Take is 0)
+	hidden  partsByName        // the parts that are read only on demand
 
 	// A listing takes time, so it may show a later step of an upload or a prune without an
 	// earlier one. Then the bucket is listed again; see inventory.Input.
@@ -85,7 +86,7 @@ func (c *backend) partsIn(keys []string) map[string]*part {
 	for node, log := range c.logs.nodes {
 		for ref, recorded := range log.Refs {
 			if dir := partDir(node, ref); c.shows(node) {
-				parts[dir] = &part{node: node, dir: dir, ref: ref, times: recorded.Times}
+				parts[dir] = &part{node: node, dir: dir, ref: ref, times: recorded.Times, logged: len(recorded.Segments)}
 			}
 		}
 	}

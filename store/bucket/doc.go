@@ -17,4 +17,5 @@
 //     log of each node (auditlogs.go, nodelog.go). It checks the listing against these logs, one part at a time (check.go).
 //     Parts of different nodes are joined if their last common messages are equal (join.go). The holds are those in the audit
 //     logs and in their copies (holds.go). Damage that a verification finds is stored beside the segments (findings.go).
+//     A command reads only the seals of the sessions that it names (scope.go), and a server those that it needs (demand.go).
 package bucket

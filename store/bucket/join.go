@@ -43,9 +43,10 @@ type grouping struct {
 	differs     map[string][]string    // for each directory, those that are proved to be other takes
 }
 
-// show passes the joined recordings to the archive. An existing View only ever gains parts at its end. If its parts change in
-// any other way, it is replaced by a new View, so that a running reader never continues in another take.
-func (c *backend) show() error {
+// show passes the joined recordings of a listing to the archive. An existing View only ever gains parts at its end. If its parts
+// change in any other way, it is replaced by a new View, so that a running reader never continues in another take.
+func (c *backend) show(s *checkedListing) error {
+	c.checked = s
 	takes, err := c.takes()
 	if err != nil {
 		return err
@@ -70,6 +71,7 @@ func (c *backend) show() error {
 		}
 		c.shown[c.views.Show(ref, sealed)] = t
 	}
+	c.demand.hidden.Store(&s.hidden) // This comes last, because a server may choose a take as soon as its name is not hidden.
 	return nil
 }
 

@@ -35,6 +35,10 @@ type Options struct {
 	// may then hide the others, which saves one request for each of their segments.
 	Names []string
 
+	// OnDemand is for a server, in place of Names. Of a large bucket, only the newest sessions of each channel are read at once.
+	// The others are read when store.Resident or a query needs them.
+	OnDemand bool
+
 	// What is read from a bucket is kept in CacheDir, up to CacheSize bytes.
 	// Without them, only memory is used.
 	CacheDir  string

@@ -31,6 +31,7 @@ type part struct {
 	keys      []string           // of the segments that have any object, in order
 	recorded  inventory.Recorded // what the audit log of the node says about it
 	times     store.Times        // of its messages, according to that log
+	logged    int                // how many segments that log has
 
 	inventory.Comparison                 // of its objects with that log
 	segments             []listedSegment // for each of Comparison.Segments

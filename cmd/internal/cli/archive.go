@@ -53,13 +53,17 @@ func (e *env) readOptions(names []string) bucket.Options {
 // withNamed is withArchive for a command that needs only some recordings. A bucket then lists only those with these names,
 // and may hide the others.
 func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
-	o := e.readOptions(names)
+	return e.withOptions(e.readOptions(names), use)
+}
+
+// withOptions is withArchive for a command that has changed its readOptions.
+func (e *env) withOptions(o bucket.Options, use func(*store.Archive) error) error {
 	o.URL = e.cfg.URL
 	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
-		return suggestImport(err, names)
+		return suggestImport(err, o.Names)
 	}
-	useErr := suggestImport(use(a), names)
+	useErr := suggestImport(use(a), o.Names)
 	closeErr := a.Close()
 	return cmp.Or(useErr, closeErr)
 }

@@ -59,7 +59,9 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	case c.cfg.Relay != "":
 		return runServer(ctx, c.env, nil, selection)
 	}
-	return c.withArchive(func(a *store.Archive) error { return runServer(ctx, c.env, a, selection) })
+	o := c.readOptions(nil)
+	o.OnDemand = true
+	return c.withOptions(o, func(a *store.Archive) error { return runServer(ctx, c.env, a, selection) })
 }
 
 // runServer runs the servers until ctx is done, and prints their totals at the end. The archive is nil for a relay.
