@@ -65,11 +65,8 @@ type Stream struct {
 
 // StreamOf returns the stream that plays the selected part of a recording under its recorded session name.
 func StreamOf(part span.Span) Stream {
-	s := Stream{Session: part.View.Ref().Session, View: part.View, Range: part.Held()}
+	s := Stream{Session: part.View.Ref().Session, View: part.View, Range: part.Held(), Begins: part.Begins}
 	s.Since, s.Until = part.Bounds()
-	if part.HasDay() {
-		s.Begins = moldcast.StampOf(part.Frame().First)
-	}
 	return s
 }
 

@@ -1,7 +1,9 @@
 package replay
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -85,15 +87,38 @@ func (s Status) Line(end time.Time) string {
 // timesOf returns the recorded times of the first and the last message of all streams.
 func timesOf(streams []Stream) (first, last time.Time) {
 	var all store.Times
+	var dated []Stream
 	for _, s := range streams {
 		if s.View != nil && s.View.Info().Messages == 0 {
 			all.Add(packetSpan(s.View)) // It has only packets without messages, such as heartbeats.
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
-			first, last := span.TimeSpan(s.View, s.Range)
-			all.Add(moldcast.StampOf(first), moldcast.StampOf(last))
+			dated = append(dated, s)
 		}
 	}
+	// This also fetches the first blocks from a bucket, for which the replay would otherwise wait one by one.
+	all.Add(readTimes(dated, span.FirstTime)...)
+
+	// The last blocks are not needed for a long time. The stream that ends last usually encloses the others, which saves theirs.
+	slices.SortFunc(dated, func(a, b Stream) int { return cmp.Compare(b.View.Activity().LastTime, a.View.Activity().LastTime) })
+	endsLast := dated[:min(1, len(dated))]
+	all.Add(readTimes(endsLast, span.LastTime)...)
+	isEnclosed := func(s Stream) bool {
+		stored := s.View.Activity()
+		return all.From <= stored.FirstTime && stored.LastTime <= all.To
+	}
+	others := slices.DeleteFunc(dated[len(endsLast):], isEnclosed)
+	all.Add(readTimes(others, span.LastTime)...)
 	return all.From.TimeOrZero(), all.To.TimeOrZero()
+}
+
+// readTimes returns one time of each stream.
+func readTimes(streams []Stream, timeOf func(*store.View, moldcast.Range) time.Time) []moldcast.Stamp {
+	times := make([]moldcast.Stamp, len(streams))
+	_ = store.InParallel(len(streams), func(i int) error {
+		times[i] = moldcast.StampOf(timeOf(streams[i].View, streams[i].Range))
+		return nil // The replay reports an error when it reads these messages.
+	})
+	return times
 }
 
 // leadOf returns how long before the first message the streams send their first packet. Only a native stream, which is sent

@@ -118,7 +118,7 @@ func (c *backend) readNodeLogs(l listing, pieces map[string][]logObject, logs ma
 // content.
 func (c *backend) readLogObjects(objects []logObject, bundled map[string][]byte) ([][]byte, error) {
 	contents := make([][]byte, len(objects))
-	return contents, inParallel(len(objects), func(i int) (err error) {
+	return contents, store.InParallel(len(objects), func(i int) (err error) {
 		contents[i] = objects[i].within(bundled[objects[i].node])
 		if contents[i] == nil {
 			contents[i], err = readLines(c.client.ctx, c.bucket, c.uncachedForCheck(objects[i].object))

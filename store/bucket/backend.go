@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -27,8 +26,6 @@ const (
 	// The pause between two listings is listEvery, plus pauseFactor times the duration of the last one.
 	listEvery   = 2 * time.Second
 	pauseFactor = 10
-
-	parallelReads = 32
 )
 
 // A backend lets a store.Archive read a bucket as if it were a directory. It implements store.Distant.
@@ -219,7 +216,7 @@ func (c *backend) compareInScope(l listing, previous *checkedListing, void map[s
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds
 // and doubts of that node concern the others too.
 func (c *backend) checkFormats(l listing, nodes []string) error {
-	return inParallel(len(nodes), func(i int) error {
+	return store.InParallel(len(nodes), func(i int) error {
 		versions := l[nodes[i]+"/"+disk.IdentityFile]
 		if versions == nil {
 			return nil
@@ -262,16 +259,6 @@ func (c *backend) segmentsIn(l listing) map[string]parsedKey {
 
 func (c *backend) shows(node string) bool { return c.onlyNode == "" || node == c.onlyNode }
 
-// inParallel calls do for 0..n-1, several at a time, which hides the latency of requests. It returns the first error.
-func inParallel(n int, do func(i int) error) error {
-	var g errgroup.Group
-	g.SetLimit(parallelReads)
-	for i := range n {
-		g.Go(func() error { return do(i) })
-	}
-	return g.Wait()
-}
-
 // readSeals replaces c.seals by the seals of the segments with these keys, and requests only those that are new. It reads the
 // oldest version of each, which object lock protects.
 func (c *backend) readSeals(keys []string, l listing) error {
@@ -282,7 +269,7 @@ func (c *backend) readSeals(keys []string, l listing) error {
 		}
 	}
 	seals := make([]*sealObject, len(objects))
-	err := inParallel(len(objects), func(i int) (err error) {
+	err := store.InParallel(len(objects), func(i int) (err error) {
 		seal, known := c.seals[objects[i]]
 		if !known {
 			seal, err = c.client.sealOf(c.bucket, l, objects[i].Key, c.readLine)

@@ -80,7 +80,7 @@ func (c *backend) takes() (map[store.Ref]take, error) {
 	sessions := c.checked.sessions()
 	names := slices.Collect(maps.Keys(sessions))
 	groupings := make([]grouping, len(names))
-	err := inParallel(len(names), func(i int) (err error) {
+	err := store.InParallel(len(names), func(i int) (err error) {
 		groupings[i], err = c.join(sessions[names[i]], c.groupings[names[i]])
 		return err
 	})

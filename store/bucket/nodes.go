@@ -117,7 +117,7 @@ func (n Node) Segments() ([]Segment, error) {
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
 	segments := make([]Segment, len(keys))
-	err := inParallel(len(keys), func(i int) (err error) {
+	err := store.InParallel(len(keys), func(i int) (err error) {
 		segments[i], err = n.segment(keys[i])
 		return err
 	})

@@ -21,6 +21,9 @@ import (
 // packetAt returns the first stored packet at or after seq, or io.EOF. The packet is never nil.
 // If its time is an outlier, it gets the time of a neighbour. Earlier steps of the clock are not corrected.
 func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
+	if _, head := v.Bounds(); seq >= head {
+		return new(moldcast.Piece), io.EOF // The reader would first fetch the last block, to compare times with it.
+	}
 	open := func(from moldcast.Seq) (steady.Cursor, error) { return v.Cursor(from), nil }
 	r, _ := new(steady.Clock).NewReader(open, seq) // Only open could fail.
 	for {
@@ -254,21 +257,29 @@ func SeqsOf(v *store.View, from, to moldcast.Stamp) (seqs moldcast.Range, err er
 // see TimeOf. Unlike the bounds in Info, they are not widened by an outlier.
 // It returns those bounds if the messages cannot be read. They are zero if v has no packet.
 func TimeSpan(v *store.View, r moldcast.Range) (first, last time.Time) {
-	info := v.Info()
-	first, last = moldcast.TimeOrZero(info.FirstTime), moldcast.TimeOrZero(info.LastTime)
+	return FirstTime(v, r), LastTime(v, r)
+}
+
+// FirstTime is the first result of TimeSpan.
+func FirstTime(v *store.View, r moldcast.Range) time.Time {
+	if t, err := TimeOf(v, r.First); err == nil {
+		return t.Time()
+	}
+	return moldcast.TimeOrZero(v.Info().FirstTime)
+}
+
+// LastTime is the second result of TimeSpan. It is never after Info.LastTime.
+func LastTime(v *store.View, r moldcast.Range) time.Time {
 	lastSeq := r.First
 	for _, held := range v.Coverage() {
 		if part := held.Intersect(r); !part.Empty() {
 			lastSeq = part.Next - 1
 		}
 	}
-	if t, err := TimeOf(v, r.First); err == nil {
-		first = t.Time()
-	}
 	if t, err := TimeOf(v, lastSeq); err == nil {
-		last = t.Time()
+		return t.Time()
 	}
-	return first, last
+	return moldcast.TimeOrZero(v.Info().LastTime)
 }
 
 // RecordedSeqAt returns the lowest stored message at or after from whose recorded time is at or after t. If t is

@@ -70,6 +70,7 @@ type Span struct {
 	Numbers moldcast.Range // those within FromSeq and ToSeq; without a day, these may exceed Whole
 	Seqs    moldcast.Range // those whose arrival is also within FromTime and ToTime
 
+	Begins   moldcast.Stamp // the time of the first message of the day, as in Frame; 0 without a day
 	From, To moldcast.Stamp // the limits of time; 0 if they are not set, or do not narrow the day
 
 	now time.Time // gives a typed time its zone, and "today" its date
@@ -94,11 +95,12 @@ func Of(selection Selection, limits Limits, sharing Sharing) (spans []Span, err 
 		info := v.Info()
 		s := Span{View: v, History: selection.Calendars.Of(info.BaseChannel()), Limits: limits, now: selection.Calendars.Now}
 		for _, day := range selection.DaysOf(info) {
-			if err := s.cut(day); err != nil {
-				return nil, err
-			}
+			s.Day = day
 			spans = append(spans, s)
 		}
+	}
+	if err := store.InParallel(len(spans), func(i int) error { return spans[i].cut() }); err != nil {
+		return nil, err
 	}
 	if limits.HasTimes() {
 		err = narrowByTimes(spans, sharing)
@@ -129,17 +131,17 @@ func (s Span) IsCut() bool { return s.Whole != s.Extent }
 // Held returns Seqs without the numbers that lie outside of the recording.
 func (s Span) Held() moldcast.Range { return s.Seqs.Intersect(s.Whole) }
 
-// cut sets the ranges of s by a day, which may be zero, and by FromSeq and ToSeq.
-func (s *Span) cut(day hours.Day) (err error) {
-	s.Day = day
+// cut sets the ranges of s by its day, which may be zero, and by FromSeq and ToSeq.
+func (s *Span) cut() (err error) {
 	s.Extent = s.View.Extent()
 	_, s.Head = s.View.Bounds()
 	s.Whole = s.Extent
 	// ToSeq is included, while the Next of a range is not.
 	s.Numbers = moldcast.Range{First: cmp.Or(s.Limits.FromSeq, s.Whole.First), Next: cmp.Or(s.Limits.ToSeq, s.Whole.Next-1) + 1}
 	if s.HasDay() {
-		s.Whole, err = SeqsOfDay(s.View, day)
+		s.Whole, err = SeqsOfDay(s.View, s.Day)
 		s.Numbers = s.Numbers.Intersect(s.Whole)
+		s.Begins = moldcast.StampOf(FirstTime(s.View, s.Whole)) // That block has just been read, so it is still in the cache.
 	}
 	s.Seqs = s.Numbers
 	return err
@@ -167,7 +169,7 @@ type Frame struct {
 // Frame returns the frame by arrival times.
 func (s Span) Frame() (f Frame) {
 	f.First, f.Last = TimeSpan(s.View, s.Whole)
-	f.Begin, _ = TimeSpan(s.View, s.Numbers)
+	f.Begin = FirstTime(s.View, s.Numbers)
 	return f
 }
 
@@ -237,8 +239,11 @@ func narrowByTimes(spans []Span, sharing Sharing) error {
 		return s.String()
 	}
 	own, shared := make([]Frame, len(spans)), map[string]Frame{}
+	_ = store.InParallel(len(spans), func(i int) error {
+		own[i] = spans[i].Frame()
+		return nil // A Frame has no error.
+	})
 	for i, s := range spans {
-		own[i] = s.Frame()
 		if !s.Whole.Empty() {
 			shared[groupOf(s)] = cmp.Or(shared[groupOf(s)], own[i]).union(own[i])
 		}
@@ -249,9 +254,9 @@ func narrowByTimes(spans []Span, sharing Sharing) error {
 		f := cmp.Or(shared[groupOf(*s)], own[i])
 		s.From, s.To, errs[i] = s.Times(f)
 		s.lag = own[i].Begin.Sub(f.Begin)
-		if err := s.findSeqs(); err != nil {
-			return err
-		}
+	}
+	if err := store.InParallel(len(spans), func(i int) error { return spans[i].findSeqs() }); err != nil {
+		return err
 	}
 	if slices.Contains(errs, nil) {
 		return nil
@@ -278,8 +283,8 @@ var ErrRepeats = errors.New("occurs on several days")
 // is the zero time. Unlike a Span, the period is never shortened, so it may reach into the next day. Errors wrap ErrRepeats
 // or ErrReversed.
 func (l Limits) Period(v *store.View, day hours.Day, now time.Time) (from, to time.Time, err error) {
-	s := Span{View: v, Limits: l, now: now}
-	if err := s.cut(day); err != nil {
+	s := Span{View: v, Day: day, Limits: l, now: now}
+	if err := s.cut(); err != nil {
 		return from, to, err
 	}
 	f := cmp.Or(s.Frame(), Frame{now, now, now}) // A recording without packets has no frame.

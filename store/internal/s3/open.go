@@ -137,7 +137,7 @@ func newClient(dial Dial) (*minio.Client, error) {
 	transport.DialContext = dial.watched          // These connections fail if no byte moves for stallTimeout.
 	transport.ResponseHeaderTimeout = 0           // Such a timeout would run while the kernel still sends an upload.
 	transport.IdleConnTimeout = stallTimeout / 2  // An idle connection is closed before it counts as stalled.
-	transport.MaxIdleConnsPerHost = 64
+	transport.MaxIdleConnsPerHost = 128
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
 		providers = append(providers, &credentials.IAM{Client: &http.Client{Timeout: 3 * time.Second}})
