@@ -125,8 +125,12 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 		return nil, false
 	}
 	defer f.Close()
-	// tailSize is the size of the largest chunk. A read error makes the checksum fail.
-	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size))
+	info, err := f.Stat()
+	if err != nil {
+		return nil, false
+	}
+	data = make([]byte, min(info.Size(), tailSize+crc32.Size)) // tailSize is the size of the largest chunk.
+	_, _ = io.ReadFull(f, data)                                // An error makes the checksum fail.
 	n := len(data) - crc32.Size
 	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {
 		return nil, false
