@@ -24,6 +24,8 @@
 //  12. A message reaches the OnMessage of package listener in at most twice the time that a plain Go socket needs.
 //  13. On two cores, a .pcap.zst is imported in half the time of version 1.2. verify reads it in 5 times the time of zstd -d,
 //     and cat prints its first line in twice that time. With sealing, a capture needs less CPU time than dumpcap and zstd.
+//  14. A replay of 200 channels starts from a bucket in at most twice the time that it needs from disk. A server of
+//     60 days starts with a tenth of the requests of version 1.2.
 package main
 
 import (
@@ -99,11 +101,11 @@ func main() {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
 	// These parts run by default, in this order. Endurance, service and large need --only.
-	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant"}
+	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant", "bucket"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
 		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
-		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large,
+		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large, "bucket": s.bucket,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}
