@@ -145,3 +145,12 @@ func TestAServerReadsOlderSessionsOnDemand(t *testing.T) {
 		Equal(t, "recordings", len(a.Resident().Named(next.Session)), 1)
 	})
 }
+
+// There are more seals than the cache holds in memory, and they are read in parallel.
+func TestEachSealIsRequestedOnce(t *testing.T) {
+	s := startBucket(t)
+	uploadTwoSites(t)
+	s.Requests()
+	openURL(t, plainURL, Options{})
+	Equal(t, "requests", len(sealsRead(s)), len(s.Objects(s3test.Plain, sealSuffix)))
+}

@@ -69,7 +69,13 @@ func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) 
 // ReadAll returns the content of a small object. A caller that finds it damaged calls Forget,
 // because the object may be restored. Errors are those of Open.
 func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
-	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, min(o.Size, MaxSmall)))
+	// One read takes all, because many parallel ones may push the chunk out of the cache before a second read.
+	content := make([]byte, min(o.Size, MaxSmall))
+	n, err := b.reader(ctx, o).ReadAt(content, 0)
+	if err == io.EOF { // The object was truncated, which the checksums of its lines show.
+		err = nil
+	}
+	return content[:n], err
 }
 
 // ReadNow is ReadAll without the cache. Its failure does not make other reads pause.
