@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/dissect"
 )
@@ -99,57 +97,12 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*dissect
 	}
 }
 
-// importCaptures is the second pass for one batch of capture files. It merges them by time. A file itself is only roughly
-// in order, so each datagram then passes through im.sorter, which holds back the latest sortWindow of them.
-// The batchReader c takes them from there, parses them, and passes them to their channels.
-func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
-	c := batchReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
-	var queue []*fileReader
-	for _, f := range files {
-		s := &fileReader{im: im, file: f, due: f.period.from}
-		defer s.close()
-		queue = append(queue, s)
-	}
-	slices.SortStableFunc(queue, (*fileReader).compare)
-	for count := 0; len(queue) > 0; count++ {
-		if im.isPreviewDue(count) {
-			im.previewCaptures(queue)
-		}
-		s := queue[0]
-		if s.flow != nil {
-			im.sorter.push(&s.packet, s.flow)
-			if err := c.release(sortWindow - 1); err != nil { // That leaves room for the next one.
-				return err
-			}
-		}
-		if err := s.read(ctx); err != nil {
-			c.reportEnd(ctx, s.file, err)
-			s.close()
-			queue = queue[1:]
-			continue
-		}
-		s.flow = c.streamOf(&s.packet)
-		// A time after the end of the file is wrong, and must not hold back what follows.
-		if s.flow != nil && s.packet.Stamp <= s.file.period.to {
-			s.due = s.packet.Stamp
-		}
-		// Move s back to its new place in the queue.
-		for i := 1; i < len(queue) && queue[i].compare(s) < 0; i++ {
-			queue[i-1], queue[i] = queue[i], s
-		}
-	}
-	if err := c.release(0); err != nil { // That empties the sorter.
-		return err
-	}
-	return ctx.Err()
-}
-
 // reportEnd reports why a file could not be read to its end in either pass.
-func (c *batchReader) reportEnd(ctx context.Context, f *file, err error) {
+func (im *importer) reportEnd(ctx context.Context, f *file, err error) {
 	if err == io.EOF {
 		err = f.damage // the error of the first pass, or nil
 	}
-	report := &c.im.report
+	report := &im.report
 	bad, isBad := errors.AsType[*capfile.FormatError](err)
 	switch {
 	case err == nil, ctx.Err() != nil: // The file is complete, or the import was cancelled.

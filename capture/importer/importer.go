@@ -7,7 +7,7 @@
 //
 //	find the files     inputs.go
 //	first pass         Which flows are feeds, and which are lines of one channel?   streams.go, names.go
-//	second pass        files ─► merged by time ─► channel ─► arbiter ─► take        batches.go, filereader.go, take.go
+//	second pass        files ─► merged by time ─► channel ─► arbiter ─► take        batches.go, merge.go, take.go
 //	finish             makes the recordings durable, and reports                    result.go, report.go
 //
 // Every message is stored, found to be stored already, or reported as a fault. Importing a file again adds nothing. A group of
@@ -94,7 +94,7 @@ type UsageError string
 
 func (e UsageError) Error() string { return string(e) }
 
-// An importer is the state of one import. One goroutine owns it.
+// An importer is the state of one import. One goroutine owns it, but another reads the capture files; see merge.go.
 //
 // Bad content must not keep the rest from being imported, so it becomes a fault in the report. A failure of the archive ends
 // the import. It often occurs in a call from the arbiter that cannot return an error, so fail keeps it in err, and the reading
@@ -117,8 +117,6 @@ type importer struct {
 	isReadLast  map[netip.AddrPort]bool                // those of the corrected lines that the second pass reads last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
-
-	previewAt int // the number of packets or messages after which the next preview is tried
 
 	// These continue from one message file to the next.
 	nextSeq  moldcast.Seq // for the next message without a number
@@ -178,7 +176,7 @@ func newImporter(cfg Config) *importer {
 		cfg.Now = time.Now
 	}
 	return &importer{
-		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1), previewAt: cfg.PreviewAfter,
+		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
 	}
 }

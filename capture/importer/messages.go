@@ -87,7 +87,7 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 		if im.messages%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if im.isPreviewDue(int(im.messages)) {
+		if im.messages == int64(im.PreviewAfter) {
 			im.previewMessages()
 		}
 		err := next(m)

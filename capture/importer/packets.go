@@ -22,33 +22,17 @@ type batchReader struct {
 	im      *importer
 	streams *streams
 
+	next    uint             // the position of the current datagram in the sorter
 	flow    *capfile.Flow    // of the current packet
 	target  target           // the channel and the line of flow
 	out     merge.Packet     // is reused for each packet
 	session moldcast.Session // of the last accepted packet
 }
 
-// streamOf returns the stream of p, or nil if p is not to be imported. It reports a damaged datagram.
-func (c *batchReader) streamOf(p *dissect.Packet) *capfile.Flow {
-	flow, fault := c.streams.Judge(p)
-	switch {
-	case flow == nil:
-		return nil
-	case c.im.isReadLast[p.Dst] != c.streams.readsLastLines:
-		// Some lines with a wrong clock (isReadLast) are read after all others, in a further round (readsLastLines). Each round
-		// skips the lines of the other.
-		return nil
-	case fault != dissect.Whole:
-		_ = c.reject(p, fault.String())
-		return nil
-	}
-	return flow
-}
-
-// release imports the earliest datagrams of the sorter, until at most left of them remain there.
-func (c *batchReader) release(left int) error {
-	for c.im.sorter.len() > left {
-		d := c.im.sorter.pop()
+// addUpTo imports the datagrams of the sorter before the position end.
+func (c *batchReader) addUpTo(end uint) error {
+	for ; c.next < end; c.next++ {
+		d := c.im.sorter.at(c.next)
 		if d.flow != c.flow {
 			c.flow, c.target = d.flow, c.streams.targets[d.flow]
 		}
@@ -60,8 +44,8 @@ func (c *batchReader) release(left int) error {
 }
 
 // reject reports a fault of p. It returns nil, because the import continues.
-func (c *batchReader) reject(p *dissect.Packet, reason string) error {
-	c.im.report.faultAt(c.im.files[p.File], Fault{Position: p.Pos, Frame: p.Frame}, reason)
+func (im *importer) reject(p *dissect.Packet, reason string) error {
+	im.report.faultAt(im.files[p.File], Fault{Position: p.Pos, Frame: p.Frame}, reason)
 	return nil
 }
 
@@ -70,7 +54,7 @@ func (c *batchReader) reject(p *dissect.Packet, reason string) error {
 func (c *batchReader) addMerged(p *dissect.Packet, cause error) error {
 	parts := capfile.Split(c.flow.Feed, p.Payload, &c.out.Packet)
 	if parts == nil {
-		return c.reject(p, "malformed: "+cause.Error())
+		return c.im.reject(p, "malformed: "+cause.Error())
 	}
 	for _, part := range parts {
 		if err := c.addPayload(p, part); err != nil {
@@ -103,12 +87,12 @@ func (c *batchReader) addPayload(p *dissect.Packet, payload []byte) error {
 		return nil
 	case out.Session != c.session && len(c.im.Filter) == 0 && !capfile.Plausible(c.flow.Feed, out.Session):
 		// Each new session name is checked, so that garbage begins no recording. --filter allows any name.
-		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(out.Session)))
+		return c.im.reject(p, fmt.Sprintf("implausible session %x", [10]byte(out.Session)))
 	}
 	// Only an IPv6 datagram is long enough to need this check.
 	for m := out.Msgs; len(m.Framed()) > moldcast.MaxMessage+moldcast.LengthSize; {
 		if data := m.Next(); len(data) > moldcast.MaxMessage {
-			return c.reject(p, errTooLong(data).Error())
+			return c.im.reject(p, errTooLong(data).Error())
 		}
 	}
 	file.Packets++

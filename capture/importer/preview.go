@@ -21,31 +21,32 @@ type Beginning struct {
 	UpTo    moldcast.Stamp // All messages up to this time are stored. It may be store.Forever.
 }
 
-// isPreviewDue reports whether a preview is to be tried after so many packets or messages. A pipe gets none, because its import
-// cannot be cancelled.
-func (im *importer) isPreviewDue(count int) bool {
-	return count == im.previewAt && im.Preview != nil && im.report.CanRepeat
-}
+// wantsPreview reports whether a preview is still to come. A pipe gets none, because its import cannot be cancelled.
+func (im *importer) wantsPreview() bool { return im.Preview != nil && im.report.CanRepeat }
 
 // previewMessages offers a preview of a single BinaryFILE, whose messages are always in order.
 func (im *importer) previewMessages() {
-	if len(im.files) == 1 && im.files[0].Format == capfile.BinaryFile {
+	if im.wantsPreview() && len(im.files) == 1 && im.files[0].Format == capfile.BinaryFile {
 		im.preview(store.Forever)
 	}
 }
 
-// previewCaptures offers a preview of capture files. queue has the readers of those that have not ended.
-func (im *importer) previewCaptures(queue []*fileReader) {
-	im.previewAt *= 2
-	areMergedByTime := im.batch.showsLines && len(im.batch.files) == len(im.files) && len(im.wrongClocks) == 0
-	if !areMergedByTime || !im.hasBegunAll() {
-		return
-	}
-	earliest := im.sorter.earliest() // of the packets that are not imported yet
+// earliestUnread returns the lowest time that a datagram may have which the sorter has not released. queue has the readers of
+// the files that have not ended.
+func (im *importer) earliestUnread(queue []*fileReader) moldcast.Stamp {
+	earliest := im.sorter.earliest()
 	for _, s := range queue {
 		earliest = min(earliest, s.due-s.file.disorder)
 	}
-	im.preview(earliest - 1)
+	return earliest
+}
+
+// previewCaptures offers a preview of capture files, which have no further datagram before the time earliest.
+func (im *importer) previewCaptures(earliest moldcast.Stamp) {
+	areMergedByTime := im.batch.showsLines && len(im.batch.files) == len(im.files) && len(im.wrongClocks) == 0
+	if im.wantsPreview() && areMergedByTime && im.hasBegunAll() {
+		im.preview(earliest - 1)
+	}
 }
 
 // hasBegunAll reports whether each session and unit of each line has a recording, which holds its lowest message.
