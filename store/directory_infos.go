@@ -42,6 +42,9 @@ type CachedInfo struct {
 	IsPlain bool
 }
 
+// InBucket counts the segments that only the bucket has.
+func (x *CachedInfo) InBucket() int { return x.Segments - len(x.OnDisk.Numbers) }
+
 func (x *CachedInfo) isEnoughFor(needsView func(*CachedInfo) bool) bool {
 	return x.IsPlain && !needsView(x)
 }
@@ -54,7 +57,7 @@ type Seal struct {
 
 // LocalFiles describes the segments that lie in the directory.
 type LocalFiles struct {
-	Count   int
+	Numbers []uint64 // in order
 	Bytes   uint64
 	First   uint64         // the lowest number, or math.MaxUint64
 	Oldest  moldcast.Stamp // the earliest seal, or Forever
@@ -62,7 +65,7 @@ type LocalFiles struct {
 }
 
 func (l *LocalFiles) add(f File) {
-	l.Count++
+	l.Numbers = append(l.Numbers, f.Number)
 	l.Bytes += f.Occupied()
 	l.First = min(l.First, f.Number)
 	l.Oldest = min(l.Oldest, moldcast.StampOf(f.Sealed))
@@ -87,7 +90,7 @@ func cachedInfoOf(v *View, sources string) *CachedInfo {
 	names, _ := v.env.disk.List(v.ref.Dir()) // After an error, the count below differs, so the info is not plain.
 	isHeld := x.Hold != nil || slices.ContainsFunc(s.Files, func(f File) bool { return f.upload().Held })
 	mayHaveFault := x.Fault != "" || s.isUnsure
-	hasOnlySegmentsAndManifest := len(names) == x.OnDisk.Count+1
+	hasOnlySegmentsAndManifest := len(names) == len(x.OnDisk.Numbers)+1
 	x.IsPlain = !mayHaveFault && !isHeld && hasOnlySegmentsAndManifest
 	return x
 }

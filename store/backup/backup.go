@@ -1,7 +1,7 @@
 // Package backup keeps a copy of an archive in another directory. It has three rules:
 //
 //  1. The copy is the original at one moment, with its journals, as after kill -9 (moment.go).
-//     So a capture can continue it. The original is only read.
+//     So a capture can continue it. The original is only read, except for its index, which is a cache.
 //  2. New files are collected in a folder, and one rename adds them all (target.go).
 //  3. The original must continue the audit log and the journals of the copy. Any other file is
 //     copied only if it is intact (files.go).
@@ -82,7 +82,7 @@ type job struct {
 func (j *job) attempt(ctx context.Context) error {
 	m := &moment{}
 	defer m.close()
-	if err := m.read(j.archive, j.from); err != nil {
+	if err := m.read(j.archive, j.from, j.newSelector()); err != nil {
 		return err
 	}
 	if err := j.checkContinues(ctx, m); err != nil {
@@ -92,7 +92,10 @@ func (j *job) attempt(ctx context.Context) error {
 		return err
 	}
 	earlier := j.report.Faults // of the previous attempt
-	j.report = Report{Recordings: len(m.recordings)}
+	j.report = Report{Recordings: len(m.recordings) + len(m.all.Cached)}
+	for _, x := range m.all.Cached {
+		j.report.InBucket += x.InBucket()
+	}
 	for _, r := range m.recordings {
 		if err := j.copyRecording(ctx, r); err != nil {
 			return err

@@ -24,7 +24,7 @@ var errChanged = errors.New("the archive changes faster than it can be listed; r
 // the audit log. So if the log has the same length before and after the listing, the listing shows one state.
 type moment struct {
 	all        store.Recordings
-	recordings []recording
+	recordings []recording        // those of all.Views
 	statements []uint64           // the numbers of the signed statements
 	shared     map[string]content // the audit log, the identity and the journals, by name
 	journals   []io.Closer        // They stay open, because a seal may remove them.
@@ -36,16 +36,16 @@ type recording struct {
 	sealed *store.Sealed
 }
 
-// read takes no lock. It returns errChanged if the audit log has grown meanwhile.
+// read loads at least the recordings that needsView selects, and takes no lock. It returns errChanged if the audit log has grown meanwhile.
 // It fails if a shared file is damaged, because no copy is sound without that.
-func (m *moment) read(a *store.Archive, d disk.Dir) error {
+func (m *moment) read(a *store.Archive, d disk.Dir, needsView func(*store.CachedInfo) bool) error {
 	end, _ := history.End(d, disk.AuditFile) // Load reports the errors of these two files.
 	id, _ := d.ReadFile(disk.IdentityFile, identity.MaxSize)
 	m.shared = map[string]content{
 		disk.AuditFile:    linesOf(d, disk.AuditFile, end),
 		disk.IdentityFile: contentAt(bytes.NewReader(id)),
 	}
-	all, err := a.Load(store.Query{}) // all recordings
+	all, err := a.Load(store.Query{NeedsView: needsView})
 	if err != nil {
 		return err
 	}
