@@ -3,6 +3,7 @@ package evidence
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -46,23 +47,51 @@ func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
 }
 
+// dueDays has the days that must be judged: for the name of each one, the channels without their units.
+type dueDays map[string]map[string]bool
+
+const allChannels = ""
+
+func (due dueDays) add(channel string, names ...string) {
+	for _, name := range names {
+		if due[name] == nil {
+			due[name] = map[string]bool{}
+		}
+		due[name][channel] = true
+	}
+}
+
+// judgeDueDays judges all channels on the recent days. On an earlier date, it judges only those whose facts have changed, and those
+// that no statement has judged yet. Otherwise one session of a week would make it read that week of all channels each night.
+func (s *signer) judgeDueDays(ctx context.Context, calendars store.Calendars) (verify.Report, error) {
+	due := dueDays{}
+	due.add(allChannels, "yesterday", calendars.Today())
+	due.add(allChannels, s.addCorrections(calendars)...)
+	for _, account := range s.next.Accounts {
+		if v := s.recordings.View(account.Ref); v != nil { // A recording that has vanished gets an account too.
+			info := v.Info()
+			due.add(info.BaseChannel(), verify.TradingDays(calendars, info)...)
+		}
+	}
+	s.addWitnessedDates(due, calendars)
+	isWanted := func(name string, day *verify.Day) bool {
+		_, wasStated := s.chain.Hours[hoursKey(day.Date, day.Channel)]
+		lacksLine := day.From.Before(day.To) && !wasStated // A day without trading hours gets no line.
+		return due[name][allChannels] || due[name][day.Base] || lacksLine || s.next.BeginsChain()
+	}
+	names := slices.Sorted(maps.Keys(due))
+	return verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: calendars.Now, NeedsProof: true, OnlyHours: true, IsWanted: isWanted})
+}
+
 // addHours judges the recent trading days and those whose facts have changed. It adds each verdict that the chain does not have
 // yet to the next statement.
 func (s *signer) addHours(ctx context.Context) error {
-	var accounted []store.Info // the recordings that the next statement describes, because they have changed
-	for _, account := range s.next.Accounts {
-		if v := s.recordings.View(account.Ref); v != nil { // A recording that has vanished gets an account too.
-			accounted = append(accounted, v.Info())
-		}
-	}
 	now := s.archive.Now()
 	calendars, err := s.archive.Calendars(now, store.WholeLog)
 	if err != nil {
 		return err
 	}
-	dates := slices.Concat(verify.TradingDays(calendars, accounted), s.addCorrections(calendars), s.witnessedDates(calendars))
-	dates = slices.Compact(slices.Sorted(slices.Values(dates)))
-	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: dates, Now: now, NeedsProof: true, OnlyHours: true})
+	judged, err := s.judgeDueDays(ctx, calendars)
 	if err != nil {
 		return err
 	}
@@ -91,10 +120,10 @@ func (s *signer) addHours(ctx context.Context) error {
 	return nil
 }
 
-// witnessedDates returns the dates that must be judged again, because another site's observations have been added to their
+// addWitnessedDates adds the dates that must be judged again, because another site's observations have been added to their
 // recordings since the last statement. That site's heartbeats or clock can change a verdict without adding a message, so the
-// recording does not count as changed. Only dates that a statement has judged are returned.
-func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
+// recording does not count as changed. Only dates that a statement has judged are added.
+func (s *signer) addWitnessedDates(due dueDays, calendars store.Calendars) {
 	since := s.chain.Newest().Signed.Add(-time.Hour) // The signing may have taken that long.
 	hasNews := func(f store.File) bool {
 		hasOtherSite := len(f.Witnesses) > 0
@@ -105,14 +134,13 @@ func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
 		if !slices.ContainsFunc(slices.Collect(v.Files()), hasNews) {
 			continue
 		}
-		packets := v.PacketTimes()
-		for _, day := range calendars.Of(v.Info().BaseChannel()).Days(packets.From.Time(), packets.To.Time()) {
+		channel, packets := v.Info().BaseChannel(), v.PacketTimes()
+		for _, day := range calendars.Of(channel).Days(packets.From.Time(), packets.To.Time()) {
 			if _, wasStated := s.chain.Hours[hoursKey(day.Date, v.Ref().Channel)]; wasStated {
-				dates = append(dates, day.Date)
+				due.add(channel, day.Date)
 			}
 		}
 	}
-	return dates
 }
 
 // addCorrections adds the corrections of trading hours that a user has made, and that no statement has. It returns their dates,

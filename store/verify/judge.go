@@ -41,6 +41,10 @@ type Request struct {
 	// OnlyHours skips the names that select no trading hours.
 	OnlyHours bool
 
+	// IsWanted, unless it is nil, says whether a channel is judged on the date that a name means. The Day has only what the
+	// calendar says. The recordings of the other channels are not read.
+	IsWanted func(name string, day *Day) bool
+
 	// Period limits the verdict to a time of each recording, unless it is nil. It implies NeedsProof.
 	// Without it, a name that means a day is judged by the trading hours of each channel that has any.
 	Period PeriodFunc
@@ -141,6 +145,9 @@ func (p *plan) addName(name string) error {
 		day := s.Days[0]
 		day.HasRecordings = day.HasRecordings || p.OnlyHours // A signed statement must not miss a day before the first capture.
 		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs())
+	}
+	if p.IsWanted != nil {
+		subjects = slices.DeleteFunc(subjects, func(s *subject) bool { return !p.IsWanted(name, &s.day) })
 	}
 	if p.Period != nil { // addPeriods makes the subjects. Of the date's subjects, only those without a recording are needed.
 		mayBeRecorded := func(s *subject) bool { return !s.hasHours() || len(s.onDate) > 0 }

@@ -221,18 +221,15 @@ func timesOf(from, to time.Time) store.Times {
 	return store.Times{From: stampOf(from), To: stampOf(to)}
 }
 
-// TradingDays returns the names of the days that a signed statement about some recordings should judge.
-// Those are today, the last trading day, and the dates with hours in the last week of a recording.
-func TradingDays(cs store.Calendars, recordings []store.Info) []string {
-	names := []string{"yesterday", cs.Today()}
-	for _, info := range recordings {
-		h := cs.Of(info.BaseChannel())
-		for offset := -7; offset <= 1; offset++ { // The date of the venue may be one ahead of that of the time's zone.
-			day := h.Day(latest(info).AddDate(0, 0, offset).Format(time.DateOnly))
-			if h.On(day.Date).IsSet() && info.Overlaps(day.Begin, day.End) {
-				names = append(names, day.Date)
-			}
+// TradingDays returns the dates that a signed statement about a recording should judge. Those are the dates with hours in its
+// last week.
+func TradingDays(cs store.Calendars, info store.Info) (dates []string) {
+	h := cs.Of(info.BaseChannel())
+	for offset := -7; offset <= 1; offset++ { // The date of the venue may be one ahead of that of the time's zone.
+		day := h.Day(latest(info).AddDate(0, 0, offset).Format(time.DateOnly))
+		if h.On(day.Date).IsSet() && info.Overlaps(day.Begin, day.End) {
+			dates = append(dates, day.Date)
 		}
 	}
-	return names
+	return dates
 }
