@@ -120,7 +120,8 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	if err != nil {
 		return err
 	}
-	if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
+	hasMovedSegment := func(x *store.CachedInfo) bool { return x.InBucket() > 0 }
+	if _, err := a.Load(store.Query{NeedsView: hasMovedSegment, Check: store.FilesOnly}); err != nil {
 		return err
 	}
 	for f := range filesOf(a) {

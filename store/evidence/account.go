@@ -53,6 +53,7 @@ func (s *signer) addAccounts(ctx context.Context) error {
 		}
 	}
 	for _, x := range subjects {
+		accounts, problems := len(s.next.Accounts), len(s.result.Problems)
 		err := s.addAccount(ctx, x)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -60,11 +61,16 @@ func (s *signer) addAccounts(ctx context.Context) error {
 		if err != nil {
 			s.problemf("%v is left out of this statement: %v", x.ref, err)
 		}
+		isUnchanged := len(x.unlisted) == 0 && len(s.next.Accounts) == accounts && len(s.result.Problems) == problems
+		if !isUnchanged {
+			delete(s.sources, x.ref) // The next run must load it again.
+		}
 	}
 	return nil
 }
 
-// subjects returns the recordings of the earlier statements and of the archive, in order.
+// subjects returns the recordings of the earlier statements and of the archive, in order. It leaves out those that are
+// known to be unchanged.
 func (s *signer) subjects() []*subject {
 	all := map[store.Ref]*subject{}
 	for ref, stated := range s.chain.Recordings {
@@ -79,6 +85,7 @@ func (s *signer) subjects() []*subject {
 		x.unlisted = unlistedRanges(v, &x.stated.Listed)
 		all[x.ref] = x
 	}
+	maps.DeleteFunc(all, func(ref store.Ref, x *subject) bool { return x.view == nil && s.isSkipped[ref] })
 	return slices.SortedFunc(maps.Values(all), func(a, b *subject) int { return a.ref.Compare(b.ref) })
 }
 

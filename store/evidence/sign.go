@@ -97,6 +97,7 @@ func Sign(ctx context.Context, a *store.Archive, o SignOptions) (*Signed, error)
 	if err := s.commit(); err != nil {
 		return nil, err
 	}
+	s.rememberUnchanged()
 	s.stampAll(ctx)
 	return &s.result, ctx.Err()
 }
@@ -112,6 +113,10 @@ type signer struct {
 	chain  *statement.Chain    // the earlier statements; each is one of its Links
 	next   statement.Statement // the statement that is being written
 	result Signed
+
+	// These are set by loadChanged.
+	sources   map[store.Ref]string // of the recordings that need no account
+	isSkipped map[store.Ref]bool   // it is unchanged since the last run, so it need not be loaded
 }
 
 func (s *signer) problemf(format string, args ...any) {
@@ -139,8 +144,7 @@ func (s *signer) prepare(ctx context.Context) error {
 	s.next.ID = hex.EncodeToString(id.ID)
 	s.next.Node = s.archive.Options().Node
 	s.next.Key = s.result.Key
-	s.recordings, err = s.archive.Load(store.Query{})
-	if err != nil {
+	if err := s.loadChanged(); err != nil {
 		return err
 	}
 	if err := s.copyLog(log); err != nil {

@@ -15,6 +15,9 @@ const module = "github.com/moldtape/moldtape"
 // upgrade replaces the executable.
 var program = identifyProgram()
 
+// Program identifies this code for other caches, whose content another version may compute differently.
+func Program() string { return program }
+
 // identifyProgram returns the version of this module, such as "v1.3.0". So another Go program that imports
 // the same version shares the cache. A build from changed sources has no version, and its executable stands for it.
 func identifyProgram() string {
