@@ -101,11 +101,11 @@ func main() {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
 	// These parts run by default, in this order. Endurance, service and large need --only.
-	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant", "bucket"}
+	names := []string{"size", "capture", "store", "answer", "replay", "listen", "files", "day", "open", "books", "snapshot", "plant", "bucket", "nightly"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
 		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
-		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large, "bucket": s.bucket,
+		"service": s.service, "listen": s.listen, "open": s.open, "large": s.large, "bucket": s.bucket, "nightly": s.nightly,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}

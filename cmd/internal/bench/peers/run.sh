@@ -4,7 +4,7 @@
 #
 #   run.sh [--quick | --brief] [--only PART] [--duration DUR] [--messages N] [-v]
 #
-# The parts are size, capture, store, answer, replay, listen, files, day, open, books, snapshot, plant and bucket.
+# The parts are size, capture, store, answer, replay, listen, files, day, open, books, snapshot, plant, bucket and nightly.
 # --messages sets the length of the day of day, books and large. Each message needs 70 bytes in $TMPDIR.
 # The parts endurance, service and large run only if selected. --duration sets the length of the long
 # capture of plant (8m, and none with --quick), of endurance (20m) and of service (1m).
@@ -19,7 +19,7 @@
 # file or a bucket run it in turns with the new build, and add a row for each pair.
 set -eu
 case "$*" in
-*listen* | *books* | *plant* | *endurance* | *service* | *bucket*) peers= ;;
+*listen* | *books* | *plant* | *endurance* | *service* | *bucket* | *nightly*) peers= ;;
 *) peers="dumpcap tcpreplay zstd xz" ;;
 esac
 for tool in ip taskset unshare tcpdump $peers; do
