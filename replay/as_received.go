@@ -194,7 +194,7 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 	if s.Until != 0 && s.Until < p.to {
 		p.to, p.endsAtTo = s.Until, nil
 	} else if s.Until == 0 && r.Next < held.Next {
-		_, end := span.TimeSpan(s.View, r)
+		end := span.LastTime(s.View, r)
 		p.to, p.endsAtTo = moldcast.StampOf(end)+1, nil
 	}
 	if errors.Is(err, io.EOF) {

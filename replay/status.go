@@ -98,15 +98,12 @@ func timesOf(streams []Stream) (first, last time.Time) {
 	// This also fetches the first blocks from a bucket, for which the replay would otherwise wait one by one.
 	all.Add(readTimes(dated, span.FirstTime)...)
 
-	// The last blocks are not needed for a long time. The stream that ends last usually encloses the others, which saves theirs.
+	// Reading a last block costs a request. So only the stream that ends last is read, and then those that may end after it.
 	slices.SortFunc(dated, func(a, b Stream) int { return cmp.Compare(b.View.Activity().LastTime, a.View.Activity().LastTime) })
 	endsLast := dated[:min(1, len(dated))]
 	all.Add(readTimes(endsLast, span.LastTime)...)
-	isEnclosed := func(s Stream) bool {
-		stored := s.View.Activity()
-		return all.From <= stored.FirstTime && stored.LastTime <= all.To
-	}
-	others := slices.DeleteFunc(dated[len(endsLast):], isEnclosed)
+	endsEarlier := func(s Stream) bool { return s.View.Activity().LastTime <= all.To }
+	others := slices.DeleteFunc(dated[len(endsLast):], endsEarlier)
 	all.Add(readTimes(others, span.LastTime)...)
 	return all.From.TimeOrZero(), all.To.TimeOrZero()
 }

@@ -48,8 +48,8 @@ type Backend interface {
 	Remove(context.Context, File, AuditEntry, disk.Reason) error
 }
 
-// A Distant is a Backend that is no directory. Each recording costs it requests, so it may hide older sessions until they are
-// needed. List and Load show all that they select.
+// A Distant is a Backend in a bucket. Reading a recording costs requests, so it may hide older sessions until a caller needs
+// them. List and Load show all that they select.
 type Distant interface {
 	Backend
 

@@ -247,7 +247,7 @@ func (r runSeal) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 
 // compareTable reads a new segment and compares every packet with the journal.
 func (r runSeal) compareTable(ctx context.Context, name string, m record.Magic) error {
-	if r.dir.opts.Temporary { // Its journal is not the only copy, and each reader still checks the checksums.
+	if r.dir.opts.Temporary { // The capture file still has the messages, and each reader verifies the checksums.
 		return nil
 	}
 	open := r.dir.disk.Opener(name)

@@ -170,6 +170,7 @@ func (f *file) hasFormat() bool {
 // ArchiveSize estimates how many bytes the archive of some files needs. The estimate is generous for real feeds, whose archives
 // have at most the size of a compressed file, or a third of a plain one. It counts nothing for a pipe or an unreadable file.
 func ArchiveSize(names []string) (size uint64) {
+	const leastCompression = 3
 	for _, name := range names {
 		info, err := os.Stat(name)
 		switch {
@@ -177,7 +178,7 @@ func ArchiveSize(names []string) (size uint64) {
 		case isCompressed(name):
 			size += uint64(info.Size())
 		default:
-			size += uint64(info.Size()) / 3
+			size += uint64(info.Size()) / leastCompression
 		}
 	}
 	return size

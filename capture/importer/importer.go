@@ -67,8 +67,9 @@ type Config struct {
 
 	Now func() time.Time // the time of day; default time.Now
 
-	// Preview may be nil, and is only for an import into an empty archive. It is called at most once, early in a long import,
-	// which waits for it. That is first tried after PreviewAfter packets or messages, at least 1, and then after twice as many.
+	// Preview, unless it is nil, receives the beginning of an import into an empty archive, at most once. The import waits for
+	// it. A preview is first tried after PreviewAfter packets or messages, which must be at least 1. For capture files, it is
+	// tried again each time that count has doubled.
 	Preview      func(Beginning)
 	PreviewAfter int
 

@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -15,7 +14,8 @@ import (
 //	fileMerger     reads the files, merges them by time, and puts their datagrams into the sorter
 //	batchReader    takes the datagrams from there, parses them, and passes them to their channels
 //
-// Only the second stage changes the report, the channels and the archive. So the result does not depend on which is faster.
+// Only the second stage reports faults, and changes the channels and the archive. So the result does not depend on which stage is
+// faster. The first stage writes only the notes on each file, which nobody reads until both stages have ended.
 
 // A handover passes the next datagrams of the sorter to the second stage.
 type handover struct {
@@ -41,7 +41,10 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 			h.then()
 		}
 	}
-	return cmp.Or(err, ctx.Err())
+	if err != nil {
+		return err
+	}
+	return ctx.Err()
 }
 
 // A fileMerger is the first stage. A file itself is only roughly in order, so im.sorter holds back the latest sortWindow datagrams.

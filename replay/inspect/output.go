@@ -102,6 +102,9 @@ func (o *output) flush() error {
 // readerHasLeft reports whether w is a pipe whose reader has exited, as in `moldtape cat … | head`. A write would show that
 // too, but with a narrow filter the next write may never come.
 func readerHasLeft(w io.Writer) bool {
+	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
+		w = wrapper.Unwrap()
+	}
 	file, ok := w.(*os.File)
 	if !ok {
 		return false

@@ -94,14 +94,18 @@ func (c *backend) List(s disk.Selection) ([]store.Ref, error) {
 	return slices.DeleteFunc(store.RefsOf(c.views.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
 }
 
-// Load refreshes all recordings, whichever Views the caller names, because each listing is compared with the audit logs as a
-// whole. With the check store.WholeLog, it also returns the faults and notes that belong to no recording.
+// Load refreshes all recordings that are shown, whichever Views the caller names, because each listing is compared with the audit
+// logs as a whole. Without Views, or with the check store.WholeLog, it first shows the sessions that a demand hides. With
+// store.WholeLog, it also returns the faults and notes that belong to no recording.
 func (c *backend) Load(views []*store.View, check store.Check) (store.Shared, error) {
 	if needsOnlyShown := len(views) > 0 && check != store.WholeLog; needsOnlyShown {
 		return store.Shared{}, c.refresh()
 	}
-	if err := c.LoadWhere(func(store.Ref, store.Times) bool { return true }); err != nil || check != store.WholeLog {
+	if err := c.LoadWhere(func(store.Ref, store.Times) bool { return true }); err != nil {
 		return store.Shared{}, err
+	}
+	if check != store.WholeLog {
+		return store.Shared{}, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,22 +180,20 @@ func (c *backend) list(previous *checkedListing) (*checkedListing, error) {
 	return c.compareInScope(l, previous, map[string]bool{})
 }
 
-// compareInScope reads the seals of the sessions that Options.Names select, and checks their objects.
+// compareInScope reads the seals of the sessions that Options.Names or a demand select, and checks their objects.
 //
 // A date also selects its neighbours: the recordings before and after it. A void recording, such as one that a user has
 // deleted, is no neighbour, but only its seals show that it is void. So whenever the seals reveal one, its directory is added
-// to void, and the selection is made again. A server passes over more recordings in the same way, to find the current ones.
-func (c *backend) compareInScope(l listing, previous *checkedListing, void map[string]bool) (*checkedListing, error) {
+// to passedOver, and the selection is made again. In the same way, a server passes over recordings that cannot be current.
+func (c *backend) compareInScope(l listing, previous *checkedListing, passedOver map[string]bool) (*checkedListing, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
 	parts := c.partsIn(keys) // A part is one node's copy of one recording.
-	onDemand := c.client.opts.OnDemand
-	hidden := partsByName{}
-	if onDemand {
-		c.scope = c.demand.scopeOf(l, parts, void)
-		hidden = c.scope.hiddenOf(parts)
+	var hidden partsByName
+	if c.client.opts.OnDemand {
+		c.scope, hidden = c.demand.scopeOf(l, parts, passedOver)
 	} else {
-		c.scope = c.scopeOf(parts, void)
+		c.scope = c.scopeOf(parts, passedOver)
 	}
 	maps.DeleteFunc(parts, func(_ string, p *part) bool { return !c.scope.shows(p.ref) })
 	keys = slices.DeleteFunc(keys, func(key string) bool { return !c.scope.shows(segments[key].ref) })
@@ -200,15 +202,15 @@ func (c *backend) compareInScope(l listing, previous *checkedListing, void map[s
 	}
 	s := c.compare(l, parts, previous)
 	s.hidden = hidden
-	voidBefore := len(void)
+	before := len(passedOver)
 	for _, p := range s.parts {
-		isPassedOver := onDemand && len(hidden) > 0 && !p.mayBeCurrent()
-		if p.facts().Provenance.IsVoid() || isPassedOver {
-			void[p.dir] = true
+		mayHideCurrent := len(hidden) > 0 && !p.mayBeCurrent()
+		if p.facts().Provenance.IsVoid() || mayHideCurrent {
+			passedOver[p.dir] = true
 		}
 	}
-	if len(void) > voidBefore {
-		return c.compareInScope(l, previous, void)
+	if len(passedOver) > before {
+		return c.compareInScope(l, previous, passedOver)
 	}
 	return s, nil
 }

@@ -30,9 +30,9 @@ func newDemand() *demand {
 	return d
 }
 
-// scopeOf adds the newest sessions of a listing to those that are shown, and returns the others. passedOver has the
-// directories of the parts whose seals have shown that they cannot be the current recording of their channel.
-func (d *demand) scopeOf(l listing, parts map[string]*part, passedOver map[string]bool) scope {
+// scopeOf adds the newest sessions of a listing to those that are shown, and returns the others with their parts.
+// passedOver has the directories of the parts that cannot be the current recording of their channel, as their seals have shown.
+func (d *demand) scopeOf(l listing, parts map[string]*part, passedOver map[string]bool) (scope, partsByName) {
 	lastBeginning := map[string]moldcast.Stamp{} // by channel
 	for _, p := range parts {
 		hasFile := slices.ContainsFunc(p.keys, func(key string) bool { return l[key] != nil })
@@ -51,12 +51,14 @@ func (d *demand) scopeOf(l listing, parts map[string]*part, passedOver map[strin
 	}
 	d.addAliases(slices.Collect(maps.Values(parts)))
 	hidden := scope{}
+	hiddenParts := partsByName{}
 	for _, p := range parts {
 		if !d.shown[p.ref.Session] {
 			hidden[nameOf(p.ref)] = true
+			hiddenParts[p.ref.Session] = append(hiddenParts[p.ref.Session], p)
 		}
 	}
-	return hidden
+	return hidden, hiddenParts
 }
 
 // addAliases also shows the other names that nodes have given to a shown session, because their parts form one recording. Such

@@ -21,17 +21,6 @@ type scope map[store.Ref]bool
 
 func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
-// hiddenOf returns the parts that s leaves out.
-func (s scope) hiddenOf(parts map[string]*part) partsByName {
-	hidden := partsByName{}
-	for _, p := range parts {
-		if !s.shows(p.ref) {
-			hidden[p.ref.Session] = append(hidden[p.ref.Session], p)
-		}
-	}
-	return hidden
-}
-
 // scopeOf returns the sessions that none of Options.Names can mean. The backend, which presents the bucket as an archive, calls
 // it with the parts of a listing. A part is one node's copy of a recording, in the directory NODE/CHANNEL/SESSION@TAKE. The map
 // void has the directories of the parts that belong to no date, such as deleted ones.

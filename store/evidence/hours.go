@@ -47,7 +47,7 @@ func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
 }
 
-// dueDays has the days that must be judged: for the name of each one, the channels without their units.
+// dueDays maps a date, or "yesterday", to the channels that must be judged on it. A channel stands for all its units.
 type dueDays map[string]map[string]bool
 
 const allChannels = ""

@@ -260,7 +260,7 @@ func TimeSpan(v *store.View, r moldcast.Range) (first, last time.Time) {
 	return FirstTime(v, r), LastTime(v, r)
 }
 
-// FirstTime is the first result of TimeSpan.
+// FirstTime returns the time of the first stored message in r, or Info.FirstTime if that message cannot be read.
 func FirstTime(v *store.View, r moldcast.Range) time.Time {
 	if t, err := TimeOf(v, r.First); err == nil {
 		return t.Time()
@@ -268,7 +268,8 @@ func FirstTime(v *store.View, r moldcast.Range) time.Time {
 	return moldcast.TimeOrZero(v.Info().FirstTime)
 }
 
-// LastTime is the second result of TimeSpan. It is never after Info.LastTime.
+// LastTime returns the time of the last stored message in r, or Info.LastTime if that message cannot be read. The result is
+// never after Info.LastTime.
 func LastTime(v *store.View, r moldcast.Range) time.Time {
 	lastSeq := r.First
 	for _, held := range v.Coverage() {

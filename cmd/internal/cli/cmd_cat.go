@@ -34,8 +34,8 @@ type catCommand struct {
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
 
-	to            io.Writer      // gets the lines
-	upTo          moldcast.Stamp // ends a preview; else store.Forever
+	to            io.Writer      // stdout, or the buffer of a preview
+	upTo          moldcast.Stamp // the time of the last packet to print; store.Forever except in a preview
 	output        *inspect.Cat
 	namesChannels bool               // each line begins with its channel
 	firstChannel  string             // the channel of the first span; lines of any other channel always name theirs

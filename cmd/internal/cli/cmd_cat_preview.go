@@ -99,6 +99,9 @@ func (p *preview) Write(b []byte) (int, error) {
 	return repeated + n, err
 }
 
+// Unwrap lets inspect.Cat notice a closed pipe even while it has nothing to print.
+func (p *preview) Unwrap() io.Writer { return p.to }
+
 // finish returns the result of a command that has ended with err.
 func (p *preview) finish(err error) error {
 	if writeErr := p.writing.Wait(); writeErr != nil { // It has cancelled the import.

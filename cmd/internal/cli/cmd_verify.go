@@ -94,7 +94,8 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		request.Period = c.periodOf
 	}
 	c.checksLogs = true // A bucket must read its audit logs anew, because its cache would hide their damage.
-	return c.withSource(ctx, sourceNames{names: names, needed: names}, func(a *store.Archive, names []string) error {
+	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: c.json}}
+	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		request.Names = names
 		// If the names are capture files, withSource has imported them, and c.files has their names and what was unreadable.
 		for _, f := range c.files.faults {

@@ -61,7 +61,7 @@ func (n *node) webParts(c *config.Config, w site) []part {
 
 // ServeEarly opens the HTTP port of a node that cannot be opened yet, enters it in ready, and serves h there with the usual
 // protection. handOver ends that, and returns the socket for Options.HTTPSocket. The socket stays open in between, so a
-// browser is never refused. The caller must call handOver and close the socket, and may do both again.
+// browser is never refused. The caller must call handOver and close its result. Further calls return the same socket.
 func ServeEarly(o Options, h http.Handler, ready *Ready) (handOver func() net.Listener, err error) {
 	port, err := newServices(o.Config, o.Log).ListenHTTP(ready)
 	if err != nil {

@@ -3,7 +3,7 @@ package disk
 import "github.com/cockroachdb/pebble/v2/vfs"
 
 // WithoutSyncs returns a file system whose syncs do nothing. It is for files that nobody reads after a power failure.
-// The kernel often deletes them before it has written them.
+// Such files are often deleted before the kernel has written them.
 func WithoutSyncs(fs vfs.FS) vfs.FS { return unsyncedFS{fs} }
 
 type unsyncedFS struct{ vfs.FS }

@@ -81,9 +81,12 @@ func compressedBytes(input []byte, compressor, level string) float64 {
 
 // diskBytes returns the size of a file, or of all files below a directory.
 func diskBytes(path string) (total float64) {
-	check(filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
+	check(filepath.Walk(path, func(name string, info fs.FileInfo, err error) error {
 		if err == nil && !info.IsDir() {
 			total += float64(info.Size())
+		}
+		if os.IsNotExist(err) && name != path { // A running program has deleted it.
+			return nil
 		}
 		return err
 	}))

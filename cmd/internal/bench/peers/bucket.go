@@ -143,20 +143,13 @@ func (s *benchmark) bucket() {
 		figure: fmt.Sprintf("requests to a bucket for a cold start of `retransmit`, after %d days of %d channels", served.days, served.channels),
 		own:    m[0][requests], lowerIsBetter: true,
 	}
-	s.add(replay.beside("from disk", m[0][fromDisk]).withBucketGoal(2))
-	s.add(server.withBucketGoal(335))
+	s.add(replay.beside("from disk", m[0][fromDisk]).withGoal(14, 2))
+	s.add(server.withGoal(14, 335))
 	for _, earlier := range m[1:] {
 		s.add(replay.beside("the baseline", earlier[fromBucket]))
 		s.add(row{figure: "the same from disk", unit: " s", own: m[0][fromDisk], lowerIsBetter: true}.beside("the baseline", earlier[fromDisk]))
-		s.add(server.beside("the baseline", earlier[requests]).withBucketGoal(0.1))
+		s.add(server.beside("the baseline", earlier[requests]).withGoal(14, 0.1))
 	}
-}
-
-// withBucketGoal makes a row count towards goal 14, with a limit.
-func (r row) withBucketGoal(limit float64) row {
-	r.goal = 14
-	r.limit = limit
-	return r
 }
 
 // startCold starts a command with an empty cache.

@@ -132,8 +132,8 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`dumpcap`", other: dumpcapCPU, lowerIsBetter: true, goal: 2, limit: limit})
 	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`tcpdump`", other: tcpdumpCPU, lowerIsBetter: true})
 	sealing := row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, lowerIsBetter: true}
-	s.add(sealing.against("`dumpcap` and `zstd -3`", dumpcapCompressedCPU).withGoal(13, 1))
+	s.add(sealing.beside("`dumpcap` and `zstd -3`", dumpcapCompressedCPU).withGoal(13, 1))
 	for _, ofBaseline := range m[5:] {
-		s.add(sealing.against("the baseline", ofBaseline[0]))
+		s.add(sealing.beside("the baseline", ofBaseline[0]))
 	}
 }

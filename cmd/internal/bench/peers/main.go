@@ -26,6 +26,7 @@
 //     and cat prints its first line in twice that time. With sealing, a capture needs less CPU time than dumpcap and zstd.
 //  14. A replay of 200 channels starts from a bucket in at most twice the time that it needs from disk. A server of
 //     60 days starts with a tenth of the requests of version 1.2.
+//  15. The nightly `evidence sign` and `backup` take at most 1.5 times as long after 60 days as in the first week.
 package main
 
 import (

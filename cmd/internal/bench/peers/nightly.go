@@ -59,7 +59,9 @@ func (s *benchmark) nightly() {
 	s.notef("The nights follow a day of %s with %s each.", term.Count(channels, "channel"), term.Count(feed.Messages, "message"))
 
 	times := s.timeNights(young, old, weekly)
-	ofYoung, ofOld, ofWeekly := times[0], times[1], times[2]
+	ofYoung := times[0]
+	ofOld := times[1]
+	ofWeekly := times[2]
 	oldDay := fmt.Sprintf(" after day %d", oldAge)
 	s.addNight("`evidence sign`"+oldDay, ofOld.sign, ofYoung.sign)
 	s.addNight("`backup`"+oldDay, ofOld.backup, ofYoung.backup)
@@ -90,13 +92,10 @@ func (s *benchmark) timeNights(plants ...nightPlant) (times []nightTimes) {
 // addNight compares a night with that of the young archive, and with the same night of an earlier version.
 func (s *benchmark) addNight(figure string, times, ofYoung map[string][]float64) {
 	r := row{figure: figure, unit: " s", own: slices.Min(times["moldtape"]), lowerIsBetter: true}
-	ofAge := r.beside("a night of week 1", slices.Min(ofYoung["moldtape"]))
-	ofAge.goal = 15
-	ofAge.limit = 1.5
-	s.add(ofAge)
+	s.add(r.beside("a night of week 1", slices.Min(ofYoung["moldtape"])).withGoal(15, 1.5))
 	if times[baseline] != nil {
-		s.add(r.beside("the earlier version", slices.Min(times[baseline])))
-		s.notef("With the earlier version, %s takes %.2g times as long as in week 1.", figure, slices.Min(times[baseline])/slices.Min(ofYoung[baseline]))
+		s.add(r.beside("the baseline", slices.Min(times[baseline])))
+		s.notef("With the baseline, %s takes %.2g times as long as in week 1.", figure, slices.Min(times[baseline])/slices.Min(ofYoung[baseline]))
 	}
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/netip"
 	"os"
@@ -54,26 +53,19 @@ func (s *benchmark) open() {
 			}
 		}
 		r := row{figure: "a day as .pcap.zst: " + job.figure, unit: " s", own: slices.Min(times["moldtape"]), lowerIsBetter: true}
-		s.add(r.against("`zstd -d`", slices.Min(ofZstd)).withGoal(13, job.limit))
+		s.add(r.beside("`zstd -d`", slices.Min(ofZstd)).withOpenGoal(job.limit))
 		if earlier := times[baseline]; earlier != nil {
-			s.add(r.against("the baseline", slices.Min(earlier)).withGoal(13, job.limitOfBaseline))
+			s.add(r.beside("the baseline", slices.Min(earlier)).withOpenGoal(job.limitOfBaseline))
 		}
 	}
 }
 
-func (r row) against(tool string, value float64) row {
-	r.tool = tool
-	r.other = value
-	return r
-}
-
-// withGoal returns r with a goal, unless limit is 0.
-func (r row) withGoal(goal int, limit float64) row {
-	if limit != 0 {
-		r.goal = goal
-		r.limit = limit
+// withOpenGoal makes a row count towards goal 13, unless limit is 0.
+func (r row) withOpenGoal(limit float64) row {
+	if limit == 0 {
+		return r
 	}
-	return r
+	return r.withGoal(13, limit)
 }
 
 func timeImport(program string) float64 {
@@ -133,7 +125,7 @@ func (s *benchmark) watchRead(ofZstd float64, done string, args ...string) {
 	defer p.kill()
 	var space float64
 	for p.running() && p.find(done) == nil {
-		space = max(space, changingBytes(temporary))
+		space = max(space, diskBytes(temporary))
 		time.Sleep(100 * time.Millisecond)
 	}
 	elapsed := time.Since(began).Seconds()
@@ -146,17 +138,6 @@ func (s *benchmark) watchRead(ofZstd float64, done string, args ...string) {
 	s.add(row{figure: figure, unit: " s", own: elapsed, tool: "`zstd -d`", other: ofZstd, lowerIsBetter: true})
 	s.add(row{figure: "its most memory", unit: " MB", own: float64(kibibytes) * 1024 / 1e6})
 	s.add(row{figure: "its most temporary space", unit: " MB", own: space / 1e6})
-}
-
-// changingBytes is diskBytes for a folder whose files may vanish meanwhile.
-func changingBytes(dir string) (total float64) {
-	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil {
-			total += float64(info.Size())
-		}
-		return nil
-	})
-	return total
 }
 
 // writeCapture writes dayCapture: a day of so many messages on each of the lines. No line has the message lost.

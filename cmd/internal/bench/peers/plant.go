@@ -90,19 +90,8 @@ func (s *benchmark) plant() {
 	}
 }
 
-// beside compares a row with the figure of another tool.
-func (r row) beside(tool string, other float64) row {
-	r.tool = tool
-	r.other = other
-	return r
-}
-
 // withPlantGoal makes a row count towards goal 11, with a limit.
-func (r row) withPlantGoal(limit float64) row {
-	r.goal = 11
-	r.limit = limit
-	return r
-}
+func (r row) withPlantGoal(limit float64) row { return r.withGoal(11, limit) }
 
 func (r row) withPlantGoalIf(applies bool, limit float64) row {
 	if applies {

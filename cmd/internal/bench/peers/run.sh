@@ -9,7 +9,7 @@
 # The parts endurance, service and large run only if selected. --duration sets the length of the long
 # capture of plant (8m, and none with --quick), of endurance (20m) and of service (1m).
 #
-# A full run takes about 70 minutes, and --quick about 18. --brief only
+# A full run takes about 90 minutes, and --quick about 25. --brief only
 # shows that the parts work. The script needs the idle cores 0 and 1, Go, 5 GB in $TMPDIR,
 # 8 GB of memory, and root or user namespaces. All traffic stays in a network namespace of its own.
 # If MOLDTAPE_CORPUS is set, the files */nasdaq*.pcap and */*.itch below it are measured, too.

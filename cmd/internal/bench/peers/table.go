@@ -83,3 +83,17 @@ func (t *table) print(w io.Writer) {
 		fmt.Fprintln(w, "-", note)
 	}
 }
+
+// beside compares a row with the figure of another tool.
+func (r row) beside(tool string, other float64) row {
+	r.tool = tool
+	r.other = other
+	return r
+}
+
+// withGoal makes a row count towards a goal, with a limit.
+func (r row) withGoal(goal int, limit float64) row {
+	r.goal = goal
+	r.limit = limit
+	return r
+}
