@@ -90,7 +90,7 @@ func cachedInfoOf(v *View, sources string) *CachedInfo {
 	names, _ := v.env.disk.List(v.ref.Dir()) // After an error, the count below differs, so the info is not plain.
 	isHeld := x.Hold != nil || slices.ContainsFunc(s.Files, func(f File) bool { return f.upload().Held })
 	mayHaveFault := x.Fault != "" || s.isUnsure
-	hasOnlySegmentsAndManifest := len(names) == len(x.OnDisk.Numbers)+1
+	hasOnlySegmentsAndManifest := len(names) == len(x.OnDisk.Numbers)+1 && len(s.Snapshots) == 0
 	x.IsPlain = !mayHaveFault && !isHeld && hasOnlySegmentsAndManifest
 	return x
 }

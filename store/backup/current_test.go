@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 func TestALargeArchiveLoadsOnlyWhatItsCopyLacks(t *testing.T) {
@@ -70,4 +72,21 @@ func TestALargeArchiveReportsAnOldSegmentThatBothHaveLost(t *testing.T) {
 	faults := backUp().Faults
 	Equal(t, "faults", len(faults), 1)
 	Equal(t, "the damaged file", faults[0].File, deleted)
+}
+
+func TestALargeArchiveReportsALostSnapshotEachNight(t *testing.T) {
+	plant, d := Plant{Channels: 7, Days: 30, Segments: 1}, NewDisk()
+	a := d.Writer()
+	for day := range plant.Days {
+		plant.Record(a, day)
+	}
+	ref := plant.Ref(1, 9)
+	Must(snapshot.Put(Must(a.LoadOne(ref, store.FilesOnly)), 2, strings.NewReader("state"), "test"))
+	Check(a.Close())
+	Check(d.RemoveAll(filepath.Dir("/a/" + ref.File(disk.SnapshotName(2)))))
+	for range 2 {
+		a := d.Reader()
+		Equal(t, "faults", len(Must(Run(Ctx, a, "/b")).Faults), 1)
+		Check(a.Close())
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -42,12 +43,19 @@ func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 
 func hoursKey(date, channel string) string { return "hours " + date + " " + channel }
 
+// dateIn returns the date in a key, and whether that is the hoursKey of a channel.
+func dateIn(key, channel string) (date string, ok bool) {
+	date, _, _ = strings.Cut(strings.TrimPrefix(key, "hours "), " ")
+	return date, key == hoursKey(date, channel)
+}
+
 // judgedRange returns the messages of a recording on which the verdict of a day rests.
 func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
 }
 
-// dueDays maps a date, or "yesterday", to the channels that must be judged on it. A channel stands for all its units.
+// dueDays maps a date, or "yesterday", to the channels that must be judged on it. A channel stands for all its
+// units, and a unit, such as "cboe.1", for itself.
 type dueDays map[string]map[string]bool
 
 const allChannels = ""
@@ -67,20 +75,64 @@ func (s *signer) judgeDueDays(ctx context.Context, calendars store.Calendars) (v
 	due := dueDays{}
 	due.add(allChannels, "yesterday", calendars.Today())
 	due.add(allChannels, s.addCorrections(calendars)...)
-	for _, account := range s.next.Accounts {
-		if v := s.recordings.View(account.Ref); v != nil { // A recording that has vanished gets an account too.
-			info := v.Info()
-			due.add(info.BaseChannel(), verify.TradingDays(calendars, info)...)
-		}
+	for _, ref := range s.changedSinceJudged() {
+		s.addDatesOf(ref, due, calendars)
 	}
 	s.addWitnessedDates(due, calendars)
 	isWanted := func(name string, day *verify.Day) bool {
 		_, wasStated := s.chain.Hours[hoursKey(day.Date, day.Channel)]
 		lacksLine := day.From.Before(day.To) && !wasStated // A day without trading hours gets no line.
-		return due[name][allChannels] || due[name][day.Base] || lacksLine || s.next.BeginsChain()
+		isDue := due[name][allChannels] || due[name][day.Base] || due[name][day.Channel]
+		return isDue || lacksLine || s.next.BeginsChain()
 	}
 	names := slices.Sorted(maps.Keys(due))
 	return verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: calendars.Now, NeedsProof: true, OnlyHours: true, IsWanted: isWanted})
+}
+
+// lastJudged returns the statement since which no change may have been judged.
+func (s *signer) lastJudged() statement.Link {
+	if len(s.chain.Hours) == 0 { // No line can be out of date.
+		return s.chain.Newest()
+	}
+	return s.chain.Judged
+}
+
+// changedSinceJudged returns the recordings that have an account in the next statement, or in an earlier one whose hours may
+// have been left out. So a night with an error only delays the correction of a line.
+func (s *signer) changedSinceJudged() (refs []store.Ref) {
+	for _, account := range s.next.Accounts {
+		refs = append(refs, account.Ref)
+	}
+	judged := s.lastJudged().Number
+	for ref, stated := range s.chain.Recordings {
+		if stated.Mentioned > judged && !s.isSkipped[ref] {
+			refs = append(refs, ref)
+		}
+	}
+	return refs
+}
+
+// addDatesOf adds the dates whose verdict may depend on a changed recording.
+func (s *signer) addDatesOf(ref store.Ref, due dueDays, calendars store.Calendars) {
+	isDamaged := true // if it has vanished without a trace
+	hasUndatedLoss := false
+	if v := s.recordings.View(ref); v != nil {
+		info := v.Info()
+		due.add(info.BaseChannel(), verify.TradingDays(calendars, info)...)
+		isDamaged = info.Fault != ""
+		hasUndatedLoss = info.FirstTime == nil && !info.Verdict.Sound()
+	}
+	if !isDamaged && !hasUndatedLoss {
+		return
+	}
+	// Such a recording may lack its times or its unit, so the signed lines must show which dates it concerns.
+	weekAgo := calendars.Now.AddDate(0, 0, -7).Format(time.DateOnly)
+	for key, text := range s.chain.Hours {
+		date, isOfChannel := dateIn(key, ref.Channel)
+		if isOfChannel && (strings.Contains(text, ", "+statement.Folder(ref)+" ") || hasUndatedLoss && date >= weekAgo) {
+			due.add(ref.Channel, date)
+		}
+	}
 }
 
 // addHours judges the recent trading days and those whose facts have changed. It adds each verdict that the chain does not have
@@ -121,10 +173,10 @@ func (s *signer) addHours(ctx context.Context) error {
 }
 
 // addWitnessedDates adds the dates that must be judged again, because another site's observations have been added to their
-// recordings since the last statement. That site's heartbeats or clock can change a verdict without adding a message, so the
+// recordings since hours were last judged. That site's heartbeats or clock can change a verdict without adding a message, so the
 // recording does not count as changed. Only dates that a statement has judged are added.
 func (s *signer) addWitnessedDates(due dueDays, calendars store.Calendars) {
-	since := s.chain.Newest().Signed.Add(-time.Hour) // The signing may have taken that long.
+	since := s.lastJudged().Signed.Add(-time.Hour) // The signing may have taken that long.
 	hasNews := func(f store.File) bool {
 		hasOtherSite := len(f.Witnesses) > 0
 		hasOnlyControlPackets := f.Messages == 0 && f.Controls.Last != 0 // such as heartbeats

@@ -155,6 +155,8 @@ func (s *signer) prepare(ctx context.Context) error {
 	}
 	if err := s.addHours(ctx); err != nil {
 		s.problemf("the trading hours are left out of this statement: %v", err)
+		s.next.Hours = nil // So the next run sees that none were judged, and repeats the corrections.
+		clear(s.sources)   // It must also load the recordings that were not judged.
 	}
 	return ctx.Err()
 }

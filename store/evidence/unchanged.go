@@ -1,6 +1,10 @@
 package evidence
 
 import (
+	"fmt"
+	"hash/crc32"
+	"math"
+
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/index"
@@ -17,7 +21,7 @@ import (
 type unchanged struct {
 	Program   string               // that has compared the recordings; another version may describe them differently
 	Statement statement.Hash       // of the newest statement with which they were compared
-	Sources   map[store.Ref]string // see store.CachedInfo.Sources
+	Sources   map[store.Ref]string // see sourcesOf
 }
 
 // loadChanged loads at least the recordings that may need an account. It notes the sources of each recording before its load, so
@@ -33,13 +37,20 @@ func (s *signer) loadChanged() (err error) {
 	mayHaveChanged := func(x *store.CachedInfo) bool {
 		ref := x.Ref()
 		if s.sources[ref] == "" { // A load may ask twice, and the first answer decides.
-			s.sources[ref] = x.Sources
-			s.isSkipped[ref] = x.Sources == known.Sources[ref]
+			s.sources[ref] = s.sourcesOf(x)
+			s.isSkipped[ref] = s.sources[ref] == known.Sources[ref]
 		}
 		return !s.isSkipped[ref]
 	}
 	s.recordings, err = s.archive.Load(store.Query{NeedsView: mayHaveChanged})
 	return err
+}
+
+// sourcesOf returns a text that changes with a recording. It includes the content of the manifest, because a damaged sector
+// changes neither the size nor the time of a file.
+func (s *signer) sourcesOf(x *store.CachedInfo) string {
+	manifest, err := s.dir.ReadFile(x.Ref().File(disk.ManifestFile), math.MaxInt64)
+	return fmt.Sprint(x.Sources, crc32.ChecksumIEEE(manifest), err)
 }
 
 // rememberUnchanged stores s.sources for the run after the new statement. A small archive has no sources, and gets no file.

@@ -26,6 +26,10 @@ type Chain struct {
 	Hours      map[string]string // the newest verdict on the trading hours of each channel and date, by Hours.Key
 	Faults     []verdict.Fault
 
+	// Judged is the last statement with a line about trading hours, or the zero Link. In a later one, they may have been left out
+	// after an error.
+	Judged Link
+
 	// Last is the highest number that was used, even if that statement is lost.
 	Last uint64
 
@@ -220,6 +224,7 @@ func (r *reader) read(ctx context.Context, number uint64) error {
 	r.addAccounts(s)
 	for _, h := range s.Hours {
 		c.Hours[h.Key] = h.Text
+		c.Judged = link
 	}
 	return r.checkLogPart(ctx, link)
 }
