@@ -39,7 +39,7 @@ func TestCatPrintsBeforeTheFileIsReadAndThenTheRest(t *testing.T) {
 	for _, flags := range [][]string{{"--type", "A,R"}, {"--json", "--type", "E"}} {
 		want, _, _ := outputs(t, dir, append([]string{"cat", "latest"}, flags...)...)
 		for _, file := range []string{"day.pcap", "01302020.itch"} {
-			if got, stderr, code := outputs(t, dir, append([]string{"cat", file}, flags...)...); got != want || code != 0 {
+			if got, stderr, code := outputs(t, dir, append([]string{"cat", file}, flags...)...); got != want || code != 0 || !strings.Contains(stderr, "Read ") {
 				t.Errorf("cat %s %v prints %d bytes in place of %d, and exits with %d\n%s", file, flags, len(got), len(want), code, stderr)
 			}
 		}
@@ -51,10 +51,12 @@ func TestCatPrintsBeforeTheFileIsReadAndThenTheRest(t *testing.T) {
 	closed.Close()
 	const ended = "Read "
 	for _, file := range []string{"day.pcap", "01302020.itch"} {
-		cat := Prepare(t, dir, "cat", file)
-		cat.Cmd.Stdout = stdout
-		if err := cat.Cmd.Run(); err != nil || strings.Contains(cat.Stderr.String(), ended) {
-			t.Errorf("cat %s | head: %v\n%s", file, err, cat.Stderr.String())
+		for _, types := range []string{"A,R", "B"} { // The day has no broken trade, so with B nothing is ever written.
+			cat := Prepare(t, dir, "cat", file, "--type", types)
+			cat.Cmd.Stdout = stdout
+			if err := cat.Cmd.Run(); err != nil || strings.Contains(cat.Stderr.String(), ended) {
+				t.Errorf("cat %s --type %s | head: %v\n%s", file, types, err, cat.Stderr.String())
+			}
 		}
 	}
 }

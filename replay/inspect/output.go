@@ -93,15 +93,15 @@ func (o *output) flush() error {
 	for o.pending.Len() > 0 {
 		o.writeOldest()
 	}
-	if o.err == nil && readerHasLeft(o.to) {
+	if o.err == nil && ReaderHasLeft(o.to) {
 		o.err = syscall.EPIPE
 	}
 	return o.err
 }
 
-// readerHasLeft reports whether w is a pipe whose reader has exited, as in `moldtape cat … | head`. A write would show that
-// too, but with a narrow filter the next write may never come.
-func readerHasLeft(w io.Writer) bool {
+// ReaderHasLeft reports whether w is a pipe whose reader has exited, as in `moldtape cat … | head`. A write would show that
+// too, but with a narrow filter the next write may never come. w may wrap the pipe if it has a method Unwrap.
+func ReaderHasLeft(w io.Writer) bool {
 	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
 		w = wrapper.Unwrap()
 	}

@@ -67,18 +67,22 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	}
 	c.Symbols = symbols
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
-	out := &preview{to: c.stdout.w}
+	reading, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	out := &preview{to: c.stdout.w, env: c.env, stopImport: stop}
 	c.to = out
 	c.upTo = store.Forever
-	reading, stop := context.WithCancel(ctx)
-	defer stop()
 	source := sourceNames{names: args, needed: args}
 	if c.mayPreview(args) {
-		source.preview = func(b importer.Beginning) { out.print(c.previewLines(ctx, b), stop) }
+		source.preview = func(b importer.Beginning) { out.print(c.previewLines(ctx, b)) }
+		source.progress = func(_, _ uint64) { out.checkReader() }
 	}
 	// This opens the archive. If the arguments are capture files, it imports them into a temporary one.
-	err = c.withSource(reading, source, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
-	err = out.finish(err)
+	err = c.withSource(reading, source, func(a *store.Archive, names []string) error {
+		out.endHoldingNotes()
+		return c.cat(ctx, a, names)
+	})
+	err = out.finish(reading, err)
 	switch {
 	case errors.Is(err, syscall.EPIPE):
 		return nil

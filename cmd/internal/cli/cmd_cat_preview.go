@@ -7,11 +7,15 @@ import (
 	"io"
 	"os"
 	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/replay/inspect"
 )
 
 // `cat FILE | head` and `cat FILE | less` should not wait for the import of the whole file. So cat runs twice. The first run is
@@ -30,13 +34,20 @@ var errPreviewDiffers = errors.New("the first lines were printed before the file
 
 // A preview is the stdout of cat. It passes on all that follows the lines of the preview.
 type preview struct {
-	to      io.Writer
-	printed []byte         // the part of the preview that the second run has not repeated yet
-	writing errgroup.Group // writes the preview
+	to         io.Writer
+	stopImport context.CancelCauseFunc
+	hasBegun   atomic.Bool    // The goroutine that reads the file loads it.
+	printed    []byte         // the part of the preview that the second run has not repeated yet
+	writing    errgroup.Group // writes the preview
+
+	// The notes at the end of the import would be drawn over a pager, so they wait for the end of the command.
+	env       *env
+	stderr    *term.Stderr // the real one of env while its notes are held; else nil
+	heldNotes bytes.Buffer
 }
 
 // mayPreview reports whether the flags and the arguments allow a preview. A range may be relative to the end of a recording,
-// and --strict must fail before the first line. Nobody waits for the first line of a regular file.
+// and the setting strict must fail before the first line. Nobody waits for the first line of a regular file.
 func (c *catCommand) mayPreview(args []string) bool {
 	if f, ok := c.stdout.w.(*os.File); ok {
 		if info, err := f.Stat(); err != nil || info.Mode().IsRegular() {
@@ -74,16 +85,35 @@ func (f *firstBytes) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// print writes the preview in the background, so that a pager does not stop the import. If that fails, it calls stopImport.
-func (p *preview) print(lines []byte, stopImport func()) {
+// print writes the preview in the background, so that a pager does not stop the import. If that fails, it stops the import.
+func (p *preview) print(lines []byte) {
 	p.printed = lines
+	p.hasBegun.Store(true)
+	p.stderr = p.env.stderr
+	p.env.stderr = term.NewStderr(&p.heldNotes)
 	p.writing.Go(func() error {
 		_, err := p.to.Write(lines)
 		if err != nil {
-			stopImport()
+			p.stopImport(err)
 		}
 		return err
 	})
+}
+
+// checkReader stops the import if `head` has ended after a preview that was too short to fill the pipe.
+func (p *preview) checkReader() {
+	if p.hasBegun.Load() && inspect.ReaderHasLeft(p.to) {
+		p.stopImport(syscall.EPIPE)
+	}
+}
+
+func (p *preview) endHoldingNotes() {
+	if p.stderr == nil {
+		return
+	}
+	p.env.stderr.Finish("", time.Hour) // A buffer does not block.
+	p.env.stderr = p.stderr
+	p.stderr = nil
 }
 
 func (p *preview) Write(b []byte) (int, error) {
@@ -102,10 +132,18 @@ func (p *preview) Write(b []byte) (int, error) {
 // Unwrap lets inspect.Cat notice a closed pipe even while it has nothing to print.
 func (p *preview) Unwrap() io.Writer { return p.to }
 
-// finish returns the result of a command that has ended with err.
-func (p *preview) finish(err error) error {
-	if writeErr := p.writing.Wait(); writeErr != nil { // It has cancelled the import.
+// finish returns the result of a command that has ended with err. reading is the context of its import.
+func (p *preview) finish(reading context.Context, err error) error {
+	writeErr := p.writing.Wait()
+	p.endHoldingNotes()
+	if p.heldNotes.Len() > 0 {
+		_, _ = p.heldNotes.WriteTo(p.env.stderr)
+	}
+	if writeErr != nil { // It has cancelled the import.
 		return writeErr
+	}
+	if cause := context.Cause(reading); cause == syscall.EPIPE {
+		return cause
 	}
 	if err == nil && len(p.printed) > 0 {
 		return errPreviewDiffers

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"sync"
@@ -98,7 +99,7 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 	}
 	dir, remove, err := scratch.Dir("")
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; a file is read into a temporary archive, so set TMPDIR to a folder that you may write to", err)
 	}
 	defer remove()
 	a, all, err := e.readTemporarily(ctx, dir, fileImport{fileOptions: s.fileOptions, files: slices.Compact(files), framing: framing})
@@ -206,7 +207,11 @@ func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*impor
 	cfg := importer.Config{Feed: job.framing, Named: named, Lines: lines, AssumesDate: true, Log: e.log, By: who()}
 	cfg.Open = func() (*store.Archive, error) {
 		// The archive reserves no free space. MinFree is 1 byte, because 0 would select the default.
-		return store.OpenWriter(dir, store.Options{Batch: true, Temporary: job.isTemporary, MinFree: 1, Log: e.log})
+		options := store.Options{Batch: true, Temporary: job.isTemporary, MinFree: 1, Log: e.log}
+		if job.isTemporary { // The command reports a failure. The log would promise retries, although the archive is deleted.
+			options.Log = slog.New(slog.DiscardHandler)
+		}
+		return store.OpenWriter(dir, options)
 	}
 	cfg.Seal = func(a *store.Archive, _ []store.Ref) error {
 		if job.skipsLastSeal {
