@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -123,9 +122,13 @@ func (s *benchmark) watchRead(ofZstd float64, done string, args ...string) {
 	began := time.Now()
 	p := start(bothCores, slices.Concat([]string{"env", "TMPDIR=" + temporary, "moldtape"}, args))
 	defer p.kill()
-	var space float64
+	var space, kibibytes float64
 	for p.running() && p.find(done) == nil {
 		space = max(space, diskBytes(temporary))
+		// ru_maxrss would be simpler, but a child inherits it from this process, which has just generated the day.
+		if peak, ok := p.tryCounter("status", "VmHWM"); ok {
+			kibibytes = peak
+		}
 		time.Sleep(100 * time.Millisecond)
 	}
 	elapsed := time.Since(began).Seconds()
@@ -134,9 +137,8 @@ func (s *benchmark) watchRead(ofZstd float64, done string, args ...string) {
 		p.fail(errors.New("it has ended without its result"))
 	}
 	figure := "a large pcap: `" + args[0] + "`"
-	kibibytes := p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss
 	s.add(row{figure: figure, unit: " s", own: elapsed, tool: "`zstd -d`", other: ofZstd, lowerIsBetter: true})
-	s.add(row{figure: "its most memory", unit: " MB", own: float64(kibibytes) * 1024 / 1e6})
+	s.add(row{figure: "its most memory", unit: " MB", own: kibibytes * 1024 / 1e6})
 	s.add(row{figure: "its most temporary space", unit: " MB", own: space / 1e6})
 }
 

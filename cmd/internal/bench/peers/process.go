@@ -172,12 +172,21 @@ func (p *process) cpu() time.Duration {
 
 // counter returns a number from a file of the running process in /proc.
 func (p *process) counter(file, name string) float64 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.cmd.Process.Pid, file)) // After an error, the name is missing.
-	_, rest, ok := strings.Cut(string(text), name+":")
+	value, ok := p.tryCounter(file, name)
 	if !ok {
 		p.fail(errors.New("it has ended too early"))
 	}
-	return must(strconv.ParseFloat(strings.Fields(rest)[0], 64))
+	return value
+}
+
+// tryCounter is like counter, but returns 0 and false if the process has ended.
+func (p *process) tryCounter(file, name string) (float64, bool) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.cmd.Process.Pid, file)) // After an error, the name is missing.
+	_, rest, ok := strings.Cut(string(text), name+":")
+	if !ok {
+		return 0, false
+	}
+	return must(strconv.ParseFloat(strings.Fields(rest)[0], 64)), true
 }
 
 // megabytes returns the memory of the process without its files and rings.
