@@ -159,7 +159,7 @@ func TestChannelFailsAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	broken := errors.New("the socket is gone")
+	broken := errors.New("the socket is closed")
 	s, err := mcast.Listen(mcast.ListenConfig{Addr: lines[0].Addr})
 	if err != nil {
 		t.Fatal(err)

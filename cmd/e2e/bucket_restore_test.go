@@ -120,7 +120,7 @@ func drillRestore(t *testing.T, seed uint64, from []string) {
 func TestADiskThatWentBackInTimeOverwritesNothing(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	for _, hasLogOfBucket := range []bool{false, true} { // The manual of version 1.2 said to copy that log back.
+	for _, hasLogOfBucket := range []bool{false, true} { // The manual of version 1.2 recommended copying that log back.
 		s := s3test.Start(t)
 		node, key := machine(t, s), "bucket="+plainURL
 		capture := func(first, next moldcast.Seq, args ...string) {

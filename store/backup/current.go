@@ -14,7 +14,8 @@ import (
 //
 // A store.CachedInfo stands only for a recording without a fault, which has no other files than its manifest and its segments.
 
-// newSelector returns the store.Query.NeedsView of one attempt. A load may ask twice, so it keeps its answers.
+// newSelector returns the store.Query.NeedsView of one attempt. Load may call it twice for one recording, so the
+// selector keeps its first answer.
 func (j *job) newSelector() func(*store.CachedInfo) bool {
 	isInJournal := map[store.Ref]bool{} // checkHasJournals needs the messages of these recordings.
 	for _, runs := range j.to.journals {
@@ -32,7 +33,7 @@ func (j *job) newSelector() func(*store.CachedInfo) bool {
 	}
 }
 
-// hasSegments reports whether the copy has some segments of a recording.
+// hasSegments reports whether the copy has each of the numbered segments of a recording.
 func (j *job) hasSegments(ref store.Ref, numbers []uint64) bool {
 	return !slices.ContainsFunc(numbers, func(n uint64) bool { return j.to.dir.Missing(ref.File(disk.SegmentName(n))) })
 }

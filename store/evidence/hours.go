@@ -89,7 +89,7 @@ func (s *signer) judgeDueDays(ctx context.Context, calendars store.Calendars) (v
 	return verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: calendars.Now, NeedsProof: true, OnlyHours: true, IsWanted: isWanted})
 }
 
-// lastJudged returns the statement since which no change may have been judged.
+// lastJudged returns the last statement that is known to have judged the trading hours. A later change may still need its verdict.
 func (s *signer) lastJudged() statement.Link {
 	if len(s.chain.Hours) == 0 { // No line can be out of date.
 		return s.chain.Newest()

@@ -36,7 +36,7 @@ func (s *signer) loadChanged() (err error) {
 	s.isSkipped = map[store.Ref]bool{}
 	mayHaveChanged := func(x *store.CachedInfo) bool {
 		ref := x.Ref()
-		if s.sources[ref] == "" { // A load may ask twice, and the first answer decides.
+		if s.sources[ref] == "" { // Load may call this twice for one recording, and the first answer decides.
 			s.sources[ref] = s.sourcesOf(x)
 			s.isSkipped[ref] = s.sources[ref] == known.Sources[ref]
 		}

@@ -26,8 +26,8 @@ type Chain struct {
 	Hours      map[string]string // the newest verdict on the trading hours of each channel and date, by Hours.Key
 	Faults     []verdict.Fault
 
-	// Judged is the last statement with a line about trading hours, or the zero Link. In a later one, they may have been left out
-	// after an error.
+	// Judged is the last statement with a line about trading hours, or the zero Link. A later statement has no such line, either
+	// because no verdict had changed, or because an error kept the hours from being judged.
 	Judged Link
 
 	// Last is the highest number that was used, even if that statement is lost.
