@@ -247,7 +247,7 @@ func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
 					_, _, err = n.login("symbols=ZAA")
 				}
 				if err != nil {
-					t.Errorf("a client came back when it was told to: %v", err)
+					t.Errorf("a client was refused again after its Retry-After: %v", err)
 				}
 			})
 		}

@@ -54,7 +54,7 @@ type Config struct {
 type Stats struct {
 	Clients    int64  `json:"clients"`     // connected book clients of /live
 	Logins     uint64 `json:"logins"`      // logins of book clients
-	Refused    uint64 `json:"refused"`     // logins that were told to come back later
+	Refused    uint64 `json:"refused"`     // logins that were refused with a Retry-After
 	Frames     uint64 `json:"frames"`      // frames sent to book clients
 	Bytes      uint64 `json:"bytes"`       // bytes of these frames
 	Conflated  uint64 `json:"conflated"`   // times that a snapshot replaced the queued updates of a book
