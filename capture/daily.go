@@ -98,7 +98,7 @@ func (d *channelDay) problems(name string) (problems []health.Problem) {
 		case l.packets == 0:
 			add(health.DayDead, "no message")
 		case share >= lossyShare:
-			add(health.DayLossy, fmt.Sprintf("%s missed, %.1f%%", humanize.Comma(int64(l.lost)), 100*share))
+			add(health.DayLossy, fmt.Sprintf("%s lost on this line, %.1f%%", humanize.Comma(int64(l.lost)), 100*share))
 		}
 	}
 	return problems

@@ -150,7 +150,7 @@ func (r *recording) reportDiscontinuities() {
 			text += "; " + outages[0].Describe(time.UTC) // An outage of the capture may explain the doubt.
 		}
 		r.log.Warn("possible restart of the sender", "reason", doubts[i].Reason, "cause", text,
-			"do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")
+			"do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SUPPLIER`")
 		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: discontinuity.First, LastSeq: discontinuity.Next - 1, Reason: text}
 		if err := r.Archive.Audit(entry); err != nil {
 			r.log.Error("the audit log cannot be written", "err", err)

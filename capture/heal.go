@@ -292,7 +292,7 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	err := t.run(ctx, s, c, ours)
 	for ref, result := range s.Results {
 		if result.Messages > 0 {
-			c.log.Info("missed messages are fetched", "recording", ref, "messages", result.Messages, "source", result.Filled[0].Source)
+			c.log.Info("lost messages are fetched", "recording", ref, "messages", result.Messages, "supplier", result.Filled[0].Source)
 		}
 	}
 	if ctx.Err() == nil {

@@ -34,7 +34,7 @@ const (
 
 // The reasons for StateDegraded.
 const (
-	ReasonGap        = "gap"         // Messages are missing and not lost yet.
+	ReasonGap        = "gap"         // Messages have not arrived, and are still requested.
 	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals, or its interface is down.
 	ReasonNoPackets  = "no_packets"  // All lines are silent, or one unit (a partition of the feed) is silent on all.

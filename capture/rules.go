@@ -21,7 +21,7 @@ import (
 // it must last to be reported, and what the operator should do.
 //
 // A line is one of the redundant copies of a feed (A, B). A unit is a partition of a feed with its own sequence numbers. A peer
-// is another moldtape node from which missed messages are fetched.
+// is another moldtape node from which lost messages are fetched.
 //
 // The rules read the state of the Channel. c.inbox has the sockets of its lines, c.receiver knows what has arrived on them, and
 // c.health.interfaces has the network interface of each line. c.cond is the state of the running rule: line or peer says which
@@ -178,7 +178,7 @@ func (c check) gap() string {
 		return ""
 	}
 	open := c.openGaps()
-	return english.Plural(int(open.Messages), "message", "") + " missing in " + english.Plural(open.Gaps, "gap", "")
+	return english.Plural(int(open.Messages), "message", "") + " still requested in " + english.Plural(open.Gaps, "gap", "")
 }
 
 func (c check) storage() string {
@@ -251,7 +251,7 @@ func (c check) lossyLine() string {
 	if share < lossyShare || latest.Skips < older.Skips+lossySkips {
 		return ""
 	}
-	return fmt.Sprintf("%s has missed %.1f%% of the recent messages", c.lineName(), 100*share)
+	return fmt.Sprintf("%s has lost %.1f%% of the recent messages", c.lineName(), 100*share)
 }
 
 func (c check) conflict() string {

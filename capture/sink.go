@@ -320,7 +320,7 @@ func (r *recording) AddControl(m moldcast.ControlPacket) {
 	r.Recording.AddControl(m)
 	if m.Kind == moldcast.End && !r.ended {
 		r.ended = true
-		r.log.Info("end of session", "end", m.Next, "missing_ranges", len(r.View().Holes()))
+		r.log.Info("end of session", "end", m.Next, "holes", len(r.View().Holes()))
 	}
 }
 

@@ -47,7 +47,7 @@ var (
 func advice(err error) string {
 	switch {
 	case errors.Is(err, store.ErrDiskFull), errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return "free some space on the file system of the archive; the capture then continues and requests what is missing"
+		return "free some space on the file system of the archive; the capture then continues and requests what it could not store"
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.EIO):
 		return "check the kernel's log and the disk"
 	case err == errStalled:

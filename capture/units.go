@@ -127,7 +127,7 @@ func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
 		Channel: c.Name(), From: moldcast.StampOf(earlier.Begin), To: now, WithNeighbours: true, Check: store.OwnLines,
 	})
 	if err != nil {
-		c.log.Warn("the units of the last trading day cannot be read, so status may not miss one; set the key units", "err", err)
+		c.log.Warn("the units of the last trading day cannot be read, so status may not notice that one is silent; set the key units", "err", err)
 		return &expectedUnits{until: now + moldcast.Stamp(rememberProblem)} // It is tried again then.
 	}
 	recordings := found.Infos()

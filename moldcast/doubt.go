@@ -31,10 +31,10 @@ const (
 	Skipped     DoubtReason = "skipped"     // The numbers skip after a pause, in which the sender may have restarted.
 	Late        DoubtReason = "late"        // Messages have filled a hole much too late.
 	Conflict    DoubtReason = "conflict"    // A sender has repeated numbers with other bytes.
-	Source      DoubtReason = "source"      // A source of repairs could not be compared with a stored message.
+	Source      DoubtReason = "source"      // A supplier could not be compared with a stored message.
 	Several     DoubtReason = "several"     // Several possible restarts were merged, or their record is damaged.
-	Unconfirmed DoubtReason = "unconfirmed" // The source doubts these messages itself, or they came without a comparison.
-	Replaced    DoubtReason = "replaced"    // A source has supplied all messages, so nothing could be compared.
+	Unconfirmed DoubtReason = "unconfirmed" // The supplier doubts these messages itself, or they came without a comparison.
+	Replaced    DoubtReason = "replaced"    // A supplier has replaced all messages, so nothing could be compared.
 )
 
 // The reasons of a loss of unknown size.
@@ -75,7 +75,7 @@ type DoubtState string
 const (
 	Open        DoubtState = ""            // The recording is not called complete.
 	Accepted    DoubtState = "accepted"    // A person has accepted it without a proof.
-	Proved      DoubtState = "proved"      // A source has shown that nothing is wrong.
+	Proved      DoubtState = "proved"      // A supplier has shown that nothing is wrong.
 	Provisional DoubtState = "provisional" // It counts only if the capture that has stored it stops without ending it.
 )
 

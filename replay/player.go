@@ -34,7 +34,7 @@ type StopError struct {
 }
 
 func (e *StopError) Error() string {
-	return fmt.Sprintf("session %s: %v: messages %v are missing (%s)%s", e.Session, ErrHole, e.Range, e.Reason, e.Reason.Advice())
+	return fmt.Sprintf("session %s: %v: messages %v are lost (%s)%s", e.Session, ErrHole, e.Range, e.Reason, e.Reason.Advice())
 }
 
 func (e *StopError) Unwrap() error { return ErrHole }

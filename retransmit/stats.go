@@ -29,7 +29,7 @@ const (
 	BelowFirst                   // The message precedes the recording, or retention has deleted it.
 	BeyondHead                   // The message is newer than the last stored one.
 	Missing                      // The request begins with a message that the recording lacks, or crosses a possible restart.
-	ColdFull                     // Too many requests wait for the disk or for the capture's sources.
+	ColdFull                     // Too many requests wait for the disk or for the suppliers of the capture.
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
 	Stopped                      // The server stopped while the request waited.
@@ -142,7 +142,7 @@ const (
 	ReaderLogin   ReaderState = "login"   // Its login is not accepted yet.
 	ReaderHistory ReaderState = "history" // It receives stored messages.
 	ReaderWaiting ReaderState = "waiting" // It waits for the disk.
-	ReaderGap     ReaderState = "gap"     // It waits for missing messages.
+	ReaderGap     ReaderState = "gap"     // It waits until a gap is filled.
 	ReaderLive    ReaderState = "live"    // It has reached the newest message.
 )
 

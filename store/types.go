@@ -121,7 +121,7 @@ const (
 // The verdicts, from the best to the worst.
 const (
 	Complete   = verdict.Complete   // Every message from the first to the end is stored and unchanged.
-	Intact     = verdict.Intact     // Nothing is known to be missing or wrong, but that is no proof.
+	Intact     = verdict.Intact     // Nothing is known to be lost or wrong, but that is no proof.
 	Unverified = verdict.Unverified // The sender may have restarted, or a time within the trading hours is not proved.
 	Incomplete = verdict.Incomplete // There is a hole, a loss of unknown size, or a fault.
 )

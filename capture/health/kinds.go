@@ -60,8 +60,8 @@ const (
 	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
 	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
 	LineSilent    Kind = "line_silent"        // A line, or a unit on it, is silent for three heartbeat intervals and 5 s, while another one delivers.
-	Gap           Kind = "gap"                // Messages are missing and not lost yet.
-	LineLossy     Kind = "line_lossy"         // A line has missed 1 % of the last one to two minutes, in at least 5 places.
+	Gap           Kind = "gap"                // Messages have not arrived, and are still requested.
+	LineLossy     Kind = "line_lossy"         // A line has lost 1 % of the last one to two minutes, in at least 5 places.
 	UnknownSender Kind = "unknown_sender"     // The sender of a line without source= has changed within the last 10 s.
 	Timestamps    Kind = "timestamps"         // A packet has lacked a usable time of its card or switch within the last 10 s.
 	QuotaLow      Kind = "quota_low"          // Less than a quarter of the day's quota is left.
@@ -69,11 +69,11 @@ const (
 	UploadBehind  Kind = "upload_behind"      // The bucket lacks a segment that was sealed an hour ago.
 	Statements    Kind = "statements"         // The chain of statements is broken or cannot be read.
 	HostDrops     Kind = "host_drops"         // This host has dropped packets within the last 15 minutes.
-	NotFetched    Kind = "not_fetched"        // Three attempts to fetch what the capture may have missed have failed.
+	NotFetched    Kind = "not_fetched"        // Three attempts to fetch what the capture may have lost have failed.
 	UploadFailing Kind = "upload_failing"     // The last upload has failed.
 	Clock         Kind = "clock"              // The host's clock is not known to be synchronized.
 	DayDead       Kind = "line_was_dead"      // In `verify DATE`: only other lines have delivered messages.
-	DayLossy      Kind = "line_was_lossy"     // In `verify DATE`: a line has missed 1 % of the messages.
+	DayLossy      Kind = "line_was_lossy"     // In `verify DATE`: a line has lost 1 % of the messages.
 )
 
 // A Class is what all problems of one kind have in common.
@@ -94,8 +94,8 @@ var Classes = []Class{
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
 	{LimitsWait, Critical, 0, "retention would delete most of the archive", "correct keep or max_bytes, and reload; if they are right, `moldtape prune` with the same limits applies them now"},
 	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route, and that source= names the sender; if the venue is closed, set the keys hours and holidays"},
-	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SOURCE` with a request server or another node; a capture may continue meanwhile"},
-	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SOURCE` with another node; if the venue was closed, correct the date with `moldtape hours`"},
+	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SUPPLIER` with a request server or another node; a capture may continue meanwhile"},
+	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SUPPLIER` with another node; if the venue was closed, correct the date with `moldtape hours`"},
 	{Lagging, Critical, 0, "storing lags", "if gaps are open, check the request server, and else the disk"},
 	{LineConflict, Critical, time.Second, "line LINE differs", "check that all lines carry the same feed"},
 	{SessionLimit, Critical, 0, "too many sessions", "name the venue with source=, or the right sessions with --session"},
@@ -115,7 +115,7 @@ var Classes = []Class{
 	{NoHours, Warning, 0, "the trading hours are not stored", "the node tries again every 2 s; until it succeeds, verify needs --config"},
 	{LineClosed, Warning, 2 * time.Second, "line LINE cannot be opened", "remove the cause; the node tries again every second"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
-	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
+	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SUPPLIER`"},
 	{LineSilent, Warning, 5 * time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},
 	{Gap, Warning, time.Second, "a gap stays open", "if this lasts, check the lines and the request server"},
 	{LineLossy, Warning, 0, "line LINE is lossy", "check its network path, and whether this host drops packets"},
@@ -126,7 +126,7 @@ var Classes = []Class{
 	{UploadBehind, Warning, 0, "the upload is behind", "check the bucket and the network"},
 	{Statements, Warning, 0, "the chain of statements is broken", "run `moldtape verify`; `moldtape restore` takes the files that it names from a backup or the bucket"},
 	{HostDrops, Notice, 0, "this host drops packets", "check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring"},
-	{NotFetched, Notice, 0, "CAUSE may hold missed messages", "it is tried again; `moldtape verify DATE` shows whether anything is missing"},
+	{NotFetched, Notice, 0, "CAUSE may hold lost messages", "it is tried again; `moldtape verify DATE` shows whether anything is lost"},
 	{UploadFailing, Notice, 0, "the upload fails", "it is tried again; check the bucket and the network"},
 	{Clock, Notice, 0, "the stored times may be wrong", "run `timedatectl`, and check the time daemon"},
 	{DayDead, Notice, 0, "line LINE was dead all day", "check its interface and its multicast route"},

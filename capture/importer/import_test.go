@@ -114,7 +114,7 @@ func TestImportKeepsStoredMessageInConflict(t *testing.T) {
 	p := dataOf("S", lineA, 200, 49, 4, "m")
 	copy(p.data[moldcast.HeaderSize+2:], "x49")
 	s, errs = importFaulty(t, ar, config{Channel: lineA.String()}, captureFile(t, "y.pcap", p))
-	if s.Conflicts != 1 || s.Messages != 0 || s.Duplicates != 2 || !strings.Contains(errs, "(49..52) may be missing") {
+	if s.Conflicts != 1 || s.Messages != 0 || s.Duplicates != 2 || !strings.Contains(errs, "(49..52) may be lost") {
 		t.Errorf("%+v", s)
 	}
 }

@@ -221,7 +221,7 @@ func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint3
 			began, _ := timesOf(v)
 			followsSoon := s.im.batch.files[0].began < began && began < horizon
 			if followsSoon {
-				s.im.report.notef("%v is earlier than %v and is stored separately, so messages that are missing between them "+
+				s.im.report.notef("%v is earlier than %v and is stored separately, so messages that are lost between them "+
 					"leave no hole; import the oldest file first", created, ref)
 				return
 			}

@@ -259,7 +259,7 @@ func (t *take) Refuse(p *merge.Packet) {
 	case c.Different == 0:
 		reason = fmt.Sprintf("%v: messages %v were not stored, because they follow a conflict or the End of Session", t.Ref(), p.Range())
 	case c.Same+c.Different < p.Msgs.Len():
-		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
+		reason += fmt.Sprintf(", so the rest of its packet (%v) may be lost", p.Range())
 	}
 	t.refusals++
 	im := t.channel.im

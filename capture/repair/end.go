@@ -117,7 +117,7 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if areOfTwoDays(f.theirLastTime, pieceAt(f.w.View(), last.Next-1).Time) && !f.isPaired() {
-		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
+		f.log.Warn("the supplier has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "supplier", f.src.Name())
 		return false, nil
 	}
 	return f.confirmed.Contains(last.Next - 1), nil

@@ -157,7 +157,7 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 		}
 		if err != nil {
 			f.failures = append(f.failures, err)
-			f.log.Warn("a source has failed", "recording", w.Ref(), "err", err)
+			f.log.Warn("a supplier has failed", "recording", w.Ref(), "err", err)
 		}
 	}
 	f.noteEndMessage() // In some feeds, the last message announces the end of the session.
@@ -241,7 +241,7 @@ func (f *filler) fillHoles(ctx context.Context) error {
 		if err := f.judgeUncompared(holes); err != nil {
 			return err
 		}
-		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "source", f.src.Name())
+		f.log.Warn("the supplier has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "supplier", f.src.Name())
 	}
 	if f.mayOnlyBeginAlike() {
 		return fmt.Errorf("%s may be %w: only the first messages are equal, and those of another day may be so too", f.src.Name(), errOtherTake)

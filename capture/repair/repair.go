@@ -156,7 +156,7 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 	lines, err := restore.AuditLog(a, source, j.By)
 	j.restoredLines = append(j.restoredLines, lines...)
 	if err != nil {
-		j.Log.Warn("the audit log may not be restored", "source", source.Dir(), "err", err)
+		j.Log.Warn("the audit log may not be restored", "supplier", source.Dir(), "err", err)
 	}
 }
 
@@ -444,7 +444,7 @@ func (f *filler) reaches(ctx context.Context, src source) bool {
 	err := src.Reach(ctx, []moldcast.Range{last}, nil)
 	if err != nil {
 		f.unreachable = append(f.unreachable, src.Name())
-		f.log.Warn("a source has failed", "recording", f.w.Ref(), "err", err)
+		f.log.Warn("a supplier has failed", "recording", f.w.Ref(), "err", err)
 	}
 	return err == nil
 }
@@ -454,7 +454,7 @@ func (r *Report) HasWorked() bool { return r.hasWorked }
 
 // whatRemains returns an error unless the recording is sound.
 func (j *Job) whatRemains(r *Report) error {
-	advice := "name a source with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
+	advice := "name a supplier with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
 		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, run `moldtape restore` for another file, or use --accept --reason TEXT"
 		if bucket.IsURL(j.oursDir) {
@@ -482,9 +482,9 @@ func (j *Job) holesRemain(r *Report) error {
 	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, plural(len(r.Remaining), "hole"), r.Remaining[0].Range.First, r.Remaining[0].Range.Next-1)
 	switch {
 	case len(j.sources) == 0:
-		return fmt.Errorf("%w; name a source of these messages with --from", err)
+		return fmt.Errorf("%w; name a supplier of these messages with --from", err)
 	case len(r.failures) == 0:
-		return fmt.Errorf("%w; no source has sent these messages", err)
+		return fmt.Errorf("%w; no supplier has sent these messages", err)
 	}
 	for _, failure := range r.failures {
 		err = fmt.Errorf("%w; %w", err, failure)

@@ -156,7 +156,7 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 	}
 	defer w.Close()
 	if info := redundant.Info(); contained < max(messages, info.Messages) || info.Fault != "" {
-		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another source", w.Ref(), contained)
+		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another supplier", w.Ref(), contained)
 	}
 	if err := c.keepLosses(ctx, listed); err != nil {
 		return fmt.Errorf("%v mixes or repeats takes, but no other recording knows of the messages that it has lost: %w", w.Ref(), err)

@@ -212,7 +212,7 @@ func (s *server) Describe(ctx context.Context) *listing.Recording {
 	cfg.EnsureDefaults()
 	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], cfg.Peers.LoginFor(fill.Request{Session: s.session}))
 	if err != nil {
-		cfg.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
+		cfg.Log.Warn("a supplier cannot say where the session ends", "supplier", s.Name(), "err", err)
 		return head
 	}
 	defer conn.Close()

@@ -29,7 +29,7 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 			}
 			switch copied, err := j.restoreSnapshot(a, src, info.Seq); {
 			case concernsOneSnapshot(err):
-				j.Log.Warn("a snapshot was not copied", "source", src.Name(), "seq", info.Seq, "err", err)
+				j.Log.Warn("a snapshot was not copied", "supplier", src.Name(), "seq", info.Seq, "err", err)
 			case err != nil:
 				return nil, err
 			case copied:

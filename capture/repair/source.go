@@ -24,7 +24,7 @@ type ConflictError struct {
 }
 
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("%s: message %d of %s differs from the stored one; the source has another take, so it is not used", e.Session, e.Seq, e.Source)
+	return fmt.Sprintf("%s: message %d of %s differs from the stored one; the supplier has another take, so it is not used", e.Session, e.Seq, e.Source)
 }
 
 func (e *ConflictError) Unwrap() error { return errOtherTake }

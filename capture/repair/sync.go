@@ -24,7 +24,7 @@ import (
 const decisionTime = 5 * time.Second
 
 // ErrLeftOut is wrapped by each error that keeps a Sync from creating recordings. Our archive then does not show what it lacks.
-var ErrLeftOut = errors.New("missed sessions are left out")
+var ErrLeftOut = errors.New("sessions that were not recorded here are left out")
 
 // A Sync fetches the difference between a Site (another archive or node) and our archive. It serves `repair DATE`, imports, and
 // a running node that copies from its peers. Unlike a Job, it also creates the recordings that we lack, and it neither verifies
@@ -295,7 +295,7 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 // create adds a recording that consists of a hole, so that even an interrupted Sync shows what is missing.
 func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	if c.pairing.copies[originOf(theirs)] >= maxCopies {
-		return errors.New("its earlier copies mix takes; repair from another source")
+		return errors.New("its earlier copies mix takes; repair from another supplier")
 	}
 	if err := checkRoom(c.Archive, int(theirs.Bytes)); err != nil {
 		return err

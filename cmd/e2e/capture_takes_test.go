@@ -138,7 +138,7 @@ func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
 	})
 	c.Signal(syscall.SIGKILL)
 	c.Exit(-1)
-	if out := Run(t, dir, 1, "verify"); !strings.Contains(out, "100 missing: 1001..1100") {
+	if out := Run(t, dir, 1, "verify"); !strings.Contains(out, "100 lost: 1001..1100") {
 		t.Errorf("verify prints %s", out)
 	}
 }

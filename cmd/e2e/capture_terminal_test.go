@@ -66,7 +66,7 @@ func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
 	_, _ = line.Write(moldcast.AppendHeader(nil, Session, 201, moldcast.EndCount))
 	summary, _ := io.ReadAll(lines) // It ends with EIO when the process exits.
 	want := `\Arecorded +90 new messages of default/E2E\r\nrepaired .*\nignored .*\nsize .*, compressed, in the folder archive\r\n` +
-		`incomplete: 90 messages, 101\.\.200; 10 missing: 141\.\.150 \(\w+\); joined late, never recorded: 1\.\.100\r\n\z`
+		`incomplete: 90 messages, 101\.\.200; 10 lost: 141\.\.150 \(\w+\); joined late, never recorded: 1\.\.100\r\n\z`
 	if err := p.Cmd.Wait(); err != nil || !regexp.MustCompile(want).Match(summary) {
 		t.Errorf("%v; the summary is:\n%s%s", err, summary, p.Stderr.String())
 	}

@@ -56,7 +56,7 @@ func TestConsoleSaysWhetherADayIsComplete(t *testing.T) {
 	b.shows(".day-details", "^All channels on 2026-01-05")
 	runOffered()
 	b.press(".days .incomplete", kb.Enter)
-	b.shows(".day-details", `^c150 on 2026-01-06.*1 missing: 31\.\.31`)
+	b.shows(".day-details", `^c150 on 2026-01-06.*1 lost: 31\.\.31`)
 	runOffered()
 	b.shows(".dates", "01-05completeall 201.*01-06completeall 201")
 	b.press(".day-details a", kb.Enter)

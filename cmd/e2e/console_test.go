@@ -189,7 +189,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	_, repaired := feed.skip()
 	b.shows(".channel td[data-label='Messages/s']", "^[1-9]")
 	b.shows(".line .number", "^[1-9]")
-	b.shows(".problems .warn", "A gap stays open on channel default.*10 messages missing in 1 gap")
+	b.shows(".problems .warn", "A gap stays open on channel default.*10 messages still requested in 1 gap")
 	b.shows(".note", "waits for "+repaired)
 	b.shows(".problems .bad", "the request server "+server.LocalAddr().String())
 	b.press(".channel a", "")

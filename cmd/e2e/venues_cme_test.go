@@ -156,7 +156,7 @@ func TestCMEBooksSayWhatTheyLack(t *testing.T) {
 		"book es --schema cme.xml": "the depth 10 is assumed",
 		"export es --schema cme.xml --what quotes -o -":           "the depth 10 is assumed",
 		"export es --schema cme.xml --what orders -o -":           "no single orders",
-		"book es --schema cme.xml --symbol 101 --market-depth 10": "some levels are unknown, because the messages 1..100 are missing",
+		"book es --schema cme.xml --symbol 101 --market-depth 10": "some levels are unknown, because the messages 1..100 are lost",
 	} {
 		stdout, stderr, _ := outputs(t, dir, strings.Fields(args)...)
 		if !strings.Contains(stdout+stderr, want) || strings.Contains(stderr, "assumed") != strings.Contains(want, "assumed") {

@@ -22,7 +22,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // fingerprints takes the place of an archive when the arbiter compares a duplicate or an answer with earlier messages. Such
-// comparisons show whether a source of repairs holds our messages, and rule out a restart of the sender.
+// comparisons show whether a supplier holds our messages, and rule out a restart of the sender.
 //
 // It keeps a checksum of each of the highest messages. An older one is kept for as long as the arbiter may need it, however
 // many messages arrive meanwhile. For example, a listener joins at message 50,000,000 and fetches the rest. The last answer

@@ -179,7 +179,7 @@ func (l *Listener) Run(ctx context.Context) error {
 	l.receiver.Arbiter.Close(l.clock.Now())
 	l.flush()
 	if l.totals.Doubts > 0 {
-		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
+		l.cfg.Log.Warn("no server could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
 	}
 	switch {
 	case err == errDeliveryFailed:

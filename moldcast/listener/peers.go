@@ -207,7 +207,7 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 				l.take.next = max(l.take.next, seq)
 				l.forgetDelivered()
 			})
-			return 0, fmt.Errorf("message %d, which follows the snapshot, is missing", seq), nil
+			return 0, fmt.Errorf("message %d, which follows the snapshot, is lost", seq), nil
 		}
 	}
 	return 0, nil, err

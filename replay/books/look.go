@@ -186,7 +186,7 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 			return false
 		case m.Hole != nil:
 			h := m.Hole // A missing message may belong before the time, unless its stream has already passed the time.
-			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
+			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are lost (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
 			return false
 		case m.Time > at || skipped[r.stream()]:
 			skipped[r.stream()] = true

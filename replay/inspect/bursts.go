@@ -190,7 +190,7 @@ func (f *burstFinder) notes(v *store.View) []string {
 	if isUntimed(v) {
 		notes = append(notes, "An imported file had no arrival times. The figures describe a replay of it, not the venue's line.")
 	}
-	note(f.missing, "Missing or damaged messages: %d. They may hide a larger burst.")
+	note(f.missing, "Lost or damaged messages: %d. They may hide a larger burst.")
 	note(f.at.repaired, "Repaired messages: %d. They count only between two received packets, in the packets of the answer.")
 	note(f.stepsBack, "Times that step back: %d. A step that is longer than a window divides a burst.")
 	note(v.Info().Unsequenced, "Packets without a sequence number: %d. They are not counted.")

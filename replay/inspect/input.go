@@ -141,6 +141,6 @@ func (c *input) noteLimits() {
 		c.remarkf("messages that are left out because their symbol is unknown: %d", n)
 	}
 	if c.selector.Rekeyed { // Messages name their symbol by a code, such as ITCH's stock locate, and the venue has changed one.
-		c.remarkf("the %s of a selected symbol changes, so messages that have only a code may be missing or of another symbol", c.protocol.KeyName)
+		c.remarkf("the %s of a selected symbol changes, so messages that have only a code may be left out or of another symbol", c.protocol.KeyName)
 	}
 }

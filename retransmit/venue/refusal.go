@@ -41,7 +41,7 @@ var (
 	errSeqZero       = refuse(retransmit.SeqZero, "the range includes the number 0")
 	errBelow         = refuse(retransmit.BelowFirst, "the range precedes the recording")
 	errBeyond        = refuse(retransmit.BeyondHead, "the range follows the newest message")
-	errMissing       = refuse(retransmit.Missing, "the range is missing in the recording")
+	errMissing       = refuse(retransmit.Missing, "the recording lacks the range")
 	errDiscontinuity = refuse(retransmit.Missing, "the range crosses a possible restart of the sender; rule that out with `moldtape repair`")
 
 	errTooMany   = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")

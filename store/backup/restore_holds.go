@@ -32,7 +32,7 @@ func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
 	withSameContent := sameTakes(ctx, theirs, takesOf(m.result, theirs.Ref()))
 	views := slices.Concat(withSameContent, others)
 	if len(views) == 0 && !m.hasLogged(hold, theirs.Ref()) {
-		m.addFault(theirs.Ref(), theirs.Ref().Dir(), moldcast.Range{}, fmt.Sprintf("%s has the hold %q on this recording, which is not restored; keep that source", theirs.Archive().Dir(), hold.Reason))
+		m.addFault(theirs.Ref(), theirs.Ref().Dir(), moldcast.Range{}, fmt.Sprintf("%s has the hold %q on this recording, which is not restored; keep that copy", theirs.Archive().Dir(), hold.Reason))
 	}
 	return m.placeHold(hold, distinct(views))
 }
@@ -57,7 +57,7 @@ func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
 				return err
 			}
 		} else if other.Reason != hold.Reason { // A recording can have only one hold.
-			m.notef("%v has the hold %q, and a source also has the hold %q; release it only when both have ended", v.Ref(), other.Reason, hold.Reason)
+			m.notef("%v has the hold %q, and a copy also has the hold %q; release it only when both have ended", v.Ref(), other.Reason, hold.Reason)
 		}
 	}
 	return nil

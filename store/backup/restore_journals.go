@@ -49,7 +49,7 @@ func (r *restoration) addJournals(ctx context.Context) error {
 		case r.log.isSealed[name]:
 			err = r.salvage(ctx, j)
 		case j.header.IntactSlots == 0:
-			err = r.audit(store.AuditEntry{Event: history.AuditDamage, File: name, Reason: "no source has an intact header of this journal, so it is not restored"})
+			err = r.audit(store.AuditEntry{Event: history.AuditDamage, File: name, Reason: "no copy has an intact header of this journal, so it is not restored"})
 		default:
 			err = r.to.add(ctx, name, j.file)
 		}
@@ -65,7 +65,7 @@ func (r *restoration) addJournals(ctx context.Context) error {
 // recordings. A verification does not count those as faults. They may still have had messages, because the log lags behind a
 // journal, and its copy in a bucket lags more.
 func (r *restoration) reportIdleJournals() {
-	const problem = "no source has a usable copy of this open journal; it may have had messages, so repair the days since the last backup or upload"
+	const problem = "no copy of this open journal is usable; it may have had messages, so repair the days since the last backup or upload"
 	for _, name := range slices.Sorted(maps.Keys(r.log.isIdle)) {
 		if r.log.isIdle[name] && !r.to.has(name) {
 			r.report.Faults = append(r.report.Faults, store.Fault{File: name, Problem: problem})

@@ -139,7 +139,7 @@ func (r *restoration) mergeSources(ctx context.Context) error {
 	}
 	for _, s := range histories {
 		if err := r.mergeHistory(ctx, s); err != nil {
-			return fmt.Errorf("what only %s has cannot be added: %w; restore again, or leave that source out", s.name, err)
+			return fmt.Errorf("what only %s has cannot be added: %w; restore again, or leave that copy out", s.name, err)
 		}
 	}
 	isDone := map[string]bool{}
@@ -388,7 +388,7 @@ func (m merge) noteLost(x addition) {
 			continue
 		}
 		for _, ours := range m.around(x.theirs, 0) {
-			fault := store.NewFault(ours.Ref(), ours.Ref().Dir(), h.Range, x.theirs.Archive().Dir()+" knows of these messages, but no source has them intact")
+			fault := store.NewFault(ours.Ref(), ours.Ref().Dir(), h.Range, x.theirs.Archive().Dir()+" knows of these messages, but no copy has them intact")
 			m.lostMessages[ours.Ref()] = append(m.lostMessages[ours.Ref()], fault)
 		}
 	}

@@ -155,7 +155,7 @@ func (r *restoredRecording) addSegment(ctx context.Context, x foundSegment) erro
 		r.report.InBucket++
 	case len(x.files) == 0 && x.upload.Moved:
 		r.report.InBucket++
-		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "only "+x.upload.URL+" has this segment, and that is not among the sources")
+		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "only "+x.upload.URL+" has this segment, and that is not among the copies")
 	default:
 		return r.copySegment(ctx, x)
 	}
@@ -193,7 +193,7 @@ func (r *restoredRecording) copySegment(ctx context.Context, x foundSegment) err
 	case r.log.Settled.Has(inventory.ChangeID(x.info.SHA256, sum)):
 		// The audit log has settled exactly this damage: a repair has stored the messages again.
 	default:
-		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "no source has an intact copy of this segment")
+		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "no copy of this segment is intact")
 		r.damaged[x.name] = r.ref
 	}
 	x.upload.Moved = false // Readers are to use the local file.

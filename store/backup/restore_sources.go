@@ -216,7 +216,7 @@ func readDirectory(a *store.Archive) (*source, error) {
 		return nil, err
 	}
 	if len(log) == 0 && len(all.Views) == 0 {
-		return nil, fmt.Errorf("%s has no audit log and no recording, as after a first backup that has failed; leave that source out", a.Dir())
+		return nil, fmt.Errorf("%s has no audit log and no recording, as after a first backup that has failed; leave that copy out", a.Dir())
 	}
 	id, _ := a.ID() // Without one, another source gives the ID, or the archive gets a new one.
 	s := newSource(a.Dir(), id, log)

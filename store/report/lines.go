@@ -62,12 +62,16 @@ type LineStep struct {
 	Late    bool    `json:"late,omitempty"`    // in any of the seconds; see LateSpan
 }
 
+// StateLineLoss is the State of a line that has not delivered some messages. Scripts read this value from JSON, so it
+// keeps the wording of version 1.2.
+const StateLineLoss = "missed messages"
+
 func (s LineStep) state() string {
 	switch {
 	case s.Packets == 0:
 		return "silent"
 	case s.Lost > 0:
-		return "missed messages"
+		return StateLineLoss
 	case s.Late:
 		return "late"
 	}

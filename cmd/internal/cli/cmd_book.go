@@ -171,7 +171,7 @@ func printLook(w io.Writer, zone term.Zone, l books.Look) {
 	if l.Status == book.Degraded {
 		t.Row("status", degraded)
 		t.Row("reason", l.Fault)
-		t.Rowf("remedy", "If another source has the missing messages, run `moldtape repair %s --from SOURCE`.", l.Recording)
+		t.Rowf("remedy", "If a server or another archive has the lost messages, run `moldtape repair %s --from SUPPLIER`.", l.Recording)
 		defer term.Fprintf(w, "\n%s\n", degraded) // The first lines may scroll away.
 	} else {
 		t.Row("status", l.Status)

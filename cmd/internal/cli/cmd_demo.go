@@ -78,7 +78,7 @@ func printDemo(w io.Writer, r demoReport) {
 	t := term.NewTable(w)
 	t.Rowf("published", "%s messages; the link lost %s packets, duplicated %s and reordered %s",
 		term.Comma(r.Published), term.Comma(r.LinkLost), term.Comma(r.LinkDuplicated), term.Comma(r.LinkReordered))
-	t.Rowf("captured", "%s messages stored, %s of them after a request; none is missing", term.Comma(r.Stored), term.Comma(r.Recovered))
+	t.Rowf("captured", "%s messages stored, %s of them after a request; none is lost", term.Comma(r.Stored), term.Comma(r.Recovered))
 	t.Rowf("archive", "%.1f bytes per message on disk, instead of %.1f", r.BytesPerMessage, r.RawBytesPerMessage)
 	t.Rowf("requests", "%s for old messages, all answered correctly from the archive", term.Comma(r.Requests))
 	t.Rowf("replayed", "twice, at full speed in %v and at the recorded speed in %v; every byte is as published",

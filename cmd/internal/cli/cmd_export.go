@@ -29,7 +29,7 @@ type exportCommand struct {
 	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
 	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
-	AllowHoles bool           `name:"allow-holes" help:"Leave out missing and damaged messages instead of failing."`
+	AllowHoles bool           `name:"allow-holes" help:"Leave out lost and damaged messages instead of failing."`
 	RangeFlags
 
 	// These select a table.

@@ -176,7 +176,7 @@ func printContents(w io.Writer, zone term.Zone, contents []*importer.Content) {
 	if len(contents) == 0 {
 		return
 	}
-	t := term.NewTable(w, "SESSION", "FEED", zone.Title("FROM"), "TO", "PACKETS", "NUMBERS", "MISSING", "GROUPS")
+	t := term.NewTable(w, "SESSION", "FEED", zone.Title("FROM"), "TO", "PACKETS", "NUMBERS", "LOST", "GROUPS")
 	for _, c := range contents {
 		numbers, missing := "-", "-"
 		if c.FirstSeq != 0 { // The packets have sequence numbers.

@@ -35,8 +35,8 @@ import (
 // damage in the archive. A source that has the same messages there proves them harmless.
 type repairCommand struct {
 	*env
-	From   []string   `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
-	Accept bool       `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
+	From   []string   `name:"from" arg:"SUPPLIER" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	Accept bool       `name:"accept" help:"Accept the doubts and faults that no supplier can disprove. The verdict is then at best intact."`
 	Reason reasonText `name:"reason" arg:"TEXT" help:"Why they are accepted, for the audit log."`
 
 	isOneOfMany bool                        // Several recordings are repaired, so a source need not suit each.
@@ -53,16 +53,16 @@ func newRepairCommand(e *env) command {
 		use:    "repair RECORDING...",
 		writes: true,
 		short:  "Fill the holes and damaged ranges of recordings from a server or another archive.",
-		long: `A source is refused if it differs from the stored messages next to the holes. A missed beginning and end
-are fetched too, if a source has them. Doubts and faults end if a source has the same messages.
-For a date, nodes and archives come first, and also supply missed sessions.
+		long: `Each --from names a supplier. A supplier is refused if it differs from the stored messages next to the holes.
+An unrecorded beginning or end is fetched too. Doubts and faults end if a supplier has the same messages.
+For a date, nodes and archives come first, and also supply whole sessions that this archive lacks.
 A failure does not stop the other recordings.
-The exit code is 1 if holes, doubts or faults remain, a needed source is refused, or no source answers.
+The exit code is 1 if holes, doubts or faults remain, a needed supplier is refused, or no supplier answers.
 For a date, only what fails its verdict counts. Ctrl-C keeps what was filled.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
-		groups: []string{"Sources, in the order of use: from gap-timeout", "Without a proof: accept reason"},
+		groups: []string{"Suppliers, in the order of use: from gap-timeout", "Without a proof: accept reason"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
 			if c.Accept != c.Reason.isSet() {
@@ -72,7 +72,7 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 				return err
 			}
 			if len(c.From) > 0 && !c.hasReached {
-				return errors.New("no source has answered, so one may hold messages that the archive does not know of; check each --from, and repair again")
+				return errors.New("no supplier has answered, so one may hold messages that the archive does not know of; check each --from, and repair again")
 			}
 			return nil
 		},
@@ -97,7 +97,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.isOneOfMany = len(refs) > 1
-	hasWorked := true // Neither the archive nor a source has failed, although holes may remain.
+	hasWorked := true // Neither the archive nor a supplier has failed, although holes may remain.
 	failure := forEach(ctx, c.env, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref)
 		hasWorked = hasWorked && (err == nil || report != nil && report.HasWorked())
@@ -157,7 +157,7 @@ func (c *repairCommand) checkDates(ctx context.Context, a *store.Archive, dates 
 	if r.Verdict.Sound() {
 		return nil
 	}
-	return fmt.Errorf("the trading hours are still %s; `moldtape verify` says why, and another site may have what is missing", r.Verdict)
+	return fmt.Errorf("the trading hours are still %s; `moldtape verify` says why, and another site may have the lost messages", r.Verdict)
 }
 
 // syncDays fetches what other sites hold of the days among some names. The repair of each recording reports the result.
@@ -175,7 +175,7 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 		return err
 	}
 	if c.cfg.InBucket() {
-		c.remarkf("moldtape: a repair of a bucket adds no missed session; for those, repair the archive of a node")
+		c.remarkf("moldtape: a repair of a bucket adds no whole session; for those, repair the archive of a node")
 		return nil
 	}
 	a, err := c.day.write()
@@ -188,7 +188,7 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 	for _, from := range c.From {
 		err := c.syncFrom(ctx, s, from, selected)
 		if err != nil && ctx.Err() == nil {
-			c.log.Warn("a source may hold more of the day", "err", err)
+			c.log.Warn("a supplier may hold more of the day", "err", err)
 		}
 		if errors.Is(err, repair.ErrLeftOut) {
 			c.leftOut = err
@@ -318,7 +318,7 @@ func (c *repairCommand) prepare(ctx context.Context, job *repair.Job, a *store.A
 		if !hasOthers || isUsage(ctx, err) {
 			return err
 		}
-		c.log.Warn("a source does not hold the session, or cannot be used", "recording", ours.Ref(), "err", err)
+		c.log.Warn("a supplier does not hold the session, or cannot be used", "recording", ours.Ref(), "err", err)
 	}
 	return nil
 }
@@ -379,10 +379,10 @@ func (c *repairCommand) print(w io.Writer, r *repair.Report) {
 		term.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
 	}
 	for _, h := range r.Remaining {
-		term.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
+		term.Fprintf(w, "%s %d..%d lost (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
 	}
 	if r.Messages > 0 && r.Compared > 0 && !c.isOneOfMany {
-		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
+		term.Fprintf(w, "The supplier was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
 	}
 	if r.Verdict == store.Intact && !c.isOneOfMany {
 		term.Fprintln(w, "note: intact is not complete, and `moldtape verify` says why.")

@@ -61,7 +61,7 @@ func TestRepairFailsIfNoSourceAnswers(t *testing.T) {
 		for _, dead := range []string{"127.0.0.1:9", "tcp://127.0.0.1:9"} {
 			command := "repair " + name + " --gap-timeout 100ms --from " + dead
 			_, stderr := mustExit(t, 1, ours, inUTC(command)...)
-			wantMatch(t, stderr, "no source has answered")
+			wantMatch(t, stderr, "no supplier has answered")
 			mustExit(t, 0, ours, inUTC(command+" --from "+peer)...)
 		}
 	}

@@ -66,7 +66,7 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
-			"If messages are missing: on-hole strict",
+			"If the recording has holes: on-hole strict",
 			"What to serve: retransmit-listen snapshot-listen snapshot-group schema market-depth linger http allow",
 			fileGroup,
 		},
@@ -435,6 +435,6 @@ func printReplayed(w io.Writer, r *replay.Report) {
 		t.Rowf("corrected", "%s, %s", term.Count(r.ClockSteps, "clock step"), term.Count(r.TimeOutliers, "wrong packet time"))
 	}
 	if r.Holes > 0 {
-		t.Rowf("missing", "%s; `moldtape show` lists the holes", term.Count(r.Holes, "range"))
+		t.Rowf("lost", "%s; `moldtape show` has the details", term.Count(r.Holes, "hole"))
 	}
 }

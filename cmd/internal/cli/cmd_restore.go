@@ -18,20 +18,20 @@ import (
 // on purpose, by prune or by the retention of a capture.
 type restoreCommand struct {
 	*env
-	From   []string `name:"from" arg:"SOURCE" help:"A backup, a bucket, or what is left of the archive."`
-	Pruned bool     `name:"pruned" help:"Also restore what was pruned, if a source still has its files."`
+	From   []string `name:"from" arg:"COPY" help:"A backup, a bucket, or what is left of the archive."`
+	Pruned bool     `name:"pruned" help:"Also restore what was pruned, if a copy still has its files."`
 }
 
 func newRestoreCommand(e *env) command {
 	c := &restoreCommand{env: e}
 	return command{
-		use:   "restore DIR --from SOURCE",
+		use:   "restore DIR --from COPY",
 		short: "Rebuild a lost archive in an empty folder, from its backup, its bucket, or both.",
-		long: `The archive gets the newest state that the sources have together, with its ID, audit log, holds and statements.
-What no source has is listed, and gives exit code 1. A capture can continue the archive in both cases.
+		long: `The archive gets the newest state that the copies have together, with its ID, audit log, holds and statements.
+What no copy has is listed, and gives exit code 1. A capture can continue the archive in both cases.
 With the node's --config, segments that are older than keep_local stay in the bucket.`,
 		example: "moldtape restore /var/lib/moldtape --from /backup/moldtape --from s3://tape/ny\nmoldtape restore recovered --from /backup/moldtape --pruned",
-		groups:  []string{"Sources: from pruned"},
+		groups:  []string{"Copies: from pruned"},
 		flags:   c,
 		run:     func(ctx context.Context, args []string) error { return c.run(ctx, args[0]) },
 	}
@@ -49,12 +49,12 @@ func (c *restoreCommand) run(ctx context.Context, dir string) error {
 	printEach(c.stderr, "note: %s", r.Notes)
 	printEach(c.stderr, "not restored: %v", r.Faults)
 	if len(r.Faults) > 0 {
-		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SOURCE` with another node or a request server",
+		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SUPPLIER` with another node or a request server",
 			dir, term.Count(len(r.Faults), "fault"))
 	}
 	foundNoPrunedFile := r.Unpruned == 0 && r.StillPruned > 0 // Unpruned counts the pruned segments that are restored.
 	if c.Pruned && foundNoPrunedFile {
-		return fmt.Errorf("%s is restored, but no source has the pruned files; restore into another folder, with a backup from before the prune as a further --from", dir)
+		return fmt.Errorf("%s is restored, but no copy has the pruned files; restore into another folder, with a backup from before the prune as a further --from", dir)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	for _, name := range c.From {
 		a, err := bucket.Open(name, o)
 		if err != nil {
-			return backup.Restored{}, fmt.Errorf("--from %s: %s; if that source is lost, leave it out", name, strings.TrimSuffix(err.Error(), "; check --archive"))
+			return backup.Restored{}, fmt.Errorf("--from %s: %s; if that copy is lost, leave it out", name, strings.TrimSuffix(err.Error(), "; check --archive"))
 		}
 		defer a.Close()
 		sources = append(sources, a)
@@ -88,7 +88,7 @@ func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {
 		term.Fprintf(w, "It relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
 	}
 	if c.Pruned && r.StillPruned > 0 {
-		term.Fprintf(w, "It still lacks %s, which no source has.\n", term.Count(r.StillPruned, "pruned message"))
+		term.Fprintf(w, "It still lacks %s, which no copy has.\n", term.Count(r.StillPruned, "pruned message"))
 	}
 	if r.Unpruned > 0 {
 		term.Fprintf(w, "It has %s again. Correct keep and max_bytes before a capture uses it.\n", term.Count(r.Unpruned, "pruned segment"))

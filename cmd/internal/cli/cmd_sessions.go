@@ -28,7 +28,7 @@ func newSessionsCommand(e *env) command {
 	c := &sessionsCommand{env: e}
 	return command{
 		use:   "sessions",
-		short: "List the recordings, and what is missing in them.",
+		short: "List the recordings, with their verdicts and lost messages.",
 		long: `A recording is "live" while a process writes it. It is "ended" after End of Session,
 or when a newer session or take has replaced it. Otherwise it is "stopped".
 The verdict is that of verify, but it knows only the damage that was found so far.`,
@@ -125,7 +125,7 @@ func (c *sessionsCommand) matches(info store.Info, since time.Time) bool {
 }
 
 func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
-	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
+	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", zone.Title("FROM"), "TO", "MESSAGES", "LOST", "SIZE")
 	for _, r := range list {
 		state := string(r.State)
 		if r.Hold != nil {

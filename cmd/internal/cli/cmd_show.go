@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -173,8 +174,12 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if len(d.FillList) > 0 {
 		t.Row("repaired", report.DescribeFills(d.FillList))
 	}
-	if d.Holes > 0 {
-		t.Rowf("missing", "%s in %s", term.Count(d.Missing, "message"), term.Count(d.Holes, "hole"))
+	if lost := d.Missing - d.Awaited; lost > 0 {
+		holes := slices.DeleteFunc(slices.Clone(d.HoleList), func(h moldcast.Hole) bool { return h.Awaited })
+		t.Rowf("lost", "%s in %s", term.Count(lost, "message"), term.Count(len(holes), "hole"))
+	}
+	if d.Awaited > 0 {
+		t.Row("still requested", term.Count(d.Awaited, "message"))
 	}
 	for _, o := range d.Outages {
 		t.Row("cause", o.Describe(zone.Location))
@@ -230,7 +235,7 @@ func printLists(w io.Writer, zone term.Zone, d report.Detail) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
 	printLines(w, zone, "lines", d.LineQuality)
-	printList(w, "captures\nBEGAN\tCOUNTED UNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFASTEST\tLAG 99%\tREORDER DEPTH", d.CaptureList, captureRows(zone))
+	printList(w, "captures\nBEGAN\tCOUNTED UNTIL\tNODE\tLINE\tPACKETS\tLINE LOSS\tFASTEST\tLAG 99%\tREORDER DEPTH", d.CaptureList, captureRows(zone))
 	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}
@@ -309,7 +314,7 @@ func printOrigins(w io.Writer, zone term.Zone, d report.Detail) {
 		t.Row(f.FirstSeq, last, count, zone.Time(&f.Time), cmp.Or(f.By, "-"), f.Source)
 	}
 	printList(w, "imports\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tFILE", d.ImportList, fillRow)
-	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSOURCE", d.FillList, fillRow)
+	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSUPPLIER", d.FillList, fillRow)
 }
 
 // printSenders lists the addresses that have sent the packets. Recordings of version 1.0 may also note that the sender was
@@ -344,7 +349,7 @@ func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
 		if c.hasSeveralChannels {
 			term.Fprintln(w, s)
 		}
-		t := term.NewTable(w, "BURST\tWINDOW\tMOST", c.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tMISSING")
+		t := term.NewTable(w, "BURST\tWINDOW\tMOST", c.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tLOST")
 		for i, b := range r.Bursts {
 			t.Row(i+1, term.Seconds(b.Window), strings.Join(b.Most, ", "), c.zone.Exact(&b.Time),
 				term.Comma(b.Packets), term.Comma(b.Messages), fmt.Sprintf("%.3f", b.Mbits), term.Comma(b.Repaired), term.Comma(b.Missing))

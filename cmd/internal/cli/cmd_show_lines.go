@@ -18,8 +18,12 @@ import (
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostLatePeriods = 5
-	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tMISSED MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP\tSTATE", lines.Lines, func(t term.Table, l report.LineSeries) {
-		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group, l.State})...)
+	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tLINE LOSS\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP\tSTATE", lines.Lines, func(t term.Table, l report.LineSeries) {
+		state := l.State
+		if state == report.StateLineLoss {
+			state = "line loss"
+		}
+		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group, state})...)
 	})
 	lines.KeepLongest(mostLatePeriods)
 	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {
@@ -43,7 +47,7 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	}
 	titles := "\nSECOND"
 	for _, l := range lines.Lines {
-		titles += strings.ReplaceAll("\t@ PACKETS\tFASTEST\tMISSED\tLAG, MAX", "@", l.Line)
+		titles += strings.ReplaceAll("\t@ PACKETS\tFASTEST\tLINE LOSS\tLAG, MAX", "@", l.Line)
 	}
 	t := term.NewTable(w, titles)
 	defer t.Flush()
@@ -57,7 +61,7 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	}
 }
 
-// lineCells returns the columns PACKETS, FASTEST, MISSED and LAG.
+// lineCells returns the columns PACKETS, FASTEST, LINE LOSS and LAG.
 func lineCells(s report.LineStep) []any {
 	first := "-" // No other line was measured.
 	if s.Lag != nil {

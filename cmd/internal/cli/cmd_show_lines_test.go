@@ -20,9 +20,9 @@ func TestShowNamesTheLongestPeriodsOfALateLine(t *testing.T) {
 	printLines(&out, term.Zone{Location: time.UTC}, "lines", lines)
 	const want = `
 lines
-LINE  PACKETS  FASTEST  MISSED MESSAGES  MEDIAN LAG, MAX  MEDIAN LATENCY, MAX  GROUP        STATE
-A     5,000    20       3                2µs, 5.2ms       -36.999983s, -36s    239.1.1.1:1  missed messages
-B     0        -        0                -                -                    239.1.1.2:1  silent
+LINE  PACKETS  FASTEST  LINE LOSS  MEDIAN LAG, MAX  MEDIAN LATENCY, MAX  GROUP        STATE
+A     5,000    20       3          2µs, 5.2ms       -36.999983s, -36s    239.1.1.1:1  line loss
+B     0        -        0          -                -                    239.1.1.2:1  silent
 
 late lines
 line A is late from 09:30:02 to 09:30:05: median 5ms, at most 5.2ms

@@ -36,8 +36,9 @@ func newStatusCommand(e *env) command {
 Problems come first. The tables follow for a CHANNEL, or if the node has at most three.
 The exit code is 1 if a problem is more than a notice, or if the node does not answer.
 GAPS are still requested, and HOLES have the LOST messages. SYNC DELAY is the longest wait for the disk or a gap.
-A line MISSED messages that another line or a repair may have supplied. FASTEST is the share of packets that
-it delivered first, and LAG the delay of the others. REORDER DEPTH is how many messages a late packet was behind.`,
+LINE LOSS counts the messages that one line did not deliver; another line or a repair may have supplied them.
+FASTEST is the share of packets that a line delivered first, and LAG the delay of its other packets.
+REORDER DEPTH is how many messages a late packet was behind.`,
 		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml itch --watch",
 		groups:  []string{"What to show: watch clients readers all", "How to connect: http-login http-ca"},
 		flags:   c,

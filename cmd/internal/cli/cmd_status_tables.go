@@ -133,7 +133,7 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 }
 
 func printLineStates(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFASTEST\tLAG 50%\t99%\tMAX\tREORDER DEPTH\tSENDERS")
+	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tLINE LOSS\tFASTEST\tLAG 50%\t99%\tMAX\tREORDER DEPTH\tSENDERS")
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {

@@ -248,7 +248,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		if len(r.Days) > 0 {
 			name = r.Days[0].Date
 		}
-		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", name)
+		term.Fprintf(w, "next: moldtape repair %v --from SUPPLIER, with a request server or the archive of another node\n", name)
 	}
 	faults := explain.Counted(uint64(len(r.Faults)), "fault", "")
 	if r.NeedsRepair() && r.isOfArchive {
@@ -265,7 +265,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
 	for _, h := range r.HoleList {
 		from, to := holeTimes(zone, h)
-		term.Fprintf(w, "missing: %v %v from %s to %s (%v)\n", r.Ref(), h, from, to, zone)
+		term.Fprintf(w, "hole: %v %v from %s to %s (%v)\n", r.Ref(), h, from, to, zone)
 	}
 	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenDiscontinuity); i >= 0 {
 		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainDiscontinuity())
@@ -291,7 +291,7 @@ func describeStatements(s *verify.Statements, zone *time.Location) string {
 	return fmt.Sprintf("statements %d..%d: their hashes match for %s; %s; key %s", s.First, s.Last, term.Count(s.Messages, "message"), stamp, s.Key)
 }
 
-// needsSource reports whether a recording has a hole or a doubt that a repair from another source could settle.
+// needsSource reports whether a recording has a hole or a doubt that a repair from another supplier could settle.
 func needsSource(r verify.Recording) bool {
 	isOpen := func(d moldcast.Doubt) bool { return d.State == moldcast.Open }
 	return len(r.HoleList)+len(r.Blind) > 0 || slices.ContainsFunc(r.Doubts, isOpen)

@@ -15,11 +15,11 @@ func TestVerifyEndsWithAVerdict(t *testing.T) {
 	data := func(first, n int) dgram { return dataTo(lineA, moldcast.Stamp(first), first, n) }
 	end := control(lineA, 100, 21, moldcast.EndCount)
 	for want, packets := range map[string][]dgram{
-		"complete: 20 messages, 1..20":                                                                       {data(1, 10), data(11, 10), end},
-		"intact: 20 messages, 1..20; no End of Session":                                                      {data(1, 10), data(11, 10)},
-		"intact: 15 messages, 6..20; joined late, never recorded: 1..5":                                      {data(6, 5), data(11, 10), end},
-		"incomplete: 15 messages, 1..15; 5 missing: 16..20 (not_captured)":                                   {data(1, 10), data(11, 5), end},
-		"incomplete: 12 messages, 6..20; 3 missing: 8..10 (not_captured); joined late, never recorded: 1..5": {data(6, 2), data(11, 10), end},
+		"complete: 20 messages, 1..20":                                                                    {data(1, 10), data(11, 10), end},
+		"intact: 20 messages, 1..20; no End of Session":                                                   {data(1, 10), data(11, 10)},
+		"intact: 15 messages, 6..20; joined late, never recorded: 1..5":                                   {data(6, 5), data(11, 10), end},
+		"incomplete: 15 messages, 1..15; 5 lost: 16..20 (not_captured)":                                   {data(1, 10), data(11, 5), end},
+		"incomplete: 12 messages, 6..20; 3 lost: 8..10 (not_captured); joined late, never recorded: 1..5": {data(6, 2), data(11, 10), end},
 	} {
 		archive, code := archiveDir(t), 0
 		importJSON(t, archive, 0, captureFile(t, "x.pcap", packets...))

@@ -47,7 +47,7 @@ func TestACMEWeekMayBeRecordedOnlyAroundItsHours(t *testing.T) {
 	}
 	wantMatch(t, wantDayVerdict(t, archive, "c/2026-01-26", store.Complete), "109 messages not recorded before a late join.*220 messages not recorded during an orderly stop")
 	wantDayVerdict(t, archive, "c/2026-01-27", store.Complete)
-	wantMatch(t, wantDayVerdict(t, archive, "c/2026-01-28", store.Incomplete), "1 message missing outside the trading hours")
+	wantMatch(t, wantDayVerdict(t, archive, "c/2026-01-28", store.Incomplete), "1 message lost outside the trading hours")
 	mustExit(t, 0, archive, "verify", "2026-01-28", "--strict", "--tz", "UTC", "--from-time", "02:00", "--to-time", "22:00")
 }
 

@@ -26,7 +26,7 @@ func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 		date := ofDate[0].Date
 		midnight, _ := time.Parse(time.DateOnly, date)
 		term.Fprintf(w, "Report for %v %s, with times in %v\n\n", midnight.Weekday(), date, zone)
-		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tMISSING\tWHAT HAPPENED")
+		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tLOST\tWHAT HAPPENED")
 		for _, d := range ofDate {
 			happened := explain.WhatHappened(d, zone.Location)
 			// Missing counts the trading hours, and LostOutside the rest of the date.

@@ -59,8 +59,8 @@ func TestDateJudgesTheStoredHours(t *testing.T) {
 		text    string
 	}{
 		"one recording":                   {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
-		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), controlOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Incomplete, "2 messages missing outside"},
-		"a hole within them":              {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
+		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), controlOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Incomplete, "2 messages lost outside"},
+		"a hole within them":              {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)hole: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
 		"it stops within them":            {[][]dgram{old}, store.Intact, "no packet after"},
 		"heartbeats enclose a silent day": {[][]dgram{old[:9], controlOf("S", 38*minute, 10, 0), controlOf("S", 39*minute-second, 10, 0), controlOf("S", 130*minute, 10, 0), controlOf("S", 131*minute, 10, 0)}, store.Incomplete, "no recording within"},
 		"it stops before them":            {[][]dgram{old[:9]}, store.Incomplete, "no recording within"},

@@ -23,7 +23,7 @@ func TestOnlyAFileWithAFaultSoundsLikeOne(t *testing.T) {
 		"intact: 15 messages, 6..20" + calm + "start)\n":                          {dataTo(lineA, 1, 6, 15), end},
 		"intact: 15 messages, 6..20" + calm + "start and end)\n":                  {dataTo(lineA, 1, 6, 15)},
 		"/S@2 1..40; no End of Session: 239.1.1.1:26400/S, 239.1.1.1:26400/S@2\n": append(minutely("S", 0, 1, 20), minutely("S", later, 41, 60)...),
-		"1..20; 3 missing: 8..10 (not_captured)\n":                                {dataTo(lineA, 1, 1, 7), dataTo(lineA, 2, 11, 10), end},
+		"1..20; 3 lost: 8..10 (not_captured)\n":                                   {dataTo(lineA, 1, 1, 7), dataTo(lineA, 2, 11, 10), end},
 	} {
 		file, ar := captureFile(t, "x.pcap", datagrams...), archiveDir(t)
 		_, verified, _ := runCLI(t, ar, "verify", file)

@@ -331,7 +331,7 @@ func TestDeletedSegmentBecomesAHole(t *testing.T) {
 	if got, _ := exportLines(t, bad, "--allow-holes"); !slices.Equal(got, slices.Concat(all[:400], all[600:1000], all[flipSealed:])) {
 		t.Error("the export with holes differs")
 	}
-	if report, _ := mustExit(t, exitFault, bad, "verify"); !strings.Contains(report, "1,200 missing: 401..600 (damaged), 1001..2000 (damaged)") {
+	if report, _ := mustExit(t, exitFault, bad, "verify"); !strings.Contains(report, "1,200 lost: 401..600 (damaged), 1001..2000 (damaged)") {
 		t.Error(report)
 	}
 	for _, args := range [][]string{{"sessions"}, {"show", "FLIP"}} {

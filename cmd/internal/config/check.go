@@ -117,7 +117,7 @@ func (c checker) checkChannels() (faults Faults) {
 				faultf("lines", ": %v: %v", line, err)
 			}
 			if slices.ContainsFunc(lines, line.Overlaps) {
-				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source", line)
+				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source=", line)
 			}
 			lines = append(lines, line)
 		}

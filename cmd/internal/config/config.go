@@ -145,7 +145,7 @@ type Node struct {
 	UntilEnd   bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
 	EndTimeout time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet. For listen, only its session counts."`
 	Serve      bool          `name:"serve" for:"capture retransmit" help:"Serve each channel in its venue's protocol, with its snapshots and live books."`
-	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
+	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are lost or in doubt."`
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
@@ -220,7 +220,7 @@ type Publish struct {
 // Listen are the keys of the listen command.
 type Listen struct {
 	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap. It has a reserve of 64MiB."`
-	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost. A full buffer ends the wait."`
+	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap becomes a hole. A full buffer ends the wait."`
 	SnapshotBytes  Size          `name:"snapshot_bytes" default:"1GiB" range:"1.." help:"Exit with 1 if the snapshot is larger than this."`
 }
 
@@ -242,7 +242,7 @@ type Channel struct {
 	Units    *hours.Units    `name:"units" arg:"UNITS" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"The units that must arrive, such as 1-4,7. The default is those of the last trading day."`
 
 	RequestServers    []Server      `name:"request_server" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
-	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
+	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it becomes a hole."`
 	RequestRate       int           `name:"request_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`
 	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After gap_timeout, record a hole, or continue to request the gap."`
 	Recovery          []Peer        `name:"recovery" for:"capture listen" help:"Fetch long gaps from this recovery stream."`

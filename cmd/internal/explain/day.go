@@ -12,7 +12,7 @@ import (
 )
 
 // This file explains the verdict of one channel on one date, for the daily report. Besides the faults of its recordings, a
-// day has reasons of its own: outages, no recording at all, or messages that are missing outside the trading hours.
+// day has reasons of its own: outages, no recording at all, or messages that are lost outside the trading hours.
 
 // absenceTexts say why a channel has no recording on a day.
 var absenceTexts = map[verify.Absence]string{
@@ -48,12 +48,12 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	if mayHideSession(d) {
 		text += "; " + labelHiddenSession
 	}
-	text += Counted(d.LostOutside, "message", " missing outside the trading hours")
+	text += Counted(d.LostOutside, "message", " lost outside the trading hours")
 	text += Counted(d.MissedBeginning, "message", " not received at the beginning of a session, although the capture was running")
 	text += Counted(d.BeforeJoin, "message", " not recorded before a late join, outside the hours")
 	text += Counted(d.DuringStop, "message", " not recorded during an orderly stop outside the hours")
 	if d.Hours == "" { // No trading hours were applied, so only a requested period can have left messages out.
-		text += Counted(d.MissingOutside, "message", " missing outside the period")
+		text += Counted(d.MissingOutside, "message", " lost outside the period")
 	}
 	if ahead := time.Duration(d.ClockAhead * float64(time.Second)); ahead != 0 {
 		side := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
@@ -66,7 +66,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 		text += "; estimated times may put some fetched messages on another date, so replay the session by its name"
 	}
 	text += FullClause("this trusts a clock that could not be compared with ours", d.TrustedClocks)
-	text += FullClause("a unit may be missing, because these lines have never delivered", d.UnusedLines)
+	text += FullClause("a unit may be unrecorded, because these lines have never delivered", d.UnusedLines)
 	clauses := slices.DeleteFunc(strings.Split(text, "; "), func(clause string) bool { return clause == "" })
 	return strings.Join(clauses, "; ")
 }
@@ -94,7 +94,7 @@ func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
 // OfDays returns clauses for the last line of a command. They name the faults that no recording shows, such as a channel
 // that has none.
 func OfDays(days []*verify.Day) (text string) {
-	const labelUnits = "a unit may be missing, so set the key units"
+	const labelUnits = "a unit may be unrecorded, so set the key units"
 	channels := map[string][]string{} // by the label of their fault
 	for _, d := range days {
 		label := absenceTexts[d.Absence]

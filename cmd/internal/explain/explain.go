@@ -140,7 +140,7 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1) // HeadSeq is exclusive.
 	}
 	findings += Counted(sum.Unsequenced, "unsequenced packet", "") + Counted(sum.UnsequencedLost, "unsequenced packet", " lost")
-	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + Counted(sum.Awaited, "message", " still requested")
+	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" lost", holes) + Counted(sum.Awaited, "message", " still requested")
 	findings += Pruned(sum.PrunedMessages)
 	for _, label := range labels {
 		findings += clause(label, reasons[label])

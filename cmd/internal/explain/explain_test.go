@@ -16,7 +16,7 @@ func TestTheLastLineStaysShortAndNamesWhatIsMissing(t *testing.T) {
 		info.PrunedMessages = i / 5 << 40
 		info.Unsequenced = i / 10 << 40
 		list = append(list, store.Summary{Info: info, HoleList: make([]moldcast.Hole, 155)})
-		if line := VerdictLine(list); len(line) > 200 || !strings.Contains(line, " missing") {
+		if line := VerdictLine(list); len(line) > 200 || !strings.Contains(line, " lost") {
 			t.Fatalf("the line has %d characters: %s", len(line), line)
 		}
 	}

@@ -47,7 +47,7 @@ var (
 )
 
 var meanings = map[verify.State]meaning{
-	verify.State(store.Incomplete):   {"incomplete", "bad", "Messages are missing, or a file has a fault.", toRepair},
+	verify.State(store.Incomplete):   {"incomplete", "bad", "Messages are lost, or a file has a fault.", toRepair},
 	verify.State(verify.NotRecorded): {"not recorded", "bad", "No message is stored for the trading hours.", toRepair},
 	verify.State(store.Unverified):   {"unverified (in doubt)", "warn", "The check has found a possible restart, or an outage or a silence that may hide messages.", toRepair},
 	verify.NotVerified:               {"not verified", "warn", "This day was not verified as it is now.", toVerify},
@@ -82,7 +82,7 @@ func (c *console) days(query url.Values) (any, error) {
 	command := term.Commander("--archive", c.archiveName(), "--tz", c.Zone.String())
 	for _, cell := range slices.DeleteFunc(cells, func(cell verify.Cell) bool { return !isIn(c.Channels, cell) }) {
 		name := path.Join(cell.Channel, cell.Date)
-		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SOURCE")}
+		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SUPPLIER")}
 		contents, _ := explain.Parts(cell.Result.Recordings, explain.ShortClause)
 		text := strings.TrimSuffix(contents+"; "+explain.WhatHappened(&cell.Result, c.Zone), "; ")
 		a.Cells = append(a.Cells, gridCell{cell, text, commands})

@@ -61,7 +61,7 @@ func sample(name string, from uint64) capture.Status {
 	received := time.Unix(1_700_000_000, 500_000_000).UTC()
 	st := capture.Status{
 		Channel: name, State: capture.StateDegraded, Since: &received,
-		Reasons: []capture.Degradation{{Reason: capture.ReasonGap, Since: received, Text: "3 messages missing in 1 gap"}},
+		Reasons: []capture.Degradation{{Reason: capture.ReasonGap, Since: received, Text: "3 messages still requested in 1 gap"}},
 		Open:    &capture.OpenGaps{Gaps: 1, Messages: 3},
 		Degraded: []capture.Degraded{
 			{Reason: capture.ReasonGap, Now: true, Times: 4, Seconds: 2.5},

@@ -197,7 +197,7 @@ func (e emitter) captured(c *capture.Status) {
 	if c.Open != nil {
 		open = *c.Open
 	}
-	e.gauge("open_gap_messages", "Messages missing in open gaps.", float64(open.Messages))
+	e.gauge("open_gap_messages", "Messages in open gaps, which are still requested.", float64(open.Messages))
 	e.histogram("repair_seconds", "Time from the start of a gap until it was filled.", &c.Measured.Repair, repairBuckets)
 	e.flag("storage_up", "1 if received messages can be stored.", !c.Storage.Failing())
 	for i, l := range c.Lines {

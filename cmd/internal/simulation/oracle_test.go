@@ -359,7 +359,7 @@ func (s *site) noteExit(p *process, args []string, code int, output string) {
 		s.plant.reportf(commandsAreValid, "site %s: moldtape %v: %s", s.name, args, output)
 	}
 	if args[0] == "repair" && code == 0 && s.needsAnswer(args) && !p.wasAnswered {
-		s.plant.reportf(successIsTrue, "site %s: moldtape %v has succeeded, although no source has answered", s.name, args)
+		s.plant.reportf(successIsTrue, "site %s: moldtape %v has succeeded, although no supplier has answered", s.name, args)
 	}
 }
 

@@ -47,7 +47,7 @@ groups:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks messages.'
           action: >-
             Find the recording with `moldtape status`.
-            Then run `moldtape repair RECORDING --from SOURCE`.
+            Then run `moldtape repair RECORDING --from SUPPLIER`.
 
       # This covers what has no size: possible restarts, and losses at the end.
       - alert: MoldtapeRecordingInDoubt
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} may lack a part of its trading hours.'
-          action: Find the date with `moldtape status`. Then run `moldtape repair DATE --from SOURCE` with another node.
+          action: Find the date with `moldtape status`. Then run `moldtape repair DATE --from SUPPLIER` with another node.
 
       # The channels of a node share one disk, so they share one alert.
       - alert: MoldtapeNotStoring
@@ -163,7 +163,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} cannot fetch missed messages from {{ $labels.cause }}.'
+          summary: '{{ $labels.instance }} cannot fetch lost messages from {{ $labels.cause }}.'
           action: Run `moldtape status`; it names the cause and the remedy.
 
       - alert: MoldtapeLinesDiffer
@@ -306,4 +306,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has a damaged recording of {{ $labels.channel }}.'
-          action: Run `moldtape verify`, and then `moldtape repair RECORDING --from SOURCE`.
+          action: Run `moldtape verify`, and then `moldtape repair RECORDING --from SUPPLIER`.

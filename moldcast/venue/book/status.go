@@ -91,7 +91,7 @@ func (b *Book) statedAfter(q moldcast.Seq) (stated halts) {
 func (bs *Books) Lose(h moldcast.Hole) *Event {
 	bs.event = Event{}
 	bs.seq = h.Range.Next - 1
-	bs.degradeAll("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
+	bs.degradeAll("the messages %v are lost (%s)%s", h.Range, h.Reason, h.Reason.Advice())
 	return &bs.event
 }
 

@@ -20,7 +20,7 @@ func (c Calendar) Warnings() (all []Warning) {
 	const advice = "name the place of the venue, such as America/New_York"
 	switch zone := c.Week.zone.String(); {
 	case !c.IsSet() && c.Units != nil:
-		all = append(all, Warning{"units", "a channel without hours does not store them, so the daily report may miss a unit; set hours"})
+		all = append(all, Warning{"units", "a channel without hours does not store them, so the daily report may overlook a unit; set hours"})
 	case zone == "Local":
 		all = append(all, Warning{"hours", "the zone Local depends on the host that reads the archive; " + advice})
 	case fixedZone.MatchString(zone):

@@ -174,7 +174,7 @@ type reader struct {
 	lastStamped uint64 // Statements are stamped in order, so each earlier one had a timestamp.
 }
 
-const advice = "; run `moldtape restore` with a source that has the file, or else `moldtape evidence sign --new-chain REASON`"
+const advice = "; run `moldtape restore` with a copy that has the file, or else `moldtape evidence sign --new-chain REASON`"
 
 func (c *Chain) addFault(number uint64, suffix, problem string) {
 	c.Faults = append(c.Faults, verdict.Fault{File: Path(number, suffix), Problem: problem + advice})

@@ -16,7 +16,7 @@ type Verdict string
 // The verdicts, from the best to the worst.
 const (
 	Complete   Verdict = "complete"   // Every message from the first to the end is stored and unchanged, and all are of one take.
-	Intact     Verdict = "intact"     // Nothing is known to be missing or wrong, but that is no proof.
+	Intact     Verdict = "intact"     // Nothing is known to be lost or wrong, but that is no proof.
 	Unverified Verdict = "unverified" // There is a possible restart, or a time within the trading hours that nothing proves.
 	Incomplete Verdict = "incomplete" // There is a hole, a loss of unknown size, or a damaged, replaced or missing file.
 )

@@ -234,7 +234,7 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 }
 
 // keepRefused keeps the highest packet that a full disk has refused, while the take has no message. The lines may
-// be silent when there is room again. Only this packet can then show that a source of repairs holds the same take.
+// be silent when there is room again. Only this packet can then show that a supplier holds the same take.
 func (t *Take) keepRefused(p *moldcast.Piece) {
 	isHighest := p.Range().Next > t.refused.Range().Next
 	mayBeRestart := t.channel.GoesBack(p.First, t.refused.First) // The packet of the earlier take would contradict a later one.

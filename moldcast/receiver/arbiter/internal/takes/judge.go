@@ -224,7 +224,7 @@ func (pr *probation) judgeAhead(e evidence) decision {
 	case match == merge.Pending:
 		return wait
 	case match == merge.Different:
-		return "a source of repairs holds other messages than the archive"
+		return "a supplier holds other messages than the archive"
 	case match == merge.Same:
 		return sameTake
 	case pr.nextDay() && (pr.data > 0 || pr.First != pr.target.HighWaterMark):
