@@ -33,16 +33,18 @@ func TestAnotherModuleGetsEachMessageOrEachLoss(t *testing.T) {
 	}
 	example := read("moldcast/listener/example_test.go")
 	_, body, _ := strings.Cut(strings.TrimSuffix(example, "}\n"), "func Example() {")
-	for _, page := range []string{"README.md", "cmd/manual/09-read-data.md"} {
-		if !strings.Contains(read(page), strings.ReplaceAll(body, "\n\t", "\n")) {
-			t.Errorf("%s lacks the example", page)
-		}
+	if !strings.Contains(read("README.md"), strings.ReplaceAll(body, "\n\t", "\n")) {
+		t.Error("README.md lacks the example")
+	}
+	program := strings.NewReplacer("listener_test", "main", "Example", "main").Replace(example)
+	if !strings.Contains(read("cmd/manual/09-read-data.md"), program) {
+		t.Error("the manual lacks the example as a whole program")
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"go.work": fmt.Sprintf("go 1.26.0\nuse .\nuse %q\n", root),
 		"go.mod":  "module example.org/handler\ngo 1.26.0\n",
-		"main.go": strings.NewReplacer("listener_test", "main", "Example", "main", ":26400", ":0").Replace(example),
+		"main.go": strings.ReplaceAll(program, ":26400", ":0"),
 	} {
 		check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
