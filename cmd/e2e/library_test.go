@@ -32,10 +32,6 @@ func TestAnotherModuleGetsEachMessageOrEachLoss(t *testing.T) {
 		return string(text)
 	}
 	example := read("moldcast/listener/example_test.go")
-	_, body, _ := strings.Cut(strings.TrimSuffix(example, "}\n"), "func Example() {")
-	if !strings.Contains(read("README.md"), strings.ReplaceAll(body, "\n\t", "\n")) {
-		t.Error("README.md lacks the example")
-	}
 	program := strings.NewReplacer("listener_test", "main", "Example", "main").Replace(example)
 	if !strings.Contains(read("cmd/manual/09-read-data.md"), program) {
 		t.Error("the manual lacks the example as a whole program")

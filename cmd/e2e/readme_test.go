@@ -18,7 +18,7 @@ func TestReadmeShowsRealOutput(t *testing.T) {
 	var shown string
 	for _, session := range blocksOf(string(contentOf(t, "../../README.md")), "console") {
 		for _, m := range command.FindAllStringSubmatch(session, -1) {
-			commands = append(commands, m[1])
+			commands = append(commands, strings.Replace(m[1], "CGO_ENABLED=0 go run ./cmd/moldtape", "moldtape", 1))
 		}
 		shown += command.ReplaceAllString(session, "")
 	}
