@@ -336,7 +336,7 @@ func (s *Status) addReason(cond *condition, p health.Problem, now moldcast.Insta
 
 // Facts converts s to the input of health.Judge, which judges all channels of a node together.
 func (s Status) Facts() health.Channel {
-	c := health.Channel{Name: s.Channel, Activity: s.activity(), Problems: slices.Clone(s.Problems)}
+	c := health.Channel{Name: s.Channel, Feed: s.Feed.Name, Activity: s.activity(), Problems: slices.Clone(s.Problems)}
 	if s.State == StateFailed {
 		c.Problems = append(c.Problems, health.Problem{Kind: health.Failed, Channel: s.Channel, Text: s.Error})
 	}

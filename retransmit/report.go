@@ -104,6 +104,7 @@ const (
 // "channels" in the /status of a node that does not capture.
 type ServedChannel struct {
 	Channel  string          `json:"channel"`
+	Feed     string          `json:"-"` // of its first recording; the health of a node reports it
 	State    string          `json:"state"`
 	Sessions []ServedSession `json:"sessions"` // ordered by LastTime
 }
@@ -134,7 +135,7 @@ func (c *Catalog) Report() []ServedChannel {
 	for _, v := range c.Views() {
 		i := v.Summary() // The views are sorted by channel.
 		if len(all) == 0 || all[len(all)-1].Channel != i.Channel {
-			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
+			all = append(all, ServedChannel{Channel: i.Channel, Feed: i.Feed, State: ServedOK})
 		}
 		channel := &all[len(all)-1]
 		// Holes includes the open gaps, and HoleList does not. A live recording may change between the two counts.

@@ -33,8 +33,9 @@ type Activity string
 const (
 	Records Activity = "recording"
 	Serves  Activity = "serving"
-	Waits   Activity = "waiting" // for its first packet
-	Closed  Activity = "closed"  // It is silent outside its trading hours.
+	Shown   Activity = "no recent fault" // `moldtape console` shows it. Of a large archive, it watches only the newest recordings.
+	Waits   Activity = "waiting"         // for its first packet
+	Closed  Activity = "closed"          // It is silent outside its trading hours.
 	Ended   Activity = "ended"
 )
 
@@ -46,6 +47,7 @@ var activities = []struct {
 }{
 	{Records, OK, "recording %s"},
 	{Serves, OK, "serving %s"},
+	{Shown, OK, "no recent fault on %s"},
 	{Waits, Idle, "waiting for the first packet on %s"},
 	{Closed, Idle, "outside the trading hours of %s"},
 	{Ended, Idle, "all sessions have ended on %s"},
@@ -54,6 +56,7 @@ var activities = []struct {
 // Channel has the facts of one channel.
 type Channel struct {
 	Name       string
+	Feed       string
 	Activity   Activity
 	Problems   []Problem
 	Recordings []Recording // that the process has in use, the newest last
@@ -80,6 +83,7 @@ type Report struct {
 // Tile is the judgement of a channel, as the console shows it in one tile.
 type Tile struct {
 	Channel  string   `json:"channel"`
+	Feed     string   `json:"feed,omitempty"` // by which the console groups the tiles
 	Severity Severity `json:"severity"`
 	Word     string   `json:"word"`           // the title of its most urgent problem, or its Activity
 	Lost     uint64   `json:"lost,omitempty"` // messages in holes
@@ -96,7 +100,7 @@ func Judge(n Node) *Report {
 	for i, c := range n.Channels {
 		found, lost := c.judge()
 		problems = append(problems, found...)
-		r.Channels[i] = Tile{Channel: c.Name, Word: string(c.Activity), Lost: lost}
+		r.Channels[i] = Tile{Channel: c.Name, Feed: c.Feed, Word: string(c.Activity), Lost: lost}
 		tiles[c.Name] = &r.Channels[i]
 		doing[c.Activity] = append(doing[c.Activity], &r.Channels[i])
 	}

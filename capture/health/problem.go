@@ -21,6 +21,7 @@ type Problem struct {
 	Line      string    `json:"line,omitempty"`
 	Cause     string    `json:"cause,omitempty"` // what channels may share, such as "interface eth2"
 	Recording string    `json:"recording,omitempty"`
+	Date      string    `json:"date,omitempty"` // the trading day, if the problem is one of a past day
 	Since     time.Time `json:"since,omitzero"`
 	Text      string    `json:"text"`
 }

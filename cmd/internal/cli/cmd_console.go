@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"slices"
@@ -61,10 +60,13 @@ func (c *consoleCommand) showFiles(ctx context.Context, files []string) error {
 	defer func() { handOver().Close() }()
 	c.noteConsole(address)
 	source := sourceNames{names: files, fileOptions: fileOptions{showsStorage: true, progress: progress.Update}}
-	return c.withSource(ctx, source, func(a *store.Archive, _ []string) error {
+	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		// If there are many recordings, the server loads and judges only the recent ones. The user wants to see all recordings
 		// of the files, so they are loaded here.
 		if _, err := a.Load(store.Query{Check: store.FilesOnly}); err != nil {
+			return err
+		}
+		if err := c.judgeFiles(ctx, a, names, progress.UpdateVerified); err != nil {
 			return err
 		}
 		return c.serveConsole(ctx, c.env, a, handOver())
@@ -83,22 +85,16 @@ func (f ConsoleFlags) check() error {
 	return nil
 }
 
-// serveConsole runs the server of "moldtape retransmit" with only its HTTP port, until ctx is done. The console also shows the
-// faults of the capture files, and the possible feeds in them that were not imported (unread). socket is nil, unless the port
-// is open already and the user knows its address.
+// serveConsole runs the server of "moldtape retransmit" with only its HTTP port, until ctx is done. socket is nil, unless
+// the port is open already and the user knows its address.
 func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive, socket net.Listener) error {
 	e.cfg.HTTP = f.HTTP
 	options := e.nodeOptions()
 	options.HTTPSocket = socket
+	options.Console = &e.files.subject
 	n, err := node.OpenServer(options, a, node.Selection{})
 	if err != nil {
 		return err
-	}
-	for _, fault := range e.files.faults {
-		n.AddFileFault(errors.New(fault.String()))
-	}
-	if len(e.files.unread) > 0 {
-		n.AddFileFault(errUnread(e.files.unread))
 	}
 	ready := n.Ready()
 	ready.Event = "ready"

@@ -81,7 +81,7 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 	if _, err := verify.Judge(ctx, a, verify.Request{Names: []string{date}, Now: e.zone.Now()}); err != nil {
 		return err
 	}
-	e.notef("One of %d channels had an incident at yesterday's open. Open its timeline, click the mark, and type the symbol ZAA.", plantChannels)
+	e.notef("One of %d channels had an incident at yesterday's open. Click \"Show the hole\", then the timeline, and type the symbol ZAA.", plantChannels)
 	return o.serveConsole(ctx, e, a, nil)
 }
 

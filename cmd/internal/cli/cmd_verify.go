@@ -97,12 +97,24 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: c.json}}
 	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		request.Names = names
-		// If the names are capture files, withSource has imported them, and c.files has their names and what was unreadable.
-		for _, f := range c.files.faults {
-			request.Faults = append(request.Faults, store.Fault{File: cmp.Or(f.File, c.files.names[0]), Problem: f.Reason})
-		}
 		return c.verify(ctx, a, request)
 	})
+}
+
+// judge returns the verdict on what withSource has opened. If that is capture files, their unread parts count too.
+func (e *env) judge(ctx context.Context, a *store.Archive, request verify.Request) (verifyReport, error) {
+	for _, f := range e.files.faults {
+		request.Faults = append(request.Faults, store.Fault{File: cmp.Or(f.File, e.files.names[0]), Problem: f.Reason})
+	}
+	judged, err := verify.Judge(ctx, a, request)
+	if err != nil {
+		return verifyReport{}, err
+	}
+	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(judged.Days), Unread: e.files.unread, isOfArchive: len(e.files.names) == 0}
+	if len(r.Unread) > 0 {
+		r.MarkPartial() // A feed in the files may be unchecked, so the verdict is at best intact.
+	}
+	return r, nil
 }
 
 func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request verify.Request) error {
@@ -113,15 +125,10 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	}
 	var endBar func()
 	request.Progress, endBar = c.progress("verify")
-	judged, err := verify.Judge(ctx, a, request)
+	r, err := c.judge(ctx, a, request)
 	endBar()
 	if err != nil {
 		return err
-	}
-	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(judged.Days), isOfArchive: len(c.files.names) == 0}
-	r.Unread = c.files.unread
-	if len(r.Unread) > 0 {
-		r.MarkPartial() // A feed in the files may be unchecked, so the verdict is at best intact.
 	}
 	for _, absent := range r.Absences {
 		c.noteAbsence(absent)
@@ -132,7 +139,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		}
 	}
 	if c.Hash {
-		spans, err := c.spansToHash(selection, judged)
+		spans, err := c.spansToHash(selection, r.Report)
 		if err != nil {
 			return err
 		}
@@ -209,10 +216,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	noteLines(w, r.Lines)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
-	summarize, detail := explain.Summary, explain.Contents
-	if !r.isOfArchive && r.Verdict == store.Intact {
-		summarize, detail = explain.IntactFiles, explain.IntactFiles
-	}
+	summarize, detail := r.wording()
 	summary := summarize(r.Recordings)
 	period := ""
 	isInTable := len(r.Days) > 0 && !hasTypedPeriod // The table of the days then has the periods and the verdicts.
@@ -250,6 +254,20 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		}
 		term.Fprintf(w, "next: moldtape repair %v --from SUPPLIER, with a request server or the archive of another node\n", name)
 	}
+	term.Fprintf(w, "%s: %s\n", r.Verdict, r.conclusion())
+}
+
+// wording returns the functions that describe all recordings in the last line, and one of them in its own line.
+func (r verifyReport) wording() (summarize, detail func([]verify.Recording) string) {
+	if !r.isOfArchive && r.Verdict == store.Intact {
+		return explain.IntactFiles, explain.IntactFiles
+	}
+	return explain.Summary, explain.Contents
+}
+
+// conclusion returns what follows the verdict in the last line.
+func (r verifyReport) conclusion() string {
+	summarize, _ := r.wording()
 	faults := explain.Counted(uint64(len(r.Faults)), "fault", "")
 	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
@@ -258,7 +276,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	notJudged += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
 	notJudged += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
 	notJudged += unreadClause(r.Unread)
-	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, explain.OfDays(r.Days), faults, notJudged)
+	return summarize(r.Recordings) + explain.OfDays(r.Days) + faults + notJudged
 }
 
 // printLosses lists the holes of a recording, its first possible restart, and the outages that explain them.

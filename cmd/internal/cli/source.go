@@ -11,11 +11,13 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // A reading command accepts capture files in place of recordings, as in "moldtape cat day.pcap". This file imports the
@@ -55,6 +57,26 @@ type readFiles struct {
 	names  []string
 	faults []importer.Fault
 	unread []string // what may be a feed, but was not imported; nil if the arguments name only single recordings
+
+	subject httpd.Subject // what the console says about them; see judgeFiles
+}
+
+// judgeFiles verifies the named recordings, which withSource has read from capture files, and sets e.files.subject.
+func (e *env) judgeFiles(ctx context.Context, a *store.Archive, names []string, progress func(done, total uint64)) error {
+	update := func(p store.Progress) { progress(p.Done, p.Total) }
+	r, err := e.judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), Progress: update})
+	if err != nil {
+		return err
+	}
+	s := httpd.Subject{Files: e.files.names, Verdict: r.Verdict, Summary: r.conclusion()}
+	for _, fault := range e.files.faults {
+		s.Faults = append(s.Faults, fault.String())
+	}
+	if len(e.files.unread) > 0 {
+		s.Faults = append(s.Faults, errUnread(e.files.unread).Error())
+	}
+	e.files.subject = s
+	return nil
 }
 
 // unreadClause returns the end of a verdict line that names the possible feeds which were not read, or "" if there is none.

@@ -139,10 +139,17 @@ func (c *console) recordings(query url.Values) (any, error) {
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
 	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return hidesChannels && !isIn(c.Channels, all.View(i.Ref())) })
+	slices.SortStableFunc(shown, func(a, b store.Info) int {
+		return moldcast.TimeOrZero(a.LastTime).Compare(moldcast.TimeOrZero(b.LastTime))
+	})
+	counted := tallyOf(shown)
 	var omitted Omitted
 	if !query.Has("all") {
-		shown = newestOf(shown, &omitted)
+		// The limit applies to each class, so that many good recordings cannot push an older fault off the list.
+		const maxOfClass = 500
+		shown = shorten(shown, maxOfClass, storedClass, &omitted)
 	}
+	slices.SortFunc(shown, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
 	for _, info := range shown {
 		list = append(list, recording{info.Ref().String(), info, listingOf(signed, info), meanings[verify.State(info.Verdict)].Tone, explain.Findings(info)})
 	}
@@ -150,7 +157,8 @@ func (c *console) recordings(query url.Values) (any, error) {
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
 	forecast := report.ForecastOf(c.Archive, all, space, limits) // Hidden channels fill the disk too.
 	return map[string]any{
-		"archive": c.archiveName(), "recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed),
+		"archive": c.archiveName(), "recordings": list, "omitted": omitted, "tally": counted,
+		"disk": space, "forecast": forecast, "evidence": statementsOf(signed),
 	}, nil
 }
 
@@ -165,18 +173,6 @@ func (c *console) archiveName() string {
 
 // commander writes the command lines that the page offers for this archive.
 func (c *console) commander() moment.Commander { return term.Commander("--archive", c.archiveName()) }
-
-// newestOf keeps the newest recordings of each class (ordinary, live, held, flawed), so that many good recordings cannot
-// push an older fault off the list. It orders them by name, and counts the others in omitted.
-func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
-	const maxListed = 500 // of each listClass
-	slices.SortStableFunc(infos, func(a, b store.Info) int {
-		return moldcast.TimeOrZero(a.LastTime).Compare(moldcast.TimeOrZero(b.LastTime))
-	})
-	infos = shorten(infos, maxListed, storedClass, omitted)
-	slices.SortFunc(infos, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
-	return infos
-}
 
 func storedClass(i store.Info) listClass {
 	if i.Hold != nil && i.Verdict.Sound() { // A flawed recording is listed as flawed, even under a legal hold.

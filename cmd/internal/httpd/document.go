@@ -36,8 +36,9 @@ type Document struct {
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 	Live     *live.Stats              `json:"live,omitempty"`
-	Relay    string                   `json:"relay,omitempty"`  // the upstream of a node that has no archive
-	Omitted  Omitted                  `json:"omitted,omitzero"` // the recordings that only /status?all lists
+	Relay    string                   `json:"relay,omitempty"`   // the upstream of a node that has no archive
+	Console  *Subject                 `json:"console,omitempty"` // nil unless the node is `moldtape console`
+	Omitted  Omitted                  `json:"omitted,omitzero"`  // the recordings that only /status?all lists
 
 	// The role selects which of these is "channels" in JSON. A channel's Sessions are its recordings.
 	Captured []capture.Status           `json:"-"`
@@ -52,8 +53,13 @@ type Document struct {
 // Judge sets Health, which lists the problems that the other fields show. Captured channels keep the order of the configuration.
 func (d *Document) Judge() {
 	n := health.Node{Now: d.Time, Problems: d.Problems, Unreadable: d.Error, Statements: d.found.brokenChain, Upload: d.Upload, Clock: d.Clock}
+	n.Problems = slices.Concat(n.Problems, d.Console.problems())
 	for _, c := range d.Served {
-		n.Channels = append(n.Channels, servedFacts(c))
+		facts := servedFacts(c)
+		if d.Console != nil {
+			facts.Activity = health.Shown
+		}
+		n.Channels = append(n.Channels, facts)
 	}
 	slices.SortStableFunc(n.Channels, func(a, b health.Channel) int { return health.CompareNames(a.Name, b.Name) })
 	for _, c := range d.Captured {
@@ -67,7 +73,7 @@ func (d *Document) Judge() {
 }
 
 func servedFacts(c retransmit.ServedChannel) health.Channel {
-	facts := health.Channel{Name: c.Channel, Activity: health.Serves}
+	facts := health.Channel{Name: c.Channel, Feed: c.Feed, Activity: health.Serves}
 	for _, s := range c.Sessions {
 		name := store.Info{Channel: c.Channel, Session: s.Session, Take: s.Take}.Ref().String()
 		facts.Recordings = append(facts.Recordings, health.Recording{Name: name, Verdict: s.Verdict, Fault: s.Fault, Lost: s.Lost})

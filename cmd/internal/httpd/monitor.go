@@ -132,7 +132,8 @@ func (s *archiveMonitor) unprovedDays(archive *store.Archive, all store.Recordin
 	defer cancel()
 	problems := map[string][]health.Problem{}
 	for _, d := range s.days.Unproved(ctx, archive, all, time.Now().Add(-holesMatterFor)) {
-		problems[d.Base] = append(problems[d.Base], health.Problem{Kind: health.Unproved, Channel: d.Base, Text: explain.DayLine(d, time.UTC)})
+		p := health.Problem{Kind: health.Unproved, Channel: d.Base, Date: d.Date, Text: explain.DayLine(d, time.UTC)}
+		problems[d.Base] = append(problems[d.Base], p)
 	}
 	return problems
 }

@@ -21,7 +21,7 @@ var progressPage = template.Must(template.New("").Parse(`<!doctype html>
 <body>
   <header class="top"><span class="brand">moldtape</span></header>
   <main class="view">
-    <h1>Reading {{.Files}}</h1>
+    <h1>{{if .IsVerifying}}Verifying{{else}}Reading{{end}} {{.Files}}</h1>
     <p><progress max="100" value="{{.Percent}}"></progress> {{.Percent}} %</p>
     <p class="hint">The console opens here when all is read. After <code>moldtape import</code>, it opens at once.</p>
   </main>
@@ -31,18 +31,26 @@ var progressPage = template.Must(template.New("").Parse(`<!doctype html>
 
 // A Progress takes the place of the console while capture files are read. It is safe for concurrent use.
 type Progress struct {
-	Files   string // their names, for the page
-	percent atomic.Uint64
+	Files       string // their names, for the page
+	percent     atomic.Uint64
+	isVerifying atomic.Bool
 }
 
 // Update sets how many of the bytes are read.
 func (p *Progress) Update(done, total uint64) { p.percent.Store(min(100*done/max(total, 1), 100)) }
 
+// UpdateVerified is Update for the second step, which checks the messages that were read.
+func (p *Progress) UpdateVerified(done, total uint64) {
+	p.isVerifying.Store(true)
+	p.Update(done, total)
+}
+
 // Handler serves a page with the progress. It answers the other requests of a console with the status 503.
 func (p *Progress) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_ = progressPage.Execute(w, map[string]any{"Files": p.Files, "Percent": p.percent.Load()}) // It fails if the client has left.
+		values := map[string]any{"Files": p.Files, "Percent": p.percent.Load(), "IsVerifying": p.isVerifying.Load()}
+		_ = progressPage.Execute(w, values) // It fails if the client has left.
 	})
 	mux.HandleFunc("GET /static/{name}", serveFile)
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {

@@ -31,6 +31,43 @@ type timelineAnswer struct {
 	Lines    report.Lines    `json:"lines"`    // the lag and the losses of each copy of the feed, always in whole seconds
 	Commands moment.Commands `json:"commands"` // that export or replay the window
 	Days     []hours.Day     `json:"days"`     // the trading days of the recording, but at most those of its last year
+	Doubts   []doubtPlace    `json:"doubts"`   // the first open ones of the whole recording
+}
+
+// A doubtPlace says where a recording may be wrong without a hole, as at a possible restart.
+type doubtPlace struct {
+	Seq  moldcast.Seq `json:"seq"`
+	Time *time.Time   `json:"time"` // of the message Seq or the one before it; nil if that is unknown
+	Text string       `json:"text"`
+}
+
+func doubtsOf(v *store.View) []doubtPlace {
+	const maxDoubts = 3
+	places := []doubtPlace{}
+	for _, d := range v.Info().Doubts {
+		if d.State != moldcast.Open || len(places) == maxDoubts {
+			continue
+		}
+		place := doubtPlace{Seq: d.Range.First, Text: d.Describe()}
+		if d.IsDiscontinuity() {
+			place.Text = d.ExplainDiscontinuity()
+		}
+		if d.Reason != moldcast.Unexplained {
+			place.Time = timeOfFirstStored(v, d.Range.First, d.Range.First-1)
+		}
+		places = append(places, place)
+	}
+	return places
+}
+
+func timeOfFirstStored(v *store.View, seqs ...moldcast.Seq) *time.Time {
+	const cold = true
+	for _, seq := range seqs {
+		if pieces, err := v.Pieces(seq, cold); err == nil && len(pieces) > 0 {
+			return pieces[0].Time.TimeOrNil()
+		}
+	}
+	return nil
 }
 
 func (c *console) timelineOf(s span.Span, w report.Window) timelineAnswer {
@@ -40,7 +77,7 @@ func (c *console) timelineOf(s span.Span, w report.Window) timelineAnswer {
 	a := v.Activity()
 	const year = moldcast.Stamp(366 * 24 * time.Hour)
 	days := s.History.Days(max(a.FirstTime, a.LastTime-year).Time(), a.LastTime.Time())
-	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander()), days}
+	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander()), days, doubtsOf(v)}
 }
 
 // partOf describes a window for the commands that export or replay it. Their flags are times, because finding sequence

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
@@ -38,6 +39,8 @@ type Options struct {
 
 	// HTTPSocket is nil, or the result of ServeEarly's handOver. The node then serves HTTP on it, and opens no other port for that.
 	HTTPSocket net.Listener
+
+	Console *httpd.Subject // nil unless the node is "moldtape console"
 }
 
 // A role has the steps in which the two kinds of node, Capture and Server, differ.

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 
-	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
@@ -106,7 +105,7 @@ func (n *Server) plan(c *config.Config) ([]part, error) {
 		catalog.WarnOfSharedNames()
 	}
 	describe := func(context.Context) (httpd.Document, error) {
-		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
+		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem(), Console: n.Console}, nil
 	}
 	web := site{pages: httpd.Config{Describe: describe, Channels: s.Channels}, books: n.liveBooksOf(catalog)}
 	return append(parts, n.webParts(c, web)...), nil
@@ -169,11 +168,6 @@ func (n *Server) planRelay(c *config.Config) ([]part, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Relay: upstream.String()}, nil
 	}
 	return n.webParts(c, web), nil
-}
-
-// AddFileFault shows a fault of the files from which the archive was imported. The recordings alone may look sound.
-func (n *Server) AddFileFault(fault error) {
-	n.problems.set(context.Background(), fault.Error(), health.FileFault, fault)
 }
 
 // Start serves until ctx is done.
