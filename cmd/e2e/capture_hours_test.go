@@ -14,11 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store/calendar"
 )
 
-// The channel got its hours three days ago, and has recorded nothing since then.
-func TestStatusOfACaptureKeepsAMissedTradingDay(t *testing.T) {
-	t.Parallel()
+// captureAfterIdleDays starts a capture whose channel got its hours three days ago, and has recorded nothing since then.
+func captureAfterIdleDays(t *testing.T) (dir, addr string) {
 	const week = "Mon-Sun 09:30-16:00 UTC"
-	dir := t.TempDir()
+	dir = t.TempDir()
 	earlier := time.Now().UTC().AddDate(0, 0, -3)
 	a, err := store.OpenWriter(filepath.Join(dir, "archive"), store.Options{Clock: func() time.Time { return earlier }})
 	if err != nil {
@@ -34,7 +33,12 @@ func TestStatusOfACaptureKeepsAMissedTradingDay(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	addr := Start(t, dir, "capture", "--config", "node.yaml").Event("ready")["http"].(string)
+	return dir, Start(t, dir, "capture", "--config", "node.yaml").Event("ready")["http"].(string)
+}
+
+func TestStatusOfACaptureKeepsAMissedTradingDay(t *testing.T) {
+	t.Parallel()
+	dir, addr := captureAfterIdleDays(t)
 	WaitStatus(t, addr, func(map[string]any) bool {
 		return strings.Contains(fmt.Sprint(Status(t, addr)["health"]), "hours_unproved")
 	})

@@ -42,7 +42,7 @@ func TestConsoleSaysWhetherADayIsComplete(t *testing.T) {
 	b := newBrowser(t)
 	runOffered := func() {
 		offered := evaluate[string](b, "document.querySelector('.day-details code').textContent")
-		if out, err := exec.Command("sh", "-c", strings.Replace(offered, "SOURCE", filepath.Join(peer, "archive"), 1)).CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", "-c", strings.Replace(offered, "SUPPLIER", filepath.Join(peer, "archive"), 1)).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", offered, err, out)
 		}
 	}
@@ -75,5 +75,5 @@ func checkLineWithLosses(b *browser) {
 	}
 	ready := Start(b.t, importFrames(b.t, frames), "retransmit", "--http", "127.0.0.1:0").Event("ready")
 	b.do(chromedp.Navigate(fmt.Sprintf("http://%s/#view=moment&at=35", ready["http"])))
-	b.shows(".tiles", "Line Aon time.*Line Bmissed messages10 missed")
+	b.shows(".tiles", "Line Aon time.*Line Blost messages10 lost")
 }

@@ -59,8 +59,8 @@ type timedFrame struct {
 	packet []byte
 }
 
-// importFrames imports one file that has the frames in the order of their times.
-func importFrames(t *testing.T, frames []timedFrame, flags ...string) (dir string) {
+// pcapOf returns a file that has the frames in the order of their times.
+func pcapOf(t *testing.T, frames []timedFrame) []byte {
 	slices.SortStableFunc(frames, func(a, b timedFrame) int { return a.time.Compare(b.time) })
 	var file bytes.Buffer
 	w, err := capfile.NewWriter(&file, capfile.Pcap)
@@ -69,8 +69,13 @@ func importFrames(t *testing.T, frames []timedFrame, flags ...string) (dir strin
 		mustSucceed(t, w.Write(moldcast.StampOf(f.time), netip.MustParseAddrPort(f.group), f.packet))
 	}
 	mustSucceed(t, w.Flush())
+	return file.Bytes()
+}
+
+// importFrames imports the frames as one file.
+func importFrames(t *testing.T, frames []timedFrame, flags ...string) (dir string) {
 	dir = t.TempDir()
-	writeFile(t, filepath.Join(dir, "day.pcap"), file.Bytes())
+	writeFile(t, filepath.Join(dir, "day.pcap"), pcapOf(t, frames))
 	Run(t, dir, 0, append([]string{"import", "day.pcap"}, flags...)...)
 	return dir
 }
@@ -109,7 +114,7 @@ func TestConsoleShowsAMoment(t *testing.T) {
 	b.until("location.hash.includes('at=2026-03-08T08%%3A30%%3A00.123Z')")
 	b.enter("symbol", "zaa")
 	b.shows("h2", "^ZAA at the moment$")
-	b.shows(".messages [aria-selected=true]", "^04:30:00.120020000B")
+	b.shows(".messages [aria-selected=true]", "^227204:30:00.120020000B")
 	checkSteps(b)
 	b.fitsAPhone()
 
@@ -153,7 +158,7 @@ func checkSteps(b *browser) {
 	marked := 0
 	for i := range 70 {
 		b.do(chromedp.KeyEvent(kb.ArrowRight))
-		b.shows(".messages [aria-selected=true]", fmt.Sprintf("^04:30:00.%d020000B", 130+10*i))
+		b.shows(".messages [aria-selected=true]", fmt.Sprintf("^%d04:30:00.%d020000B", 2273+i, 130+10*i))
 		b.until("!document.querySelector('[aria-label=Step] [disabled]')")
 		marked += evaluate[int](b, "document.querySelectorAll('.steps .changed').length")
 	}

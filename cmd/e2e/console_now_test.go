@@ -40,16 +40,27 @@ func TestConsoleShowsAPlantOnOneScreen(t *testing.T) {
 	const fits = "document.querySelector('.plant').getBoundingClientRect().bottom <= innerHeight"
 	b.do(chromedp.Navigate("http://"+ready["http"].(string)+"/"), chromedp.EmulateViewport(1280, 800))
 	b.shows(".verdict.good", "Recording 200 channels")
-	b.shows(".plant", "^options-0options-1options-2")
+	b.shows(".plant", "^options-…0123")
 
 	working = 1
 	b.shows(".verdict.warn", "Line B is silent on 200 channels")
 	b.until("document.querySelectorAll('.problems > .warn').length === 1 && %s", fits)
-	b.press(".problems .warn summary", kb.Enter)
+	b.followBanner("Show all 200")
 	b.shows(".problems [open]", "options-0: line B.*1–5 of 200")
 	b.fitsAPhone()
 	b.press(".plant a:last-child", kb.Enter)
 	b.shows(".channels tbody", "^options-199.*Line A.*live.*Line B.*silent")
 	b.press(".back", kb.Enter)
 	b.until("document.querySelectorAll('.plant .warn').length === 200")
+
+	send := b.meanwhile
+	b.meanwhile = func() {
+		send()
+		for _, lines := range channels[:199] {
+			_, _ = lines[1].Write(Packet(1, 2))
+		}
+	}
+	b.followBanner("Show line B")
+	b.shows(".channel", "^options-199")
+	b.showsTarget("^Line B.*silent")
 }

@@ -190,7 +190,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	b.shows(".channel td[data-label='Messages/s']", "^[1-9]")
 	b.shows(".line .number", "^[1-9]")
 	b.shows(".problems .warn", "A gap stays open on channel default.*10 messages still requested in 1 gap")
-	b.shows(".note", "waits for "+repaired)
+	b.shows(".note", "still requests "+repaired)
 	b.shows(".problems .bad", "the request server "+server.LocalAddr().String())
 	b.press(".channel a", "")
 	answering.Store(true)
@@ -258,6 +258,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	}
 	b.meanwhile = func() {}
 	b.shows(".state", fmt.Sprintf(`up to message %d\.`, next-1))
+	b.shows(".trades [data-label=Sequence]", `^\d+$`)
 	b.until("document.querySelectorAll('.trades tbody tr').length === 10")
 	b.fitsAPhone()
 	const book = "document.querySelector('.book:not(.stale)')?.textContent"
@@ -288,7 +289,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 		t.Errorf("the relay counts %v sessions", n)
 	}
 	next += 30
-	b.shows(".state.bad", "^Live, degraded.*are missing")
+	b.shows(".state.bad", "^Live, degraded.*are lost")
 	b.until("!%s", book)
 	source.Signal(syscall.SIGTERM)
 	b.shows(".state.bad", "^Disconnected")
@@ -306,7 +307,7 @@ func repairFromPeer(t *testing.T, dir string, first, next moldcast.Seq) {
 func checkDay(b *browser, repaired, lost string) {
 	b.press("nav a", kb.Tab+kb.Enter)
 	b.shows("tr", "repaired10"+repaired+"Filled by a retransmission")
-	b.shows("tr:has(.pill.bad)", "lost10"+lost+"No line and no retransmission")
+	b.shows("tr:has(.pill.bad)", "hole10"+lost+"No line and no retransmission")
 	b.shows("tr", "restart")
 	b.until("['hole', 'repair', 'restart'].every(kind => document.querySelector('.chart rect.' + kind))")
 	b.press(".chart svg", kb.ArrowLeft)
@@ -358,6 +359,9 @@ func checkEvidence(b *browser, dir, http string) {
 	}
 	b.shows("[aria-label=Statements]", "chain broken.*000001")
 	b.until("!document.querySelector('[data-label=Evidence] .good')")
+	b.press("nav a", kb.Enter)
+	b.followBanner("Show the statements")
+	b.showsTarget("^Statementschain broken")
 }
 
 func checkReplay(b *browser, dir string) {

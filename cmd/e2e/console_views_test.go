@@ -114,7 +114,7 @@ func checkLossyLine(b *browser) {
 		next++
 	}
 	b.do(chromedp.Navigate(fmt.Sprintf("http://%s/", ready["http"])))
-	b.shows(".line", "missed 30 ")
+	b.shows(".line", "lost 30 ")
 	_, _ = line.Write(Packet(11, 41))
 	b.shows("[data-label='Open gaps']", "^0$")
 	b.shows(".tiles div", "^Repaired0messages since")

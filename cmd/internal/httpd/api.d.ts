@@ -36,7 +36,16 @@ interface Document {
   streams?: Streams;
   live?: {clients: number; logins: number; refused: number; closed_slow: number};
   relay?: string;
+  console?: Subject;
   omitted?: Omitted;
+}
+
+/** httpd.Subject. It is empty for an archive. */
+export interface Subject {
+  files?: string[];
+  verdict?: string;
+  summary?: string;
+  faults?: string[];
 }
 
 export interface CaptureStatus extends Document {
@@ -51,6 +60,7 @@ export interface RetransmitStatus extends Document {
 
 /** health.Group */
 export interface ProblemGroup {
+  kind: string;
   severity: string;
   title: string;
   headline: string;
@@ -60,10 +70,12 @@ export interface ProblemGroup {
 
 /** health.Problem */
 export interface Problem {
+  kind: string;
   channel?: string;
   line?: string;
   cause?: string;
   recording?: string;
+  date?: string;
   since?: Time;
   text: string;
 }
@@ -71,6 +83,7 @@ export interface Problem {
 /** health.Tile */
 export interface ChannelHealth {
   channel: string;
+  feed?: string;
   severity: string;
   word: string;
   lost?: number;
@@ -238,6 +251,7 @@ export interface Archive {
   archive: string;
   recordings: Recording[];
   omitted: Omitted;
+  tally: {verdicts: Counts; newest: Record<string, string>};
   disk: Disk | null;
   forecast: Forecast;
   evidence: Statements;
@@ -359,6 +373,14 @@ export interface Timeline {
   lines: Lines;
   commands: Commands;
   days: Day[];
+  doubts: Doubt[];
+}
+
+/** httpd.doubtPlace */
+export interface Doubt {
+  seq: Seq;
+  time: Time | null;
+  text: string;
 }
 
 /** report.Event */

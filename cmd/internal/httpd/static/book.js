@@ -43,7 +43,7 @@ const symbolsPerPage = 16;
 const triesPerChannel = 3; // see defaultRecording
 const symbolsReloadMillis = 5000; // while a recording has no symbol yet
 const closedMaxAgeMillis = 30_000; // of the times of a recording that no longer grows
-const tradeTable = table("Venue's time", '#Price', '#Size', 'Kind');
+const tradeTable = table("Venue's time", '#Price', '#Size', 'Kind', '#Sequence');
 const protocols = 'Books need Nasdaq ITCH 5.0, Cboe PITCH, NYSE Pillar Integrated, CME MDP 3.0, or IEX DEEP+, DEEP or TOPS.';
 
 /** @type {Partial<Record<string, State>>} by the state that the node names in each WebSocket frame */
@@ -431,5 +431,5 @@ function bookCards(book) {
 /** @param {api.Trade} trade */
 function tradeRow({seq, id, time, price, size, kind}) {
   const shownPrice = typeof price === 'number' ? dollars(price) : '–';
-  return tradeTable.row({key: `${seq} ${id} ${price} ${kind}`}, exact(time), shownPrice, number(size), kind);
+  return tradeTable.row({key: `${seq} ${id} ${price} ${kind}`}, exact(time), shownPrice, number(size), kind, seq);
 }

@@ -2,9 +2,12 @@
 // and the names in them come from the wire, so each unusual word is quoted.
 
 import {button, card, empty, h} from './dom.js';
+import {node} from './node.js';
 import {loadArchive} from './recordings.js';
 
 /** @import * as api from '../api.d.ts' */
+
+const hasFiles = () => node.status?.role === 'retransmit' && Boolean(node.status.console?.files);
 
 /** @param {string} word */
 function quoted(word) {
@@ -48,14 +51,15 @@ export function offer(verb, line) {
 /**
  * @param {'period' | 'recording'} what
  * @param {api.Commands | null} commands is null or empty if there is nothing to export.
- * @param {boolean} hasHoles whether messages are missing in it
+ * @param {boolean} hasHoles whether it lacks messages
  */
 export function commandsCard(what, commands, hasHoles) {
   const title = `Export or replay this ${what}`;
   if (!commands?.pcap) return card(title, null, empty('It has no stored message.'));
   const advice = [
     'Run them on the host of this node. ',
-    hasHoles && 'Both leave out the missing messages. ',
+    hasFiles() && 'They work only while this console runs, because its archive is temporary. ',
+    hasHoles && 'Both skip the holes. ',
     'To replay to another host, change the group and the interface.',
   ];
   return card(title, null, offer('export', commands.pcap), offer('replay', commands.replay), h('p.hint', null, advice));

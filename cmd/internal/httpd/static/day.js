@@ -1,16 +1,17 @@
-// The view Day shows the timeline of a recording, the quality of its lines, and what was missing in it.
-// The lines are the redundant copies of a feed. A gap is a range of missing messages that the capture still requests,
+// The view Day shows the timeline of a recording, the quality of its lines, and its holes.
+// The lines are the redundant copies of a feed. A gap is a range of messages that the capture still requests,
 // and a hole is one that it has given up. A late span is a time in which one line lagged behind the others.
 // The URL has the recording, and the zoom as "from" and "to". A click on a chart leads to the view Moment.
+// With "show", the URL asks for a hole, a damaged range or a doubt, and the view finds it. "seq" is then where it begins.
 
 import {pointedTime, pointer} from './chart.js';
 import {commandsCard} from './commands.js';
-import {button, buttons, card, empty, h, hint, keys, pill, sub, table, tile, tiles} from './dom.js';
+import {button, buttons, card, empty, h, hint, keys, note, pill, sub, table, tile, tiles} from './dom.js';
 import {clamp, count, duration, number, range, sentence, sum} from './format.js';
 import {linesCard} from './lines.js';
 import {redraw} from './node.js';
 import {paged} from './pages.js';
-import {go, href, leadsTo} from './place.js';
+import {go, href, leadsTo, replace} from './place.js';
 import {loadArchive, missingArchive, newestFirst, picker} from './recordings.js';
 import {brief, clock, date, iso, millis, unixSecond} from './time.js';
 import {axisButton, eventClass, loadTimeline, stepName, timeline} from './timeline.js';
@@ -23,6 +24,7 @@ import {axisButton, eventClass, loadTimeline, stepName, timeline} from './timeli
 /** @import {Timeline} from './timeline.js' */
 
 const lateMarginMillis = 3000; // is shown on each side of a late span
+const eventMarginMillis = 5000; // is the least that is shown on each side of an event
 const eventColumns = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
 
 /** @type {Partial<Record<string, string>>} */
@@ -36,9 +38,9 @@ const holeReasons = {
 
 /** @type {Record<api.Event['kind'] | 'gap', {tone: Tone, word: string, outcome: (detail: string) => string}>} */
 const eventTexts = {
-  hole: {tone: 'bad', word: 'lost', outcome: reason => sentence(holeReasons[reason] ?? reason)},
-  gap: {tone: 'warn', word: 'gap open', outcome: () => 'The capture still waits for them.'},
-  repair: {tone: 'info', word: 'repaired', outcome: source => `Filled by ${source}.`},
+  hole: {tone: 'bad', word: 'hole', outcome: reason => sentence(holeReasons[reason] ?? reason)},
+  gap: {tone: 'warn', word: 'gap open', outcome: () => 'The capture still requests them.'},
+  repair: {tone: 'info', word: 'repaired', outcome: supplier => `Filled by ${supplier}.`},
   restart: {tone: 'idle', word: 'restart', outcome: host => `The capture on ${host} was started again.`},
   pruned: {tone: 'idle', word: 'pruned', outcome: () => 'Retention has deleted them.'},
 };
@@ -46,9 +48,10 @@ const eventTexts = {
 /**
  * @param {api.Status} status
  * @param {Place} here
+ * @param {Child} [chooser] follows the timeline, and leads to other recordings.
  * @returns {Child}
  */
-export function dayView(status, here) {
+export function dayView(status, here, chooser) {
   const archive = loadArchive();
   if (!archive.data) return missingArchive(archive.error);
   const recordings = newestFirst(archive.data.recordings);
@@ -64,7 +67,9 @@ export function dayView(status, here) {
   const info = recordings.find(r => r.name === name);
   const {data, placeholder} = loadTimeline(name, zoom, info);
   const recordingPicker = picker({view: 'day'}, names, name);
-  if (!data) return card('Timeline', recordingPicker, placeholder);
+  if (!data) return [card('Timeline', recordingPicker, placeholder), chooser];
+  const wanted = data.isCurrent && wantedPlace(data, here.show);
+  if (wanted) replace(wanted);
 
   // A replay has no view Moment.
   /** @type {Gestures} */
@@ -75,28 +80,87 @@ export function dayView(status, here) {
   const hasMessages = data.messages.some(n => n > 0);
   const hasHoles = data.missing.some(n => n > 0);
   return [
-    timelineCard(data, gestures, [recordingPicker, data.days.length > 1 && dayPicker(data, here)]),
+    timelineCard(data, gestures, [recordingPicker, data.days.length > 1 && dayPicker(data, here)], here),
+    chooser,
     linesCard(data, gestures, targetOfLate),
-    commandsCard(zoom ? 'period' : 'recording', hasMessages ? data.commands : null, hasHoles),
     eventsCard(data, `events ${name} ${from} ${to}`),
+    commandsCard(zoom ? 'period' : 'recording', hasMessages ? data.commands : null, hasHoles),
   ];
+}
+
+/**
+ * Returns the place of the last hole, the last damaged range or the first doubt, if the URL asks for one that exists.
+ * @param {Timeline} data
+ * @param {string} [show]
+ */
+function wantedPlace(data, show) {
+  const doubt = data.doubts.at(0);
+  if (show === 'doubt' && doubt?.time) {
+    return {...zoomedAround(data, {from: doubt.time, to: doubt.time}, eventMarginMillis), seq: doubt.seq};
+  }
+  const holes = data.events.filter(event => eventClass(event) === 'hole');
+  const hole = holes.findLast(event => show === 'hole' || (show === 'damage' && event.detail === 'damaged'));
+  return hole && placeOfEvent(data, hole);
+}
+
+/**
+ * Returns the place that shows an event with some time around it, and describes it if it is a hole.
+ * @param {Timeline} data
+ * @param {api.Event} event
+ * @returns {Target}
+ */
+function placeOfEvent(data, event) {
+  const length = Date.parse(event.to) - Date.parse(event.from);
+  return {
+    ...zoomedAround(data, event, Math.max(eventMarginMillis, length / 2)),
+    seq: eventClass(event) === 'hole' && event.first_seq,
+  };
+}
+
+/** @type {(time: api.Time) => string} */
+const toTheMilli = time => clock(time, 'HH:MM:SS.nnn'.length);
+
+/**
+ * Describes the hole that the URL names, and the doubts of the recording.
+ * @param {Timeline} data
+ * @param {Place} here
+ * @returns {Child}
+ */
+function remarks({recording, events, doubts}, here) {
+  /** @type {(at: string) => Child} */
+  const momentLink = at => h('a', {href: href({view: 'moment', recording, at})}, 'Show the messages there');
+  const hole = events.find(event => eventClass(event) === 'hole' && event.first_seq === here.seq);
+  const holeNote =
+    hole &&
+    note(
+      'bad',
+      `The recording lacks ${count(Number(messagesOf(hole)), 'message')}, ${range(hole)}, `,
+      `between ${toTheMilli(hole.from)} and ${toTheMilli(hole.to)}. `,
+      eventTexts.hole.outcome(hole.detail),
+      momentLink(hole.from),
+    );
+  const doubtNotes = doubts.map(({time, text}) => note('warn', sentence(text), time && momentLink(time)));
+  return [holeNote, doubtNotes];
 }
 
 /**
  * @param {Timeline} data
  * @param {Gestures} gestures
  * @param {Child} pickers
+ * @param {Place} here
  */
-function timelineCard(data, gestures, pickers) {
+function timelineCard(data, gestures, pickers, here) {
   const {toolbar, onkeydown} = controls(data, gestures);
   const attrs = {onkeydown, role: 'application', 'aria-label': 'Timeline of messages per second', 'aria-describedby': 'keys'};
   const mouseHint = gestures.onpick ? 'Click to see what happened at that moment. Drag to zoom.' : 'Drag to zoom.';
   const enterHint = gestures.onpick ? 'Enter opens it, ' : '';
+  const doubted = data.doubts.find(doubt => doubt.seq === here.seq)?.time;
   return card(
     'Timeline',
     [pickers, axisButton(), toolbar],
     summary(data),
-    timeline(data, {...gestures, attrs}),
+    remarks(data, here),
+    timeline(data, {...gestures, attrs, moment: doubted ? millis(doubted) : undefined}),
     hint(mouseHint, `← → move the readout, ${enterHint}Shift with ← → pans, + and − zoom, 0 shows all.`),
   );
 }
@@ -257,10 +321,7 @@ function eventsCard(data, listName) {
     ...data.events.filter(event => event.kind === 'repair'),
   ];
   /** @param {api.Event} event */
-  const targetOf = event => {
-    const length = Date.parse(event.to) - Date.parse(event.from);
-    return zoomedAround(data, event, Math.max(5000, length / 2));
-  };
+  const targetOf = event => placeOfEvent(data, event);
   return card(
     'Holes, repairs and restarts',
     data.omitted_events > 0 && sub(`Zoom in to see ${count(data.omitted_events, 'more event')}.`),
@@ -275,7 +336,7 @@ function eventsCard(data, listName) {
  */
 export function eventTable(events, periodStart, targetOf) {
   /** @type {(time: api.Time) => Child} */
-  const timeCell = time => [date(time) !== date(periodStart) && `${date(time)} `, clock(time, 'HH:MM:SS.nnn'.length)];
+  const timeCell = time => [date(time) !== date(periodStart) && `${date(time)} `, toTheMilli(time)];
   const rows = events.map(event => {
     const {tone, word, outcome} = eventTexts[eventClass(event)];
     const target = targetOf(event);

@@ -1,6 +1,8 @@
 // This module builds the page. A view describes its elements with h, and patch makes the document equal that description.
 // Text only ever becomes a text node, and never HTML, because names come from the wire.
 
+import {place} from './place.js';
+
 /**
  * @typedef {object} Tag describes an element.
  * @property {string} name may have classes, as in "p.note".
@@ -128,7 +130,7 @@ function applyAttrs(element, attrs) {
   for (const name of Object.keys({...before, ...attrs})) {
     const value = attrs[name] ?? null;
     if (value === (before[name] ?? null)) continue;
-    const isProperty = name.startsWith('on') || name === 'value';
+    const isProperty = name.startsWith('on') || name === 'value' || name === 'style'; // The page's policy forbids the attribute style.
     if (isProperty) Reflect.set(element, name, value);
     else if (value === null) element.removeAttribute(name);
     else element.setAttribute(name, String(value));
@@ -163,9 +165,14 @@ export const tiles = (...list) => h('dl.tiles', null, list);
 export const tile = (label, value, detail, tone) =>
   h('div', {class: tone}, h('dt', null, label), h('dd.value', null, value), h('dd.sub', null, detail));
 
-/** @type {(title: string, tools: Child, ...body: Child[]) => Tag} */
-export const card = (title, tools, ...body) =>
-  h('section.card', {key: title, 'aria-label': title}, h('header', null, h('h2', null, title), tools), body);
+/**
+ * A link leads to a card by naming its title as "show".
+ * @type {(title: string, tools: Child, ...body: Child[]) => Tag}
+ */
+export function card(title, tools, ...body) {
+  const attrs = {key: title, 'aria-label': title, class: place().show === title && 'target'};
+  return h('section.card', attrs, h('header', null, h('h2', null, title), tools), body);
+}
 
 /**
  * Explains how a chart is used. The style sheet hides the keys where there is no keyboard.

@@ -202,7 +202,9 @@ function rowsOf({cells, dates, states, meanings}) {
 function channelBlocks(week, here) {
   const rows = rowsOf(week);
   const isRoomy = rows.length <= maxRoomyChannels;
-  const blockWidth = isRoomy ? 380 : 200; // in pixels
+  // A block is wide enough for the longest name, because names may differ anywhere. The widths are in pixels.
+  const letters = Math.max(...rows.map(row => row.channel.length));
+  const blockWidth = isRoomy ? Math.max(380, 240 + 8 * letters) : Math.max(200, 116 + 6.5 * letters);
   const maxBlocks = Math.max(1, Math.floor((mainWidth() - 18) / blockWidth));
   const minRowsPerBlock = 7;
   const rowsPerBlock = Math.max(minRowsPerBlock, Math.ceil(rows.length / maxBlocks));
@@ -218,13 +220,23 @@ function channelBlocks(week, here) {
     });
   };
   /** @type {(row: Row) => Child} */
-  const drawRow = ({channel, cells}) => [h('span.name', {title: channel}, h('bdi', null, channel)), cells.map(drawCell)];
+  const drawRow = ({channel, cells}) => [h('span.name', null, channel), cells.map(drawCell)];
   const weekdays = week.dates.map(day => h('span.weekday', {title: day.date}, weekday(day.date).slice(0, isRoomy ? 2 : 1)));
   const blocks = [];
   for (let first = 0; first < rows.length; first += rowsPerBlock) {
     blocks.push(h('div', null, h('span'), weekdays, rows.slice(first, first + rowsPerBlock).map(drawRow)));
   }
-  return h('div.days', {class: isRoomy && 'roomy'}, blocks);
+  return h('div.days', {class: isRoomy && 'roomy', style: `--block: ${blockWidth - 16}px`}, blocks);
+}
+
+/**
+ * A problem names a channel such as "cboe", but the cells are those of its units, such as "cboe.3".
+ * @param {Week} week
+ * @param {Place} here
+ */
+function worstUnit({cells, states}, here) {
+  const units = cells.filter(cell => cell.date === here.date && cell.channel?.startsWith(`${here.channel}.`));
+  return units.sort((a, b) => states.indexOf(a.state) - states.indexOf(b.state)).at(0);
 }
 
 /**
@@ -233,7 +245,7 @@ function channelBlocks(week, here) {
  * @param {Place} here
  */
 function details(week, here) {
-  const cell = [...week.dates, ...week.cells].find(candidate => isSelected(candidate, here));
+  const cell = [...week.dates, ...week.cells].find(candidate => isSelected(candidate, here)) ?? worstUnit(week, here);
   if (!cell) return null;
   // A date without a state of its own gets the most urgent one of its channels.
   const meaning = cell.state in week.meanings ? week.meanings[cell.state] : countStatesOn(week, cell.date).at(0);
@@ -251,7 +263,7 @@ function details(week, here) {
   ];
   const advice = [
     'Run this on the host of the node, as the owner of the archive. A capture may keep running. ',
-    meaning.verbs?.includes('repair') && 'SOURCE is a request server, another node, or a copy of the archive.',
+    meaning.verbs?.includes('repair') && 'SUPPLIER is a request server, a peer, or another archive.',
   ];
   return h(
     'div.day-details',

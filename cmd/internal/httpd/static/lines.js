@@ -171,7 +171,7 @@ function losses(report, line, {x, width}, y) {
   const marks = line.steps.map(
     (step, i) => step.lost > 0 && laneMark('warn', [x(stepStart(report, i)), x(stepStart(report, i + 1))], y),
   );
-  return h('g', null, lane(`${line.line} missed`, y, width), marks);
+  return h('g', null, lane(`${line.line} lost`, y, width), marks);
 }
 
 /** @param {api.Lines} report */
@@ -179,8 +179,8 @@ function legend(report) {
   const {lines} = report;
   const entries = lines.map((line, i) => {
     const first = lines.length > 1 && ` came first in ${firstShare(lines, line)}`;
-    const missed = line.total.lost > 0 && `, missed ${count(line.total.lost, 'message')}`;
-    return h('span.key', {class: colour(i)}, `Line ${line.line}`, first, missed);
+    const lost = line.total.lost > 0 && `, lost ${count(line.total.lost, 'message')}`;
+    return h('span.key', {class: colour(i)}, `Line ${line.line}`, first, lost);
   });
   return [entries, measuresOf(report).length > 0 && sub('The strong curve is the median, and the faint one the maximum.')];
 }
@@ -201,7 +201,7 @@ function readout(report, time) {
 /** @param {api.LineStep} step */
 function stepText(step) {
   const facts = [count(step.packets, 'packet')];
-  if (step.lost > 0) facts.push(`${count(step.lost, 'message')} missed`);
+  if (step.lost > 0) facts.push(`${count(step.lost, 'message')} lost`);
   for (const measure of allMeasures) {
     const spread = step[measure];
     if (spread) facts.push(`${measure} ${delay(spread.median_seconds)}, at most ${delay(spread.max_seconds)}`);
@@ -222,7 +222,7 @@ export function secondsCard(report) {
   }
   const measures = measuresOf(report);
   const measureColumns = measures.flatMap(measure => [`#Median ${measure}`, `#Maximum ${measure}`]);
-  const secondsTable = table('Second', 'Line', '#Packets', '#Fastest', '#Missed', ...measureColumns);
+  const secondsTable = table('Second', 'Line', '#Packets', '#Fastest', '#Lost', ...measureColumns);
 
   /** @type {(i: number) => Child} */
   const rowsOfStep = i =>

@@ -64,7 +64,7 @@ function open(s) {
     frames++;
     const isInSequence = frame.frame === frames; // Each connection numbers its frames from 1.
     if (!isInSequence) {
-      retry(s, `Frame ${frames} is missing`);
+      retry(s, `Frame ${frames} has not arrived`);
       return;
     }
     // The old book stays on the page until the new connection works.

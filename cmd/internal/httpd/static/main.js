@@ -5,13 +5,14 @@ import {archiveView} from './archive.js';
 import {bookView} from './book.js';
 import {dayView} from './day.js';
 import {h, note, patch} from './dom.js';
+import {filesVerdict, filesView, withRecording} from './files.js';
 import {sentence} from './format.js';
 import {nodeVerdict} from './health.js';
 import {unfollow} from './live.js';
 import {momentView} from './moment.js';
 import {connect, node} from './node.js';
 import {nowView} from './now.js';
-import {href, place} from './place.js';
+import {href, leadsTo, place, revealTarget} from './place.js';
 import {replayVerdict, replayView} from './replay.js';
 import {dateTime, zone} from './time.js';
 
@@ -31,15 +32,12 @@ function currentVerdict() {
   const age = status && `The numbers below are from ${dateTime(node.received)}. `;
   if (problem) return {tone: 'bad', title: 'No current status', detail: [sentence(problem), age, 'The page keeps trying.']};
   if (!isCurrent || !status) return {tone: 'idle', title: 'Connecting', detail: age};
-  return status.role === 'replay' ? replayVerdict(status) : nodeVerdict(status);
+  if (status.role === 'replay') return replayVerdict(status);
+  return status.console?.files ? filesVerdict(status.console) : nodeVerdict(status);
 }
 
-/** @param {api.Status} status */
-function roleOf(status) {
-  // `moldtape console` reports the role retransmit, but serves no requests, no recovery streams and no relayed books.
-  const isOnlyConsole = status.role === 'retransmit' && !status.requests && !status.streams && !status.relay;
-  return isOnlyConsole ? 'console' : status.role;
-}
+/** @type {(status: api.Status) => string} `moldtape console` reports the role retransmit. */
+const roleOf = status => (status.role === 'retransmit' && status.console ? 'console' : status.role);
 
 /**
  * Returns the views that a node offers. The first one is the default.
@@ -58,15 +56,25 @@ function viewsOf(status) {
   const book = {name: 'book', title: 'Book', draw: here => bookView(status, here)};
   const moment = {name: 'moment', title: 'Moment', draw: momentView};
   if (status.relay) return [book, now]; // A relay only passes on live books, and has no archive.
+  if (status.role === 'retransmit' && status.console?.files) {
+    // The archive of files is temporary, so its days, its disk and its audit log say nothing.
+    const title = status.console.files.length > 1 ? 'Files' : 'File';
+    return [
+      {name: 'day', title, draw: here => filesView(status, here)},
+      {...moment, draw: here => momentView(withRecording(here))},
+      book,
+    ];
+  }
   const hasBooks = Boolean(status.live);
   return hasBooks ? [now, day, moment, book, archive] : [now, day, moment, archive];
 }
 
 /** @param {Verdict} verdict */
-function verdictBanner({tone, title, detail}) {
-  const sign = h('span.sign', {'aria-hidden': true}, signs[tone] ?? '!');
+function verdictBanner({tone, title, detail, sign, link}) {
+  const symbol = h('span.sign', {'aria-hidden': true}, sign || (signs[tone] ?? '!'));
   const words = h('div', null, h('h1', {'aria-live': 'polite'}, title), h('p', null, detail));
-  return h('section.verdict', {class: tone}, sign, words);
+  const action = link && h('a.button', {href: href(link.to)}, link.text);
+  return h('section.verdict', {...(link && leadsTo(link.to)), class: tone}, symbol, words, action);
 }
 
 /** @param {api.Status | null} status */
@@ -99,6 +107,7 @@ function drawPage() {
     footer(status),
   ]);
   if (document.activeElement !== focused) focused?.focus({preventScroll: true}); // A row loses the focus when it moves.
+  revealTarget();
 }
 
 for (const event of ['redraw', 'hashchange', 'resize']) addEventListener(event, drawPage);

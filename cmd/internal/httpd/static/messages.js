@@ -16,7 +16,7 @@ import {exact, nanos, secondsBetween} from './time.js';
 
 const reloadMargin = 10; // With fewer messages left on one side of the selected one, the next ones are loaded.
 const bookDepth = 9;
-const messageTable = table('Arrival', 'Line', 'Message');
+const messageTable = table('#Sequence', 'Arrival', 'Line', 'Message');
 
 /** @type {(text: string) => boolean} */
 export const isSeq = text => /^\d+$/.test(text);
@@ -108,7 +108,8 @@ export function messagesCard(here, moment) {
     button('← Previous', previous, {disabled: selected === 0 ? '' : null}),
     button('Next →', next, {disabled: selected === last ? '' : null}),
   );
-  const attrs = {class: 'messages', role: 'grid', tabindex: 0, onkeydown: keys({ArrowUp: previous, ArrowDown: next})};
+  const onkeydown = keys({ArrowUp: previous, ArrowDown: next});
+  const attrs = {class: 'messages', role: 'grid', tabindex: 0, onkeydown, style: `--digits: ${messages[last].seq.length}`};
   const list = messageTable.of(rowsAround(selected, here, moment), attrs);
 
   // The user has typed a sequence number and has not stepped yet, but another message is selected.
@@ -116,7 +117,7 @@ export function messagesCard(here, moment) {
   const details = h(
     'div.chosen',
     {'aria-live': 'polite'},
-    isWantedMissing && h('b', null, `Message ${here.at} is missing, or of another symbol. `),
+    isWantedMissing && h('b', null, `Message ${here.at} is not stored, or is of another symbol. `),
     sub(origin(message, moment)),
     h('code', null, message.text),
   );
@@ -153,7 +154,7 @@ function rowsAround(selected, here, moment) {
       onclick: () => select(here, messages, first + i),
     };
     const line = message.repaired ? 'repair' : message.line;
-    return messageTable.row(attrs, exact(message.time), line, h('code', null, rowText(message.text)));
+    return messageTable.row(attrs, message.seq, exact(message.time), line, h('code', null, rowText(message.text)));
   });
 }
 

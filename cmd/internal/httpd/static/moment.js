@@ -7,6 +7,7 @@ import {commandsCard} from './commands.js';
 import {eventTable, momentNear, rounded} from './day.js';
 import {button, buttons, card, empty, h, keys, note, sub, tile, tiles} from './dom.js';
 import {clamp, count, delay, duration, errorText, number, sentence} from './format.js';
+import {heading} from './health.js';
 import {smallBookCard} from './levels.js';
 import {firstShare, secondsCard} from './lines.js';
 import {isSeq, messagesCard, needsMoreMessages, releaseArrowKeys} from './messages.js';
@@ -16,7 +17,7 @@ import {go, queryOf, replace} from './place.js';
 import {pricesChart} from './prices.js';
 import {loadArchive, missingArchive, newestFirst, picker} from './recordings.js';
 import {brief, clock, date, isExact, iso, millis, secondsBetween, zoneAt} from './time.js';
-import {loadTimeline, timeline} from './timeline.js';
+import {lackingWord, loadTimeline, timeline} from './timeline.js';
 
 /** @import * as api from '../api.d.ts' */
 /** @import {Gestures} from './chart.js' */
@@ -306,7 +307,7 @@ function summary(moment) {
   return tiles(
     tile('Messages', number(stored), `in ${duration(secondsBetween(from, to))}, of all symbols`),
     tile(
-      'Missing',
+      heading(lackingWord(events)),
       missing > 0 ? number(missing) : 'none',
       repairs > 0 ? count(repairs, 'repair') : 'no repair',
       missing > 0 && 'bad',
@@ -324,11 +325,11 @@ function summary(moment) {
 function lineTile(lines, line) {
   const {lost, lag} = line.total;
   const detail = [
-    lost > 0 && `${number(lost)} missed, `,
+    lost > 0 && `${number(lost)} lost, `,
     `first in ${firstShare(lines, line)}`,
     lag && `, at most ${duration(lag.max_seconds)} behind`,
   ];
-  return tile(`Line ${line.line}`, line.state, detail, line.state !== 'on time' && 'warn');
+  return tile(`Line ${line.line}`, line.state.replace('missed', 'lost'), detail, line.state !== 'on time' && 'warn');
 }
 
 /**

@@ -1,21 +1,23 @@
 // The view Now shows the problems of a node, its channels, and its clients. A few channels are shown with their details.
 // More of them get a tile each, which leads to the details of that channel; the URL then has it as "channel".
-// A node either captures channels or serves stored ones. A line is one of the redundant copies of a feed. An open gap
-// has missing messages that are still requested, and a hole has lost ones. The API calls recordings "sessions".
+// A node either captures channels or serves stored ones. A line is one of the redundant copies of a feed. A gap has messages
+// that are still requested, and a hole has those that a recording lacks. The API calls recordings "sessions".
+// The URL may name a line of the channel as "line", or the title of a problem as "show".
 
 import {sparkline} from './chart.js';
 import {command} from './commands.js';
 import {card, empty, h, note, pill, sub, table, tile, tiles} from './dom.js';
 import {bytes, count, duration, nameOf, number, percent, range, sum} from './format.js';
-import {adviceOf, heading, severityTone, verdictTone} from './health.js';
+import {adviceOf, heading, linkTo, severityTone, verdictTone} from './health.js';
 import {node} from './node.js';
 import {paged} from './pages.js';
-import {href} from './place.js';
+import {href, place} from './place.js';
+import {plantCard} from './plant.js';
 import {newestFirst} from './recordings.js';
 import {clock, dateTime} from './time.js';
 
 /** @import * as api from '../api.d.ts' */
-/** @import {Attrs, Child, Tag, Tone} from './dom.js' */
+/** @import {Child, Tag, Tone} from './dom.js' */
 /** @import {Place} from './place.js' */
 
 /** @typedef {api.CapturedChannel & api.ChannelHealth} Captured */
@@ -23,7 +25,6 @@ import {clock, dateTime} from './time.js';
 const casesPerPage = 5;
 const maxClientRows = 10;
 const maxDetailedChannels = 3;
-const maxLargeTiles = 48;
 
 const capturedColumns = [
   'Channel',
@@ -50,16 +51,16 @@ export function nowView(status, here) {
   const {requests, streams, health} = status;
   const chosen = health.channels.filter(c => c.channel === here.channel);
   if (chosen.length > 0) {
-    const noChannel = '';
-    const back = channelLink(noChannel, {class: 'back'}, `← All ${count(health.channels.length, 'channel')}`);
+    const back = h('a.back', {href: href({view: 'now'})}, `← All ${count(health.channels.length, 'channel')}`);
     const problems = problemsOf(chosen[0].channel, health.problems);
     return [back, problemList(problems, {isOpen: true}), detailsCard(status, chosen)];
   }
   const isDetailed = health.channels.length <= maxDetailedChannels;
   const totals = status.role === 'capture' ? captureTiles(status) : servedTiles(status);
+  const rates = new Map(status.role === 'capture' ? status.channels.map(c => [c.channel, rateOf(c)]) : []);
   return [
     problemList(health.problems, {isOpen: isDetailed}),
-    isDetailed ? [totals, detailsCard(status, health.channels)] : [channelTiles(status), totals],
+    isDetailed ? [totals, detailsCard(status, health.channels)] : [plantCard(health.channels, rates), totals],
     requests && clientsCard(requests),
     streams && streams.readers > 0 && readersCard(streams),
   ];
@@ -89,9 +90,6 @@ function detailsCard(status, channels) {
   // A relay only passes on live books, and has no recordings.
   return !status.relay && servedCard(withFigures(channels, status.channels), status.omitted?.older ?? 0);
 }
-
-/** @type {(channel: string, attrs: Attrs | null, ...text: Child[]) => Tag} */
-const channelLink = (channel, attrs, ...text) => h('a', {href: href({view: 'now', channel}), ...attrs}, text);
 
 /** @type {(recording: string, text: string) => Tag} */
 const dayLink = (recording, text) => h('a', {href: href({view: 'day', recording})}, text);
@@ -150,9 +148,12 @@ function problemEntry(group, isOpen) {
   const channels = [...new Set(group.cases.map(problem => problem.channel))];
   const [first] = group.cases;
   const preview = channels.length > 1 ? channels.join(', ') : first.text;
+  const isTarget = place().show === group.title;
+  // With another key, a link opens the entry even if the user has closed it.
+  const key = `${group.title} ${first.cause} ${isTarget}`;
   return h(
     'details',
-    {key: `${group.title} ${first.cause}`, class: tone, open: isOpen ? '' : null},
+    {key, class: isTarget ? `${tone} target` : tone, open: isOpen || isTarget ? '' : null},
     h('summary', null, pill(tone, group.severity), h('strong', null, heading(group.headline)), sub(preview)),
     paged(`cases ${group.title}`, group.cases, page => page.map(caseRow), casesPerPage),
     h('p.advice', null, adviceOf(group)),
@@ -160,40 +161,19 @@ function problemEntry(group, isOpen) {
 }
 
 /** @param {api.Problem} problem */
-function caseRow({channel, line, text, since, recording}) {
+function caseRow(problem) {
+  const {channel, line, text, since, recording} = problem;
+  const link = linkTo(problem);
+  const leadsToOtherView = link && link.to.view !== 'now';
   return h(
     'p',
     {key: `${channel} ${line}`},
-    channel && [channelLink(channel, null, channel), ': '],
+    channel && [h('a', {href: href({view: 'now', channel, line})}, channel), ': '],
     text,
     since && h('span.zero', null, ` · since ${dateTime(since)}`),
-    recording && [' · ', dayLink(recording, 'Show the timeline'), sub(command('repair', recording, '--from', 'SOURCE'))],
+    leadsToOtherView && [' · ', h('a', {href: href(link.to)}, link.text)],
+    recording && sub(command('repair', recording, '--from', 'SUPPLIER')),
   );
-}
-
-/**
- * Keeps the order of the channels, so that a tile stays in its place when its state changes.
- * @param {api.NodeStatus} status
- */
-function channelTiles(status) {
-  const {channels} = status.health;
-  const rates = new Map(status.role === 'capture' ? status.channels.map(c => [c.channel, rateOf(c)]) : []);
-  const isLarge = channels.length <= maxLargeTiles;
-  const hasLongNames = channels.some(c => c.channel.length > 7);
-
-  const toneByWord = new Map(channels.map(c => [c.word, severityTone(c.severity)]));
-  const legend = [...toneByWord].sort().map(([word, tone]) => {
-    const n = channels.filter(c => c.word === word).length;
-    return h('span.link', {class: tone}, `${word}: ${n}`);
-  });
-  const links = channels.map(({channel, severity, word}) => {
-    const tone = severityTone(severity);
-    const rate = rates.get(channel);
-    const detail = tone === 'good' && rate !== undefined ? `${number(rate)} messages/s` : word;
-    const attrs = {key: channel, class: tone, title: `${channel}: ${word}`};
-    return channelLink(channel, attrs, h('b', null, channel), isLarge && sub(detail));
-  });
-  return card('Channels', legend, h('div.plant', {class: isLarge ? 'large' : hasLongNames && 'long'}, links));
 }
 
 /** @param {api.CaptureStatus} status */
@@ -207,7 +187,7 @@ function captureTiles({health, channels, disk, upload}) {
   return tiles(
     tile('Messages/s', number(sum(channels, rateOf)), `${bytes(byteRate)}/s`),
     tile('Stored', number(stored), 'messages since the start'),
-    tile('Open gaps', number(gaps), `${count(awaited, 'message')} awaited`, gaps > 0 && 'warn'),
+    tile('Open gaps', number(gaps), `${count(awaited, 'message')} still requested`, gaps > 0 && 'warn'),
     tile('Repaired', number(repaired), 'messages since the start'),
     tile('Lost', number(lost), 'messages in holes', lost > 0 && 'bad'),
     disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`),
@@ -255,7 +235,7 @@ function remarksRow(c) {
   const remarks = [];
   if (c.open?.gaps) {
     const more = c.open.gaps > c.open.ranges.length ? ' and more' : '';
-    remarks.push(`The capture waits for ${c.open.ranges.map(range).join(', ')}${more}.`);
+    remarks.push(`The capture still requests ${c.open.ranges.map(range).join(', ')}${more}.`);
   }
   for (const r of c.recovering) {
     remarks.push(`The capture fetches ${r.session} ${range(r)} from ${r.peer}; ${number(r.messages)} so far.`);
@@ -285,7 +265,7 @@ function lineRow(channel, line, problems) {
   const toneWithoutProblem = line.state === 'live' ? 'good' : 'idle';
   return h(
     'tr.line',
-    {key: channel},
+    {key: channel, class: place().line === line.line && 'target'},
     h('td', null, h('b', null, `Line ${line.line} `), line.addr),
     h('td', null, h('span.link', {class: problem ? severityTone(problem.severity) : toneWithoutProblem}, line.state)),
     h('td', null, sparkline(rates)),
@@ -297,9 +277,9 @@ function lineRow(channel, line, problems) {
 /** @param {api.CapturedLine} line */
 function lineFacts(line) {
   const expected = line.messages - line.repeated + line.lost; // the distinct messages that it should have delivered
-  const missed = line.lost > 0 ? `missed ${number(line.lost)} (${percent(line.lost / expected)})` : 'missed 0';
-  if (line.state !== 'live') return [line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet', missed];
-  const facts = [missed];
+  const lost = line.lost > 0 ? `lost ${number(line.lost)} (${percent(line.lost / expected)})` : 'lost 0';
+  if (line.state !== 'live') return [line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet', lost];
+  const facts = [lost];
   if (line.compared > 0) facts.push(`first in ${percent(line.first / line.compared)}`);
   if (line.skew_seconds.count > 0) facts.push(`lag ${duration(line.skew_seconds.p50)}`);
   return facts;
@@ -335,7 +315,7 @@ function servedCard(channels, omitted) {
   const recordings = newestFirst(channels.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(c.channel, s)}))));
   const list = paged('served', recordings, page => servedTable.of(page.map(servedRow)));
   return card(
-    'Served recordings',
+    'Recordings',
     omitted > 0 && sub(`The view Archive lists ${count(omitted, 'older recording')}.`),
     recordings.length > 0 ? list : empty('The archive has no recording yet.'),
   );

@@ -6,7 +6,7 @@
 /**
  * The module of each view describes the parameters that it reads.
  * @typedef {'view' | 'recording' | 'channel' | 'from' | 'to' | 'until' | 'date'
- *   | 'at' | 'around' | 'symbol' | 'seq' | 'part'} Name
+ *   | 'at' | 'around' | 'symbol' | 'seq' | 'part' | 'line' | 'show'} Name
  * @typedef {Partial<Record<Name, string>>} Place
  */
 
@@ -30,6 +30,17 @@ export function queryOf(parameters) {
 
 /** @type {(target: Target) => string} */
 export const href = target => `#${queryOf(target)}`;
+
+/** @type {string | null} the fragment whose element has been scrolled into view */
+let revealed = null;
+
+/** A view gives the class "target" to the element that the URL names. This scrolls to it once, as soon as it is drawn. */
+export function revealTarget() {
+  const element = document.querySelector('.target');
+  if (location.hash === revealed) return;
+  revealed = element ? location.hash : null;
+  element?.scrollIntoView({block: 'nearest'});
+}
 
 /** @param {Target} target */
 export function go(target) {
@@ -55,6 +66,8 @@ export function leadsTo(target) {
     if (isCopying) return;
     go(target);
     scrollTo(0, 0);
+    revealed = null; // The user may follow the same link again.
+    dispatchEvent(new Event('redraw'));
   };
   return {class: 'action', onclick};
 }

@@ -1,5 +1,5 @@
 // This module loads and draws the timeline of a recording, for the views Day, Moment and Replay.
-// The plot shows the rate of messages. Lanes below it mark the holes (messages that are missing),
+// The plot shows the rate of messages. Lanes below it mark the holes (messages that it lacks),
 // the repairs, the restarts of the capture, and the times in which a line was late. A line is one of the redundant
 // multicast groups of a feed. The node divides the period into steps of equal length, and counts the messages of each.
 
@@ -20,6 +20,7 @@ import {brief, date, iso, millis, unixSecond} from './time.js';
  * @property {number} start of the first step, in milliseconds since 1970
  * @property {number} step its length in milliseconds
  * @property {number[]} means the height of the curve in each step
+ * @property {boolean} isCurrent is false while the answer for an earlier period stands in.
  * @property {api.Time} first_time
  * @property {api.Time} last_time
  */
@@ -29,6 +30,7 @@ import {brief, date, iso, millis, unixSecond} from './time.js';
  * @typedef {Omit<api.Timeline, 'from'> & Steps & Period} Timeline
  */
 
+export const maxShortMillis = 10_000; // Up to this length, a period has steps below a second.
 const axisHeight = 26;
 const maxShades = 20; // A shade is a band across the plot that marks an event. More of them would hide the curve.
 
@@ -63,13 +65,13 @@ export function loadTimeline(recording, zoom, info) {
     const covered = clamp(Math.min(end, period.to) - start - i * step, 1000, step);
     return (1000 * messages) / covered;
   });
-  return {data: {...data, first_time, last_time, start, step, means, ...period}};
+  return {data: {...data, first_time, last_time, start, step, means, isCurrent: url === `timeline?${query}`, ...period}};
 }
 
 /** @param {Period | null} zoom */
 function wantedSteps(zoom) {
   // For a short period, the node rounds the length of a step up to a power of ten, so more steps must be requested.
-  const isShort = zoom && zoom.to - zoom.from <= 10_000;
+  const isShort = zoom && zoom.to - zoom.from <= maxShortMillis;
   return isShort ? clamp(Math.round(chartWidth()), 400, 2000) : Math.round(chartWidth() / 3);
 }
 
@@ -90,6 +92,9 @@ function maxAgeOf(zoom, info) {
  * @param {api.Event} event
  */
 export const eventClass = event => (event.awaited ? 'gap' : event.kind);
+
+/** @type {(events: api.Event[]) => string} The node's count "missing" includes the open gaps. */
+export const lackingWord = events => (events.some(event => event.awaited) ? 'lost or still requested' : 'lost');
 
 /**
  * Messages that retention has deleted (pruned) share the lane of the holes.
@@ -263,6 +268,6 @@ function readout(data, time) {
     h('span', null, data.step_seconds < 1 ? `${count(mean, 'message')} in ${stepName(data)}` : `${number(mean)} messages/s`),
     data.step_seconds > 1 && h('span', null, `${number(peak)} in the busiest second of ${duration(data.step_seconds)}`),
     data.repaired[i] > 0 && h('span', null, `${count(data.repaired[i], 'message')} repaired`),
-    data.missing[i] > 0 && h('span.bad', null, `${count(data.missing[i], 'message')} missing`),
+    data.missing[i] > 0 && h('span.bad', null, `${count(data.missing[i], 'message')} ${lackingWord(data.events)}`),
   ];
 }
