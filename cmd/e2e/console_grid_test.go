@@ -75,5 +75,5 @@ func checkLineWithLosses(b *browser) {
 	}
 	ready := Start(b.t, importFrames(b.t, frames), "retransmit", "--http", "127.0.0.1:0").Event("ready")
 	b.do(chromedp.Navigate(fmt.Sprintf("http://%s/#view=moment&at=35", ready["http"])))
-	b.shows(".tiles", "Line Aon time.*Line Blost messages10 lost")
+	b.shows(".tiles", "Line Aon time.*Line Bline loss10 lost")
 }

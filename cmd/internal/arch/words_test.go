@@ -16,9 +16,11 @@ var otherWords = map[*regexp.Regexp]string{
 
 // frozenWords are the values of JSON and the texts of signed statements, which cannot change, and the words of others.
 var frozenWords = strings.NewReplacer(
-	`"missed messages"`, "", "the source of a repair", "", // ours
+	`"missed messages"`, "", `'missed messages'`, "", "the source of a repair", "", // ours
 	"source ID", "ID", "source code", "code", "source address", "address", // NYSE, and everybody
 )
+
+var scriptComment = regexp.MustCompile(`(?s:/\*.*?\*/)|(^|\s)// .*`)
 
 // A reader who meets two words assumes two things. So the output and the guides use only the words of the glossary.
 func TestOneWordForOneThing(t *testing.T) {
@@ -41,6 +43,9 @@ func TestOneWordForOneThing(t *testing.T) {
 		isGuide := strings.HasPrefix(name, "cmd/manual/") && strings.HasSuffix(name, ".md")
 		if isGuide || strings.HasPrefix(name, "cmd/moldtape/package/") || name == "store/evidence/auditor.txt" {
 			check(name, contentOf(t, name))
+		}
+		if strings.HasPrefix(name, "cmd/internal/httpd/static/") {
+			check(name, scriptComment.ReplaceAllString(contentOf(t, name), ""))
 		}
 	}
 }

@@ -54,7 +54,8 @@ func (c *hoursCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		if len(changed) == 0 {
-			return errors.New("nothing was changed, because the archive has these hours already, or none at all for such a channel; give others with --hours, --holidays, --units or --config")
+			return errors.New("nothing was changed; if the archive has these hours already, give others with --hours, --holidays, --units or --config; " +
+				"if it has none at all for such a channel, they cannot be added afterwards, so judge the day with `moldtape verify DATE --from-time 09:30 --to-time 16:00`")
 		}
 		if a.Uploads() {
 			c.notef("The bucket gets the correction with the next upload of a capture, an import or `moldtape evidence sign`.")

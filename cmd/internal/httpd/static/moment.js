@@ -329,7 +329,12 @@ function lineTile(lines, line) {
     `first in ${firstShare(lines, line)}`,
     lag && `, at most ${duration(lag.max_seconds)} behind`,
   ];
-  return tile(`Line ${line.line}`, line.state.replace('missed', 'lost'), detail, line.state !== 'on time' && 'warn');
+  return tile(
+    `Line ${line.line}`,
+    line.state.replace('missed messages', 'line loss'),
+    detail,
+    line.state !== 'on time' && 'warn',
+  );
 }
 
 /**
