@@ -39,6 +39,9 @@ func ParsePosition(text string) (Position, bool) {
 // IsSet reports whether anything was typed.
 func (p Position) IsSet() bool { return p != Position{} }
 
+// Typed returns the time, which is not set if p is a sequence number.
+func (p Position) Typed() span.Time { return p.time }
+
 // An instant is a Position that was resolved in one recording.
 type instant struct {
 	time time.Time

@@ -1,9 +1,11 @@
 package span
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
@@ -76,6 +78,14 @@ func (s Selection) DaysOf(i store.Info) []hours.Day {
 		days[n] = s.Calendars.Of(i.BaseChannel()).Day(date)
 	}
 	return days
+}
+
+// Instant returns what a typed time means in a selected recording, or on the first of its selected days. Unlike
+// [Span.Instant], it reads no message.
+func (s Selection) Instant(t Time, i store.Info) time.Time {
+	whole := Frame{First: moldcast.TimeOrZero(i.FirstTime), Last: moldcast.TimeOrZero(i.LastTime)}
+	now := s.Calendars.Now
+	return Span{Day: s.DaysOf(i)[0], now: now}.Instant(t, cmp.Or(whole, Frame{now, now, now}))
 }
 
 // MayGrow reports whether a process still records something that the names mean. A day may also gain sessions and channels.

@@ -213,7 +213,7 @@ func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
 		to = moldcast.StampOf(last)
 	}
 	// In "--from-time 16:00 --to-time 09:00", the next 09:00 is on the following day. That counts as reversed.
-	wrapsAround := leavesDay && end.isTimeOfDay() && !sameDay(first, last, s.now)
+	wrapsAround := leavesDay && end.IsTimeOfDay() && !sameDay(first, last, s.now)
 	if l.FromTime.IsSet() && end.IsSet() && (last.Before(first) || wrapsAround) {
 		err = s.errReversed()
 	}

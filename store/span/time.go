@@ -57,6 +57,12 @@ func (t Time) IsSet() bool { return t.text != "" }
 // String returns the time as it was typed.
 func (t Time) String() string { return t.text }
 
+// Typed returns t. The types that contain a Time have this method too, so a command can find the times among all its flags.
+func (t Time) Typed() Time { return t }
+
+// NeedsZone reports whether t has a time of day without an offset from UTC, so that the time zone decides what it means.
+func (t Time) NeedsZone() bool { return t.instant.IsZero() && strings.Contains(t.text, ":") }
+
 // At returns the instant in the time zone of now. A time of day means today.
 func (t Time) At(now time.Time) time.Time {
 	switch date, err := time.Parse(time.DateOnly, t.day); {
@@ -95,7 +101,8 @@ func (t Time) until(first, last, now time.Time) time.Time {
 	return before
 }
 
-func (t Time) isTimeOfDay() bool { return t.day == "" && t.instant.IsZero() }
+// IsTimeOfDay reports whether t names no day, so that it occurs on each.
+func (t Time) IsTimeOfDay() bool { return t.day == "" && t.instant.IsZero() }
 
 // repeats reports whether t is a time of day that occurs on several days from first to last.
 func (t Time) repeats(first, last, now time.Time) bool {
@@ -118,7 +125,7 @@ func sameDay(a, b, now time.Time) bool {
 
 // around returns the last occurrence of t before an instant, and the first one from that instant on.
 func (t Time) around(instant, now time.Time) (before, after time.Time) {
-	if !t.isTimeOfDay() {
+	if !t.IsTimeOfDay() {
 		return t.At(now), t.At(now)
 	}
 	for day := instant.In(now.Location()).AddDate(0, 0, -1); ; day = day.AddDate(0, 0, 1) {

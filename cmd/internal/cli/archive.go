@@ -181,8 +181,10 @@ func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) e
 }
 
 // noteSelected says which recordings a name such as "latest" has selected, because they may be weeks older than the user
-// thinks. It also names each argument that was read as a time, although a session has that name too.
+// thinks. It also names each argument that was read as a time, although a session has that name too, and says what
+// the typed times are at the venues.
 func (e *env) noteSelected(names []string, selection span.Selection) {
+	e.noteZonesOfSelection(selection)
 	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	isRelative := func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" } // after any CHANNEL/
 	if !slices.ContainsFunc(names, isRelative) {

@@ -92,7 +92,8 @@ type env struct {
 	configFile string
 	overrides  []config.Override
 	fileFlags  fileFlags
-	afterDash  []string // the arguments after "--", which name another program to run
+	afterDash  []string    // the arguments after "--", which name another program to run
+	typedTimes []typedTime // the times of day among the flags, until noteZones has compared them with the trading hours
 
 	// setUp sets these before a command runs.
 	cfg      *config.Config

@@ -168,6 +168,7 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 // beginFollowing reports whether there is anything to follow, and says so if not.
 func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
 	selection, _ := span.Select(a, span.Request{Names: names, Now: c.zone.Now(), Check: store.FilesOnly}) // The caller gets the same error.
+	c.noteZonesOfSelection(selection)                                                                     // A date that has no recording yet gets no other note.
 	if !selection.MayGrow(a) {
 		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
 		return false

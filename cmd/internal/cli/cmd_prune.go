@@ -133,6 +133,7 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 	}
 	if c.Before.IsSet() {
 		rules.Before = c.Before.At(c.zone.Now())
+		c.noteZonesOfArchive(a, "")
 	}
 	return c.print(retention.Prune(ctx, a, rules, c.DryRun, who()))
 }

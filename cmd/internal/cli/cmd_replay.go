@@ -146,6 +146,9 @@ func (c *replayCommand) config() (replay.Config, error) {
 	if c.cfg.StartAt.IsSet() {
 		cfg.StartAt = moldcast.StampOf(c.cfg.StartAt.At(c.zone.Now()))
 	}
+	if c.cfg.StartAt.NeedsZone() {
+		c.typedTimes = append(c.typedTimes, typedTime{name: "start_at", time: c.cfg.StartAt, isToday: true})
+	}
 	// --as-received allows neither an option that rewrites packets, nor a server. conflict names one for the error.
 	conflict := c.needsMoldUDP64()
 	if hasServer := cfg.Answers; hasServer {

@@ -43,6 +43,7 @@ The verdict is that of verify, but it knows only the damage that was found so fa
 
 func (c *sessionsCommand) sessions(a *store.Archive) error {
 	since := c.Since.At(c.zone.Now())
+	c.noteZonesOfArchive(a, string(c.Channel))
 	found, err := c.candidates(a, since)
 	if err != nil {
 		return err

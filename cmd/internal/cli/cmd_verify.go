@@ -121,6 +121,9 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	var selection span.Selection
 	request.Selected = func(s span.Selection) {
 		selection = s
+		if len(request.Names) == 0 { // All recordings are judged, and the selection lists none.
+			c.noteZonesOfArchive(a, "")
+		}
 		c.noteSelected(request.Names, s)
 	}
 	var endBar func()

@@ -75,6 +75,7 @@ func buildCommand(e *env, spec command) *cobra.Command {
 				return err
 			}
 		}
+		e.typedTimes = typedTimesOf(spec.flags)
 		args, e.afterDash = splitAtDash(c, args)
 		return spec.run(c.Context(), args)
 	}

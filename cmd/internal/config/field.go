@@ -105,6 +105,9 @@ func (f Field) UsedBy(command string) bool {
 	return len(f.Commands) == 0 || slices.Contains(f.Commands, command)
 }
 
+// Value returns what the field has now.
+func (f Field) Value() any { return f.value.Interface() }
+
 // IsList reports whether the field can be repeated.
 func (f Field) IsList() bool { return f.value.Kind() == reflect.Slice }
 

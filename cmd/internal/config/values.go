@@ -277,6 +277,9 @@ func (s *Since) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// Typed returns the time, which is not set if s is a duration.
+func (s Since) Typed() span.Time { return s.time }
+
 // At returns the instant, or the zero time if s is not set.
 func (s Since) At(now time.Time) time.Time {
 	switch {

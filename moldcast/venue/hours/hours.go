@@ -103,6 +103,9 @@ func (w Week) MarshalText() ([]byte, error) { return []byte(w.text), nil }
 
 func (w Week) String() string { return w.text }
 
+// Zone returns the time zone of the hours, or nil if they are not set.
+func (w Week) Zone() *time.Location { return w.zone }
+
 // A Holiday is a date without trading, such as "2026-12-25", or with an early close, such as "2026-11-27 13:00".
 type Holiday struct {
 	date  string
