@@ -20,7 +20,7 @@ const (
 // Report is the result of an import, and the output of `import --json`. A fault is something that could not be imported. A
 // note is an assumption or an oddity. Both lists are bounded, because a damaged file may cause one for each packet.
 type Report struct {
-	Verdict     store.Verdict `json:"verdict,omitempty"` // the worst of Sessions, but never complete if Unread has entries; a dry run has none
+	Verdict     store.Verdict `json:"verdict,omitempty"` // the worst of Sessions, and at most the BestVerdict of the files; a dry run has none
 	Files       []*File       `json:"files"`
 	Skipped     []string      `json:"skipped,omitempty"`  // files that hold nothing to import
 	Contents    []*Content    `json:"contents,omitempty"` // of a dry run
@@ -169,10 +169,19 @@ func (r *Report) addVerdicts() {
 		r.Sessions[i].Verdict = summary.Verdict
 		r.Recordings = append(r.Recordings, summary)
 	}
-	r.Verdict = store.WorstOf(r.Recordings)
-	if r.Verdict == store.Complete && len(r.Unread) > 0 {
-		r.Verdict = store.Intact // What is stored is sound, but the files may hold more.
+	r.Verdict = store.Worst(store.WorstOf(r.Recordings), BestVerdict(r.FaultList, r.Unread))
+}
+
+// BestVerdict returns the best verdict that anything from some files can have, given the faults of the files, and what may be
+// a feed in them but was not read. The recordings show neither: those of a cut file just end early.
+func BestVerdict(faults []Fault, unread []string) store.Verdict {
+	switch {
+	case len(faults) > 0:
+		return store.Incomplete
+	case len(unread) > 0:
+		return store.Intact // What is stored may be sound, but the files may hold more.
 	}
+	return store.Complete
 }
 
 // addFlows lists the streams and the refused flows that the scan of the files has found.

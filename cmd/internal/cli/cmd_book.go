@@ -43,7 +43,10 @@ The first run reads from the start, and stores checkpoints that make later runs 
 		groups: []string{"What to show: symbol at clock depth", "For CME: schema market-depth", fileGroup},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			return c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) })
+			if err := c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) }); err != nil {
+				return err
+			}
+			return c.checkFiles()
 		},
 	}
 }

@@ -92,6 +92,12 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 	if err != nil {
 		return err
 	}
+	e.files.limitDays(report.DaysHere)
+	for _, r := range report.Recordings {
+		if r.Here != nil {
+			r.Here.Verdict = e.files.limit(r.Here.Verdict)
+		}
+	}
 	nameThere := slices.Concat(there.names, here.names)[:1] // OTHER if it is given, and else the first name of this site.
 	report.DaysThere, err = verify.Days(ctx, there.Archive, e.zone.Now(), nameThere)
 	if err != nil {

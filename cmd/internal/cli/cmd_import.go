@@ -257,8 +257,9 @@ func (c *importCommand) printOutcome(w io.Writer, r *importer.Report) {
 	term.Fprintln(w, "next: moldtape console --archive", term.ShellWord(c.cfg.ArchiveName()))
 	// The line is "VERDICT: summary". Its verdict is replaced, because the files may have a worse one than their recordings.
 	_, summary, _ := strings.Cut(explain.VerdictLine(r.Recordings), ": ")
-	if r.Verdict == store.Intact && r.Faults == 0 {
+	if r.Verdict == store.Intact {
 		summary = explain.IntactFiles(recordings)
 	}
-	term.Fprintf(w, "%s: %s%s\n", r.Verdict, summary, unreadClause(r.Unread))
+	faults := explain.Counted(uint64(r.Faults), "fault", " in the import")
+	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, summary, faults, unreadClause(r.Unread))
 }

@@ -26,9 +26,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// showCommand has three outputs. By default it describes a recording: its times, holes, segments and lines. With --at it
-// shows one moment (cmd_show_moment.go), and with --bursts the busiest periods. Other packages collect the facts, and these
-// files print them.
+// showCommand has four outputs. By default it describes a recording: its times, holes, segments and lines. A name that selects
+// several gives a table (cmd_show_table.go). With --at it shows one moment (cmd_show_moment.go), and with --bursts the busiest
+// periods. Other packages collect the facts, and these files print them.
 //
 // A span is the selected part of one recording. Lines are the redundant copies A and B of a feed. A hole is a range of missing
 // messages, and a doubt is a place where the sender may have restarted unnoticed.
@@ -49,6 +49,8 @@ type showReport struct {
 	report.Detail
 	Offset *inspect.Offset `json:"clock_offset"`
 	Day    *showDay        `json:"day,omitempty"`
+
+	ofFiles string // what the capture files add to the verdict
 }
 
 // showDay is the part of a recording that a date has selected.
@@ -67,6 +69,7 @@ func newShowCommand(e *env) command {
 	return command{
 		use:   "show RECORDING...",
 		short: "Describe a recording, one moment of it, or its bursts.",
+		long:  "A name that selects several recordings, such as a date, gives one row for each.",
 		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
 			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
 		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", fileGroup},
@@ -85,24 +88,52 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
 	source := sourceNames{names: names, needed: names, fileOptions: fileOptions{showsStorage: true}}
-	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
+	mostInDetail := min(len(names), fewRecordings) // A few recordings that the user has named one by one get no table.
+	err := c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
-		if err == nil && !c.At.IsSet() && !c.Bursts {
-			c.days, err = verify.Days(ctx, a, c.zone.Now(), names)
-		}
 		if err != nil {
 			return err
 		}
-		c.hasSeveralChannels = span.HasSeveralChannels(spans)
-		var o omissions // It skips the spans that lack the selected time or symbol.
-		failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
-		for _, d := range c.days {
-			if d.Absence == verify.NotRecorded { // Without a recording, the loop above has printed nothing for this channel.
-				c.notef("note: %s", explain.DayLine(d, c.zone.Location))
-			}
+		if c.At.IsSet() || c.Bursts {
+			return c.showEach(ctx, spans)
 		}
-		return errors.Join(failure, o.report(c.env))
+		c.days, err = verify.Days(ctx, a, c.zone.Now(), names)
+		if err != nil {
+			return err
+		}
+		c.files.limitDays(c.days)
+		if len(spans) > mostInDetail && !c.json {
+			c.printTable(c.stdout, spans)
+			return nil
+		}
+		return c.showEach(ctx, spans)
 	})
+	if err != nil {
+		return err
+	}
+	return c.checkFiles()
+}
+
+func (c *showCommand) showEach(ctx context.Context, spans []span.Span) error {
+	c.hasSeveralChannels = span.HasSeveralChannels(spans)
+	var o omissions // It skips the spans that lack the selected time or symbol.
+	failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
+	for _, d := range c.days {
+		if d.Absence == verify.NotRecorded { // Without a recording, the loop above has printed nothing for this channel.
+			c.notef("note: %s", explain.DayLine(d, c.zone.Location))
+		}
+	}
+	return errors.Join(failure, o.report(c.env))
+}
+
+// dayOf returns the verdict on the date and the channel of a span, or nil if it has none.
+func (c *showCommand) dayOf(s span.Span) *verify.Day {
+	for _, d := range c.days {
+		if d.Date == s.Day.Date && d.Channel == s.Channel() {
+			return d
+		}
+	}
+	return nil
 }
 
 func (c *showCommand) show(ctx context.Context, s span.Span) error {
@@ -121,10 +152,8 @@ func (c *showCommand) showRecording(s span.Span) (err error) {
 	if s.HasDay() {
 		r.Day = &showDay{Day: s.Day, FirstSeq: s.Whole.First, NextSeq: s.Whole.Next, Messages: moldcast.CountIn(v.Coverage(), s.Whole)}
 	}
-	for _, d := range c.days {
-		if d.Date == s.Day.Date && d.Channel == v.Ref().Channel {
-			r.Day.judged, r.Day.Verdict = d, d.Verdict
-		}
+	if d := c.dayOf(s); d != nil {
+		r.Day.judged, r.Day.Verdict = d, d.Verdict
 	}
 	r.Offset, err = inspect.OffsetOf(v) // This reads messages, so it comes first: the report then has any damage that it finds.
 	if err != nil {
@@ -134,6 +163,8 @@ func (c *showCommand) showRecording(s span.Span) (err error) {
 	if err != nil {
 		return err
 	}
+	r.Verdict = c.files.limit(r.Verdict)
+	r.ofFiles = c.files.clauses()
 	c.warnFault(r.Info)
 	return c.printParagraph(r, func(w io.Writer) {
 		printRecording(w, c.zone, r)
@@ -147,7 +178,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	t.Row("recording", d.Ref())
 	printDay(t, zone, d.Day)
 	t.Row("state", d.State)
-	t.Row("verdict", d.Verdict)
+	t.Row("verdict", string(d.Verdict)+d.ofFiles)
 	t.Rowf("time", "%s to %s (%v)", zone.Exact(d.FirstTime), zone.Exact(d.LastTime), zone)
 	t.Row("times from", cmp.Or(d.Timestamps.String(), "-"))
 	t.Row("host clock", d.Clock)

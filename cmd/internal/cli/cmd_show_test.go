@@ -105,3 +105,39 @@ func TestMomentSkipsTheRecordingsWithoutTheSymbolOrTheTime(t *testing.T) {
 		mustExit(t, 2, archive, append([]string{"show", "a/S"}, strings.Fields(wrong)...)...)
 	}
 }
+
+func TestANameWithSeveralRecordingsGivesOneTable(t *testing.T) {
+	t.Parallel()
+	pcap, config := plantFiles(t, 1)
+	archive := archiveDir(t)
+	mustExit(t, 0, archive, "import", pcap, "--config", config)
+	const frame = 4 // the titles, an empty line, the advice and the verdict
+	for name, rows := range map[string]int{plantDay: 6, "nyse/" + plantDay: 2, pcap: 26} {
+		out, _ := mustExit(t, 0, archive, "show", name, "--config", config)
+		if n := strings.Count(out, "\n"); n != rows+frame {
+			t.Errorf("%s has %d lines:\n%s", name, n, out)
+		}
+		_, advice, _ := strings.Cut(out, "one recording: moldtape ")
+		advice, _, _ = strings.Cut(advice, "\n")
+		details, _ := mustExit(t, 0, archive, strings.Fields(advice)...)
+		wantMatch(t, details, `\Arecording +\S+\n`)
+
+		list, _ := mustExit(t, 0, archive, "show", name, "--config", config, "--json")
+		if n := strings.Count(list, `"segment_list"`); n != rows {
+			t.Errorf("%s has the details of %d recordings in JSON", name, n)
+		}
+	}
+}
+
+func TestTheTableOfShowHasEachProblem(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	importDay(t, archive, 12, 0, "--channel", "absent", "--set", testHours)
+	importDay(t, archive, 13, 0, "--channel", "good", "--set", testHours)
+	importDay(t, archive, 13, 3, "--channel", "lossy", "--set", testHours)
+	out, _ := mustExit(t, 0, archive, inUTC("show "+tuesday)...)
+	wantMatch(t, out, `(?m)^good/D13 +stopped +complete .* -$`)
+	wantMatch(t, out, `(?m)^lossy/D13 +stopped +incomplete .*101\.\.103`)
+	wantMatch(t, out, `(?m)^absent/2016-09-13 .*no recording`)
+	wantMatch(t, out, `moldtape show lossy/D13 .*\nincomplete: .*1 complete\n\z`)
+}

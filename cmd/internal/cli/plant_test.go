@@ -227,11 +227,34 @@ func TestACutCaptureFileIsNeverWhole(t *testing.T) {
 	noError(t, err)
 	for code := range 2 {
 		noError(t, os.Truncate(file, info.Size()-int64(code)))
-		for _, args := range [][]string{{"cat"}, {"export", "-o", "-"}, {"verify"}} {
+		for _, args := range [][]string{{"cat"}, {"export", "-o", "-"}, {"verify"}, {"show"}} {
 			archive := archiveDir(t)
 			out, _ := mustExit(t, code, archive, append(args, file)...)
 			if _, err := os.Stat(archive); err == nil || out == "" || strings.Contains(out, "\ncomplete") {
 				t.Errorf("%v has created the archive, or printed:\n%s", args, out)
+			}
+		}
+	}
+}
+
+func TestNoCommandJudgesACutFileBetterThanVerify(t *testing.T) {
+	t.Parallel()
+	file := captureFile(t, "day.pcap", slices.Concat(wholeSession("S", "m"), wholeSession("T", "m"), wholeSession("U", "m"))...)
+	whole := archiveDir(t)
+	mustExit(t, 0, whole, "import", file, "--channel", "c")
+	info, err := os.Stat(file)
+	noError(t, err)
+	noError(t, os.Truncate(file, info.Size()-1))
+	better := regexp.MustCompile(`\b(complete|intact|unverified)\b`)
+	ofOtherSite := regexp.MustCompile(`(?m)^there: .*|and \w+ there|"(days_)?there":.*`)
+	for _, line := range []string{"show FILE", "show FILE/S", "show FILE/" + tuesday, "import FILE", "diff FILE/S --with " + whole} {
+		for _, format := range []string{"", " --json"} {
+			out, _ := mustExit(t, 1, archiveDir(t), inUTC(strings.Replace(line, "FILE", file, 1)+format)...)
+			if line == "import FILE" && format != "" { // The verdict of each session describes the archive, as in `sessions`.
+				out = regexp.MustCompile(`"sessions":\[.*?\}\]`).ReplaceAllString(out, "")
+			}
+			if out = ofOtherSite.ReplaceAllString(out, ""); better.MatchString(out) || !strings.Contains(out, "incomplete") {
+				t.Errorf("%s%s:\n%s", line, format, out)
 			}
 		}
 	}

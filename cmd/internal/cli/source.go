@@ -79,6 +79,29 @@ func (e *env) judgeFiles(ctx context.Context, a *store.Archive, names []string, 
 	return nil
 }
 
+// limit lowers the verdict of a recording or a date to what the files allow, as `verify` does. Without files, it changes nothing.
+func (f readFiles) limit(v store.Verdict) store.Verdict {
+	if v == "" { // A day without trading has no verdict.
+		return v
+	}
+	return store.Worst(v, importer.BestVerdict(f.faults, f.unread))
+}
+
+// limitDays applies limit to days.
+func (f readFiles) limitDays(days []*verify.Day) {
+	for _, d := range days {
+		d.Verdict = f.limit(d.Verdict)
+	}
+}
+
+// clauses returns the reasons for limit. Each begins with "; ".
+func (f readFiles) clauses() string {
+	if len(f.faults) > 0 {
+		return "; a capture file has a fault" + unreadClause(f.unread)
+	}
+	return unreadClause(f.unread)
+}
+
 // unreadClause returns the end of a verdict line that names the possible feeds which were not read, or "" if there is none.
 func unreadClause(unread []string) string {
 	return explain.ShortClause("not read, although it may be a feed", unread)
