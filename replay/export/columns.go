@@ -18,6 +18,8 @@ const (
 	word              // a text of our own, which needs no escaping
 )
 
+var cellNames = [...]string{unsigned: "uint64", signed: "int64", instant: "timestamp", double: "double", text: "string", word: "string"}
+
 // A column describes one column of a table, and where each row has its cell.
 type column struct {
 	name  string

@@ -49,9 +49,12 @@ type messageWriter struct {
 // addColumns adds the fields of this recording's messages to the file's schema.
 func (w *messageWriter) addColumns(s *schema) {
 	w.cells = &s.messages
+	w.columns = nil // ColumnsOf may have built a schema before.
 	for _, field := range w.messages.Columns {
-		if w.part.Config.ReservesChannel && strings.EqualFold(field.Name, channelColumn.name) {
-			field.Name += "_" // The name channel is taken.
+		isChannel := w.part.Config.ReservesChannel && strings.EqualFold(field.Name, channelColumn.name)
+		isDate := w.part.Config.ReservesDate && strings.EqualFold(field.Name, "date")
+		if isChannel || isDate {
+			field.Name += "_" // The name is taken.
 		}
 		w.columns = append(w.columns, s.columnFor(escape.Plain(field.Name), cellTypes[field.Type]))
 	}

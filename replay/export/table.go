@@ -65,6 +65,7 @@ type TableConfig struct {
 
 	HasChannel      bool // the first column names the channel
 	ReservesChannel bool // that column or the folder's name gives the channel, so no field may be called channel
+	ReservesDate    bool // a folder's name gives the date, so no field may be called date
 
 	What    What
 	Symbols []string      // none means all

@@ -103,6 +103,14 @@ func WriteTable(ctx context.Context, progress func(done, total uint64), parts ..
 	return out.Commit()
 }
 
+// ColumnsOf returns the names and types of the columns that WriteTable gives some parts.
+func ColumnsOf(parts []*TablePart) (columns []string) {
+	for _, c := range schemaOf(parts).columns {
+		columns = append(columns, c.name+" "+cellNames[c.cell])
+	}
+	return columns
+}
+
 func schemaOf(parts []*TablePart) *schema {
 	s := &schema{clock: parts[0].Report.Clock}
 	for _, p := range parts {

@@ -25,6 +25,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/conformance"
+	"github.com/moldtape/moldtape/replay/export/partition"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store/span"
 )
@@ -65,7 +66,7 @@ func isUsage(ctx context.Context, err error) bool { return exitOf(ctx, err).code
 
 // usageErrors are the errors of other packages that mean a wrong setting.
 var usageErrors = []error{
-	span.ErrReversed, span.ErrRepeats, inspect.ErrUsage,
+	span.ErrReversed, span.ErrRepeats, inspect.ErrUsage, partition.ErrOtherTable,
 	replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine,
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -13,9 +14,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
@@ -60,7 +63,8 @@ func newExportCommand(e *env) command {
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
 csv and parquet have a table. That of messages has the fields of one --type. The others come from the books.
 A table of several channels has the column channel.
-On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
+On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.
+With --partition, so does each date. The folder is one table, so each run needs the same flags.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition", fileGroup},
@@ -90,11 +94,60 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 	c.Symbols = symbols
 	c.unknown = slices.Clone(symbols)
 	c.format = format
-	err = c.withSpans(ctx, names, c.RangeFlags, func(spans []span.Span) error { return c.export(ctx, spans) })
-	if err != nil || c.AllowHoles {
+	if err := c.checkPlace(); err != nil {
+		return fmt.Errorf("%s cannot be written: %w", c.Output, err)
+	}
+	if err := c.checkPartition(names); err != nil {
+		return err
+	}
+	if err := c.read(ctx, names); err != nil || c.AllowHoles {
 		return err
 	}
 	return c.checkFiles()
+}
+
+// read exports what the names select. A wrong --type ends the reading of a capture file early.
+func (c *exportCommand) read(ctx context.Context, names []string) error {
+	reading, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	source := sourceNames{names: names, needed: names}
+	if export.What(c.What) == export.Messages {
+		source.preview = func(b importer.Beginning) {
+			if err := c.checkType(b); err != nil {
+				stop(err)
+			}
+		}
+	}
+	err := c.withSource(reading, source, func(a *store.Archive, names []string) error {
+		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
+		if err != nil {
+			return err
+		}
+		return c.export(ctx, names, spans)
+	})
+	if cause := context.Cause(reading); errors.Is(cause, inspect.ErrUsage) {
+		return cause
+	}
+	return err
+}
+
+// checkPlace fails if -o cannot be written, so that the user does not wait for a large capture file first.
+func (c *exportCommand) checkPlace() error {
+	const folderIfUnclear = true
+	if c.Output == "-" {
+		return nil
+	}
+	if c.isFolder(folderIfUnclear) { // The export makes the missing folders.
+		dir := filepath.Clean(c.Output)
+		for errors.Is(capfile.CheckFolder(dir), fs.ErrNotExist) && dir != filepath.Dir(dir) {
+			dir = filepath.Dir(dir)
+		}
+		return capfile.CheckFolder(dir)
+	}
+	if info, err := os.Lstat(c.Output); err == nil && !info.Mode().IsRegular() { // A device, a pipe or a link needs no new name here.
+		return nil
+	}
+	return capfile.CheckFolder(filepath.Dir(c.Output))
 }
 
 // isFolder reports whether -o names a folder. A new name without an extension could be either, and the result is then
@@ -130,31 +183,24 @@ type output struct {
 
 func (o *output) String() string { return o.spans[0].String() }
 
-// export divides the spans among the output files, writes each file, and then prints the notes that concern all of them.
-func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err error) {
-	outputs := []*output{{c.Output, spans}}
-	isSeveral := len(spans) > 1
-	folderIfUnclear := isSeveral || c.Format == "" || c.Partition
-	switch {
-	case c.Partition && slices.ContainsFunc(spans, func(s span.Span) bool { return !s.HasDay() }):
-		return usagef("--partition replaces the files of a date, which has all takes; want dates, such as itch/2026-12-23")
-	case c.isFolder(folderIfUnclear):
-		outputs, err = c.inFolder(spans)
-		if err != nil {
-			return err
-		}
-	case c.Partition:
-		return usagef("--partition: want -o DIR/")
-	case isSeveral && !c.format.HasFrames() && c.What == "":
-		return usagef("-o %s: only pcap, pcapng and tables hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, spans[0])
-	}
+// export writes the spans, and then prints the notes that concern all of them.
+func (c *exportCommand) export(ctx context.Context, names []string, spans []span.Span) (err error) {
 	c.hasOneRecording = len(spans) == 1
 	c.hasManyRecordings = len(spans) > fewRecordings
 	write, unit := c.writePackets, "message"
 	if c.What != "" {
 		write, unit = c.writeTable, "row"
 	}
-	failure := forEach(ctx, c.env, outputs, func(o *output) error { return write(ctx, o) })
+	var failure error
+	if c.Partition {
+		failure = c.writeDates(ctx, names, spans)
+	} else {
+		outputs, err := c.outputsOf(spans)
+		if err != nil {
+			return err
+		}
+		failure = forEach(ctx, c.env, outputs, func(o *output) error { return write(ctx, o) })
+	}
 	err = errors.Join(failure, c.omissions.report(c.env))
 	if d := c.degraded; d.rows > 0 {
 		c.notef("%s: DEGRADED books in %s of %s: %s", term.Some(d.recordings), term.Comma(d.rows), term.Count(d.all, "row"), d.fault)
@@ -168,28 +214,36 @@ func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err erro
 	return err
 }
 
-// inFolder gives each recording a file, or each date and channel with --partition.
-func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error) {
-	names, byName := store.FileNames{}, map[string]*output{} // FileNames keeps the names legal and distinct on Windows too.
-	add := func(name string, s span.Span) {
-		if byName[name] == nil {
-			byName[name] = &output{file: filepath.Join(c.Output, name+"."+string(c.format))}
-			outputs = append(outputs, byName[name])
-		}
-		byName[name].spans = append(byName[name].spans, s)
+// outputsOf divides the spans among the output files.
+func (c *exportCommand) outputsOf(spans []span.Span) ([]*output, error) {
+	isSeveral := len(spans) > 1
+	folderIfUnclear := isSeveral || c.Format == ""
+	switch {
+	case c.isFolder(folderIfUnclear):
+		return c.inFolder(spans), os.MkdirAll(c.Output, 0o755)
+	case isSeveral && !c.format.HasFrames() && c.What == "":
+		return nil, usagef("-o %s: only pcap, pcapng and tables hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, spans[0])
 	}
+	return []*output{{c.Output, spans}}, nil
+}
+
+// inFolder gives each recording a file.
+func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output) {
+	names := store.FileNames{} // It keeps the names legal and distinct on Windows too.
 	for _, s := range spans {
 		// CHANNEL/SESSION becomes CHANNEL+SESSION. No channel has a plus sign, so no two recordings get the same name.
-		switch name := strings.Replace(s.String(), "/", "+", 1); {
-		case c.Partition:
-			add(filepath.Join("date="+s.Day.Date, "channel="+names.Of(s.Channel()), c.What), s)
-		case s.IsCut(): // The recording has other dates too, whose export must not replace this file.
-			add(names.Of(name+"+"+s.Day.Date), s)
-		default:
-			add(names.Of(name), s)
+		name := strings.Replace(s.String(), "/", "+", 1)
+		if s.IsCut() { // The recording has other dates too, whose export must not replace this file.
+			name += "+" + s.Day.Date
+		}
+		file := filepath.Join(c.Output, names.Of(name)+"."+string(c.format))
+		if i := slices.IndexFunc(outputs, func(o *output) bool { return o.file == file }); i >= 0 {
+			outputs[i].spans = append(outputs[i].spans, s)
+		} else {
+			outputs = append(outputs, &output{file, []span.Span{s}})
 		}
 	}
-	return outputs, os.MkdirAll(c.Output, 0o755)
+	return outputs
 }
 
 // writePackets writes one file of packets or messages. It leaves out the spans that have nothing to write.

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
@@ -33,15 +33,47 @@ import (
 // An exportCommand has the flags, and o is one output file with its spans. For the closing notes of the command, this file
 // updates c.degraded, and c.unknown, which has the names of --symbol that no table has had so far.
 
+// defaultDepth is the number of levels of a book without --depth.
+const defaultDepth = 10
+
 func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
+	table, err := c.buildTable(ctx, o)
+	endList := c.collectResults(len(o.spans) > 1 && table != nil) // With --json, several reports form one list.
+	defer endList()
+	if table != nil {
+		c.printTables(table)
+	}
+	return err
+}
+
+// A writtenTable is one file, with a part for each span that was not left out.
+type writtenTable struct {
+	parts []*export.TablePart
+	spans []span.Span
+}
+
+func (c *exportCommand) printTables(t *writtenTable) {
+	for i, p := range t.parts {
+		c.printTable(p, t.spans[i].View)
+	}
+}
+
+func (c *exportCommand) tableConfig(o *output) export.TableConfig {
 	cfg := export.TableConfig{
 		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
-		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.remarkf,
+		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: defaultDepth, Type: c.Type, Notef: c.remarkf,
 	}
 	cfg.ReservesChannel = cfg.HasChannel || c.Partition // No field may then have a column named channel.
+	cfg.ReservesDate = c.Partition
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth
 	}
+	return cfg
+}
+
+// buildTable writes the file of an output. It returns nil if that fails, or if all spans are left out.
+func (c *exportCommand) buildTable(ctx context.Context, o *output) (*writtenTable, error) {
+	cfg := c.tableConfig(o)
 	open := c.openBooks
 	if cfg.What == export.Messages {
 		open = c.openMessages
@@ -56,29 +88,18 @@ func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 		return err
 	})
 	if len(spans) == 0 {
-		return err
+		return nil, err
 	}
-	if err := c.writeParts(ctx, o.file, parts); err != nil {
+	if err := c.writeParts(ctx, parts); err != nil {
 		// keep has counted the spans as used, but only the writing shows whether they have the symbols. So the count is
 		// undone, and filter decides whether err is a failure or only a reason to leave them out.
 		c.omissions.used = usedBefore
-		return c.omissions.filter(spans[0], err)
+		return nil, c.omissions.filter(spans[0], err)
 	}
-	endList := c.collectResults(len(o.spans) > 1) // With --json, several reports form one list.
-	defer endList()
-	for i, p := range parts {
-		c.printTable(p, spans[i].View)
-	}
-	return nil
+	return &writtenTable{parts, spans}, nil
 }
 
-func (c *exportCommand) writeParts(ctx context.Context, file string, parts []*export.TablePart) error {
-	if c.Partition {
-		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-			return err
-		}
-		defer os.Remove(filepath.Dir(file)) // That succeeds only if no file was written.
-	}
+func (c *exportCommand) writeParts(ctx context.Context, parts []*export.TablePart) error {
 	progress, endBar := term.Bar(c.stderr, "export")
 	defer endBar()
 	err := export.WriteTable(ctx, progress, parts...)
@@ -192,6 +213,24 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		}
 	}
 	return nil
+}
+
+// checkType refuses a --type that no recording of a capture file has, as soon as the beginning of the file shows their protocols.
+func (c *exportCommand) checkType(b importer.Beginning) (first error) {
+	ignore := func(string, ...any) {} // The export gives the notes.
+	for _, ref := range b.Refs {
+		v, err := b.Archive.LoadOne(ref, store.FilesOnly)
+		if err != nil {
+			return nil // The export reports all other errors.
+		}
+		schemas, _ := c.cfg.SchemasFor(v, func(string) {})
+		_, err = export.FromMessages(v, export.TableConfig{Type: c.Type, Schemas: schemas, Notef: ignore})
+		if !errors.Is(err, inspect.ErrUsage) {
+			return nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
 }
 
 // degradation sums up the rows from degraded books, which may differ from the venue's because messages are missing. After a

@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/klauspost/pgzip"
+	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 )
@@ -43,6 +44,11 @@ func Create(name string, stdout io.Writer) (*Output, error) {
 	o.buffer = bufio.NewWriterSize(w, 1<<18)
 	o.Writer = o.buffer
 	return o, nil
+}
+
+// CheckFolder returns an error if no file can be made in a folder. A command calls it before it spends time on its input.
+func CheckFolder(dir string) error {
+	return unix.Faccessat(unix.AT_FDCWD, dir+"/", unix.W_OK|unix.X_OK, unix.AT_EACCESS) // With the slash, a file is an error too.
 }
 
 // CreateCompressed is like Create, but compresses on all cores if the name ends in .gz or .zst.
@@ -109,14 +115,18 @@ func (o *Output) Commit() error {
 	if err := o.temp.Keep(); err != nil {
 		return err
 	}
-	// The new name survives a crash only after its directory is synced.
-	dir, err := os.Open(filepath.Dir(o.name))
+	return SyncFolder(filepath.Dir(o.name))
+}
+
+// SyncFolder makes the new names in a folder survive a power failure.
+func SyncFolder(name string) error {
+	dir, err := os.Open(name)
 	if err != nil {
 		return nil // A directory may be writable but not readable.
 	}
 	defer dir.Close()
 	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // Some file systems cannot sync one.
-		return fmt.Errorf("%s: sync its directory: %w", o.name, err)
+		return err
 	}
 	return nil
 }
