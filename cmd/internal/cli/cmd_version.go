@@ -11,7 +11,7 @@ import (
 )
 
 // release is the only place that has the version number. The script .ci/release reads this line.
-const release = "1.2.0"
+const release = "1.3.0"
 
 // versionResult is "version --json".
 type versionResult struct {
