@@ -163,6 +163,7 @@ func TestGoldenStatementsProveTheirTradingHours(t *testing.T) {
 	}{
 		{golden11, "2026-12-29", []string{"sbe.5 on 2026-12-29: complete", "bulk on 2026-12-29: incomplete", "\nOK"}},
 		{golden12, "2026-12-23", []string{"week on 2026-12-23: complete", "an early close", "\nOK"}},
+		{golden13, "2027-01-05", []string{"ahead on 2027-01-05: unverified", "killed on 2027-01-05: incomplete", "\nOK"}},
 	} {
 		dir := t.TempDir()
 		c.zip.Unpack(t, dir)

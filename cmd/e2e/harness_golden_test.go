@@ -21,11 +21,12 @@ import (
 // and never the file or its hash. A release that adds to the format gets a new file.
 type GoldenZip struct{ name, hash string }
 
-// The versions 1.0.0, 1.1.0 and 1.2.0 have written these files.
+// The versions 1.0.0, 1.1.0, 1.2.0 and 1.3.0 have written these files.
 var (
 	golden10 = GoldenZip{"format4.zip", "16ea786fdf5144d1d143e4adf9b679f59991789b433912d0147b4c220274212f"}
 	golden11 = GoldenZip{"format4-1.1.zip", "01ec3c5d9eaf22ff0d560e5bcc7a44720856559e09b8075644701ac16fecf869"}
 	golden12 = GoldenZip{"format4-1.2.zip", "35a31b20d43c931d4790333fd56a5fe6b863c4bdc0d7c2d2336fd89e9a71aeea"}
+	golden13 = GoldenZip{"format4-1.3.zip", "cead8d83de06cac2e5495dec06a4b08ad519329891fb5d6e064f98b176e14738"}
 )
 
 // Golden describes a recording of a golden archive. Its README.txt explains the fields.

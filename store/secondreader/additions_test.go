@@ -83,7 +83,7 @@ func TestHoursByDate(t *testing.T) {
 	var got []string
 	for _, e := range parseChain[event](read(golden(zip12, "archive"), "audit.log")) {
 		if e.Channel == "week" {
-			got = append(got, fmt.Sprintf("%s %s..%s %v", e.Event, e.FirstDate, e.LastDate, e.Calendar))
+			got = append(got, fmt.Sprintf("%s %s..%s {%s %v}", e.Event, e.FirstDate, e.LastDate, e.Calendar.Hours, e.Calendar.Holidays))
 		}
 	}
 	want := []string{
@@ -134,6 +134,54 @@ func TestWitnessHasSeenTheEnd(t *testing.T) {
 	w := readArchive(golden(zip12, "archive"))["tail/DAY@1"].witnesses[0]
 	last := w.Packets[len(w.Packets)-1]
 	if !last.End || last.Next != 51 || w.Watched[0].To < last.Time || w.Repeated[0].To != last.Time {
+		t.Errorf("got %+v", w)
+	}
+}
+
+func TestDatesOnHoldLimitsAndUnits(t *testing.T) {
+	var got []string
+	for _, e := range parseChain[event](read(golden(zip13, "archive"), "audit.log")) {
+		switch {
+		case e.Event == "hold_date":
+			from := time.Unix(0, e.From).UTC().Format(time.DateTime)
+			got = append(got, fmt.Sprintln(e.Event, e.Channel, e.FirstDate, from, time.Duration(e.Until-e.From)))
+		case e.Event == "release_date":
+			got = append(got, fmt.Sprintln(e.Event, e.Channel, e.FirstDate))
+		case e.Event == "limits", e.Event == "limits_wait":
+			got = append(got, fmt.Sprintln(e.Event, e.Limits.MaxBytes))
+		case e.Calendar.Units != "":
+			got = append(got, fmt.Sprintln(e.Event, e.Channel, e.Calendar.Units))
+		}
+	}
+	want := []string{
+		"hours units 1-2\n",
+		"limits 2000000\n",
+		"hold_date case 2026-12-28 2026-12-27 15:00:00 24h0m0s\n",
+		"hold_date case 2026-12-30 2026-12-30 00:00:00 24h0m0s\n",
+		"release_date case 2026-12-30\n",
+		"limits_wait 100\n",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+func TestWitnessesHaveTheOffsetsOfTheirClocks(t *testing.T) {
+	all := readArchive(golden(zip13, "archive"))
+	for name, isOfOtherBase := range map[string]bool{"ahead/DAY@1": false, "beats/DAY@1": false, "filed/DAY@1": true, "third/DAY@1": true} {
+		isAhead := func(w witness) bool {
+			return w.Offset.Round(time.Second) == 20*time.Second && (w.Base != "") == isOfOtherBase
+		}
+		if !slices.ContainsFunc(all[name].witnesses, isAhead) {
+			t.Errorf("%s has the witnesses %+v, want one that is 20s ahead", name, all[name].witnesses)
+		}
+	}
+}
+
+func TestWitnessHasARestartWithAClockThatWentBack(t *testing.T) {
+	w := readArchive(golden(zip13, "archive"))["stepped/PM@1"].witnesses[0]
+	restart := w.Restarts[0]
+	if w.Site == "" || restart.Started >= restart.Stopped || w.Packets[0].File != restart.FirstFile {
 		t.Errorf("got %+v", w)
 	}
 }

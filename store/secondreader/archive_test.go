@@ -36,9 +36,15 @@ type event struct {
 	Calendar struct {
 		Hours    string
 		Holidays []string
+		Units    string
 	}
 	FirstDate string `json:"first_date"`
 	LastDate  string `json:"last_date"`
+
+	From, Until int64
+	Limits      struct {
+		MaxBytes int64 `json:"max_bytes"`
+	}
 }
 
 // inventory returns the hashes of a recording's segments by their numbers.

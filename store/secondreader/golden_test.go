@@ -12,11 +12,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// The versions 1.0.0, 1.1.0 and 1.2.0 have written these files.
+// The versions 1.0.0, 1.1.0, 1.2.0 and 1.3.0 have written these files.
 const (
 	zip10 = "format4.zip"
 	zip11 = "format4-1.1.zip"
 	zip12 = "format4-1.2.zip"
+	zip13 = "format4-1.3.zip"
 )
 
 // golden returns a folder of a golden zip.
@@ -53,6 +54,11 @@ func TestRecordings(t *testing.T) {
 	all := append(expected["archive"], expected["redundant"]...)
 	checkRecordings(t, "archive of 1.2", readArchive(golden(zip12, "archive")), all)
 	checkRecordings(t, "backup of 1.2", readArchive(withIncoming(golden(zip12, "backup"))), all)
+	expected = parse[map[string][]result](read(golden(zip13, "."), "expected.json"))
+	checkRecordings(t, "archive of 1.3", readArchive(golden(zip13, "archive")), expected["archive"])
+	checkRecordings(t, "backup of 1.3", readArchive(golden(zip13, "backup")), expected["archive"])
+	checkRecordings(t, "restored node of 1.3", readArchive(golden(zip13, "restored")), expected["restored"])
+	checkRecordings(t, "bucket of 1.3", readBucket(golden(zip13, "bucket")), expected["restored"])
 }
 
 func checkRecordings(t *testing.T, place string, all map[string]*recording, expected []result) {
@@ -101,6 +107,7 @@ func TestPebbleAgreesWithSearch(t *testing.T) {
 	compareWithPebble(t, golden(zip10, "."))
 	compareWithPebble(t, golden(zip11, "."))
 	compareWithPebble(t, golden(zip12, "."))
+	compareWithPebble(t, golden(zip13, "."))
 }
 
 func compareWithPebble(t *testing.T, fsys fs.FS) {

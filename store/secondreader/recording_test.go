@@ -50,8 +50,16 @@ type witness struct {
 		Next uint64
 		Time int64
 		End  bool
+		File int
 	}
 	Watched, Repeated []struct{ From, To int64 }
+
+	Site, Base string
+	Offset     time.Duration `json:"offset_ns"`
+	Restarts   []struct {
+		Stopped, Started int64
+		FirstFile        int `json:"first_file"`
+	}
 }
 
 type facts struct {

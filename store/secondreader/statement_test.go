@@ -20,6 +20,7 @@ func TestStatements(t *testing.T) {
 	checkEvidence(t, golden(zip10, "archive"))
 	checkEvidence(t, golden(zip11, "archive"))
 	checkEvidence(t, golden(zip12, "archive"))
+	checkEvidence(t, golden(zip13, "archive"))
 	bucket := golden(zip10, "bucket")
 	checkStatements(t, bucket, "*/evidence/*.txt", readBucket(bucket))
 }
