@@ -1,3 +1,5 @@
+//go:build linux
+
 // Command moldtape records sequenced multicast market data, serves what it
 // recorded, and replays it.
 package main

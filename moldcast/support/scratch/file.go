@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	_ "github.com/moldtape/moldtape/moldcast/support/linuxonly" // On another system, the build fails with one sentence.
 )
 
 // A File is an output that appears under its name only when it is complete. Until Keep it has no name at all (O_TMPFILE),

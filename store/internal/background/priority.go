@@ -4,6 +4,8 @@ import (
 	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	_ "github.com/moldtape/moldtape/moldcast/support/linuxonly" // On another system, the build fails with one sentence.
 )
 
 // WithLowPriority runs fn on a thread of low priority, and waits for it. A seal or another long job must not take the
