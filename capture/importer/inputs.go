@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,7 +58,7 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 		return im.spool(ctx, name, im.Stdin)
 	}
 	if _, err := os.Lstat(name); errors.Is(err, fs.ErrNotExist) {
-		return err // The command is mistyped.
+		return fmt.Errorf("%s: there is no such file or folder; check the name", name)
 	}
 	info, err := os.Stat(name)
 	isPipe := err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeDevice) != 0

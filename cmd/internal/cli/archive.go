@@ -61,9 +61,9 @@ func (e *env) withOptions(o bucket.Options, use func(*store.Archive) error) erro
 	o.URL = e.cfg.URL
 	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
-		return suggestImport(err, o.Names)
+		return err
 	}
-	useErr := suggestImport(use(a), o.Names)
+	useErr := use(a)
 	closeErr := a.Close()
 	return cmp.Or(useErr, closeErr)
 }

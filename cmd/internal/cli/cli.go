@@ -203,6 +203,11 @@ func (e *env) use(cfg *config.Config) {
 	}
 }
 
+// hasOverride reports whether the command line sets a key.
+func (e *env) hasOverride(key string) bool {
+	return slices.ContainsFunc(e.overrides, func(o config.Override) bool { return o.Key == key })
+}
+
 func (e *env) nodeOptions() node.Options {
 	return node.Options{Config: e.cfg, Log: e.log, Version: version(), Reloads: e.hangups != nil, User: who(), LogDropped: e.stderr.Dropped}
 }

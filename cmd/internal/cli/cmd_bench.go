@@ -40,6 +40,9 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkFile(args); err != nil {
+		return err
+	}
 	messages, err := benchFeed(c.env, framing, args)
 	if err == nil && messages.Messages == 0 {
 		err = errors.New("it has no messages")
@@ -57,6 +60,17 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 		return err
 	}
 	return c.printResult(report, report.Print)
+}
+
+// checkFile fails if the argument is a file that has no messages of a known format.
+func (c *benchCommand) checkFile(args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	if info, err := os.Stat(args[0]); err != nil || info.IsDir() { // It may be a recording.
+		return nil
+	}
+	return c.checkCaptureFiles(args)
 }
 
 // benchFeed loads the messages that the argument names. A file takes precedence over a recording.

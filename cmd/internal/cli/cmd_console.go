@@ -16,7 +16,7 @@ import (
 // ConsoleFlags are the flags that console and demo share. Their --http does not default to the configuration key http, because
 // a running node may be using that port.
 type ConsoleFlags struct {
-	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"The loopback address of the console."`
+	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"The address of the console. One that other hosts can reach needs --allow, or the key http_config."`
 }
 
 // consoleCommand serves the web console for an archive, or for capture files, without recording anything.
@@ -30,9 +30,9 @@ func newConsoleCommand(e *env) command {
 	return command{
 		use:     "console [FILE...]",
 		short:   "Show the archive, or capture files, in a browser.",
-		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR,\nand the page shows the progress meanwhile.",
-		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 127.0.0.1:8081",
-		groups:  []string{"Flags: http schema", fileGroup},
+		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR,\nand the page shows the progress meanwhile. Behind a proxy, add --set http_hosts=NAME.",
+		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 0.0.0.0:8081 --allow 10.20.0.0/16",
+		groups:  []string{"Flags: http allow schema", fileGroup},
 		flags:   c,
 		run:     c.run,
 	}
@@ -40,7 +40,11 @@ func newConsoleCommand(e *env) command {
 
 func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
-		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
+		const readsFiles = true
+		if what := c.whatIs(files[i], readsFiles); what != nil {
+			return usagef("%v", what)
+		}
+		return usagef("%s is no capture file; check the name, or leave it out to see all recordings of the archive", files[i])
 	}
 	if len(files) > 0 {
 		return c.showFiles(ctx, files)
@@ -50,16 +54,23 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 
 // showFiles serves a page with the progress while it reads capture files, and then their console at the same address.
 func (c *consoleCommand) showFiles(ctx context.Context, files []string) error {
-	c.cfg.HTTP = c.HTTP
+	c.configure(c.env)
 	progress := &httpd.Progress{Files: term.Some(files)}
-	var address node.Ready
-	handOver, err := node.ServeEarly(c.nodeOptions(), progress.Handler(), &address)
-	if err != nil {
+	var handOver func() net.Listener
+	defer func() {
+		if handOver != nil {
+			handOver().Close()
+		}
+	}()
+	listen := func() (err error) {
+		var address node.Ready
+		handOver, err = node.ServeEarly(c.nodeOptions(), progress.Handler(), &address)
+		if err == nil {
+			c.noteConsole(address)
+		}
 		return err
 	}
-	defer func() { handOver().Close() }()
-	c.noteConsole(address)
-	source := sourceNames{names: files, fileOptions: fileOptions{showsStorage: true, progress: progress.Update}}
+	source := sourceNames{names: files, fileOptions: fileOptions{showsStorage: true, begin: listen, progress: progress.Update}}
 	return c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		// If there are many recordings, the server loads and judges only the recent ones. The user wants to see all recordings
 		// of the files, so they are loaded here.
@@ -78,17 +89,25 @@ func (e *env) noteConsole(r node.Ready) {
 }
 
 func (f ConsoleFlags) check() error {
-	addr, err := net.ResolveTCPAddr("tcp", string(f.HTTP))
-	if err != nil || !addr.IP.IsLoopback() {
-		return usagef("--http %s: want a loopback address, such as 127.0.0.1:8081; other hosts need `ssh -L` or `moldtape retransmit --http`", f.HTTP)
+	if f.HTTP == "" {
+		return usagef("--http: want HOST:PORT, such as 127.0.0.1:8081")
 	}
 	return nil
+}
+
+// configure enters the address in the configuration, whose keys then protect the port as they protect that of a node.
+func (f ConsoleFlags) configure(e *env) {
+	e.cfg.SetHTTP(f.HTTP)
+	// The key allow of a node's file lists the networks of its clients. On loopback, it could only lock this host out.
+	if f.HTTP.IsLoopback() && !e.hasOverride("allow") {
+		e.cfg.Allow = nil
+	}
 }
 
 // serveConsole runs the server of "moldtape retransmit" with only its HTTP port, until ctx is done. socket is nil, unless
 // the port is open already and the user knows its address.
 func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive, socket net.Listener) error {
-	e.cfg.HTTP = f.HTTP
+	f.configure(e)
 	options := e.nodeOptions()
 	options.HTTPSocket = socket
 	options.Console = &e.files.subject

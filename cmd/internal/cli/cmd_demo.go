@@ -45,7 +45,7 @@ func newDemoCommand(e *env) command {
 		long: `It runs in one process on the loopback interface, and needs no setup. The link loses, duplicates and
 reorders packets. The archive is deleted afterwards, unless --archive names a new directory.`,
 		example:  "moldtape demo --console\nmoldtape demo --messages 1000000 --loss 0.05 --archive demo",
-		groups:   []string{"What to send: messages requests seed", "How bad the link is: loss duplicate reorder", "In a browser: console http"},
+		groups:   []string{"What to send: messages requests seed", "How bad the link is: loss duplicate reorder", "In a browser: console http allow"},
 		flags:    &o,
 		realTime: true,
 		run: func(ctx context.Context, _ []string) error {

@@ -48,10 +48,8 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 					theirs = append(theirs, path.Base(name))
 				}
 				there, err := bucket.Open(f.With, e.readOptions(theirs))
-				if errors.Is(err, store.ErrNotArchive) { // The text of err would blame --archive, so it is replaced.
-					return fmt.Errorf("--with %s: %w; want the directory of an archive, or s3://BUCKET/PREFIX", f.With, store.ErrNotArchive)
-				} else if err != nil {
-					return fmt.Errorf("--with: %w", err)
+				if err != nil {
+					return errOtherArchive("--with", f.With, err)
 				}
 				defer there.Close()
 				return runDiff(ctx, e, site{Archive: here, names: names}, site{Archive: there, names: args[1:]})

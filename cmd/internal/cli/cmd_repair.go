@@ -329,7 +329,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 		if err := job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
 		} else if err != nil {
-			return fmt.Errorf("--from %s: %w", config.WithoutLogins(from), err)
+			return errOtherArchive("--from", config.WithoutLogins(from), err)
 		}
 		return nil
 	}

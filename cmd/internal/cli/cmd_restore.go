@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -66,7 +65,7 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	for _, name := range c.From {
 		a, err := bucket.Open(name, o)
 		if err != nil {
-			return backup.Restored{}, fmt.Errorf("--from %s: %s; if that copy is lost, leave it out", name, strings.TrimSuffix(err.Error(), "; check --archive"))
+			return backup.Restored{}, fmt.Errorf("%w; if that copy is lost, leave it out", errOtherArchive("--from", name, err))
 		}
 		defer a.Close()
 		sources = append(sources, a)
@@ -91,6 +90,6 @@ func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {
 		term.Fprintf(w, "It still lacks %s, which no copy has.\n", term.Count(r.StillPruned, "pruned message"))
 	}
 	if r.Unpruned > 0 {
-		term.Fprintf(w, "It has %s again. Correct keep and max_bytes before a capture uses it.\n", term.Count(r.Unpruned, "pruned segment"))
+		term.Fprintf(w, "It has %s again. Correct keep and max_bytes before `moldtape capture` uses it.\n", term.Count(r.Unpruned, "pruned segment"))
 	}
 }

@@ -77,7 +77,7 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		}
 		e.typedTimes = typedTimesOf(spec.flags)
 		args, e.afterDash = splitAtDash(c, args)
-		return spec.run(c.Context(), args)
+		return e.explainArguments(c, args, spec.run(c.Context(), args))
 	}
 	var own []config.Field
 	if spec.flags != nil {

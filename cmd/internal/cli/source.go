@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/moldtape/moldtape/capture/importer"
@@ -38,6 +40,9 @@ type sourceNames struct {
 // fileOptions say what a command needs if it reads capture files.
 type fileOptions struct {
 	showsStorage bool // It prints the size and the segments of the archive.
+
+	// begin is called when the files have been found, before they are read. It may be nil.
+	begin func() error
 
 	// These are called while capture files are read, and may be nil. See importer.Config.
 	progress func(done, total uint64)
@@ -128,19 +133,33 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 	if err != nil {
 		return err
 	}
-	var files []string
+	var files, others []string
 	var recordings []string // for each file, the RECORDING of FILE/RECORDING, or "" for the whole file
 	for _, name := range s.names {
 		if file, recording, ok := importer.CutFile(name); ok {
 			files = append(files, file)
 			recordings = append(recordings, recording)
+		} else {
+			others = append(others, name)
 		}
 	}
 	if len(files) == 0 {
 		return e.withNamed(s.needed, func(a *store.Archive) error { return use(a, s.names) })
 	}
-	if len(files) < len(s.names) {
-		return usagef("%s is a capture file; want only files or only recordings", files[0])
+	if len(others) > 0 {
+		const readsFiles = true
+		if what := e.whatIs(others[0], readsFiles); what != nil {
+			return usagef("%v", what)
+		}
+		return usagef("%s is a capture file, and %s is none; want only files or only recordings", files[0], others[0])
+	}
+	if err := e.checkCaptureFiles(files); err != nil {
+		return err
+	}
+	if s.begin != nil {
+		if err := s.begin(); err != nil {
+			return err
+		}
 	}
 	dir, remove, err := scratch.Dir("")
 	if err != nil {
@@ -163,15 +182,6 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 		return fmt.Errorf("--strict: %w", errUnread(e.files.unread))
 	}
 	return use(a, recordings)
-}
-
-// suggestImport adds advice to the error of a command that got a file in place of a recording.
-func suggestImport(err error, names []string) error {
-	isUnknown := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrNotArchive)
-	if isUnknown && slices.ContainsFunc(names, isFile) {
-		return fmt.Errorf("%w; this command reads a file only after `moldtape import`", err)
-	}
-	return err
 }
 
 // isFile reports whether an argument names a whole capture file, and not FILE/RECORDING or a recording of the archive.
@@ -221,7 +231,12 @@ type fileImport struct {
 func (e *env) importInto(ctx context.Context, dir string, job fileImport) (a *store.Archive, names []string, err error) {
 	r, err := e.runImport(ctx, dir, job)
 	if r != nil { // The notes also explain a preview, after which the import may have been cancelled.
-		printEach(e.stderr, "note: %v", r.Notes)
+		for _, note := range r.Notes {
+			e.notef("note: %s%s", note, whoseFlags(note))
+		}
+	}
+	if errors.As(err, new(importer.UsageError)) {
+		return nil, nil, fmt.Errorf("%w%s", err, whoseFlags(err.Error()))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -242,6 +257,18 @@ func (e *env) importInto(ctx context.Context, dir string, job fileImport) (a *st
 	}
 	a, err = store.Open(dir, store.Options{Log: e.log, Hours: e.cfg.Hours})
 	return a, names, err
+}
+
+var flagInText = regexp.MustCompile(`\B--[a-z][a-z-]*`)
+
+// whoseFlags returns the end for a text of the importer that a reading command prints. Of the flags that such a text may
+// recommend, that command has only --feed and --config.
+func whoseFlags(text string) string {
+	flags := slices.DeleteFunc(flagInText.FindAllString(text, -1), func(flag string) bool { return flag == "--feed" || flag == "--config" })
+	if len(flags) == 0 || strings.Contains(text, "`moldtape import") {
+		return ""
+	}
+	return "; for " + flags[0] + ", use `moldtape import`"
 }
 
 func (e *env) runImport(ctx context.Context, dir string, job fileImport) (*importer.Report, error) {

@@ -155,9 +155,9 @@ type Node struct {
 
 // Web are the keys that protect the HTTP port, and those of its clients.
 type Web struct {
-	HTTPConfig   string     `name:"http_config" guards:"server" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
-	HTTPHosts    []HostName `name:"http_hosts" guards:"server" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
-	HTTPMessages bool       `name:"http_messages" needs:"http" for:"capture retransmit" help:"Serve messages and pcaps to every HTTP client, also without a password."`
+	HTTPConfig   string     `name:"http_config" guards:"server" arg:"FILE" needs:"http" for:"capture retransmit replay status console demo" help:"Take TLS and passwords from this web configuration file of Prometheus."`
+	HTTPHosts    []HostName `name:"http_hosts" guards:"server" needs:"http" for:"capture retransmit replay console demo" help:"Also answer requests for this DNS name."`
+	HTTPMessages bool       `name:"http_messages" needs:"http" for:"capture retransmit console demo" help:"Serve messages and pcaps to every HTTP client, also without a password."`
 	HTTPLogin    string     `name:"http_login" guards:"client" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
 	HTTPCA       string     `name:"http_ca" guards:"client" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
 }
@@ -165,7 +165,7 @@ type Web struct {
 // Requests are the keys of a request server.
 type Requests struct {
 	RetransmitListen Service        `name:"retransmit_listen" arg:"ADDR" help:"Answer retransmission requests on this address."`
-	Allow            []netip.Prefix `name:"allow" guards:"server" help:"Serve only this network. The default is all private networks."`
+	Allow            []netip.Prefix `name:"allow" guards:"server" for:"capture retransmit publish replay console demo" help:"Serve only this network. The default is all private networks."`
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" guards:"server" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" guards:"server" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`

@@ -109,9 +109,6 @@ func (c *loader) warnOfGuards(overrides []Override) {
 	if c.lacksLogin("retransmit_listen", c.RetransmitListen, anyFeed) {
 		c.Warnings = append(c.Warnings, c.faultf("retransmit_listen", " has no login=, unlike a request server of the configuration file; only allow protects it"))
 	}
-	if c.command == "console" {
-		c.warnIgnored("http_config", "the console serves only this host, without a password; `moldtape retransmit --http` applies it")
-	}
 }
 
 // A fileLogin records that the file demands a login at a server. That guard is an option of the address

@@ -27,6 +27,12 @@ func init() {
 // ErrExposed means that --http is open to other hosts, and nothing says who may use it.
 var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
 
+// SetHTTP sets the key http for a command whose flag --http does not set that key itself. Faults then name the flag.
+func (c *Config) SetHTTP(addr Address) {
+	c.HTTP = addr
+	c.places["http"] = place{name: "--http"}
+}
+
 // checkExposure reports ErrExposed in the cases that need neither the file http_config nor the DNS. The node finds the
 // other cases when it opens the port.
 func (c checker) checkExposure() Faults {

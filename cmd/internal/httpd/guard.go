@@ -73,11 +73,11 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	needsNoLogin := isAllowed && !g.Security.HasPasswords
 	switch {
 	case !g.isOwnName(host):
-		g.refuse(w, http.StatusForbidden, fmt.Sprintf("the host name %.64q may belong to another site; use an IP address, or add it to http_hosts", host))
+		g.refuse(w, http.StatusForbidden, fmt.Sprintf("the host name %.64q may belong to another site; use an IP address, or add it to http_hosts, as with --set http_hosts=%.64[1]s", host))
 	case r.URL.Path == "/healthz" && !needsNoLogin:
 		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), anonymousKey{}, true)))
 	case !isAllowed:
-		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow or the key allow", client))
+		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow %[1]v, or to the key allow", client))
 	case g.Security.admitsNobody: // The toolkit would read an empty list of users as "admit everybody".
 		g.refuse(w, http.StatusUnauthorized, "the file http_config of this node admits nobody")
 	default:

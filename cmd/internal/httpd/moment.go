@@ -29,7 +29,7 @@ const (
 var defaultAround = moment.DefaultAround.String()
 
 var errWithheld = errors.New("this node serves messages, their books and pcaps only to its own page on loopback, " +
-	"with a password (http_config), or with the key http_messages")
+	"with a password (http_config), or with the key http_messages, as in --set http_messages=true")
 
 // momentAnswer is the answer of /moment.
 type momentAnswer struct {
