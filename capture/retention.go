@@ -35,7 +35,7 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 		report, err := guard.Apply(ctx, archive)
 		r.OnWait(guard.Waiting)
 		if report.ClockSteps > last.ClockSteps { // This is logged even if the run has failed later on.
-			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
+			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use `moldtape prune --before TIME`", "steps", report.ClockSteps)
 			last.ClockSteps = report.ClockSteps
 		}
 		if ctx.Err() == nil {

@@ -344,7 +344,7 @@ func (c *Catalog) warnAmbiguous(a, b *store.View) {
 	if !warned {
 		c.log.Warn("several channels hold a session: requests that name only the session are not answered", "session", name,
 			"channels", a.Ref().Channel+","+b.Ref().Channel,
-			"help", "give each channel its own address, with retransmit --channel or the keys of the channel")
+			"help", "give each channel its own address, with `moldtape retransmit --channel NAME` or the keys of the channel")
 	}
 }
 

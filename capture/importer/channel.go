@@ -134,6 +134,6 @@ func (c *channel) decideAll() {
 	c.latest, c.previous = 0, 0
 	clear(c.lastOnLine[:])
 	if n := c.arbiter.Counters.QueueDropped; n > 0 { // The arbiter had no room to hold them until it knew their recording.
-		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))
+		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with `moldtape import --filter G:P`", c.name, n))
 	}
 }

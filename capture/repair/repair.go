@@ -473,7 +473,7 @@ func (j *Job) whatRemains(r *Report) error {
 	case len(r.Doubts) > 0:
 		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, plural(len(r.Doubts), "doubt"), r.Doubts[0], advice)
 	case !r.Verdict.Sound():
-		return fmt.Errorf("%s is %s, and no repair can change that; run verify", r.Session, r.Verdict)
+		return fmt.Errorf("%s is %s, and no repair can change that; run `moldtape verify`", r.Session, r.Verdict)
 	}
 	return nil
 }

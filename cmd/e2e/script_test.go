@@ -17,6 +17,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/moldtape/moldtape/cmd/internal/advicetest"
+	"github.com/moldtape/moldtape/cmd/internal/cli"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
@@ -169,5 +171,12 @@ func exitCode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	if got != want {
 		ts.Fatalf("exit code %d, want %d", got, want)
+	}
+	if args[1] != "moldtape" {
+		return
+	}
+	advice := advicetest.Checker{NewRoot: cli.Commands}
+	if faults := advice.Output(args[2:], ts.ReadFile("stdout")+ts.ReadFile("stderr")); len(faults) > 0 {
+		ts.Fatalf("wrong advice: %s", strings.Join(faults, "\n"))
 	}
 }

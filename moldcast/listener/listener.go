@@ -356,7 +356,7 @@ func (l *Listener) warnOfSilence(now moldcast.Instant) {
 	case len(l.sessions) > 0 && l.lastPacket() == 0:
 		l.cfg.Log.Warn("packets arrive, but none is of the wanted session", "session", l.session, "others", l.otherSessions())
 	case len(l.sessions) == 0 && l.receiver.Malformed() != nil:
-		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; a replay of another feed needs --as moldudp64", "why", l.receiver.Malformed())
+		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; another feed needs `moldtape replay --as moldudp64`", "why", l.receiver.Malformed())
 	default:
 		line := l.inbox.Line(0)
 		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "session", l.session, "check", l.inbox.Diagnose(0))

@@ -50,7 +50,7 @@ type Recording struct {
 
 // DepthNote is the format of the note about an AssumedDepth.
 const DepthNote = "without a recorded definition, the depth %d is assumed, and prices lack their display factor; " +
-	"record CME's definition loop, or name the depth with --market-depth"
+	"record CME's definition loop, or name the depth with --set market_depth=N"
 
 // NoteAssumptions sets IgnoredHalt and AssumedDepth for the books of a result.
 func (rec *Recording) NoteAssumptions(books *book.Books) {

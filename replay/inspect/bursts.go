@@ -91,7 +91,7 @@ func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range
 	info := v.Info()
 	// An import of a file without times may have given all messages the same time.
 	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
-		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use --itch", v.Ref(), ErrUntimed)
+		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use `moldtape import --itch`", v.Ref(), ErrUntimed)
 	}
 	if v.Feed().Name != moldcast.DefaultFeed {
 		f.encoder, err = feed.NewEncoder(v.Feed(), v.Ref().Session)

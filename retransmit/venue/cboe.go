@@ -60,7 +60,7 @@ func (c *conn) serveCboe() error {
 			c.answerCboe(login, m)
 			c.postponeBeat() // The response has shown that the server is alive.
 		case recovery.CboeSpinRequest:
-			const text = "a spin request (type %#02x) has come to the request server; send it to the port of --snapshot-listen"
+			const text = "a spin request (type %#02x) has come to the request server; send it to the port of snapshot_listen"
 			c.server.countSnapshot(c.host, refuse(retransmit.Malformed, fmt.Sprintf(text, m.Type)))
 		}
 	}

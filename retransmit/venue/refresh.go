@@ -94,7 +94,7 @@ func (g *refreshGroup) beat(ctx context.Context) error {
 func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 	c, s := n.conn, n.conn.server
 	if s.refreshes == nil {
-		const text = "a request for a refresh or a symbol mapping (type %d) needs a refresh group; add --snapshot-group G:P"
+		const text = "a request for a refresh or a symbol mapping (type %d) needs a refresh group; set the key snapshot_group"
 		s.countSnapshot(c.host, refuse(retransmit.Malformed, fmt.Sprintf(text, r.Type)))
 		n.respond(r.Base, recovery.NYSEBadMessage)
 		return

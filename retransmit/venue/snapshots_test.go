@@ -596,10 +596,10 @@ func TestAnUnknownRequestIsNamed(t *testing.T) {
 		want         string
 	}{
 		{feed: cboe, sent: packFields(login, cboeBlock(0x63, nil)), want: "request of type 0x63"},
-		{feed: cboe, sent: packFields(login, cboeBlock(0x81, make([]byte, 4))), want: "(type 0x81) has come to the request server; send it to the port of --snapshot-listen"},
+		{feed: cboe, sent: packFields(login, cboeBlock(0x81, make([]byte, 4))), want: "(type 0x81) has come to the request server; send it to the port of snapshot_listen"},
 		{feed: cboe, isSpin: true, sent: packFields(login, cboeBlock(3, make([]byte, 7))), want: "(type 0x03) has come to the spin server"},
 		{feed: nyse, sent: nysePacket(11, 1, 77, nil), want: "request of type 77 with 4 bytes"},
-		{feed: nyse, sent: refreshRequest(snapshottest.Refresh, 0), want: "(type 15) needs a refresh group; add --snapshot-group"},
+		{feed: nyse, sent: refreshRequest(snapshottest.Refresh, 0), want: "(type 15) needs a refresh group; set the key snapshot_group"},
 		{feed: cme, sent: packFields(logon, fix(1, "35=0|"), fix(1, "35=x|")), want: `request of type 35="x"`},
 		{feed: cme, sent: logon, want: "use schema=core"},
 		{feed: cme, sent: packFields(logon, fix(1, "35=5|")), schema: "core", want: "use schema=recovery"},

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-// runCLI runs moldtape on an archive.
+// runCLI runs moldtape on an archive. It fails the test if the output recommends a command, flag or key that would be refused.
 func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -22,6 +22,9 @@ func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, std
 		}
 	}
 	code = Main(args, strings.NewReader(""), &out, &errs)
+	for _, fault := range advice.Output(args, out.String()+errs.String()) {
+		t.Errorf("moldtape %s gives wrong advice: %s", strings.Join(args, " "), fault)
+	}
 	return code, out.String(), errs.String()
 }
 

@@ -22,7 +22,8 @@ The command restore rebuilds a lost archive from the copy.`,
 		example: "moldtape backup /backup/moldtape\nmoldtape backup /backup/moldtape --archive /var/lib/moldtape",
 		run: func(ctx context.Context, args []string) error {
 			if bucket.IsURL(args[0]) {
-				return usagef("%s is no folder; to copy the archive to a bucket, give the capture --bucket", args[0])
+				return usagef("%s is a bucket, and backup writes only to a folder; `moldtape capture` uploads the archive if you add --set %s; "+
+					"while no capture runs, `moldtape repair latest%s --set %[2]s` does that once", args[0], term.ShellWord("bucket="+args[0]), e.archiveFlags())
 			}
 			return e.withArchive(func(a *store.Archive) error { return runBackup(ctx, e, a, args[0]) })
 		},

@@ -32,7 +32,7 @@ With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,ch
 It starts the servers of --config only if no flag names an address. SIGHUP reloads that file.`,
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --config node.yaml`,
-		groups:   []string{"Where to serve: listen=retransmit_listen snapshot-listen snapshot-group recovery-listen http", "What to serve: channel feed session market-depth allow relay"},
+		groups:   []string{"Where to serve: listen=retransmit_listen snapshot-listen snapshot-group recovery-listen http", "What to serve: channel feed session schema market-depth allow relay"},
 		flags:    c,
 		realTime: true,
 		reloads:  true,

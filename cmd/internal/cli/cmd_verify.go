@@ -62,7 +62,8 @@ type verifyReport struct {
 	Lines  []health.Group `json:"line_problems,omitempty"` // dead or lossy lines; they do not change the verdict
 	Unread []string       `json:"unread,omitempty"`        // what may be a feed in the capture files, and was not read
 
-	isOfArchive bool // false for capture files, which get no advice to repair them
+	archiveFlags string // for the commands that it recommends
+	isOfArchive  bool   // false for capture files, which get no advice to repair them
 }
 
 type verifyHash struct {
@@ -133,6 +134,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	if err != nil {
 		return err
 	}
+	r.archiveFlags = c.archiveFlags()
 	for _, absent := range r.Absences {
 		c.noteAbsence(absent)
 	}
@@ -249,13 +251,13 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.Statements != nil {
 		term.Fprintln(w, describeStatements(r.Statements, zone.Location))
 	}
-	adviseOnDays(w, r.Days)
+	adviseOnDays(w, r.Days, r.archiveFlags)
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 && r.isOfArchive {
 		name := r.Recordings[i].Ref().String()
 		if len(r.Days) > 0 {
 			name = r.Days[0].Date
 		}
-		term.Fprintf(w, "next: moldtape repair %v --from SUPPLIER, with a request server or the archive of another node\n", name)
+		term.Fprintf(w, "next: moldtape repair %v%s --from SUPPLIER, with a request server or the archive of another node\n", term.ShellWord(name), r.archiveFlags)
 	}
 	term.Fprintf(w, "%s: %s\n", r.Verdict, r.conclusion())
 }

@@ -69,23 +69,23 @@ func betweenTimes(from, to time.Time, format func(time.Time) string) string {
 }
 
 // adviseOnDays names the setting or the command that lets a day be complete.
-func adviseOnDays(w io.Writer, days []*verify.Day) {
+func adviseOnDays(w io.Writer, days []*verify.Day, archiveFlags string) {
 	// A line that has delivered nothing may belong to a unit that was never seen.
 	hasUnusedLine := func(d *verify.Day) bool { return len(d.UnusedLines) > 0 }
 	if i := slices.IndexFunc(days, hasUnusedLine); i >= 0 {
-		const advice = "next: check the lines %s, and list the expected units with the key units; `moldtape hours %s/%s --units LIST --reason TEXT` does that for this date\n"
-		term.Fprintf(w, advice, strings.Join(days[i].UnusedLines, ", "), days[i].Base, days[i].Date)
+		const advice = "next: check the lines %s, and list the expected units with the key units; `moldtape hours %s/%s --units LIST --reason TEXT%s` does that for this date\n"
+		term.Fprintf(w, advice, strings.Join(days[i].UnusedLines, ", "), days[i].Base, days[i].Date, archiveFlags)
 	}
 	isMissingUnit := func(d *verify.Day) bool { return d.Absence == verify.NotRecorded && d.Channel != d.Base }
 	if i := slices.IndexFunc(days, isMissingUnit); i >= 0 {
-		const advice = "next: repair %s from another node; if the venue has removed that unit, run `moldtape hours %s/%s --units LIST --reason TEXT`\n"
-		term.Fprintf(w, advice, days[i].Channel, days[i].Base, days[i].Date)
+		const advice = "next: repair %s from another node; if the venue has removed that unit, run `moldtape hours %s/%s --units LIST --reason TEXT%s`\n"
+		term.Fprintf(w, advice, days[i].Channel, days[i].Base, days[i].Date, archiveFlags)
 	}
 	// Without trading hours, it is unknown whether a date without a recording was a holiday.
 	isAbsentWithoutHours := func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }
 	if i := slices.IndexFunc(days, isAbsentWithoutHours); i >= 0 {
-		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT`\n"
-		term.Fprintf(w, advice, days[i].Base, days[i].Date)
+		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT%s`\n"
+		term.Fprintf(w, advice, days[i].Base, days[i].Date, archiveFlags)
 	}
 }
 

@@ -59,12 +59,12 @@ func (c *Config) ReceivedGroups() Roles {
 	return roles
 }
 
-// snapshotAdvice tells the user which flag to use, for each of the ways in which venues offer snapshots.
+// snapshotAdvice tells the user which key to set, for each of the ways in which venues offer snapshots.
 var snapshotAdvice = map[recovery.SnapshotService]string{
 	recovery.NoSnapshots:     "moldtape has no snapshot service for %s; remove it",
-	recovery.SnapshotPorts:   "the snapshots of %s use TCP; want --snapshot-listen ADDR, or its key",
-	recovery.SnapshotRefresh: "the request server of %s sends its snapshots; want that server (--retransmit-listen, or --listen of retransmit), and --snapshot-group G:P without options",
-	recovery.SnapshotLoop:    "the snapshots of %s repeat on a group; want --snapshot-group G:P, or its key",
+	recovery.SnapshotPorts:   "the snapshots of %s use TCP; set the key snapshot_listen",
+	recovery.SnapshotRefresh: "the request server of %s sends its snapshots; set the key retransmit_listen, and snapshot_group without options",
+	recovery.SnapshotLoop:    "the snapshots of %s repeat on a group; set the key snapshot_group",
 }
 
 // CheckServices finds the keys that do not suit the feed, and the groups that have two uses.

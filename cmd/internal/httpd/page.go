@@ -87,7 +87,7 @@ func (s *server) channelPage(w http.ResponseWriter, r *http.Request) {
 		d = d.only(query.Get("channel"))
 		switch {
 		case len(d.Health.Channels) == 0:
-			return nil, refusal{errors.New("the node has no channel of that name; --all lists its channels"), http.StatusNotFound}
+			return nil, refusal{errors.New("the node has no channel of that name; `moldtape status --all` lists its channels"), http.StatusNotFound}
 		case query.Has("all"):
 			return encodeStatus(d)
 		}

@@ -134,7 +134,7 @@ var Objects = Terms{
 		label: "the object is missing",
 	},
 	UnknownFile: {
-		problem: "the audit log does not have this segment, and it has no valid seal; if no supplier has its messages, use `moldtape repair --accept`", remedy: verdict.AcceptOnly,
+		problem: "the audit log does not have this segment, and it has no valid seal; if no supplier has its messages, use `moldtape repair RECORDING --accept --reason TEXT`", remedy: verdict.AcceptOnly,
 		label: "the audit log does not have this segment, so nothing shows that it was recorded here",
 	},
 	LostBeginning: {
