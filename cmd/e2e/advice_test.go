@@ -78,14 +78,19 @@ func TestTheAdviceOfTheConsoleWorksBehindAProxyAndInAContainer(t *testing.T) {
 
 		exposed := slices.Concat(command, []string{"--http", "0.0.0.0:0"})
 		refusal := refusalOf(t, s.dir, exposed...)
-		if strings.Contains(refusal, "Open ") {
+		if strings.Contains(refusal, "Open http") {
 			t.Errorf("%q has printed an address: %s", exposed, refusal)
 		}
 		follow(slices.Concat(exposed, adviceIn(t, refusal, `networks with (\S+),`), []string{"192.0.2.0/24"}), "127.0.0.1", `with (--allow \S+),`)
 
 		_, addr := s.start(strings.Join(exposed, " ") + " --set " + adviceIn(t, refusal, `passwords with (\w+)`)[0] + "=web.yaml")
-		s.run("status "+addr+" --http-ca tape.pem --http-login login", 0, "")
-		s.run("status "+addr+" --http-ca tape.pem", 1, "--http-login")
+		for login, want := range map[string]int{"": http.StatusUnauthorized, "ops:" + password + "@": http.StatusOK} {
+			answer := must(s.client().Get("https://" + login + addr))
+			answer.Body.Close()
+			if answer.StatusCode != want {
+				t.Errorf("%q with the login %q: %s", exposed, login, answer.Status)
+			}
+		}
 	}
 }
 
@@ -94,7 +99,7 @@ func TestAConsoleForOtherHostsWithholdsMessagesAsANodeDoes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	args := strings.Fields("console --http 0.0.0.0:0 --allow 127.0.0.1")
-	const path = "/pcap?recording=E2E&from=1971-01-01T00:00:00Z&to=2200-01-01T00:00:00Z"
+	const path = "/pcap?recording=default/E2E&from=1971-01-01T00:00:00Z&to=2200-01-01T00:00:00Z"
 	code, refusal := s.askConsole(args, "127.0.0.1", path)
 	args = append(args, adviceIn(t, refusal, `(--set \S+)`)...)
 	if again, body := s.askConsole(args, "127.0.0.1", path); code != http.StatusForbidden || again != http.StatusOK {

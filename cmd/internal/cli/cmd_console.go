@@ -16,7 +16,7 @@ import (
 // ConsoleFlags are the flags that console and demo share. Their --http does not default to the configuration key http, because
 // a running node may be using that port.
 type ConsoleFlags struct {
-	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"The address of the console. One that other hosts can reach needs --allow, or the key http_config."`
+	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"Listen here. Other hosts need --allow, or the key http_config."`
 }
 
 // consoleCommand serves the web console for an archive, or for capture files, without recording anything.

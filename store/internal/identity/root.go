@@ -1,8 +1,10 @@
 package identity
 
 import (
+	"errors"
 	"fmt"
 	"sync"
+	"syscall"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
@@ -13,14 +15,13 @@ import (
 // CheckRoot fails unless d can be read as an archive. It accepts a damaged or missing archive.json if the folder of the
 // recordings exists, because readers need only the format, and the audit log has that too.
 func CheckRoot(d disk.Dir) error {
-	if info, err := d.FS.Stat(d.Root); err == nil && !info.IsDir() {
-		return fmt.Errorf("%w: %s is a file; check --archive", disk.ErrWrongRoot, d.Root)
-	}
 	if err := CheckFormat(d); err != nil {
 		return err
 	}
 	_, err := Read(d)
 	switch {
+	case errors.Is(err, syscall.ENOTDIR):
+		return fmt.Errorf("%w: %s is a file; check --archive", disk.ErrWrongRoot, d.Root)
 	case err != ErrDamagedOrMissing: // This includes success.
 		return err
 	case d.Missing("."):
