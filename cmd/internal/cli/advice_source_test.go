@@ -168,6 +168,7 @@ func TestEachAdviceOfTheConsoleAndThePackagesIsAccepted(t *testing.T) {
 	comment := regexp.MustCompile(`(?m)^\s*(//|/?\*).*`)
 	call := regexp.MustCompile(`\bcommand\('(\w+)'([^)]*)\)`) // The console builds a command line with this function.
 	literal := regexp.MustCompile("'[^'\n]*'|`[^`\n]*`")
+	styleVariable := regexp.MustCompile(`var\(--|--[a-z-]+: `)
 	check := func(name, text string) {
 		for line := range strings.Lines(text) {
 			if !advicetest.MayAdvise(line) {
@@ -184,8 +185,8 @@ func TestEachAdviceOfTheConsoleAndThePackagesIsAccepted(t *testing.T) {
 			check(name, "moldtape "+m[1]+strings.NewReplacer("'", "", ",", "").Replace(m[2]))
 		}
 		for _, text := range literal.FindAllString(call.ReplaceAllString(content, ""), -1) {
-			if text = text[1 : len(text)-1]; strings.Contains(text, " ") && !strings.Contains(text, "var(--") {
-				check(name, text)
+			if !styleVariable.MatchString(text) {
+				check(name, text[1:len(text)-1])
 			}
 		}
 	})

@@ -3,5 +3,5 @@
 package linuxonly
 
 func _() {
-	"moldtape needs Linux; use a Linux host, container or virtual machine, or build for one with GOOS=linux"
+	"moldtape needs Linux; use a Linux container or virtual machine"
 }
