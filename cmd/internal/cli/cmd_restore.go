@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -63,6 +64,9 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	o.KeepLocal = c.cfg.KeepLocal
 	var sources []*store.Archive
 	for _, name := range c.From {
+		if strings.HasPrefix(name, "tcp://") {
+			return backup.Restored{}, usagef("--from %s: a running node is no copy; restore without it, start the capture, and run `moldtape repair DATE --from %[1]s`", name)
+		}
 		a, err := bucket.Open(name, o)
 		if err != nil {
 			return backup.Restored{}, fmt.Errorf("%w; if that copy is lost, leave it out", errOtherArchive("--from", name, err))
