@@ -156,7 +156,7 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 	if err != nil {
 		return err
 	}
-	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), firstPass: o, unfinished: x.table.bars}
+	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, defaultBar)), firstPass: o, unfinished: x.table.bars}
 	x.onTrade = w.add
 	if err := x.readRange(ctx, rec); err != nil {
 		return err

@@ -44,7 +44,7 @@ type sampled struct {
 }
 
 func (x *tableExporter) newSampler(write func(*book.Book, moldcast.Stamp)) *sampler {
-	return &sampler{every: moldcast.Stamp(cmp.Or(x.Every, time.Second)), write: write, fileErr: &x.table.err, byBook: map[*book.Book]*sampled{}}
+	return &sampler{every: moldcast.Stamp(cmp.Or(x.Every, defaultSample)), write: write, fileErr: &x.table.err, byBook: map[*book.Book]*sampled{}}
 }
 
 func (s *sampler) roundUp(t moldcast.Stamp) moldcast.Stamp {

@@ -333,3 +333,14 @@ func (r *TableReport) noteHole(h moldcast.Hole, isAllowed bool, effect string) e
 	r.HoleList = append(r.HoleList, h)
 	return nil
 }
+
+// These intervals apply if Every is 0.
+const (
+	defaultSample = time.Second
+	defaultBar    = time.Minute
+)
+
+// DefaultEvery returns the interval that a table has if none is given, or 0 if it then has a row for each event.
+func (w What) DefaultEvery() time.Duration {
+	return map[What]time.Duration{Book: defaultSample, Bars: defaultBar}[w]
+}

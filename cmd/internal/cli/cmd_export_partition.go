@@ -27,9 +27,13 @@ func (c *exportCommand) checkPartition(names []string) error {
 	const folderIfUnclear = true
 	isNoDate := func(name string) bool { return !store.MeansDate(filepath.Base(name)) } // after any FILE/ and CHANNEL/
 	isFolder := c.isFolder(folderIfUnclear)
+	folder := c.Output
+	if !isFolder {
+		folder = filepath.Dir(c.Output)
+	}
 	switch {
-	case !c.Partition && isFolder && partition.HoldsTable(c.Output):
-		return usagef("-o %s holds a table of dates, which other files would spoil; want --partition, or another folder", c.Output)
+	case !c.Partition && c.Output != "-" && partition.HoldsTable(folder):
+		return usagef("-o: %s holds a table of dates, which other files would spoil; want --partition, or another folder", folder)
 	case !c.Partition:
 		return nil
 	case slices.ContainsFunc(names, isNoDate):
@@ -51,12 +55,12 @@ func (c *exportCommand) definition() partition.Definition {
 		}
 	}
 	what := export.What(c.What)
-	defaultEvery := map[export.What]time.Duration{export.Book: time.Second, export.Bars: time.Minute}[what]
 	depth := c.tableConfig(&output{}).Depth
 	add("--type", c.Type, c.Type != "")
 	add("--symbol", strings.Join(c.Symbols, ","), c.Symbols != nil)
-	add("--every", c.Every, c.Every != 0 && c.Every != defaultEvery)
+	add("--every", c.Every, c.Every != 0 && c.Every != what.DefaultEvery())
 	add("--depth", depth, depth != defaultDepth)
+	add("--market-depth", c.cfg.Defaults.MarketDepth, c.cfg.Defaults.MarketDepth != 0)
 	add("--clock", c.Clock, books.Clock(c.Clock) == books.Arrival && what != export.Messages)
 	add("--from-seq", c.FromSeq, c.FromSeq != 0)
 	add("--to-seq", c.ToSeq, c.ToSeq != 0)
@@ -112,7 +116,7 @@ func (c *exportCommand) writeDates(ctx context.Context, names []string, spans []
 		failure = fmt.Errorf("%s is not written to %s: %w", date, c.Output, err)
 	}
 	if live := table.LiveDates(); len(live) > 0 {
-		c.notef("note: %s has ONLY A PART of %s, which was exported while it was being recorded; export it again after the close", c.Output, term.Some(live))
+		c.notef("note: %s has ONLY A PART of %s, which was exported before its close; export it again afterwards", c.Output, term.Some(live))
 	}
 	if failure != nil {
 		return failure

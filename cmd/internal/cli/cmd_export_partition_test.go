@@ -126,6 +126,11 @@ func TestAPartitionFollowsTheArchiveAndLosesNothing(t *testing.T) {
 		add(other, "a", symbol, seqs...)
 		wantMatch(t, export(1, other, plantDay, 7), "delete it first")
 	}
+	holed := archiveDir(t)
+	add(holed, "a", "AAA", 1, 4)
+	wantMatch(t, export(1, holed, plantDay+" --allow-holes", 7), "delete it first")
+	wantMatch(t, export(2, archive, plantDay+" --market-depth 5", 7), "repeat those flags")
+	mustExit(t, 2, archive, "export", "a/"+plantDay, "--what", "trades", "-o", dir+"/stray.csv")
 	cut := tradesOfDay(t, "AAA", 1, 2, 3)
 	info, err := os.Stat(cut)
 	noError(t, err)
@@ -156,6 +161,15 @@ func TestAPartitionNamesALiveDateUntilItIsWhole(t *testing.T) {
 	if !isNamed("2200-01-28") || !isNamed(plantDay) {
 		t.Error("the live date is not named")
 	}
+	noError(t, a.Close())
+	if !isNamed("2200-01-28") {
+		t.Error("the date is not named while its capture is down")
+	}
+	a, err = store.OpenWriter(archive, store.Options{MinFree: 1})
+	noError(t, err)
+	r, err = a.Record(ref)
+	noError(t, err)
+	r.Supersede("T")
 	noError(t, a.Close())
 	if !isNamed(plantDay) || isNamed("2200-01-28") {
 		t.Error("want the note until the date is exported again")

@@ -28,7 +28,7 @@ type Source struct {
 	First    time.Time `json:"first_time"` // of arrival
 	Last     time.Time `json:"last_time"`
 
-	IsLive bool `json:"live,omitempty"` // the day was still being recorded, and trading had not closed
+	IsLive bool `json:"live,omitempty"` // the session had not ended, and trading had not closed
 }
 
 // SourceOf describes the spans of one channel and date.
@@ -38,7 +38,7 @@ func SourceOf(spans []span.Span, now time.Time) (source Source) {
 		if !trades {
 			closes = s.Day.End
 		}
-		source.IsLive = source.IsLive || s.View.Info().State == store.Live && now.Before(closes)
+		source.IsLive = source.IsLive || s.View.Info().State != store.Ended && now.Before(closes)
 		messages := moldcast.CountIn(s.View.Coverage(), s.Whole)
 		if messages == 0 {
 			continue
@@ -55,12 +55,12 @@ func SourceOf(spans []span.Span, now time.Time) (source Source) {
 	return source
 }
 
-// lacksPartOf reports whether s begins later or ends earlier than old, as after pruning, or in a capture file with a part of
-// the day. Fewer messages alone are no reason, because a repair may have removed a second copy.
+// lacksPartOf reports whether s has fewer messages than old, or begins later or ends earlier. That happens after pruning, and
+// with an archive or a capture file that has only a part of the day.
 func (s Source) lacksPartOf(old Source) bool {
 	const clockDifference = time.Minute // Another site has other arrival times for the same messages.
 	lacks := max(s.First.Sub(old.First), old.Last.Sub(s.Last))
-	return old.Messages > 0 && (lacks > clockDifference || lacks > 0 && s.Messages < old.Messages)
+	return old.Messages > 0 && (lacks > clockDifference || s.Messages < old.Messages)
 }
 
 func (s Source) String() string {
@@ -111,15 +111,15 @@ func (d *Date) nameOf(channel string) string {
 // File returns the name under which readers find the file of a channel.
 func (d *Date) File(channel string) string { return filepath.Join(d.dir, d.nameOf(channel)) }
 
-// Has reports whether the table already has a file for a channel.
-func (d *Date) Has(channel string) bool {
+// has reports whether the table already has a file for a channel.
+func (d *Date) has(channel string) bool {
 	_, err := os.Stat(d.File(channel))
 	return err == nil
 }
 
 // Kept returns the channels whose files stay as they are.
 func (d *Date) Kept() []string {
-	isOther := func(channel string) bool { return slices.Contains(d.added, channel) || !d.Has(channel) }
+	isOther := func(channel string) bool { return slices.Contains(d.added, channel) || !d.has(channel) }
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(d.folders)), isOther)
 }
 
@@ -129,7 +129,7 @@ func (d *Date) Kept() []string {
 // Write refuses to lose a part of the day, because the table may outlive the archive, and be the only copy.
 func (d *Date) Write(channel string, source Source, write func(file string) (columns []string, err error)) error {
 	const advice = "to replace it anyway, delete it first"
-	if old := d.record.Channels[channel]; d.Has(channel) && source.Messages > 0 && source.lacksPartOf(old) {
+	if old := d.record.Channels[channel]; d.has(channel) && source.Messages > 0 && source.lacksPartOf(old) {
 		return fmt.Errorf("%s was made from %v, and now there are only %v; %s", d.File(channel), old, source, advice)
 	}
 	file := filepath.Join(d.next, d.nameOf(channel))
@@ -140,7 +140,7 @@ func (d *Date) Write(channel string, source Source, write func(file string) (col
 	switch {
 	case err != nil:
 		return err
-	case columns == nil && d.Has(channel):
+	case columns == nil && d.has(channel):
 		return fmt.Errorf("%s is from an earlier export, and this one has no rows for it; %s", d.File(channel), advice)
 	case columns == nil:
 		return os.Remove(filepath.Dir(file))
@@ -195,7 +195,7 @@ func (d *Date) writeRecord() error {
 	zone := cmp.Or(d.table.definition.Zone, d.record.Zone) // A channel that is kept may depend on the earlier one.
 	d.record.Definition = d.table.definition
 	d.record.Zone = zone
-	maps.DeleteFunc(d.record.Channels, func(channel string, _ Source) bool { return !slices.Contains(d.added, channel) && !d.Has(channel) })
+	maps.DeleteFunc(d.record.Channels, func(channel string, _ Source) bool { return !slices.Contains(d.added, channel) && !d.has(channel) })
 	out, err := capfile.Create(filepath.Join(d.next, recordName), nil)
 	if err != nil {
 		return err
