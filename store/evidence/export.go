@@ -120,7 +120,7 @@ func (x *exporter) notef(format string, args ...any) {
 	x.result.Notes = append(x.result.Notes, fmt.Sprintf(format, args...))
 }
 
-const signFirst = "run `moldtape evidence sign`, and export into a new folder"
+const signFirst = "run `moldtape evidence sign --key FILE`, and export into a new folder"
 
 // prepare reads the chain of statements into x.chain, and loads x.recordings. It returns those of refs that a statement
 // describes, and reports the others as problems.

@@ -44,7 +44,7 @@ func (e *env) explainArguments(c *cobra.Command, args []string, err error) error
 		if !isCause || store.MeansTime(name) && !exists(name) || readsFiles && isInFile && !isFile(name) {
 			continue
 		}
-		what := e.whatIs(name, readsFiles)
+		what := whatIs(name, readsFiles)
 		if errors.Is(what, errNoFile) && !hasNoArchive {
 			return fmt.Errorf("%w; there is no such file either", err) // It lists the recordings with similar names.
 		}
@@ -55,11 +55,15 @@ func (e *env) explainArguments(c *cobra.Command, args []string, err error) error
 			return fmt.Errorf("%w, or the name %s, which is no file either", err, name)
 		}
 	}
-	if hasNoArchive && e.cfg != nil && isFile(e.cfg.Archive) && exists(e.cfg.Archive) {
+	if hasNoArchive && e.archiveIsFile() {
 		return fmt.Errorf("--archive %s: this is a capture file, and no archive; `moldtape show %s` reads it, and `moldtape import %[2]s` stores it in one",
 			e.cfg.Archive, term.ShellWord(e.cfg.Archive))
 	}
 	return err
+}
+
+func (e *env) archiveIsFile() bool {
+	return e.cfg != nil && isFile(e.cfg.Archive) && exists(e.cfg.Archive)
 }
 
 // recordingsAmong returns the arguments for which the usage line has RECORDING.
@@ -83,7 +87,7 @@ var looksLikePath = regexp.MustCompile(`^(\.{0,2}|~)/|\*|\.[A-Za-z]\w+$`)
 
 // whatIs returns an error that says why a command cannot read an argument, and what to do. It returns nil for a capture file if
 // the command reads such files, and for a name that can only be meant as a recording.
-func (e *env) whatIs(name string, readsFiles bool) error {
+func whatIs(name string, readsFiles bool) error {
 	if bucket.IsURL(name) {
 		return errArchiveAsArgument(name+" is a bucket", name)
 	}
@@ -104,16 +108,16 @@ func (e *env) whatIs(name string, readsFiles bool) error {
 	case kind == importer.Absent && looksLikePath.MatchString(name):
 		return fmt.Errorf("%s: %w; check the name", name, errNoFile)
 	case kind == importer.Folder:
-		return e.explainFolder(name, readsFiles)
+		return explainFolder(name, readsFiles)
 	case kind == importer.Packed:
 		return fmt.Errorf("%s is a zip, tar, 7z or rar file; unpack it, and name the capture files that it holds", name)
 	case kind == importer.Empty:
 		return fmt.Errorf("%s is an empty file; want a capture file with packets, or a recording", name)
 	case kind == importer.Unknown:
-		return fmt.Errorf("%s is a file of an unknown format, and neither pcap nor pcapng; if it is a BinaryFILE of messages, run `moldtape import %s --format binaryfile --session NAME%s`",
-			name, term.ShellWord(name), e.archiveFlags())
+		return fmt.Errorf("%s is a file of an unknown format, and neither pcap nor pcapng; if it is a BinaryFILE of messages, run `moldtape import %s --format binaryfile --session NAME`",
+			name, term.ShellWord(name))
 	case kind == importer.Readable && !readsFiles:
-		return fmt.Errorf("%s is a capture file; this command needs a recording, so first run `%s`", name, e.importCommand(name))
+		return fmt.Errorf("%s is a capture file; this command needs a recording, so first run `moldtape import %s`", name, term.ShellWord(name))
 	}
 	return nil
 }
@@ -129,35 +133,19 @@ func errArchiveAsArgument(what, archive string) error {
 	return fmt.Errorf("%s; name it with --archive %s, whose recordings `moldtape sessions --archive %[2]s` lists", what, term.ShellWord(archive))
 }
 
-// importCommand returns the command line that imports a path into the archive of this command.
-func (e *env) importCommand(path string) string {
-	return "moldtape import " + term.ShellWord(path) + e.archiveFlags()
-}
-
-// archiveFlags returns the flags, each after a space, that give a recommended command the archive of this one.
-func (e *env) archiveFlags() (flags string) {
-	if e.configFile != "" {
-		flags = " --config " + term.ShellWord(e.configFile)
-	}
-	if e.hasOverride("archive") {
-		flags += " --archive " + term.ShellWord(e.cfg.Archive)
-	}
-	return flags
-}
-
-func (e *env) explainFolder(name string, readsFiles bool) error {
+func explainFolder(name string, readsFiles bool) error {
 	file := firstCaptureIn(name)
 	switch {
 	case file == "":
 		return fmt.Errorf("%s is a folder, but no archive, and no capture file was found in it; want a capture file or a recording", name)
 	case !readsFiles:
-		return fmt.Errorf("%s is a folder of capture files; this command needs a recording, so first run `%s`", name, e.importCommand(name))
+		return fmt.Errorf("%s is a folder of capture files; this command needs a recording, so first run `moldtape import %s`", name, term.ShellWord(name))
 	}
 	pattern := term.ShellWord(file)
 	if ext := filepath.Ext(file); ext != "" {
 		pattern = term.ShellWord(filepath.Dir(file)) + "/*" + term.ShellWord(ext)
 	}
-	return fmt.Errorf("%s is a folder; name its files, as in %s, or store them all with `%s`", name, pattern, e.importCommand(name))
+	return fmt.Errorf("%s is a folder; name its files, as in %s, or store them all with `moldtape import %s`", name, pattern, term.ShellWord(name))
 }
 
 // firstCaptureIn returns a capture file in a folder or below it, or "". It gives up early, because the folder may be huge.
@@ -181,14 +169,14 @@ func firstCaptureIn(folder string) (found string) {
 }
 
 // checkCaptureFiles fails if a file does not exist, or if none can be read. One bad file among others is a fault of the import.
-func (e *env) checkCaptureFiles(files []string) error {
+func checkCaptureFiles(files []string) error {
 	const readsFiles = true
 	var faults []error
 	for _, name := range files {
 		if !exists(name) {
-			return e.whatIs(name, readsFiles)
+			return whatIs(name, readsFiles)
 		}
-		faults = append(faults, e.whatIs(name, readsFiles))
+		faults = append(faults, whatIs(name, readsFiles))
 	}
 	if slices.Contains(faults, nil) {
 		return nil

@@ -108,3 +108,21 @@ func TestAWrongSourceDoesNotBlameTheArchive(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceNamesTheArchiveOfTheCommand(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t) + " with a space"
+	mustExit(t, 0, archive, "import", tradesOfDay(t, "AAA", 1, 3), "--channel", "a")
+	for _, command := range []string{"cat a", "export a --what trades -o -", "book a --symbol AAA", "verify a"} {
+		_, out, errs := runCLI(t, archive, strings.Fields(command)...)
+		advised := regexp.MustCompile("(`|next: )moldtape [^`\n]*").FindAllString(out+errs, -1)
+		if len(advised) == 0 {
+			t.Errorf("%s recommends no command: %s%s", command, out, errs)
+		}
+		for _, line := range advised {
+			if !strings.Contains(line, " --archive '"+archive+"'") {
+				t.Errorf("%s recommends %s", command, line)
+			}
+		}
+	}
+}

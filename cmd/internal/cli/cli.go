@@ -141,7 +141,7 @@ func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Wri
 	text := ""
 	if exit.err != nil {
 		// The error is printed as one line, without passwords or control characters.
-		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(err.Error()), "\n", " ")) + "\n"
+		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(addToCommands(err.Error(), e.archiveFlags())), "\n", " ")) + "\n"
 	}
 	limit := stderrWait
 	if ctx.Err() != nil {

@@ -23,7 +23,7 @@ The command restore rebuilds a lost archive from the copy.`,
 		run: func(ctx context.Context, args []string) error {
 			if bucket.IsURL(args[0]) {
 				return usagef("%s is a bucket, and backup writes only to a folder; `moldtape capture` uploads the archive if you add --set %s; "+
-					"while no capture runs, `moldtape repair latest%s --set %[2]s` does that once", args[0], term.ShellWord("bucket="+args[0]), e.archiveFlags())
+					"while no capture runs, `moldtape repair latest --set %[2]s` does that once", args[0], term.ShellWord("bucket="+args[0]))
 			}
 			return e.withArchive(func(a *store.Archive) error { return runBackup(ctx, e, a, args[0]) })
 		},
@@ -45,8 +45,8 @@ func runBackup(ctx context.Context, e *env, a *store.Archive, dir string) error 
 	}
 	const mostFaults = 10
 	printEach(e.stderr, "%v", r.Faults[:min(len(r.Faults), mostFaults)])
-	return fmt.Errorf("%s has %s, and only its intact files are copied; run `moldtape verify`, and `moldtape repair RECORDING --from %s`",
-		a.Dir(), term.Count(len(r.Faults), "fault"), dir)
+	return fmt.Errorf("%s has %s, and only its intact files are copied; run `moldtape verify`, and then `moldtape repair RECORDING --from %s` if an earlier backup has copied the file",
+		a.Dir(), term.Count(len(r.Faults), "fault"), term.ShellWord(dir))
 }
 
 func printBackup(w io.Writer, dir string, r backup.Report) {

@@ -70,7 +70,7 @@ func (c *benchCommand) checkFile(args []string) error {
 	if info, err := os.Stat(args[0]); err != nil || info.IsDir() { // It may be a recording.
 		return nil
 	}
-	return c.checkCaptureFiles(args)
+	return checkCaptureFiles(args)
 }
 
 // benchFeed loads the messages that the argument names. A file takes precedence over a recording.

@@ -84,7 +84,7 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 	}
 	defer c.collectResults(isOfSeveral)()
 	for _, look := range looks {
-		_ = c.printParagraph(look, func(w io.Writer) { printLook(w, c.zone, look) }) // Main reports a failed write.
+		_ = c.printParagraph(look, func(w io.Writer) { printLook(w, c.zone, look, c.archiveFlags()) }) // Main reports a failed write.
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ var clockRows = map[books.Clock]string{
 	books.Arrival: "arrival; the times below are the venue's",
 }
 
-func printLook(w io.Writer, zone term.Zone, l books.Look) {
+func printLook(w io.Writer, zone term.Zone, l books.Look, archiveFlags string) {
 	const degraded = "DEGRADED: the levels may differ from the venue's"
 	t := term.NewTable(w)
 	t.Row("recording", l.Recording)
@@ -174,7 +174,7 @@ func printLook(w io.Writer, zone term.Zone, l books.Look) {
 	if l.Status == book.Degraded {
 		t.Row("status", degraded)
 		t.Row("reason", l.Fault)
-		t.Rowf("remedy", "If a server or another archive has the lost messages, run `moldtape repair %s --from SUPPLIER`.", l.Recording)
+		t.Rowf("remedy", "If a server or another archive has the lost messages, run `moldtape repair %s --from SUPPLIER%s`.", l.Recording, archiveFlags)
 		defer term.Fprintf(w, "\n%s\n", degraded) // The first lines may scroll away.
 	} else {
 		t.Row("status", l.Status)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -41,7 +42,7 @@ func newConsoleCommand(e *env) command {
 func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
 		const readsFiles = true
-		if what := c.whatIs(files[i], readsFiles); what != nil {
+		if what := whatIs(files[i], readsFiles); what != nil {
 			return usagef("%v", what)
 		}
 		return usagef("%s is no capture file; check the name, or leave it out to see all recordings of the archive", files[i])
@@ -86,6 +87,9 @@ func (c *consoleCommand) showFiles(ctx context.Context, files []string) error {
 
 func (e *env) noteConsole(r node.Ready) {
 	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(r))
+	if bound, err := netip.ParseAddrPort(r.HTTP); err == nil && bound.Addr().IsUnspecified() {
+		e.notef("In place of localhost, use the address at which the allowed networks reach this host.")
+	}
 }
 
 func (f ConsoleFlags) check() error {

@@ -49,8 +49,8 @@ func (c *restoreCommand) run(ctx context.Context, dir string) error {
 	printEach(c.stderr, "note: %s", r.Notes)
 	printEach(c.stderr, "not restored: %v", r.Faults)
 	if len(r.Faults) > 0 {
-		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SUPPLIER` with another node or a request server",
-			dir, term.Count(len(r.Faults), "fault"))
+		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SUPPLIER --archive %s` with another node or a request server",
+			dir, term.Count(len(r.Faults), "fault"), term.ShellWord(dir))
 	}
 	foundNoPrunedFile := r.Unpruned == 0 && r.StillPruned > 0 // Unpruned counts the pruned segments that are restored.
 	if c.Pruned && foundNoPrunedFile {
@@ -65,7 +65,7 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	var sources []*store.Archive
 	for _, name := range c.From {
 		if strings.HasPrefix(name, "tcp://") {
-			return backup.Restored{}, usagef("--from %s: a running node is no copy; restore without it, start the capture, and run `moldtape repair DATE --from %[1]s`", name)
+			return backup.Restored{}, usagef("--from %s: a running node is no copy; restore without it, start the capture, and run `moldtape repair DATE --from %[1]s --archive %s`", name, term.ShellWord(dir))
 		}
 		a, err := bucket.Open(name, o)
 		if err != nil {

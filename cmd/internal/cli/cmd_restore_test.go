@@ -88,5 +88,5 @@ func TestARestoreAddsTheUnnumberedPacketsOfAnotherHistory(t *testing.T) {
 func TestARestoreFromARunningNodeRecommendsARepair(t *testing.T) {
 	t.Parallel()
 	_, stderr := mustExit(t, exitUsage, archiveDir(t), "restore", archiveDir(t), "--from", "tcp://tape2:26403")
-	wantMatch(t, stderr, "`moldtape repair DATE --from tcp://tape2:26403`")
+	wantMatch(t, stderr, "`moldtape repair DATE --from tcp://tape2:26403 --archive ")
 }

@@ -57,7 +57,11 @@ func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
 	t := term.NewTable(w)
 	t.Row("recording", m.Recording)
 	t.Rowf("moment", "%s (%v), by arrival time", zone.Exact(&m.At), zone)
-	t.Rowf("period", "%s to %s: %s stored, %s lost", zone.Clock(&m.From), zone.Clock(&m.To), term.Count(m.Stored, "message"), term.Comma(m.Missing))
+	lacking := "lost"
+	if slices.ContainsFunc(m.Events, func(e report.Event) bool { return e.Awaited }) {
+		lacking = "lost or still requested"
+	}
+	t.Rowf("period", "%s to %s: %s stored, %s %s", zone.Clock(&m.From), zone.Clock(&m.To), term.Count(m.Stored, "message"), term.Comma(m.Missing), lacking)
 	printEvents(t, zone, m)
 	if b := m.Burst; b != nil {
 		t.Rowf("burst", "%s in %s within 1ms from %s (%.1f Mbit/s)", term.Count(b.Messages, "message"), term.Count(b.Packets, "packet"), zone.Clock(&b.Time), b.Mbits)

@@ -111,6 +111,7 @@ func (e *env) judge(ctx context.Context, a *store.Archive, request verify.Reques
 	if err != nil {
 		return verifyReport{}, err
 	}
+	e.files.limitDays(judged.Days)
 	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(judged.Days), Unread: e.files.unread, isOfArchive: len(e.files.names) == 0}
 	if len(r.Unread) > 0 {
 		r.MarkPartial() // A feed in the files may be unchecked, so the verdict is at best intact.
@@ -257,7 +258,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		if len(r.Days) > 0 {
 			name = r.Days[0].Date
 		}
-		term.Fprintf(w, "next: moldtape repair %v%s --from SUPPLIER, with a request server or the archive of another node\n", term.ShellWord(name), r.archiveFlags)
+		term.Fprintf(w, "next: moldtape repair %v%s --from SUPPLIER, which is a request server (HOST:PORT), another node (tcp://HOST:PORT) or its archive\n", term.ShellWord(name), r.archiveFlags)
 	}
 	term.Fprintf(w, "%s: %s\n", r.Verdict, r.conclusion())
 }

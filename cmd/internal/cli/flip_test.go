@@ -146,7 +146,7 @@ func checkLoss(t *testing.T, archive string, all []string, size int) []moldcast.
 		t.Errorf("export wrote a file, or does not name the first of %v: %s", lost.Ranges(), stderr)
 	}
 	_, ofCat := mustExit(t, exitFault, archive, "cat", "FLIP")
-	if advice := "run `moldtape verify`"; !strings.Contains(stderr, advice) || !strings.Contains(ofCat, advice) {
+	if advice := "run `moldtape verify --archive "; !strings.Contains(stderr, advice) || !strings.Contains(ofCat, advice) {
 		t.Errorf("export or cat does not name verify:\n%s%s", stderr, ofCat)
 	}
 	report, _ := mustExit(t, exitFault, archive, "verify")

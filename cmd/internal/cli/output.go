@@ -156,7 +156,10 @@ func consoleURL(r node.Ready) string {
 }
 
 // notef writes a remark for people on stderr.
-func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+"\n", args...) }
+func (e *env) notef(format string, args ...any) {
+	flags := strings.ReplaceAll(term.Plain(e.archiveFlags()), "%", "%%")
+	term.Fprintf(e.stderr, addToCommands(format, flags)+"\n", args...)
+}
 
 // fewRecordings is the most recordings that get a line or a remark each. More than that get a summary.
 const fewRecordings = 4

@@ -148,12 +148,12 @@ func (e *env) withSource(ctx context.Context, s sourceNames, use func(a *store.A
 	}
 	if len(others) > 0 {
 		const readsFiles = true
-		if what := e.whatIs(others[0], readsFiles); what != nil {
+		if what := whatIs(others[0], readsFiles); what != nil {
 			return usagef("%v", what)
 		}
 		return usagef("%s is a capture file, and %s is none; want only files or only recordings", files[0], others[0])
 	}
-	if err := e.checkCaptureFiles(files); err != nil {
+	if err := checkCaptureFiles(files); err != nil {
 		return err
 	}
 	if s.begin != nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay/books"
 )
@@ -44,7 +45,7 @@ type Faults []Fault
 // Error returns the first fault.
 func (fs Faults) Error() string {
 	if len(fs) > 1 && fs[0].File != "" {
-		return fmt.Sprintf("%v (and %d more; `moldtape config check %s` lists all)", fs[0], len(fs)-1, fs[0].File)
+		return fmt.Sprintf("%v (and %d more; `moldtape config check %s` lists all)", fs[0], len(fs)-1, term.ShellWord(fs[0].File))
 	}
 	return fs[0].String()
 }

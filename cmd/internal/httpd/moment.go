@@ -28,7 +28,7 @@ const (
 
 var defaultAround = moment.DefaultAround.String()
 
-var errWithheld = errors.New("this node serves messages, their books and pcaps only to its own page on loopback, " +
+var errWithheld = errors.New("this node serves single messages and pcaps only to its own page on loopback, " +
 	"with a password (http_config), or with the key http_messages, as in --set http_messages=true")
 
 // momentAnswer is the answer of /moment.
