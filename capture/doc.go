@@ -3,7 +3,7 @@
 //
 //	lines, repairs ──► receiver ──► sink ──► store.Recording
 //
-// Package receiver decides what is new and requests what it could not store. This
+// Package receiver decides what is new and requests what has not arrived. This
 // package adds the rest. Begin with channel.go, which has the loop.
 //
 //	sink.go, doubts.go       opens recordings for the receiver, and stores possible losses that leave no gap

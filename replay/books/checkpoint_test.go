@@ -242,7 +242,7 @@ func TestBookDuringAHoleIsDegraded(t *testing.T) {
 	d.store(1, 1000)
 	d.store(2000, 3001)
 	d.want(d.open(), 996, "")
-	d.want(d.open(), 1500, "missing")
+	d.want(d.open(), 1500, "lost")
 }
 
 func TestLateJoinIsDegradedUntilTheStartIsRepaired(t *testing.T) {
@@ -358,7 +358,7 @@ func TestTimeAfterTheLastMessageNeedsAnEndOfSession(t *testing.T) {
 	d.store(100, 200)
 	d.want(rec, 199, "")
 	d.writer.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 201, Stamp: timeOf(201)})
-	d.want(rec, 9000, "missing")
+	d.want(rec, 9000, "lost")
 	d.store(200, 201)
 	d.want(rec, 9000, "")
 }

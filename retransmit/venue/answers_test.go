@@ -199,7 +199,7 @@ func TestCMEGivesItsReasonInTheLogout(t *testing.T) {
 		{w, 310, 2, 2001, k.datagrams[6:], "not available; the first is 3"},
 		{w, 310, 1, 2001, nil, "longer"},
 		{w, 310, lap - 4, 2, nil, "older"},
-		{w, 310, 3, 3, nil, "missing"},
+		{w, 310, 3, 3, nil, "lacks the range"},
 		{w, 310, 6, 6, nil, "newest"},
 		{w, 310, 1, lap + 1, nil, "malformed"},
 		{w, 311, 1, 1, nil, "channel"},

@@ -25,7 +25,7 @@ const (
 // An Arbiter turns the packets of one channel into recordings.
 //
 // A channel has redundant lines, each of which may lose, repeat or reorder packets. Its sender may also fail over, or
-// restart and use the same numbers for other messages. The Arbiter stores each message once and requests what it could not store.
+// restart and use the same numbers for other messages. The Arbiter stores each message once and requests what has not arrived.
 // It never joins two runs of a sender silently: it begins another take (a recording of one run), or records a doubt.
 //
 // It does no I/O and has no clock. One goroutine owns it, and drives it like this:
