@@ -16,7 +16,7 @@ func TestOnAnotherSystemTheBuildFailsWithOneSentence(t *testing.T) {
 		goBuild := func(args ...string) (string, error) {
 			c := exec.Command("go", append([]string{"build", "-o", os.DevNull}, args...)...)
 			c.Dir = repository
-			c.Env = append(os.Environ(), "GOOS="+system, "GOARCH=arm64", "CGO_ENABLED=0")
+			c.Env = append(os.Environ(), "GOOS="+system, "GOARCH=arm64", "CGO_ENABLED=0", "GOFLAGS=") // The test itself may run with -race.
 			output, err := c.CombinedOutput()
 			return string(output), err
 		}
