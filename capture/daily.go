@@ -65,7 +65,7 @@ func (d *channelDay) add(v *store.View, day *verify.Day, messages uint64) {
 	for _, measured := range report.LinesOf(v, report.Window{From: day.From, To: day.To, Steps: 1}).Lines {
 		l := d.lines[measured.Line]
 		l.packets += measured.Total.Packets
-		l.lost += measured.Total.Lost
+		l.lost += min(measured.Total.Lost, messages) // The statistics are coarser than a period that the user has typed.
 		l.owed += messages
 		d.lines[measured.Line] = l
 		d.packets += measured.Total.Packets
