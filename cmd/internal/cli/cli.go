@@ -91,6 +91,7 @@ type env struct {
 	// The parser of the flags sets these.
 	json       bool
 	configFile string
+	isNode     bool // see command.isNode
 	overrides  []config.Override
 	fileFlags  fileFlags
 	afterDash  []string    // the arguments after "--", which name another program to run
@@ -141,7 +142,7 @@ func MainOn(system System, args []string, stdin io.Reader, stdout, stderr io.Wri
 	text := ""
 	if exit.err != nil {
 		// The error is printed as one line, without passwords or control characters.
-		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(addToCommands(err.Error(), e.archiveFlags())), "\n", " ")) + "\n"
+		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(term.AddToCommands(err.Error(), e.archiveFlags())), "\n", " ")) + "\n"
 	}
 	limit := stderrWait
 	if ctx.Err() != nil {
@@ -197,6 +198,7 @@ func (e *env) use(cfg *config.Config) {
 	} else {
 		e.stderr.SetLog(isJSON, level)
 	}
+	e.stderr.SetCommandFlags(e.archiveFlags())
 	e.zone = term.Zone{Location: e.cfg.Zone.Location(), Wall: e.cfg.Host.Now}
 	for _, warning := range e.cfg.Warnings {
 		e.log.Warn(warning.String())
@@ -209,5 +211,8 @@ func (e *env) hasOverride(key string) bool {
 }
 
 func (e *env) nodeOptions() node.Options {
-	return node.Options{Config: e.cfg, Log: e.log, Version: version(), Reloads: e.hangups != nil, User: who(), LogDropped: e.stderr.Dropped}
+	return node.Options{
+		Config: e.cfg, Log: e.log, Version: version(), Reloads: e.hangups != nil, User: who(), LogDropped: e.stderr.Dropped,
+		CommandFlags: e.archiveFlags(),
+	}
 }

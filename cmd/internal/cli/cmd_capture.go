@@ -23,6 +23,7 @@ func newCaptureCommand(e *env) command {
 		use:     "capture",
 		writes:  true,
 		reloads: true,
+		isNode:  true,
 		short:   "Record multicast feeds and repair their gaps.",
 		long: `Ctrl-C and --until-end compress the journal before the exit, and upload it if there is a bucket. SIGTERM
 exits within a second and leaves that to the next start. In both cases, all received messages are on disk.

@@ -36,6 +36,7 @@ moldtape retransmit --config node.yaml`,
 		flags:    c,
 		realTime: true,
 		reloads:  true,
+		isNode:   true,
 		run:      c.run,
 	}
 }

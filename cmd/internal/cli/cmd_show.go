@@ -91,6 +91,9 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	mostInDetail := min(len(names), fewRecordings) // A few recordings that the user has named one by one get no table.
 	err := c.withSource(ctx, source, func(a *store.Archive, names []string) error {
 		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
+		if errors.Is(err, store.ErrNotFound) && len(names) == 1 && !c.json {
+			return errors.Join(err, c.showUnrecorded(ctx, a, names))
+		}
 		if err != nil {
 			return err
 		}
@@ -392,26 +395,4 @@ func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
 		}
 		printEach(w, "note: %s", r.Notes)
 	})
-}
-
-// commander returns a function that builds the command lines which show suggests, such as one that replays a burst. They have
-// the flags that find the same archive again. For capture files, they name the recording as FILE/RECORDING.
-func (e *env) commander() moment.Commander {
-	var common []string
-	if e.configFile != "" {
-		common = []string{"--config", e.configFile}
-	}
-	if len(e.files.names) == 0 {
-		return term.Commander(append([]string{"--archive", e.cfg.ArchiveName()}, common...)...)
-	}
-	if e.fileFlags.Feed != "" {
-		common = append(common, "--feed", e.fileFlags.Feed)
-	}
-	return func(verb, recording string, flags ...string) string {
-		var names []string
-		for _, file := range e.files.names {
-			names = append(names, file+"/"+recording)
-		}
-		return term.Commander(common...)(verb, names[0], append(names[1:], flags...)...)
-	}
 }

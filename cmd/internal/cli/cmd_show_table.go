@@ -2,8 +2,10 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture"
@@ -25,25 +27,22 @@ type showRow struct {
 	verdict               store.Verdict
 	messages              uint64
 	findings              string
+	isAbsent              bool // the channel has no recording on the date
 }
 
-// printTable writes the rows, the problems of the lines, the command that describes the worst recording, and the verdict.
+// printTable writes the rows, the problems of the lines, the command that describes the worst row, and the verdict.
 func (c *showCommand) printTable(w io.Writer, spans []span.Span) {
 	var rows []showRow
-	worst := 0
 	isListed := map[*verify.Day]bool{}
-	for i, s := range spans {
+	for _, s := range spans {
 		day := c.dayOf(s)
 		isListed[day] = true
 		rows = append(rows, c.rowOf(s, day))
-		if rows[i].verdict.IsWorseThan(rows[worst].verdict) {
-			worst = i
-		}
 	}
 	for _, d := range c.days {
 		if !isListed[d] && d.Verdict != "" {
 			findings := explain.WhatHappened(d, c.zone.Location)
-			rows = append(rows, showRow{name: d.Channel + "/" + d.Date, state: "-", from: "-", to: "-", verdict: d.Verdict, findings: findings})
+			rows = append(rows, showRow{name: d.Channel + "/" + d.Date, state: "-", from: "-", to: "-", verdict: d.Verdict, findings: findings, isAbsent: true})
 		}
 	}
 	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", c.zone.Title("FROM"), "TO", "MESSAGES", "WHAT HAPPENED")
@@ -53,8 +52,32 @@ func (c *showCommand) printTable(w io.Writer, spans []span.Span) {
 	t.Flush()
 	term.Fprintln(w)
 	noteLines(w, capture.LinesOfDays(c.days))
-	term.Fprintln(w, "For the details of one recording:", c.commander()("show", rows[worst].name))
+	if worst := worstRow(rows); worst.isAbsent {
+		term.Fprintln(w, "For the details of one channel:", c.commander()("verify", worst.name))
+	} else {
+		term.Fprintln(w, "For the details of one recording:", c.commander()("show", worst.name))
+	}
 	term.Fprintln(w, countVerdicts(rows)+c.files.clauses())
+}
+
+// showUnrecorded prints the table for a date without any recording, if a channel was expected on it.
+func (c *showCommand) showUnrecorded(ctx context.Context, a *store.Archive, names []string) (err error) {
+	c.days, err = verify.Days(ctx, a, c.zone.Now(), names)
+	if slices.ContainsFunc(c.days, func(d *verify.Day) bool { return d.Verdict != "" }) {
+		c.printTable(c.stdout, nil)
+	}
+	return err
+}
+
+// worstRow returns the first row with the worst verdict.
+func worstRow(rows []showRow) showRow {
+	worst := rows[0]
+	for _, r := range rows {
+		if r.verdict.IsWorseThan(worst.verdict) {
+			worst = r
+		}
+	}
+	return worst
 }
 
 // rowOf describes a span. The day is nil unless a date has selected it.

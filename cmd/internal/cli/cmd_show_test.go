@@ -141,3 +141,17 @@ func TestTheTableOfShowHasEachProblem(t *testing.T) {
 	wantMatch(t, out, `(?m)^absent/2016-09-13 .*no recording`)
 	wantMatch(t, out, `moldtape show lossy/D13 .*\nincomplete: .*1 complete\n\z`)
 }
+
+func TestShowExplainsADayWithoutAnyRecording(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	importDay(t, archive, 12, 0, "--channel", "absent", "--set", testHours)
+	importDay(t, archive, 14, 0, "--channel", "absent", "--set", testHours)
+	out, _ := mustExit(t, 1, archive, inUTC("show "+tuesday)...)
+	wantMatch(t, out, `(?m)^absent/2016-09-13 +- +incomplete .*no recording`)
+
+	_, advice, _ := strings.Cut(out, "one channel: moldtape ")
+	advice, _, _ = strings.Cut(advice, "\n")
+	details, _ := mustExit(t, 1, archive, strings.Fields(advice)...)
+	wantMatch(t, details, `(?m)^incomplete: `)
+}

@@ -38,6 +38,9 @@ type command struct {
 	// reloads is set if SIGHUP applies the file of --config again.
 	reloads bool
 
+	// isNode is set if the command keeps an archive open until it is stopped, so that its advice is read in another shell.
+	isNode bool
+
 	// writes is set if the command changes the archive.
 	writes bool
 
@@ -151,6 +154,7 @@ func prepare(e *env, c *cobra.Command, spec command) error {
 		e.stderr.WaitUntil = c.Context()
 		e.mayBlock.Store(true) // After SIGTERM, the process may be ended while it hangs in a pipe.
 	}
+	e.isNode = spec.isNode
 	if spec.reloads && e.configFile != "" {
 		e.reloadOnHangup()
 	}

@@ -157,8 +157,9 @@ func consoleURL(r node.Ready) string {
 
 // notef writes a remark for people on stderr.
 func (e *env) notef(format string, args ...any) {
-	flags := strings.ReplaceAll(term.Plain(e.archiveFlags()), "%", "%%")
-	term.Fprintf(e.stderr, addToCommands(format, flags)+"\n", args...)
+	var note strings.Builder
+	term.Fprintf(&note, format+"\n", args...)
+	io.WriteString(e.stderr, term.AddToCommands(note.String(), term.Plain(e.archiveFlags())))
 }
 
 // fewRecordings is the most recordings that get a line or a remark each. More than that get a summary.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -48,6 +49,8 @@ type Document struct {
 
 	found  findings // what the last background scan has found in the stored data: holes, faults and unproved days
 	number uint64   // counts the documents of a server from 1, so that each is encoded only once
+
+	commandFlags string // see Config.CommandFlags
 }
 
 // Judge sets Health, which lists the problems that the other fields show. Captured channels keep the order of the configuration.
@@ -70,6 +73,10 @@ func (d *Document) Judge() {
 		n.Disk = d.Disk // Only a capture needs space.
 	}
 	d.Health = health.Judge(n)
+	for i := range d.Health.Problems {
+		g := &d.Health.Problems[i]
+		g.Advice = term.AddToCommands(g.Advice, d.commandFlags)
+	}
 }
 
 func servedFacts(c retransmit.ServedChannel) health.Channel {

@@ -48,6 +48,9 @@ type Config struct {
 	Pprof      bool
 	LogDropped func() uint64 // counts the log lines that were lost
 
+	// CommandFlags select this node's archive, as in " --archive /data". The commands that problems recommend get them.
+	CommandFlags string
+
 	Live http.Handler // nil unless the node serves order books
 
 	Archive   *store.Archive   // nil for a relay, which only passes on the live books of another node
@@ -143,6 +146,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	d.Time = now.UTC()
 	d.Disk = s.disk.Load()
 	d.found = found
+	d.commandFlags = s.CommandFlags
 	d.Judge()
 	d.number = s.last.number + 1
 	s.last = &d

@@ -37,6 +37,8 @@ type Options struct {
 	User       string        // for the audit log
 	LogDropped func() uint64 // counts the log lines that were lost
 
+	CommandFlags string // for httpd.Config
+
 	// HTTPSocket is nil, or the result of ServeEarly's handOver. The node then serves HTTP on it, and opens no other port for that.
 	HTTPSocket net.Listener
 

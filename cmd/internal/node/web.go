@@ -99,6 +99,7 @@ func (n *node) serveSite(s *Services, port *httpd.Port, w site) {
 	p.config.Opener = s.opener
 	p.config.Version = n.Version
 	p.config.LogDropped = n.LogDropped
+	p.config.CommandFlags = n.CommandFlags
 	p.config.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := w.pages.Describe(ctx)
 		requests, streams, _ := n.servers()

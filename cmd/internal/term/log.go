@@ -21,17 +21,20 @@ func (q *Stderr) Logger(json bool, level slog.Level) (log *slog.Logger, flush fu
 	q.SetLog(json, level)
 	all := &repeats{minutes: map[string]*minute{}}
 	const asText, asJSON = false, true
-	either := eitherFormat{&q.isJSON, newHandler(q, asText, &q.level), newHandler(q, asJSON, &q.level)}
+	either := eitherFormat{&q.isJSON, q.newHandler(q, asText, &q.level), q.newHandler(q, asJSON, &q.level)}
 	return slog.New(repeatFilter{Handler: either, repeats: all}), all.flush
 }
 
 // SetLog changes the format and the level of all loggers of q, also of those that are in use.
 func (q *Stderr) SetLog(json bool, level slog.Level) {
 	// The notice about dropped lines bypasses the queue of q, so it has its own logger.
-	q.notice.Store(slog.New(newHandler(q.out, json, level)))
+	q.notice.Store(slog.New(q.newHandler(q.out, json, level)))
 	q.isJSON.Store(json)
 	q.level.Set(level)
 }
+
+// SetCommandFlags makes all loggers of q add flags to the commands that their lines recommend; see AddToCommands.
+func (q *Stderr) SetCommandFlags(flags string) { q.flags.Store(&flags) }
 
 // eitherFormat is a slog.Handler that writes text or JSON. It holds both handlers, because a reload can change the format
 // of loggers that are in use.
@@ -59,27 +62,34 @@ func (h eitherFormat) WithGroup(name string) slog.Handler {
 	return eitherFormat{h.isJSON, h.text.WithGroup(name), h.json.WithGroup(name)}
 }
 
-func newHandler(w io.Writer, json bool, level slog.Leveler) slog.Handler {
+func (q *Stderr) newHandler(w io.Writer, json bool, level slog.Leveler) slog.Handler {
 	switch {
 	case json:
-		return slog.NewJSONHandler(PlainJSON(w), &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds})
+		replace := func(_ []string, a slog.Attr) slog.Attr { return inSeconds(q.finishText(a)) }
+		return slog.NewJSONHandler(PlainJSON(w), &slog.HandlerOptions{Level: level, ReplaceAttr: replace})
 	case IsTerminal(w):
-		return tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: forTerminal, TimeFormat: time.TimeOnly})
+		replace := func(_ []string, a slog.Attr) slog.Attr { return forTerminal(q.finishText(a)) }
+		return tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: replace, TimeFormat: time.TimeOnly})
 	}
-	return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: withoutStackTrace})
+	replace := func(_ []string, a slog.Attr) slog.Attr { return q.finishText(a) }
+	return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: replace})
 }
 
-// withoutStackTrace reduces an error to its message. The errors of the database Pebble would print a stack trace.
-func withoutStackTrace(_ []string, a slog.Attr) slog.Attr {
+// finishText reduces an error to its message, because the errors of the database Pebble would print a stack trace. It then
+// completes the commands that a text recommends.
+func (q *Stderr) finishText(a slog.Attr) slog.Attr {
 	if err, ok := a.Value.Any().(error); ok {
 		a.Value = slog.StringValue(err.Error())
+	}
+	if flags := q.flags.Load(); flags != nil && a.Value.Kind() == slog.KindString {
+		a.Value = slog.StringValue(AddToCommands(a.Value.String(), *flags))
 	}
 	return a
 }
 
 // forTerminal escapes the control characters in the message and in all texts, because tint passes escape sequences on.
 // The level keeps its type, so that tint can colour it.
-func forTerminal(_ []string, a slog.Attr) slog.Attr {
+func forTerminal(a slog.Attr) slog.Attr {
 	_, isLevel := a.Value.Any().(slog.Level)
 	if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny && !isLevel {
 		// tint would even turn the four characters \x1b into an escape character.
@@ -89,7 +99,7 @@ func forTerminal(_ []string, a slog.Attr) slog.Attr {
 }
 
 // inSeconds gives durations the unit that they have in all other JSON.
-func inSeconds(_ []string, a slog.Attr) slog.Attr {
+func inSeconds(a slog.Attr) slog.Attr {
 	if a.Value.Kind() == slog.KindDuration {
 		a.Value = slog.Float64Value(a.Value.Duration().Seconds())
 	}

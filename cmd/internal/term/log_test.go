@@ -99,3 +99,19 @@ func TestStderrKeepsOrderAndReportsDrops(t *testing.T) {
 		}
 	})
 }
+
+func TestCommandsInTheLogGetTheFlags(t *testing.T) {
+	for _, json := range []bool{false, true} {
+		var out bytes.Buffer
+		q := NewStderr(&out)
+		log, _ := q.Logger(json, slog.LevelInfo)
+		q.SetCommandFlags(ShellWords([]string{"--archive", "/my data"}))
+		log.Warn("run `moldtape verify`", "do", "run `moldtape verify`", "err", fmt.Errorf("%w; run `moldtape verify`", traced{}))
+		log.Warn("`moldtape verify --archive other` and `moldtape config keys` stay as they are")
+		q.Finish("", time.Hour)
+		got := out.String()
+		if strings.Count(got, "`moldtape verify --archive '/my data'`") != 3 || strings.Count(got, "my data") != 3 {
+			t.Errorf("json %v: %s", json, got)
+		}
+	}
+}

@@ -39,11 +39,13 @@ func TestAnyTextStaysInItsLine(t *testing.T) {
 		if row := takeLine(); strings.Count(row, "  ") != 1 {
 			t.Fatalf("the row seems to have more columns: %q", row)
 		}
-		for _, h := range []slog.Handler{newHandler(w, true, slog.LevelInfo), tint.NewTextHandler(w, &tint.Options{ReplaceAttr: forTerminal})} {
+		var q Stderr
+		onTerminal := &tint.Options{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr { return forTerminal(a) }}
+		for _, h := range []slog.Handler{q.newHandler(w, true, slog.LevelInfo), tint.NewTextHandler(w, onTerminal)} {
 			slog.New(h).With("file", text).Info(text, "err", errors.New(text), "list", []string{text})
 			takeLine()
 		}
-		slog.New(newHandler(w, false, slog.LevelInfo)).Info("", "err", errors.New(strings.ReplaceAll(text, "\x7f", ""))) // It passes DEL, which terminals ignore.
+		slog.New(q.newHandler(w, false, slog.LevelInfo)).Info("", "err", errors.New(strings.ReplaceAll(text, "\x7f", ""))) // It passes DEL, which terminals ignore.
 		takeLine()
 		var decoded string
 		json.NewEncoder(PlainJSON(w)).Encode(text)

@@ -32,6 +32,7 @@ type Stderr struct {
 	notice  atomic.Pointer[slog.Logger] // reports dropped lines; it writes directly to out
 	level   slog.LevelVar               // of the loggers that write to this queue; see SetLog
 	isJSON  atomic.Bool                 // their format
+	flags   atomic.Pointer[string]      // see SetCommandFlags
 }
 
 type queuedWrite struct {
