@@ -146,7 +146,7 @@ func TestAllTextsAdviseOneSocketLimit(t *testing.T) {
 // Files and scripts that were written for version 1.0 use these names.
 func TestFormerNamesOfKeysStillWork(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "node.yaml")
-	text := "channels: [{name: a, lines: [239.1.1.1:5], interface: lo, rerequest: [10.1.2.3:4], nak_budget: 3s}]"
+	text := "channels: [{name: a, lines: [239.255.1.1:26400], interface: lo, rerequest: [10.1.2.3:4], nak_budget: 3s}]"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
