@@ -135,8 +135,16 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 
 	// The running times of the site show that the venue has sent nothing but the messages that the source knows.
 	// So they are evidence for us only if we know of all those. If we know of later ones, they count only until its last message.
-	if ours.Includes(theirs.Extent) {
+	// If retention has deleted the first ones here, as in a session of a week, they count only from what we still have.
+	known := ours
+	if pruned := f.w.View().Pruned(); len(pruned) > 0 {
+		known.First = pruned[0].First
+	}
+	if known.Includes(theirs.Extent) {
 		valid := store.Times{To: store.Forever}
+		if theirs.Extent.First < ours.First {
+			valid.From = firstTimeFrom(listed.Packets, ours.First)
+		}
 		if theirs.Extent.Next < ours.Next {
 			valid.To = lastMessageTime(listed.Packets)
 		}
@@ -195,6 +203,17 @@ func difference(w, stored store.Witness) store.Witness {
 	w.Watched = filter(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
 	w.Repeated = filter(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
 	return w
+}
+
+// firstTimeFrom returns the earliest time of the packets that begin at the number from or later, or Forever.
+func firstTimeFrom(packets []store.Observation, from moldcast.Seq) moldcast.Stamp {
+	first := store.Forever
+	for _, s := range packets {
+		if s.First >= from {
+			first = min(first, s.Time)
+		}
+	}
+	return first
 }
 
 func lastMessageTime(packets []store.Observation) (last moldcast.Stamp) {
