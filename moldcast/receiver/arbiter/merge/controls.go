@@ -65,6 +65,11 @@ func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 		t.claim.control.Datagram = nil // It points into the packet, and an end has none.
 		t.SkipTo(m.Next, 0)            // The messages up to m.Next are now missing. The time of that message is unknown (0).
 	}
+	// After a pause of the process, the repetitions of an end are read at once. Their own times then show that the end has held.
+	isRepeatedEnd := m.Kind == moldcast.End && m.Next == t.End
+	if isRepeatedEnd && time.Duration(m.Stamp-t.claim.control.Stamp) > ch.Silence() {
+		t.ConfirmEnd()
+	}
 	switch {
 	case newEnd: // ConfirmEnd stores it later, unless a packet contradicts it first.
 		t.End = m.Next
