@@ -342,7 +342,12 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 func (r *Router) hasMissedOpening(snd *sender, p *merge.Packet) bool {
 	t := snd.Last().Take()
 	isEmptySuccessor := t != nil && !t.HasMessages() && t.Began > r.Current.Began
-	return isEmptySuccessor && p.First < r.Current.Head && !r.channel.Offline
+	if !isEmptySuccessor || r.channel.Offline {
+		return false
+	}
+	// A full disk may keep today's take empty until its numbers have passed those of an earlier day.
+	isCurrentOfEarlierDay := !moldcast.SameDay(p.Stamp, max(r.Current.LastStamp, r.Current.IdleUntil))
+	return p.First < r.Current.Head || isCurrentOfEarlierDay
 }
 
 func (r *Router) endProbation(snd *sender) []*waitingPacket {
