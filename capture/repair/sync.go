@@ -213,9 +213,11 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 
 // isMissing reports whether one of their recordings needs a new one of ours. One that has lost all its messages
 // does not, because nothing could show which take it is. One of an idle feed does, because its heartbeats prove the hours.
+// But a full disk may have refused even those. A copy would then have no time, so no later pairing would find it.
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
-	hasLostAll := len(theirs.Held) == 0 && theirs.Missing() > 0
+	hasPackets := len(theirs.Witnessed().Packets) > 0
+	hasLostAll := len(theirs.Held) == 0 && (theirs.Missing() > 0 || !hasPackets)
 	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.pairing.lacks(theirs)
 }
 
