@@ -198,7 +198,10 @@ func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) mo
 				return max(p.First, border)
 			}
 		}
-		return min(highest, v.Extent().Next)
+		if p, err := packetAt(v, highest); err == nil && p.Time < t { // The estimates have ended the search too early.
+			border, _ = seqAtSkippingOutliers(v, highest, t)
+		}
+		return min(max(border, highest), v.Extent().Next)
 	}
 	// Move the border back across the estimated packets just before it. A measured one in between stops that.
 	moved := border

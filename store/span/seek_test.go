@@ -79,6 +79,33 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 	}
 }
 
+// The messages 1..30 were sent on the first day, but a supplier has estimated the next day for 11..20. Whichever later packet
+// another site has seen, the first day must keep all 30.
+func TestEstimatesDoNotEndADayEarly(t *testing.T) {
+	const day = 24 * 3600
+	ref := storetest.Named("c", "TAPE")
+	for witnessed := moldcast.Seq(20); witnessed <= 30; witnessed++ {
+		w := storetest.Must(storetest.NewDisk().Writer().Record(ref))
+		for q := moldcast.Seq(1); q <= 40; q++ {
+			p := storetest.Packet(ref, q, q+1)
+			p.Time = afterOpen(int(q))
+			if isEstimated := 10 < q && q <= 20; isEstimated {
+				p.Flags |= moldcast.Repaired
+			}
+			if p.Flags != 0 || q > 30 {
+				p.Time = afterOpen(day + int(q))
+			}
+			p.Arrival = afterOpen(2 * day)
+			storetest.Must(w.Append(p))
+		}
+		w.AddWitness(store.Witness{Packets: []store.Observation{{First: witnessed, Next: witnessed + 1, Time: afterOpen(int(witnessed))}}})
+		storetest.Equal(t, "the error of Close", w.Close(), nil)
+		first := storetest.Must(span.SeqsBetween(w.View(), store.Times{From: afterOpen(0), To: afterOpen(day)}))
+		storetest.Equal(t, "the first day", first, storetest.Between(1, 31))
+		storetest.Equal(t, "the error of Close", w.View().Archive().Close(), nil)
+	}
+}
+
 func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 	const packets = 100
 	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
