@@ -58,11 +58,12 @@ type knowledge struct {
 	allowedHours map[string]int // all that the operator has given, with the first day on which they may apply
 	held         map[int]bool   // by day
 	heldInBackup map[int]bool
-	isLongAgo    map[*take]bool // A restore has copied only messages that were over 12 hours old.
-	prunedBefore time.Time      // the latest limit of a prune
-	sessions     []string       // the names that the archive has shown
-	needsRepair  bool           // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
-	hasBegunAnew bool           // A lost disk was not restored or has gone back in time, so the site has had two archives.
+	isLongAgo    map[*take]bool    // A restore has copied only messages that were over 12 hours old.
+	prunedBefore time.Time         // the latest limit of a prune
+	isPruned     map[*message]bool // It has left the archive rightly, so a restore needs --pruned to return it.
+	sessions     []string          // the names that the archive has shown
+	needsRepair  bool              // A restore has failed or the disk has gone back in time, so the manual recommends the command repair.
+	hasBegunAnew bool              // A lost disk was not restored or has gone back in time, so the site has had two archives.
 
 	clockError time.Duration // the largest so far
 	longestLag time.Duration
@@ -106,6 +107,7 @@ func newKnowledge(s *site) knowledge {
 	return knowledge{
 		inArchive: newLedger(s.archive), inBackup: newLedger(s.backup), inBucket: newLedger(s.bucket()),
 		allowedHours: map[string]int{s.hours: 0}, held: map[int]bool{}, isLongAgo: map[*take]bool{}, roomSince: -time.Hour,
+		isPruned: map[*message]bool{},
 	}
 }
 
@@ -298,6 +300,7 @@ func (s *site) noteRestored(sources []*ledger) {
 	for m := range s.inArchive.since {
 		restoredUntil[m.packet.take] = max(restoredUntil[m.packet.take], m.packet.sent)
 	}
+	maps.DeleteFunc(s.inArchive.since, func(m *message, _ moment) bool { return s.isPruned[m] })
 	for t, last := range restoredUntil {
 		s.isLongAgo[t] = s.isLongAgo[t] || s.plant.wall().Sub(s.plant.script.wall(last)) >= longestSilence
 	}
@@ -450,6 +453,7 @@ func (s *site) checkDurable(l *ledger, c *content) {
 		case c.isReadable[m], isOnlyInBucket:
 		case s.mayDelete(m) && !isHeld && l != s.inBucket: // A later hold cannot keep it, even if it was only just stored.
 			delete(l.since, m)
+			s.isPruned[m] = s.isPruned[m] || l == s.inArchive
 		case since+syncTime > w.now():
 		case l.forgives:
 			delete(l.since, m)
@@ -464,6 +468,7 @@ func (s *site) checkDurable(l *ledger, c *content) {
 	for m := range c.isReadable {
 		l.add(m, w.now())
 		l.exists = true
+		s.isPruned[m] = s.isPruned[m] && l != s.inArchive
 	}
 }
 
