@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // This file finds the recordings that mix two takes. That happens if a capture misses a restart of the sender, and continues
@@ -182,11 +183,33 @@ func (s *pairing) beginsInEarlierTake(ctx context.Context, ours, theirs *listing
 		return len(replaced) > 0 && (keepsLoss || isOnlyTail || distance(theirs, min(replaced[0].Time, seen)) <= longestLag)
 	}
 	// Ours begins before theirs. It has missed the restart if the capture was down or its lines were silent when theirs began,
-	// unless the other site has then merely joined a running take.
+	// unless the other site has then merely joined a running take, or has given one take a second recording.
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
 	hasMissedRestart := hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First)
-	return hasMissedRestart || len(replaced) > 0
+	return len(replaced) > 0 || hasMissedRestart && !s.pairsOf(ours.Ref())[0].reachesBackInOneTake(ctx)
+}
+
+// reachesBackInOneTake reports whether the part of ours that precedes theirs is no sign of an earlier take. The other site also
+// begins a new recording after 12 hours without a packet, and that must not replace a sound one here.
+func (p pair) reachesBackInOneTake(ctx context.Context) bool {
+	v := p.ours.View
+	// After a read error, the numbers are 0, which shows nothing.
+	q, _ := span.SeqAt(v, 0, p.theirs.From-skew)
+	last, _ := listing.LastReceived(ctx, v, q)
+	if last.Time != 0 { // Only the first messages of two takes can be equal.
+		return last.First > moldcast.LongestAlike && p.Equal.Contains(last.First)
+	}
+	// Retention may have deleted that part, which then only looks like a silence. But if theirs has the same numbers from a
+	// later time, those are of another take.
+	var pruned store.Times
+	for _, segment := range v.Segments() {
+		if segment.State == store.Pruned {
+			pruned.Add(segment.Bounds.To)
+		}
+	}
+	repeatsNumbers := p.theirs.Extent.First < p.ours.Extent.First && p.theirs.From > pruned.To+skew
+	return pruned.To != 0 && !repeatsNumbers
 }
 
 // mayHoldBeginning returns those of their recordings in which ours may begin. If ours begins with a message, it leaves out
