@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -174,14 +175,26 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 		return 0
 	}
 	cursor := v.Controls(held.HighWaterMark)
-	return continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {
+	isUnreadable := false
+	last := continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {
 		for {
 			m, err := cursor.Next()
-			if err != nil || !yield(m) { // After an error of the disk, the take only seems to have stopped earlier.
+			isUnreadable = err != nil && err != io.EOF
+			if err != nil || !yield(m) {
 				return
 			}
 		}
 	})
+	if !isUnreadable || held.Ended {
+		return last
+	}
+	// The files may be in a bucket that is down, which must not begin a take. Their totals still show one heartbeat each.
+	for file := range v.Files() {
+		if announced := file.Controls.Announced; announced.Next == held.HighWaterMark {
+			last = max(last, announced.Time)
+		}
+	}
+	return last
 }
 
 // heldForReceiver returns what rec holds, but hides one kind of hole from the receiver. If a repair has split rec off a
