@@ -152,8 +152,11 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 		}
 	}
 	current, err := currentView(s.archive, channel, id.Session)
-	if s.feed.Dated() && current == nil && err == nil {
-		current, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
+	// The session may have begun on an earlier day. And a reload names the day of a take that its predecessor may have
+	// replaced while it stopped.
+	hasCurrent := current != nil && !current.Activity().Superseded
+	if s.feed.Dated() && !hasCurrent && err == nil {
+		current, err = newestTake(s.archive, channel, f)
 	}
 	// A spec is the user's description of the packet format. A recording is read with one spec, so a changed one begins a take.
 	if current == nil || current.Feed().Spec != f.Spec {
