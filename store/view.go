@@ -269,7 +269,11 @@ func (v *View) Held() (held moldcast.Held) {
 	// HeadTime is the time of the highest message. A recording that has begun needs such a time even without a stored message,
 	// or the next day would look like its continuation.
 	if held.HeadTime == 0 && held.First != 0 {
-		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began)
+		var lastControl moldcast.Stamp // Of pruned heartbeats, only this time remains.
+		for _, segment := range v.Segments() {
+			lastControl = max(lastControl, segment.Controls.Last)
+		}
+		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began, lastControl)
 	}
 	// The index has only the latest time of a range. If the packets were stamped by another clock than the host's, such as
 	// that of a switch, that clock may have stepped back. The latest time is then not that of the highest message, which the
