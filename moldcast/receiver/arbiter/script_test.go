@@ -32,6 +32,7 @@ import (
 //	                     packets of a file without times, or from a request server
 //	next-file D          a file ends, and the next one begins at the time D
 //	server I x 1..100    source I holds these messages
+//	server-time D        the sources have received them at the time D
 //	wait D, skip D       time passes, with or without the timers
 //	stop, kill, start    the node
 //	state                prints whether packets wait, and which lines contradict
@@ -121,6 +122,8 @@ func (w *world) execute(words []string) {
 		w.slow = !w.slow
 	case "want":
 		w.arbiter.Want(w.now, day, parseRange(words[1]))
+	case "server-time":
+		w.serverTime = epoch + moldcast.Stamp(d)
 	case "server":
 		w.servers[words[1][0]-'0'] = server{words[2][0], parseRange(words[3])}
 	default:

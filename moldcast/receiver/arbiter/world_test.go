@@ -93,6 +93,8 @@ type world struct {
 
 	loss, repeat, late, requestLoss float64
 
+	serverTime moldcast.Stamp // if not 0, the servers say that they have received their messages then
+
 	isServerDead bool // no server answers, whatever it holds
 
 	distance time.Duration    // is added to the round trip of the servers
@@ -203,6 +205,7 @@ func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 			part.Next = min(part.Next, part.First+Seq(min(perAnswer, 1400/(11+w.padding))))
 		}
 		p := r.Answer()
+		p.Time = w.serverTime
 		for _, discontinuity := range w.declared {
 			switch shared := discontinuity.Intersect(part); {
 			case shared.Len() < 2:

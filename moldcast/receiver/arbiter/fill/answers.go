@@ -19,7 +19,8 @@ import (
 //	it has neither                             it is stored only if its source is trusted
 //
 // A source is trusted for a short time after an equal answer. Messages that rest on trust alone get a discontinuity, a
-// doubt that lasts until further answers connect them to a stored message.
+// doubt that lasts until further answers connect them to a stored message. Takes may begin alike, so equal bytes among
+// the first messages do not count if the source has received them before our take.
 //
 // A source is a MoldUDP64 request server, a recovery stream from another recorder, or a batch server, which is a venue's own
 // service and may have a quota. Each take has a repairer. The take's Head is one past its highest stored message.
@@ -126,8 +127,13 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 	ch, first := rp.channel, &answer[0]
 	whole := rangeOf(answer)
 	match := merge.Unknown
+	var lastEqual *Answer
 	for i := range answer {
-		match = max(match, t.Compare(&answer[i].Packet))
+		result := t.Compare(&answer[i].Packet)
+		if result == merge.Same {
+			lastEqual = &answer[i]
+		}
+		match = max(match, result)
 	}
 	isFromServer := !ch.Gap.Sources[first.Source].IsStream() && !first.IsShared(ch)
 	if isFromServer || match == merge.Different {
@@ -144,7 +150,7 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 			ch.Counters.Conflicts++
 		}
 		return Stop
-	case match == merge.Unknown && !rp.trusts(first):
+	case match == merge.Unknown && !rp.trusts(first), match == merge.Same && rp.mayOnlyBeginAlike(lastEqual):
 		rp.checkSource(first.Source, whole)
 		return Stop
 	case ch.Gap.Sources[first.Source].IsStream() && !t.Writer.Room(first.First):
@@ -155,6 +161,17 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 	}
 	rp.storeAnswer(answer, match)
 	return Continue
+}
+
+// mayOnlyBeginAlike reports whether the equal packet p may be of an earlier take. A peer that has not seen today's session
+// answers from yesterday's, whose first messages may be equal. Only the peer's time for them shows that. A wrong clock looks
+// the same, so the source is still used after an equal check of a later message.
+func (rp *repairer) mayOnlyBeginAlike(p *Answer) bool {
+	t := rp.take
+	receivedSince := min(cmp.Or(t.History.From, t.HeadStamp), t.HeadStamp) // A restarted capture has no earlier History.
+	isEarlier := p.Time != 0 && time.Duration(receivedSince-p.Time) > moldcast.LongestLag
+	isChecked := t.Sources[p.Source].WasAcceptedWithin(rp.channel.Now, rp.trustLasts(p.Source))
+	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
 }
 
 // checkSource requests the newest stored message from a source whose answer was refused for lack of trust. If that message

@@ -267,12 +267,6 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	p.Skew = hole.Skew
 	p.Arrival += hole.Skew
 	hole = hole.WithSkew(0)
-	// Sessions of different days may begin with the same messages, up to LongestAlike of them. The source may hold such an
-	// earlier day, so its time for the beginning counts only if it is of the take's day.
-	isBeginning := hole.Before == 0 && hole.After != 0 && hole.Range.Next-1 <= moldcast.LongestAlike
-	if isBeginning && !moldcast.SameDay(p.Time, hole.After) {
-		p.Time = 0
-	}
 	var first, last moldcast.Stamp
 	rest := p
 	for rest.Msgs.Len() > 0 {

@@ -95,7 +95,7 @@ func MatchOf(same, different int) Match {
 	return Unknown
 }
 
-// History describes when a stored take was received. Only an import needs it.
+// History describes when a take was received. Only an import loads it; in a capture, it begins when the take is loaded.
 type History struct {
 	From, To moldcast.Stamp // 0 if unknown
 	Pruned   moldcast.Seq   // The messages below it were deleted, and are not stored again.
