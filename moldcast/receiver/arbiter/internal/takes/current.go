@@ -51,7 +51,9 @@ func (r *Router) replaces(t, old *merge.Take) bool {
 	// Any of three things suffices: t is from another sender and is receiving new messages, all senders have left old for
 	// t, or old has fallen silent before t.
 	otherSenderContinues := t.Seniority != old.Seniority && r.channel.Recent(t.StoredAt)
-	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || r.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
+	// A capture that was suspended reads hours of packets at once, and only their stamps show how long old has been silent.
+	silence := max(r.channel.Now.Sub(old.ActiveAt()), time.Duration(t.LastStamp-old.LastStamp))
+	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || silence > continuity.ReorderWindow)
 	outlived := !r.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
 	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
 }
