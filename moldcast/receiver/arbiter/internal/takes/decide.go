@@ -87,6 +87,9 @@ func (r *Router) decide(snd *sender, force bool) {
 		if !pr.compare(force) { // The stored messages are still being read.
 			return
 		}
+		if !force && r.awaitsPredecessor(pr) {
+			return
+		}
 		if t := r.begunElsewhere(pr); t != nil {
 			r.move(snd, t)
 			return
@@ -120,6 +123,16 @@ func (r *Router) decide(snd *sender, force bool) {
 	}
 }
 
+// awaitsPredecessor reports whether pr may continue a restart of the address that it replaces. That restart is decided first,
+// because the old address sends nothing more to confirm it, and pr would count against it.
+func (r *Router) awaitsPredecessor(pr *probation) bool {
+	return pr.newAddress && slices.ContainsFunc(r.senders, func(snd *sender) bool {
+		old := snd.probation
+		hasRestarted := old != nil && old.target == pr.target && snd.BelongsTo(pr.target) && old.conflicts()
+		return hasRestarted && snd.Line == pr.sender.Line && old.Next == pr.First
+	})
+}
+
 // judgeFirst judges a probation of a session that has no take.
 func (r *Router) judgeFirst(pr *probation, force bool) decision {
 	switch {
@@ -147,8 +160,8 @@ func (r *Router) suspectRestart(pr *probation) {
 // hasSuspectProbation reports whether snd waits with packets that may be a restart.
 func (snd *sender) hasSuspectProbation() bool { return snd.probation != nil && snd.probation.isSuspect }
 
-// otherTake looks for an open take other than the target that holds the bytes of the probation of snd. If restarted is
-// set, it also accepts a newer take that another line has just begun, or that expects the probation's first message.
+// otherTake looks for an open take other than the target that holds the bytes of the probation of snd. It also accepts a newer
+// take that expects the probation's first message or, if restarted is set, that another line has just begun.
 // pending says that a comparison waits for the disk.
 func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
 	pr, newer := snd.probation, true
@@ -168,7 +181,7 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Unknown: // t holds none of these numbers.
 			// t is receiving on other lines only, and may have begun with the same restart.
 			begun := (restarted || t.Began >= pr.began) && r.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
-			expected := restarted && (r.Awaited(t) || pr.hasNextMessageOf(t))
+			expected := restarted && r.Awaited(t) || pr.hasNextMessageOf(t)
 			if found == nil && newer && (begun || expected) {
 				found = t
 			}
