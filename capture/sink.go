@@ -192,6 +192,7 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 		return last
 	}
 	// The files may be in a bucket that is down, which must not begin a take. Their totals still show one heartbeat each.
+	// They cannot show a silence within a file, so these heartbeats count without the 12-hour rule of IdleUntil.
 	for file := range v.Files() {
 		if announced := file.Controls.Announced; announced.Next == held.HighWaterMark {
 			last = max(last, announced.Time)

@@ -256,10 +256,11 @@ func (v *View) Extent() moldcast.Range {
 func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
 	var head moldcast.Seq
-	var latest, began moldcast.Stamp
+	var latest, began, lastPruned moldcast.Stamp
 	v.locked(func(st *viewState) {
 		held = st.ledger.Resume()
 		began = st.captureBegan()
+		lastPruned = st.prunedControls.Last // Of pruned heartbeats, only this time remains.
 		head = st.ledger.Head()
 		// Without a stored message, the last one that a full disk has refused gives the time.
 		latest = cmp.Or(st.ledger.Bounds.To, st.ledger.RefusedTime)
@@ -269,11 +270,7 @@ func (v *View) Held() (held moldcast.Held) {
 	// HeadTime is the time of the highest message. A recording that has begun needs such a time even without a stored message,
 	// or the next day would look like its continuation.
 	if held.HeadTime == 0 && held.First != 0 {
-		var lastControl moldcast.Stamp // Of pruned heartbeats, only this time remains.
-		for _, segment := range v.Segments() {
-			lastControl = max(lastControl, segment.Controls.Last)
-		}
-		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began, lastControl)
+		held.HeadTime = cmp.Or(latest, v.PacketTimes().To, began, lastPruned)
 	}
 	// The index has only the latest time of a range. If the packets were stamped by another clock than the host's, such as
 	// that of a switch, that clock may have stepped back. The latest time is then not that of the highest message, which the

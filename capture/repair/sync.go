@@ -217,8 +217,9 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
 	hasPackets := len(theirs.Witnessed().Packets) > 0
-	hasLostAll := len(theirs.Held) == 0 && (theirs.Missing() > 0 || !hasPackets)
-	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.pairing.lacks(theirs)
+	showsIdleFeed := theirs.Missing() == 0 && hasPackets
+	isWorthCopying := len(theirs.Held) > 0 || showsIdleFeed
+	return theirs.To >= c.query.From && isWanted && isWorthCopying && c.pairing.lacks(theirs)
 }
 
 // createMissing creates one of three kinds of recordings in each round. Their takes come first. Next, each part of a redundant

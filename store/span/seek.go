@@ -147,7 +147,10 @@ func borderAt(v *store.View, t moldcast.Stamp) (border moldcast.Range, err error
 		return border, err
 	}
 	border.Next = adjustForLonePacket(v, border.Next, t)
-	border.Next = adjustForWitnesses(v, border.Next, t)
+	border.Next, err = adjustForWitnesses(v, border.Next, t)
+	if err != nil {
+		return border, err
+	}
 	border.First = withHoleBefore(v, border.Next, t)
 	return narrowByHeartbeats(v, border, t), nil
 }
@@ -179,7 +182,7 @@ func adjustForLonePacket(v *store.View, border moldcast.Seq, t moldcast.Stamp) m
 // adjustForWitnesses moves a border across messages with estimated times, if another site (a witness) has received them on
 // the other side of t. For example, a node that joins on Tuesday gets the messages of Monday from a request server, with
 // times of Tuesday. The packets of its peer then prove Monday, so Monday must also select those messages.
-func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) (_ moldcast.Seq, err error) {
 	// By the witnesses, the messages below highest were sent before t, and those from lowest on were not.
 	lowest, highest := border, border
 	for _, p := range v.Witnessed().Packets {
@@ -195,13 +198,13 @@ func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) mo
 	if highest > border {
 		for p := range piecesIn(v, moldcast.Range{First: border, Next: highest}) {
 			if !isEstimated(p) && p.Time >= t { // Earlier packets may follow the estimated ones, as after an import.
-				return max(p.First, border)
+				return max(p.First, border), nil
 			}
 		}
-		if p, err := packetAt(v, highest); err == nil && p.Time < t { // The estimates have ended the search too early.
-			border, _ = seqAtSkippingOutliers(v, highest, t)
+		if p, readErr := packetAt(v, highest); readErr == nil && p.Time < t { // The estimates have ended the search too early.
+			border, err = seqAtSkippingOutliers(v, highest, t)
 		}
-		return min(max(border, highest), v.Extent().Next)
+		return min(max(border, highest), v.Extent().Next), err
 	}
 	// Move the border back across the estimated packets just before it. A measured one in between stops that.
 	moved := border
@@ -212,7 +215,7 @@ func adjustForWitnesses(v *store.View, border moldcast.Seq, t moldcast.Stamp) mo
 			moved = border
 		}
 	}
-	return moved
+	return moved, nil
 }
 
 // piecesIn yields the stored packets that have a message of r. It ends silently at an error, which the caller of the search
