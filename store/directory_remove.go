@@ -71,5 +71,8 @@ func (d *directory) logRemoval(s *storedSegment, why disk.Reason, write func() e
 	if err := d.disk.Drop(s.name, "", why); err != nil {
 		return err
 	}
-	return write()
+	if err := write(); err != nil { // A snapshot of the file system may keep the space, or another process may have taken it.
+		return fmt.Errorf("%s is deleted, but counts as missing, because its deletion cannot be recorded: %w; free some space in another way, and then prune again", s.name, err)
+	}
+	return nil
 }

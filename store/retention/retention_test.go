@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -184,6 +185,26 @@ func TestPruneFreesAFullDisk(t *testing.T) {
 		Equal(t, "faults", d.Verify().Faults, nil)
 		Check(a.Close())
 	}
+}
+
+func TestASecondPruneRecordsWhatAFullDiskHasRefused(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1, 100)
+	var hasRoom atomic.Bool
+	d.Before(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWriteAt && !hasRoom.Load() {
+			return unix.ENOSPC
+		}
+		return nil
+	})
+	_, err := retention.Prune(Ctx, a, retention.Rules{}, false, "test")
+	Equal(t, "advice", err != nil && strings.Contains(err.Error(), "prune again"), true)
+	hasRoom.Store(true)
+	Equal(t, "verdict in between", d.Verify().Verdict, store.Incomplete)
+	Equal(t, "removed", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 1)
+	Equal(t, "faults", d.Verify().Faults, nil)
 }
 
 const day = 24 * time.Hour
