@@ -130,7 +130,8 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 				return err
 			}
 			// The first messages may be equal on each day, so recordings of two days must agree beyond those.
-			if !seemOfTwoDays || p.IsBeyondBeginning() {
+			areOfTwoDays := seemOfTwoDays || p.Agreement != compare.Different && goesBackOvernight(ours, theirs)
+			if !areOfTwoDays || p.IsBeyondBeginning() {
 				s.pairs = append(s.pairs, p)
 			}
 		}
@@ -143,6 +144,26 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 		s.pairs[i].earlierTakeEnd = s.endOfEarlier(p)
 	}
 	return nil
+}
+
+// goesBackOvernight reports whether one recording has received a message 12 hours or more after the other, without a higher
+// number. That shows two days even if the times overlap, as when Monday's heartbeats last until Tuesday begins, and one site lags.
+func goesBackOvernight(a, b *listing.Recording) bool {
+	ofB := b.Witnessed().Packets
+	return slices.ContainsFunc(a.Witnessed().Packets, func(x store.Observation) bool {
+		return slices.ContainsFunc(ofB, func(y store.Observation) bool {
+			haveMessages := !x.Seqs().Empty() && !y.Seqs().Empty()
+			return haveMessages && !moldcast.SameDay(x.Time, y.Time) && goesBack(x, y)
+		})
+	})
+}
+
+// goesBack reports whether the later of two packets begins below the end of the earlier one.
+func goesBack(a, b store.Observation) bool {
+	if b.Time < a.Time {
+		a, b = b, a
+	}
+	return a.Time != b.Time && b.First < a.Next
 }
 
 // mayReachBack reports whether the later of two recordings may have begun earlier than its times say, because no site

@@ -115,10 +115,7 @@ type sitePacket struct {
 
 // isOfOtherTake reports whether one site has received both packets, and the numbers go back between them.
 func (a sitePacket) isOfOtherTake(b sitePacket) bool {
-	if b.Time < a.Time {
-		a, b = b, a
-	}
-	return a.site == b.site && a.Time != b.Time && b.First < a.Next
+	return a.site == b.site && goesBack(a.Observation, b.Observation)
 }
 
 // packetsOf returns the listed packets of a recording, and those of its best match at the other site.

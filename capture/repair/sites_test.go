@@ -251,3 +251,49 @@ func TestAShortTakeIsNoCopyOfTheNextOneIfASiteHasReceivedBoth(t *testing.T) {
 		}
 	}
 }
+
+// The venue sends heartbeats all night, and begins each day with the same messages. The lines of the other site lag, so
+// its Monday ends after our Tuesday has begun.
+func TestYesterdayIsNoPartnerOfADayThatBeginsAlike(t *testing.T) {
+	t.Parallel()
+	const monday, tuesday = 12 * 3600 * second, 36 * 3600 * second
+	const alike = 5
+	session, _ := moldcast.ParseSession("S")
+	var sites []*store.Archive
+	for _, lag := range []moldcast.Stamp{0, 3 * second} {
+		a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Close()
+		for _, day := range []struct {
+			start moldcast.Stamp
+			count int
+		}{{monday + lag, dayLength}, {tuesday + lag, alike}} {
+			w, err := a.RecordNew("test", session)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = w.Append(moldcast.Piece{First: 1, Msgs: framed(1, day.count, textOf(1)), Time: day.start, Arrival: day.start})
+			if day.count == dayLength {
+				w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: dayLength + 1, Stamp: tuesday + lag - second})
+			}
+			if err := errors.Join(err, w.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		sites = append(sites, a)
+	}
+	for i := range 4 {
+		ours, theirs := sites[i%2], sites[1-i%2]
+		s := NewSync(ours, "test", slog.New(slog.DiscardHandler))
+		err := s.Channel(t.Context(), ArchiveSite(theirs, "other"), store.Calendars{}, "test", store.Times{From: second, To: 2 * tuesday})
+		var messages uint64
+		for _, v := range ours.Resident().Views() {
+			messages += v.Info().Messages
+		}
+		if err != nil || messages != dayLength+alike || len(s.Redundant) > 0 {
+			t.Fatalf("repair %d leaves %d messages, retires %v, and returns %v", i, messages, s.Redundant, err)
+		}
+	}
+}
