@@ -299,6 +299,11 @@ func (pr *probation) restartsAfterEnd() bool {
 	return pr.target.End != 0 && pr.sharesNoMessage() && !pr.connects() && !pr.channel.Offline
 }
 
+// beginsNextDay reports whether pr has only heartbeats with the number 1, and follows a silence of 12 hours.
+func (pr *probation) beginsNextDay() bool {
+	return pr.First == 1 && pr.data == 0 && pr.ends == 0 && pr.nextDay()
+}
+
 // looksLikeNewStream reports whether pr has packets in sequence that repeat nothing and
 // are not only ends. Anything less cannot begin a take.
 func (pr *probation) looksLikeNewStream() bool {

@@ -48,6 +48,7 @@
 //
 // Two days may begin with the same messages. So after 12 silent hours, the first 100 messages never show that a take continues.
 // If a take has only heartbeats or pruned messages, only its exact next number continues it then, unless that is 1.
+// A single heartbeat with the number 1 begins a take then, if the old stream stays silent.
 //
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
 // the head count if a source holds what they announce, if that is at most 100 messages, or after a cut.

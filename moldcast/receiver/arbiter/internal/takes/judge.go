@@ -208,6 +208,8 @@ func (pr *probation) judgeBack(e evidence) decision {
 		return sameTake
 	case !e.final:
 		return wait
+	case !e.confirmed && pr.beginsNextDay(): // In the target, this heartbeat would stretch yesterday's times into today.
+		return e.orUnopposed().ifConfirmed("the session was silent for 12 hours")
 	case !e.confirmed, !pr.looksLikeNewStream(): // That is too little to begin a take.
 		return sameTake
 	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterControls():
