@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -96,7 +97,9 @@ func (s *site) writeConfig() {
 	add(f.has("bucket"), "bucket: %s", s.bucket())
 	add(f.has("bucket") && f.has("keep_local"), "keep_local: %s", f["keep_local"])
 	add(f.has("keep"), "keep: %s", f["keep"])
-	add(f.has("segment_time"), "segment_time: %s", f["segment_time"])
+	// A journal does not age in a skipped night, so it would never reach the default of one hour. With seven minutes, yesterday's
+	// journal is sealed before the last check, even if no packet has arrived since.
+	add(true, "segment_time: %s", cmp.Or(f["segment_time"], "7m"))
 	add(true, "channels:\n  - name: %s\n    feed: %s", channel, f["feed"])
 	add(true, "    hours: Mon-Sun %s UTC\n    gap_timeout: %v\n    lines:", s.hours, s.gapTimeout)
 	for _, group := range groups[:len(s.lines)] {
