@@ -197,6 +197,7 @@ func contentsOf(v *store.View, s store.Summary) judge.Contents {
 //
 // Two different takes may begin with equal messages, so near the beginning the times must agree too. Beyond
 // moldcast.LongestAlike the bytes decide alone, because a time may be an estimate, or come from a wrong clock.
+// They also decide if the last common message was fetched: no message then differs, and an estimate cannot show two takes.
 func repeats(v, other *store.View) bool {
 	if v == other || v.Activity().IsVoid() || other.Activity().IsVoid() {
 		return false
@@ -205,14 +206,16 @@ func repeats(v, other *store.View) bool {
 	for _, r := range inOther.Missing(v.Coverage()...) {
 		common.Remove(r)
 	}
+	last := common.Bounds().Next - 1
 	isEqual := func(q moldcast.Seq) bool {
 		a, errA := v.Cursor(q).Next()
 		b, errB := other.Cursor(q).Next()
 		isSimultaneous := time.Duration(a.Time-b.Time).Abs() <= moldcast.ClockSkew
-		needsNoTime := q > moldcast.LongestAlike
+		isFetched := (a.Flags|b.Flags)&moldcast.Repaired != 0
+		needsNoTime := q > moldcast.LongestAlike || q == last && isFetched
 		return errA == nil && errB == nil && (isSimultaneous || needsNoTime) && bytes.Equal(a.Msgs.Next(), b.Msgs.Next())
 	}
-	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(common.Bounds().Next-1))
+	return common.Len() > 0 && (isEqual(common.Bounds().First) || isEqual(last))
 }
 
 // estimatedSides returns the messages before or after a date that may belong to it, for judge.Take.Estimated. A fetched message

@@ -113,7 +113,7 @@ type Take struct {
 	Estimated []moldcast.Range
 
 	// IsStoredTwice says that another take of the date has one of these messages too. Two takes that merely begin with the
-	// same messages do not count.
+	// same messages do not count, if a later message or the times of the packets show the difference.
 	IsStoredTwice bool
 
 	// Refused has messages that arrived while the disk was full.
