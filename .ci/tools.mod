@@ -1,6 +1,6 @@
 module github.com/moldtape/moldtape/tools
 
-go 1.26.0
+go 1.27.0
 
 tool honnef.co/go/tools/cmd/staticcheck
 

@@ -23,7 +23,7 @@ jobs:
       # so the container needs the host's network, which the key "container" of a job does not allow.
       - name: Run .ci/release
         run: >-
-          docker run --rm --init --privileged --network host --volume "$PWD:/src" --workdir /src golang:1.26-bookworm
+          docker run --rm --init --privileged --network host --volume "$PWD:/src" --workdir /src golang:1.27-bookworm
           sh -c 'git config --global --add safe.directory "*" && .ci/release'
 
       - uses: actions/upload-artifact@v7

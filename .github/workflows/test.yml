@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 150
     # .ci/run installs Debian's packages as root, and the tests create network namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged
     env:
       MOLDTAPE_PYTHON: /opt/readers/bin/python

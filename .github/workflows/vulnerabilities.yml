@@ -26,7 +26,7 @@ jobs:
       # The standard library is checked too, so this is the newest patch release, and not the minimum of go.mod.
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
 
       - run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...

@@ -38,8 +38,8 @@ func TestAnotherModuleGetsEachMessageOrEachLoss(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.work": fmt.Sprintf("go 1.26.0\nuse .\nuse %q\n", root),
-		"go.mod":  "module example.org/handler\ngo 1.26.0\n",
+		"go.work": fmt.Sprintf("go 1.27.0\nuse .\nuse %q\n", root),
+		"go.mod":  "module example.org/handler\ngo 1.27.0\n",
 		"main.go": strings.ReplaceAll(program, ":26400", ":0"),
 	} {
 		check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
