@@ -74,15 +74,16 @@ find_nginx() {
   MOLDTAPE_NGINX=$scratch/nginx/usr/sbin/nginx
 }
 
-# find_npm installs npm, with which .ci/console/check gets the linters of the console's JavaScript.
-find_npm() {
-  hash npm 2>/dev/null && return
-  if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
-    echo "This script needs Node.js and npm. Install them and run the script again." >&2
+# find_node puts Node.js 26 or later on the PATH. With its npm, .ci/console/check gets the linters of the
+# console's JavaScript. Debian's Node.js is too old.
+find_node() {
+  hash npm 2>/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' && return
+  if ! hash micromamba 2>/dev/null; then
+    echo "This script needs Node.js 26 and npm. Install them and run the script again." >&2
     exit 1
   fi
-  apt-get update -q >/dev/null
-  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends npm >/dev/null
+  micromamba create -qy -p "$scratch/node" -c conda-forge nodejs=26 >/dev/null
+  PATH=$scratch/node/bin:$PATH
 }
 
 # find_parquet_readers exports MOLDTAPE_PYTHON, a Python with the three readers of a long test. Debian lacks them.

@@ -32,6 +32,10 @@ jobs:
       - name: Let root use a checkout of another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: .ci/console/package.json
+
       # These are the versions of find_parquet_readers in .ci/common.sh.
       - name: Install the independent readers of Parquet
         run: |
