@@ -130,7 +130,7 @@ type Messages struct {
 // ErrTruncated, ErrTrailing.
 func ParseMessages(b []byte, n int) (Messages, error) {
 	at := 0
-	for i := 0; i < n; i++ {
+	for range n {
 		if len(b)-at < LengthSize {
 			return Messages{}, ErrTruncated
 		}
@@ -175,7 +175,7 @@ func (m Messages) Split(k int) (head, tail Messages) {
 		return m, Messages{b: m.b[len(m.b):]}
 	}
 	at := 0
-	for i := 0; i < k; i++ {
+	for range k {
 		at += LengthSize + (int(m.b[at])<<8 | int(m.b[at+1]))
 	}
 	return Messages{b: m.b[:at:at], n: k}, Messages{b: m.b[at:], n: m.n - k}

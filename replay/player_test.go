@@ -290,8 +290,7 @@ type mute struct{ steady.Cursor }
 func (m mute) NextBlock() ([]moldcast.Piece, error) {
 	for {
 		p, err := m.Cursor.NextBlock()
-		var h *moldcast.HoleError
-		if !errors.As(err, &h) {
+		if _, ok := errors.AsType[*moldcast.HoleError](err); !ok {
 			return p, err
 		}
 	}

@@ -84,8 +84,9 @@ func refsAround(refs []store.Ref, sessions map[moldcast.Session]bool) (found []s
 
 // isGroupName reports whether a channel has a name such as 239.1.1.1:26400.
 func isGroupName(channel string) bool {
-	_, err := netip.ParseAddr(channel[:max(strings.LastIndex(channel, ":"), 0)])
-	return err == nil
+	address, _, hasPort := strings.CutLast(channel, ":")
+	_, err := netip.ParseAddr(address)
+	return hasPort && err == nil
 }
 
 // knownRecordingOf gives the comparison access to a recording. It reads single messages only when they are needed.

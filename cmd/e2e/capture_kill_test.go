@@ -96,9 +96,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 	defer feed.Wait()
 	defer close(stop)
 	sent := make(chan struct{}) // closed when all messages are sent
-	feed.Add(1)
-	go func() {
-		defer feed.Done()
+	feed.Go(func() {
 		p := Pacer{Rate: rate}
 		end := moldcast.AppendHeader(nil, Session, last, moldcast.EndCount)
 		for q := first; q < last; {
@@ -128,7 +126,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 			case <-tick.C:
 			}
 		}
-	}()
+	})
 
 	rng := envtest.Rand(1, 1)
 	durable := int(first)

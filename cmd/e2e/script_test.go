@@ -163,8 +163,7 @@ func exitCode(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	err = ts.Exec(args[1], args[2:]...)
 	got := 0
-	var x *exec.ExitError
-	if errors.As(err, &x) {
+	if x, ok := errors.AsType[*exec.ExitError](err); ok {
 		got = x.ExitCode()
 	} else {
 		ts.Check(err)

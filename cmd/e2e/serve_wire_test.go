@@ -146,7 +146,7 @@ func readWithTshark(t *testing.T, path string, ports []string) (packets []seenPa
 	for _, port := range ports {
 		args = append(args, "-d", "udp.port=="+port+",moldudp64")
 	}
-	for _, field := range strings.Fields("udp.srcport udp.dstport ip.ttl udp.length moldudp64.sequence moldudp64.count moldudp64.msglen") {
+	for field := range strings.FieldsSeq("udp.srcport udp.dstport ip.ttl udp.length moldudp64.sequence moldudp64.count moldudp64.msglen") {
 		args = append(args, "-e", field)
 	}
 	out, err := exec.Command("tshark", args...).Output()

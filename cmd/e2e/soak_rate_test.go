@@ -107,7 +107,7 @@ func (r *rateRig) kernelDrops() string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	for _, l := range strings.Split(string(b), "\n") {
+	for l := range strings.SplitSeq(string(b), "\n") {
 		if f := strings.Fields(l); len(f) > 2 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", r.port)) {
 			return f[len(f)-1]
 		}

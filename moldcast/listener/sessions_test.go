@@ -123,7 +123,7 @@ func TestOtherSessionsOnTheLines(t *testing.T) {
 				if !errors.Is(err, c.wantErr) {
 					t.Fatalf("Run returns %v, want %v", err, c.wantErr)
 				}
-				for _, name := range strings.Fields(c.names) {
+				for name := range strings.FieldsSeq(c.names) {
 					if !strings.Contains(err.Error(), name) {
 						t.Errorf("the error does not name %s: %v", name, err)
 					}

@@ -27,8 +27,7 @@ type checkResult struct {
 // because the file may be meant for another host, or the interface may appear later.
 func configCheck(ctx context.Context, e *env, file string) error {
 	cfg, err := config.Check(file, e.overrides)
-	var faults config.Faults
-	if errors.As(err, &faults) {
+	if faults, ok := errors.AsType[config.Faults](err); ok {
 		printEach(e.stderr, "%v", faults)
 		printErr := e.printResult(checkResult{Faults: faults}, func(io.Writer) {}) // Only --json adds to the lines above.
 		return cmp.Or[error](printErr, &exitError{code: exitUsage})

@@ -104,12 +104,10 @@ func addCommonFlags(e *env, root *cobra.Command) {
 
 // flagError turns an error of the flag parser into one of usage, with advice. config.Shown hides a value that may be a secret.
 func flagError(c *cobra.Command, err error) error {
-	var invalid *pflag.InvalidValueError
-	var unknown *pflag.NotExistError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		return usagef("--%s %q: %v", invalid.GetFlag().Name, config.Shown(invalid.GetValue()), invalid.Unwrap())
 	}
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		if key, ok := config.New().Key(strings.ReplaceAll(unknown.GetSpecifiedName(), "-", "_")); ok && key.UsedBy(c.Name()) {
 			return usagef("%v; it is a key, so use --set %s=VALUE", err, key.Name)
 		}

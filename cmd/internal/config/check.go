@@ -59,7 +59,7 @@ func (c checker) checkNeeds(command string) (faults Faults) {
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
 		// A borrowed key comes from the file of another node. The key that it needs may have stayed there, which is no fault.
 		for _, f := range slices.DeleteFunc(keys, c.isBorrowed) {
-			for _, name := range strings.Fields(f.tag.Get("needs")) { // The struct tag of a key names the keys that it needs.
+			for name := range strings.FieldsSeq(f.tag.Get("needs")) { // The struct tag of a key names the keys that it needs.
 				if needed, _ := Find(all, name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
 					faults = append(faults, c.faultf(prefix+f.Name, " has no effect without %s; set both or neither", name))
 				}

@@ -59,8 +59,7 @@ func TestRepeatedMessagesAreLoggedOnceWithACount(t *testing.T) {
 			for _, name := range []string{"c", "d", "e", "f", "g"} {
 				log.Warn("lost", "channel", name)
 			}
-			time.Sleep(time.Minute + time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Minute + time.Second)
 			for range 4 {
 				log.With("channel", "a").Warn("lost")
 			}

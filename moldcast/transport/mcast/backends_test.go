@@ -203,7 +203,7 @@ func TestBackendsReceiveBridgedPacketsOnlyOnTheUpperDevice(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			cable(t)
 			defer ip(t, "link del va")
-			for _, args := range strings.Split(c.setup, ",") {
+			for args := range strings.SplitSeq(c.setup, ",") {
 				ip(t, args)
 			}
 			ip(t, "link set "+c.dev+" up")

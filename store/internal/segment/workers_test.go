@@ -70,8 +70,7 @@ func TestReaderIsAheadOnlyAsFarAsItHelps(t *testing.T) {
 			r := segment.Reader{Workers: test.workers, Reuse: true}
 			for e := table.Seek(0); e != nil; e = table.Seek(e.Next) {
 				Must(r.Pieces(table, e))
-				time.Sleep(test.caller)
-				synctest.Wait()
+				synctest.Sleep(test.caller)
 				most = max(most, ahead.Add(-1))
 			}
 			Equal(t, fmt.Sprint(test), most, int64(test.want))

@@ -219,8 +219,7 @@ func (d *Disk) Verify() verify.Report {
 
 // Pass lets virtual time pass until all goroutines are idle.
 func Pass(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // InEachForm runs test on a recording in memory, in a journal, and in a segment.
