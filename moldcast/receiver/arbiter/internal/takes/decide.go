@@ -160,8 +160,9 @@ func (r *Router) suspectRestart(pr *probation) {
 // hasSuspectProbation reports whether snd waits with packets that may be a restart.
 func (snd *sender) hasSuspectProbation() bool { return snd.probation != nil && snd.probation.isSuspect }
 
-// otherTake looks for an open take other than the target that holds the bytes of the probation of snd. It also accepts a newer
-// take that expects the probation's first message or, if restarted is set, that another line has just begun.
+// otherTake looks for an open take other than the target that holds the bytes of the probation of snd. If restarted is
+// set, it also accepts a newer take that another line has just begun, or that expects the probation's first message.
+// For a new address, it accepts the latter without restarted too.
 // pending says that a comparison waits for the disk.
 func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
 	pr, newer := snd.probation, true
@@ -181,7 +182,9 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Unknown: // t holds none of these numbers.
 			// t is receiving on other lines only, and may have begun with the same restart.
 			begun := (restarted || t.Began >= pr.began) && r.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
-			expected := restarted && r.Awaited(t) || pr.hasNextMessageOf(t)
+			// An old address that continues its own take stays there, although a test sender may have reached the same number.
+			hasLeftTarget := restarted || pr.newAddress
+			expected := restarted && r.Awaited(t) || hasLeftTarget && pr.hasNextMessageOf(t)
 			if found == nil && newer && (begun || expected) {
 				found = t
 			}
