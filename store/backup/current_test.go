@@ -15,11 +15,7 @@ import (
 
 func TestALargeArchiveLoadsOnlyWhatItsCopyLacks(t *testing.T) {
 	plant, d := Plant{Channels: 7, Days: 30, Segments: 1}, NewDisk()
-	a := d.Writer()
-	for day := range plant.Days {
-		plant.Record(a, day)
-	}
-	Check(a.Close())
+	plant.Record(d.Writer)
 	backUp := func() (r Report, loaded int) {
 		a := d.Reader()
 		defer a.Close()
@@ -31,7 +27,7 @@ func TestALargeArchiveLoadsOnlyWhatItsCopyLacks(t *testing.T) {
 	Equal(t, "loaded", loaded, 0)
 
 	fileOf := func(channel int, name string) string { return plant.Ref(channel, 9).File(name) }
-	a = d.Writer()
+	a := d.Writer()
 	PruneOldest(a)
 	Check(a.Hold(plant.Ref(1, 9), "case", "test"))
 	AddSegment(a, plant.Ref(2, 9), 5, 6)
@@ -76,10 +72,8 @@ func TestALargeArchiveReportsAnOldSegmentThatBothHaveLost(t *testing.T) {
 
 func TestALargeArchiveReportsALostSnapshotEachNight(t *testing.T) {
 	plant, d := Plant{Channels: 7, Days: 30, Segments: 1}, NewDisk()
+	plant.Record(d.Writer)
 	a := d.Writer()
-	for day := range plant.Days {
-		plant.Record(a, day)
-	}
 	ref := plant.Ref(1, 9)
 	Must(snapshot.Put(Must(a.LoadOne(ref, store.FilesOnly)), 2, strings.NewReader("state"), "test"))
 	Check(a.Close())

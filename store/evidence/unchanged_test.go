@@ -23,8 +23,9 @@ import (
 func TestALargeArchiveIsSignedAsIfEachRecordingWereLoaded(t *testing.T) {
 	plant, dir := Plant{Channels: 7, Days: 30, Segments: 1}, t.TempDir()
 	options := store.Options{Batch: true, Clock: func() time.Time { return PlantEnd }}
+	open := func() *store.Archive { return Must(store.OpenWriter(dir, options)) }
 	write := func(change func(*store.Archive)) {
-		a := Must(store.OpenWriter(dir, options))
+		a := open()
 		change(a)
 		Check(a.Close())
 	}
@@ -34,11 +35,7 @@ func TestALargeArchiveIsSignedAsIfEachRecordingWereLoaded(t *testing.T) {
 		defer a.Close()
 		return Must(evidence.Sign(Ctx, a, evidence.SignOptions{Key: key})), len(a.Resident().Views())
 	}
-	write(func(a *store.Archive) {
-		for day := range plant.Days {
-			plant.Record(a, day)
-		}
-	})
+	plant.Record(open)
 	sign(dir)
 	sign(dir) // This run finds that the recordings are unchanged.
 	if _, loaded := sign(dir); loaded > 3*plant.Channels {

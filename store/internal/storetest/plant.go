@@ -54,12 +54,22 @@ func (p Plant) Write(dir string) {
 	id.LastJournal = uint64((p.Days - 1) * p.Segments)
 	Check(errors.Join(d.Remove(disk.IdentityFile), identity.Write(d, id)))
 	a := Must(store.OpenWriter(dir, store.Options{Batch: true, Clock: func() time.Time { return p.TimeOf(p.Days-1, p.Segments) }}))
-	p.Record(a, p.Days-1)
+	p.recordDay(a, p.Days-1)
 	Check(a.Close())
 }
 
-// Record records and seals one day.
-func (p Plant) Record(a *store.Archive, day int) {
+// Record really records all days, each with a writer of its own from open. A writer finishes its journal a few seconds after
+// an End of Session. On a busy machine, one writer for all days would thus split a later day, and shift the segment numbers.
+func (p Plant) Record(open func() *store.Archive) {
+	for day := range p.Days {
+		a := open()
+		p.recordDay(a, day)
+		Check(a.Close())
+	}
+}
+
+// recordDay records and seals one day.
+func (p Plant) recordDay(a *store.Archive, day int) {
 	var recordings []*store.Recording
 	for channel := range p.Channels {
 		recordings = append(recordings, Must(a.Record(p.Ref(channel, day))))
