@@ -58,8 +58,10 @@ func (p Plant) Write(dir string) {
 	Check(a.Close())
 }
 
-// Record really records all days, each with a writer of its own from open. A writer finishes its journal a few seconds after
-// an End of Session. On a busy machine, one writer for all days would thus split a later day, and shift the segment numbers.
+// Record records and seals all days. Unlike Write, it produces segments that a test can read.
+//
+// It calls open for each day to get a new writer. A writer finishes its journal five seconds after an End of Session. If one
+// writer recorded all days on a busy machine, it would do that in the middle of a later day, and shift the segment numbers.
 func (p Plant) Record(open func() *store.Archive) {
 	for day := range p.Days {
 		a := open()
