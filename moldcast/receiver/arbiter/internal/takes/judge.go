@@ -101,7 +101,8 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 // judgePlace. isOnSecondLine says that another line has delivered the same first packet, which rules out damage.
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
-	back := pr.channel.GoesBack(pr.First, pr.expected)
+	contradictsBeginning := pr.conflicts() && pr.channel.MayFollowLostRestart(pr.First)
+	back := pr.channel.GoesBack(pr.First, pr.expected) || contradictsBeginning
 	restart := e // the evidence for the cases that begin a take
 	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
 	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.

@@ -272,7 +272,7 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p): // The skip may hide a reset or a restart.
 		return false
-	case snd.contradictsOlder(p):
+	case snd.contradictsLikeRestart(p):
 		return false
 	case p.First > t.HighWaterMark && p.Sender.Port() != snd.Port(): // A restarted sender usually has another port.
 		return snd.Near(p.First, t.HighWaterMark, continuity.NearPackets)
@@ -280,10 +280,11 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	return !r.channel.Jumps(p.First, t.HighWaterMark)
 }
 
-// contradictsOlder reports whether p goes back further than a standby would, and has other bytes than the stored messages.
-func (snd *sender) contradictsOlder(p *merge.Packet) bool {
-	isOlder := p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High()
-	return isOlder && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+// contradictsLikeRestart reports whether p has other bytes than the stored messages, at a number that a standby does not explain.
+func (snd *sender) contradictsLikeRestart(p *merge.Packet) bool {
+	isOlder := p.First+merge.MaxRepeat < snd.High() // It goes back further than a standby would.
+	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.channel.MayFollowLostRestart(p.First))
+	return isSuspect && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // addToProbation adds p to the probation of snd, and begins one if necessary.
