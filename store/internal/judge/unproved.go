@@ -85,7 +85,12 @@ func (d *day) unexcusedParts(gap, part Times) []Times {
 	lineDeliveredFirst := after.lowest == 1
 	isRestart := beginsSession && (lineDeliveredFirst || gap.To-gap.From <= after.silence())
 	followsEnd := before.HasEnded && after.Seqs.First <= 1 // The number is 0 if no take follows.
+
+	// A failover or a few lost packets may interrupt the repetitions of an end. So short a pause is no sign of cut lines.
+	isBriefPause := gap.To-gap.From <= LongestPause && !d.watched.Lacks(gap)
 	switch {
+	case followsEnd && isBriefPause:
+		return nil
 	case beginsDay, isPruned && gap.From <= d.Hours.From:
 		return nil // The venue may have begun after the open, or retention has deleted the proof.
 	case d.IsRunning && gap.To == Forever && d.Now-gap.From <= before.silence():
