@@ -177,6 +177,12 @@ func (s *sink) idleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	if time.Duration(s.channel.clock.Wall()+held.Skew-held.HeadTime) < continuity.NewDay {
 		return 0
 	}
+	return IdleUntil(v, held)
+}
+
+// IdleUntil returns until when a stored take is known to have been alive, for arbiter.Stored. That is the time of its highest
+// message, or of the last heartbeat that continues it. held must describe v. It reads the heartbeats from the disk.
+func IdleUntil(v *store.View, held moldcast.Held) moldcast.Stamp {
 	cursor := v.Controls(held.HighWaterMark)
 	isUnreadable := false
 	last := continuity.IdleUntil(held, func(yield func(moldcast.ControlPacket) bool) {

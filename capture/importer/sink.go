@@ -164,8 +164,11 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		held.Floor = 0
 		t.ignoreOutliers(&held, &history) // One stored packet with a wrong time must not stretch the take into another day.
 		v := t.View()
+		// Heartbeats show that the take has lasted through a night, as they do for a capture.
+		idleUntil := capture.IdleUntil(v, held)
+		history.To = max(history.To, idleUntil)
 		stored = append(stored, arbiter.Stored{
-			Writer: t, Session: ref.Session, Held: held, History: history,
+			Writer: t, Session: ref.Session, Held: held, History: history, IdleUntil: idleUntil,
 			Senders: v.Senders().Addrs, StaleSenders: v.Senders().StaleSenders, SeqRegressions: t.seqRegressions(),
 		})
 	}
