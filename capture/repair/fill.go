@@ -109,11 +109,19 @@ func (f *filler) listedSource() *listing.Recording {
 	return f.pair.theirs
 }
 
-// isNewestTake reports whether the archive has no later take of the session. It is false if the takes cannot be listed.
+// isNewestTake reports whether the archive has no later take of the session. It is false if the takes cannot be read.
+// The numbers of the takes do not suffice, because a repair or an import may add an old take after a later one.
 func (f *filler) isNewestTake() bool {
 	ref := f.w.Ref()
-	takes, _ := f.w.View().Archive().Takes(ref.Channel, ref.Session)
-	return len(takes) > 0 && takes[len(takes)-1] == ref
+	takes, _ := f.archive.Takes(ref.Channel, ref.Session)
+	if len(takes) == 0 || takes[len(takes)-1] != ref {
+		return false
+	}
+	all, err := f.archive.Load(store.Query{Refs: takes, Check: store.FilesOnly})
+	beginsLater := func(v *store.View) bool {
+		return !v.Activity().IsVoid() && v.PacketTimes().From > f.w.View().PacketTimes().To+longestLag
+	}
+	return err == nil && !slices.ContainsFunc(all.Views, beginsLater)
 }
 
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
@@ -142,6 +150,9 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 	// message would be compared with its own bytes.
 	for _, d := range before.WidenedDiscontinuities() {
 		w.AddDoubt(d)
+	}
+	if isKeptEnd(listing.Describe(w.View())) { // It only records a loss, and any take of its name would fit its hole.
+		sources = nil
 	}
 	for _, src := range sources {
 		earlier := f.Messages

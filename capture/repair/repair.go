@@ -207,8 +207,7 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 		}
 	}
 	// If their recordings were refused because they mix takes, the site must not be used without a list either.
-	// A kept end is a recording without messages that only records a loss. It must not be filled without a list, because any
-	// take of that name would fit its hole.
+	// A kept end is a recording without messages that only records a loss. It needs no source, because it is never filled.
 	return len(pairs)+len(found.refused) > 0 || isKeptEnd(ours)
 }
 
