@@ -389,6 +389,34 @@ func TestLinesSettleNoFailoverThatALiveServerDoesNotConfirm(t *testing.T) {
 	})
 }
 
+// The venue's server is dead, and a peer has other bytes for the numbers of a failover. Only those of today show a restart.
+func TestOnlyAPeerOfAnEarlierDayLetsTwoLinesSettleAFailover(t *testing.T) {
+	t.Parallel()
+	const venueServer, peer = 0, 1
+	for seed := range uint64(envtest.Scaled(200, 20)) {
+		v := newVenue(t, seed, func(cfg *arbiter.Config) {
+			*cfg = arbiter.Config{From: 1, Feed: cfg.Feed, Lines: 2, Gap: gap.Config{Seed: seed}}
+			cfg.Gap.Sources = []gap.Limits{venueServer: {Reports: true, MaxMessages: 1000}, peer: {Reports: true}}
+		})
+		v.goOn()
+		v.repeat(moldcast.Heartbeat, takes.ConfirmPackets)
+		isOfYesterday := seed%2 == 0
+		v.serverTime = epoch + moldcast.Stamp(v.now)
+		if isOfYesterday {
+			v.serverTime -= moldcast.Stamp(24 * time.Hour)
+		}
+		v.onRequest = func() {
+			v.servers[venueServer] = server{}
+			v.servers[peer] = server{'z', Range{First: 1, Next: v.next}}
+		}
+		v.failOverInSilence()
+		v.finish()
+		if len(v.takes) != 1 || v.isBest(v.takes[0]) != isOfYesterday {
+			v.fail(seed)
+		}
+	}
+}
+
 // The capture starts before the session, and at first receives only the old site.
 func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 	t.Parallel()

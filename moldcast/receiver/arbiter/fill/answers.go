@@ -136,7 +136,9 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 		match = max(match, result)
 	}
 	isFromServer := !ch.Gap.Sources[first.Source].IsStream() && !first.IsShared(ch)
-	if isFromServer || match == merge.Different {
+	isOfEarlierDay := rp.leadOf(first) >= continuity.NewDay // A peer that lacks today's session answers from yesterday's.
+	showsRestart := match == merge.Different && !isOfEarlierDay
+	if isFromServer || showsRestart {
 		rp.respondedAt = ch.Now // A source is alive, so the doubt at a failover must not end for lack of a server.
 	}
 	switch {
@@ -167,11 +169,19 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 // answers from yesterday's, whose first messages may be equal. Only the peer's time for them shows that. A wrong clock looks
 // the same, so the source is still used after an equal check of a later message.
 func (rp *repairer) mayOnlyBeginAlike(p *Answer) bool {
+	isEarlier := rp.leadOf(p) > moldcast.LongestLag
+	isChecked := rp.take.Sources[p.Source].WasAcceptedWithin(rp.channel.Now, rp.trustLasts(p.Source))
+	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
+}
+
+// leadOf returns by how long a peer has received p before this process has received the take. It is 0 if p has no time.
+func (rp *repairer) leadOf(p *Answer) time.Duration {
+	if p.Time == 0 {
+		return 0
+	}
 	t := rp.take
 	receivedSince := min(cmp.Or(t.History.From, t.HeadStamp), t.HeadStamp) // A restarted capture has no earlier History.
-	isEarlier := p.Time != 0 && time.Duration(receivedSince-p.Time) > moldcast.LongestLag
-	isChecked := t.Sources[p.Source].WasAcceptedWithin(rp.channel.Now, rp.trustLasts(p.Source))
-	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
+	return time.Duration(receivedSince - p.Time)
 }
 
 // checkSource requests the newest stored message from a source whose answer was refused for lack of trust. If that message

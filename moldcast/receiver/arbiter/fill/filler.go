@@ -45,7 +45,7 @@ type repairer struct {
 	wanted     moldcast.Range   // includes what clients have requested below the take's first message
 	forClients gap.ProbeLimiter // limits what such requests cost at a venue's server
 
-	// respondedAt is when a server has last answered or refused a request of ours, or any source has sent other bytes.
+	// respondedAt is when a server has last answered or refused a request of ours, or a source has shown a possible restart.
 	respondedAt moldcast.Instant
 
 	resenders  map[resenderID]*resender // the senders of retransmissions on the lines
