@@ -126,9 +126,8 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 	ours, theirs := f.w.View().Extent(), f.pair.theirs
 	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
 	w.Packets = filter(listed.Packets, func(s store.Observation) bool {
-		// The packet may be of another take if we still received an earlier one then, or if the source suspects a restart
-		// there.
-		isInDoubt := s.Time <= f.pair.earlierTakeEnd || !theirs.Declared(s.Seqs().Widen()).Empty()
+		// The packet may be of another take if we still received an earlier one then.
+		isInDoubt := s.Time <= f.pair.earlierTakeEnd || f.isCutOff(s)
 		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
 		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
 	})
@@ -152,6 +151,19 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 		w.Repeated = listed.Repeated
 	}
 	return w
+}
+
+// isCutOff reports whether the doubts of the source leave the take of a packet open. A packet just before or after a possible
+// restart is of the take of its neighbour on the other side, so it counts if its messages equal ours.
+func (f *filler) isCutOff(s store.Observation) bool {
+	around := s.Seqs().Widen()
+	isDoubted := func(r moldcast.Range) bool { return !f.pair.theirs.Declared(r).Empty() }
+	if isEqual := !s.Seqs().Empty() && f.confirmed.Includes(s.Seqs()); !isEqual {
+		return isDoubted(around)
+	}
+	isDoubtedBelow := isDoubted(moldcast.Range{First: around.First, Next: s.Next})
+	isDoubtedAbove := isDoubted(moldcast.Range{First: s.First, Next: around.Next})
+	return isDoubtedBelow && isDoubtedAbove
 }
 
 // needs reports whether the new evidence w of a site is worth storing, given what is stored of that site. On a day without a
