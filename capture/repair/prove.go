@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -88,10 +87,8 @@ func (f *filler) prove(ctx context.Context) error {
 			return err
 		}
 	}
-	if archive, ok := f.src.(*archiveSource); ok {
-		if err := f.combineLines(ctx, archive); err != nil {
-			return err
-		}
+	if err := f.combineLines(ctx); err != nil {
+		return err
 	}
 	if theirs := f.listedSource(); theirs != nil {
 		f.proof.AllUntil = max(f.proof.AllUntil, f.equalsAllUntil(theirs))
@@ -196,34 +193,6 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	return theirs.To
 }
 
-// combineLines shows the boundaries at which our lines and those of another site take turns. For example, we have received
-// 1..5 and 9..12, and they 1..2 and 6..12. Our skip 5..9 and their skip 2..6 then share just the two messages 5 and 6.
-// Together the lines have delivered exactly the next number there, which needs no proof.
-func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
-	for _, ours := range skipsOf(f.w.View()) {
-		for _, theirs := range skipsOf(src.View) {
-			common := ours.Intersect(theirs)
-			if common.Len() != 2 || common == ours || common == theirs {
-				continue
-			}
-			// Equal messages on both sides show that the sites have received the same take.
-			sides := []moldcast.Range{moldcast.Only(theirs.First), moldcast.Only(theirs.Next - 1)}
-			if err := f.compare(ctx, sides, nil); err != nil {
-				return err
-			}
-			lower, upper := f.w.View(), src.View // whose lines have delivered the lower and the upper of the two messages
-			if common.First == theirs.First {
-				lower, upper = upper, lower
-			}
-			isEqual := len(f.confirmed.Missing(sides...)) == 0
-			if isEqual && followsOnLine(pieceAt(lower, common.First), pieceAt(upper, common.First+1)) {
-				f.shownBoundaries.Add(continuity.Boundaries(common))
-			}
-		}
-	}
-	return nil
-}
-
 // combineSites shows two kinds of boundaries that no answer can. A listed recording is of one take wherever it has no doubt,
 // even across a hole that both sites have. And two sites settle a failover that both have seen: another address has
 // continued with the next number. An equal time for that doubt means that the other site has only a copy of our own.
@@ -242,22 +211,4 @@ func (f *filler) combineSites() {
 			f.shownBoundaries.Add(continuity.Boundaries(ours.Range))
 		}
 	}
-}
-
-// skipsOf returns where the numbers have jumped after a pause. Each range includes the last message before the jump and the
-// first one after it.
-func skipsOf(v *store.View) (skips []moldcast.Range) {
-	for _, d := range v.Info().Doubts {
-		if d.Reason == moldcast.Skipped {
-			skips = append(skips, d.Range)
-		}
-	}
-	return skips
-}
-
-// followsOnLine reports whether lines have delivered two pieces in this order, on the same day.
-func followsOnLine(lower, upper moldcast.Piece) bool {
-	isFromLines := min(lower.Time, upper.Time) != 0 && (lower.Flags|upper.Flags)&moldcast.Repaired == 0
-	pause := time.Duration(upper.Time - lower.Time)
-	return isFromLines && pause >= -moldcast.ClockSkew && pause < continuity.NewDay
 }

@@ -1,11 +1,13 @@
 package repair
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 
@@ -199,7 +201,7 @@ func TestNoSeriesOfRepairsHidesARestart(t *testing.T) {
 func (d *quietDay) meet(sites []*store.Recording) bool {
 	for _, a := range sites {
 		for _, b := range sites {
-			for _, skip := range skipsOf(a.View()) {
+			for _, skip := range listing.Describe(a.View()).Unlinked {
 				lower, upper := pieceAt(a.View(), skip.First), pieceAt(b.View(), skip.First+1)
 				if upper.Time != 0 && lower.Msgs.Next()[0] < upper.Msgs.Next()[0] {
 					return true
@@ -208,6 +210,86 @@ func (d *quietDay) meet(sites []*store.Recording) bool {
 		}
 	}
 	return false
+}
+
+// A night lies between two messages of a session, and both sites suspect a restart there.
+func TestTwoSitesBridgeANightOnlyWithAnUnbrokenStep(t *testing.T) {
+	t.Parallel()
+	const lower, upper = 2 * moldcast.LongestAlike, 2*moldcast.LongestAlike + 1
+	const hour = 3600 * second
+	const evening, morning = 16 * hour, 33 * hour
+	primary, standby := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
+	type site struct {
+		lacks       moldcast.Seq
+		heartbeats  []moldcast.Stamp
+		announces   moldcast.Seq // in its heartbeats; 0 means upper
+		sender      netip.Addr
+		hasGoneBack bool
+		reason      moldcast.DoubtReason // "" means Skipped
+	}
+	early, late, allNight := []moldcast.Stamp{17 * hour}, []moldcast.Stamp{25 * hour}, []moldcast.Stamp{17 * hour, 25 * hour}
+	for name, c := range map[string]struct {
+		ours, theirs site
+		isProved     bool
+	}{
+		"each has one side":        {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late}, true},
+		"they have heard the rest": {site{heartbeats: early}, site{lacks: lower, heartbeats: late}, true},
+		"nobody has listened":      {site{lacks: upper, heartbeats: early}, site{lacks: lower}, false},
+		"other numbers":            {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late, announces: lower}, false},
+		"both have lost a message": {site{lacks: upper, heartbeats: early}, site{lacks: upper, heartbeats: late}, false},
+		"a copy of our doubt":      {site{heartbeats: allNight}, site{heartbeats: allNight}, false},
+		"a sender has gone back":   {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late, hasGoneBack: true}, false},
+		"their message was late":   {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late, reason: moldcast.Late}, false},
+		"another address":          {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late, sender: standby}, false},
+	} {
+		eachQuietDay(t, 1, func(d *quietDay) {
+			record := func(channel string, s site) *store.Recording {
+				session, _ := moldcast.ParseSession("S")
+				w, err := d.archive.RecordNew(channel, session)
+				if err != nil {
+					t.Fatal(err)
+				}
+				w.AddSender(cmp.Or(s.sender, primary))
+				doubted := moldcast.Range{First: lower, Next: upper + 1}
+				if s.lacks != 0 {
+					doubted = doubted.Span(moldcast.Only(s.lacks).Widen())
+				}
+				w.AddDoubt(moldcast.Doubt{Reason: cmp.Or(s.reason, moldcast.Skipped), Range: doubted})
+				for q := moldcast.Seq(1); q <= upper+5; q++ {
+					at := evening + moldcast.Stamp(q)*second
+					if q >= upper {
+						at += morning - evening
+					}
+					if q == s.lacks {
+						continue
+					}
+					if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, textOf(1)), Time: at, Arrival: at}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				for _, at := range s.heartbeats {
+					w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: cmp.Or(s.announces, upper), Stamp: at})
+				}
+				if s.hasGoneBack {
+					w.AddSeqRegression(moldcast.SeqRegression{Addr: primary, Head: lower})
+				}
+				return w
+			}
+			ours, theirs := record("ours", c.ours), record("theirs", c.theirs)
+			if err := d.archive.Flush(d.t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 { // The second repair must not take the copied messages for our own.
+				result, err := fillFrom(d.t.Context(), ours, []source{d.archiveOf(theirs)}, slog.New(slog.DiscardHandler))
+				if err := errors.Join(append(result.failures, err)...); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+			if doubts := ours.View().Info().Doubts; (len(doubts) == 0) != c.isProved {
+				t.Errorf("%s: the doubts are %v", name, doubts)
+			}
+		})
+	}
 }
 
 // The venue restarts after five messages, and begins with the same ones. The second site has missed that short take.

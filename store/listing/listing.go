@@ -12,6 +12,7 @@ package listing
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -72,6 +73,12 @@ type Recording struct {
 
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
+
+	// Unlinked are the doubts for which packets are only missing, so that those of another site may end them. No received
+	// packet points to a restart there. Earlier versions list neither them nor Senders.
+	Unlinked []moldcast.Range `json:"unlinked,omitempty"`
+
+	Senders []netip.Addr `json:"senders,omitempty"` // the addresses from which its lines have delivered the take
 
 	// Witness is what the listing site has seen itself. For a bucket, that is its first node.
 	store.Witness
@@ -246,7 +253,9 @@ func Describe(v *store.View) *Recording {
 	info := v.Info()
 	r.Bytes = info.BytesDisk
 	r.IsAllNumbered = info.Unsequenced == 0
+	r.Senders = v.Senders().Addrs
 	r.addDoubts(info)
+	r.Unlinked = unlinkedOf(v, info)
 	return r
 }
 
@@ -295,6 +304,25 @@ func (r *Recording) addDoubts(info store.Info) {
 			r.Doubts = append(r.Doubts, cmp.Or(f.Seqs(), r.Extent).Widen())
 		}
 	}
+}
+
+// unlinkedOf returns the ranges for Recording.Unlinked. A fault or a sender that has gone back may concern any of them.
+func unlinkedOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
+	if len(info.Faults) > 0 || len(v.Senders().SeqRegressions) > 0 {
+		return nil
+	}
+	var contradicted moldcast.Set
+	for _, d := range info.Doubts {
+		switch d.Reason {
+		case moldcast.Unexplained: // Files differ from the audit log, which may concern any message.
+			return nil
+		case moldcast.Skipped, moldcast.Source:
+			ranges = append(ranges, d.Range)
+		default:
+			contradicted.Add(d.Range.Widen())
+		}
+	}
+	return slices.DeleteFunc(ranges, contradicted.Overlaps)
 }
 
 // isFailover reports whether a doubt only marks that another address has continued with the next number. The capture must
