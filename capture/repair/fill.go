@@ -92,7 +92,8 @@ type filler struct {
 func (r Result) after(earlier Result) Result {
 	r.Holes = max(r.Holes, earlier.Holes)
 	r.Messages += earlier.Messages
-	r.Compared = max(r.Compared, earlier.Compared)
+	mayBeCopies := min(r.Compared, earlier.Messages) // A source that matches what it has just supplied has passed no check.
+	r.Compared = max(r.Compared-mayBeCopies, earlier.Compared)
 	r.Filled = append(append([]store.Fill{}, earlier.Filled...), r.Filled...)
 	r.Proved = slices.Concat(earlier.Proved, r.Proved)
 	return r
