@@ -204,7 +204,8 @@ func (s *subject) addRecordings(infos []store.Info) {
 
 // hasOnlyHarmlessHeartbeats reports whether a recording has no message, and shows neither a loss nor a possible restart.
 func hasOnlyHarmlessHeartbeats(i store.Info) bool {
-	return i.IsIdle() && i.Verdict.Sound() && len(i.Doubts) == 0
+	lacksNothing := i.Missing == 0 // The verdict does not show a gap that is still requested.
+	return i.IsIdle() && lacksNothing && i.Verdict.Sound() && len(i.Doubts) == 0
 }
 
 func reaches(i store.Info, t store.Times) bool { return i.Overlaps(t.From.Time(), t.To.Time()) }

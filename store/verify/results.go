@@ -27,7 +27,7 @@ import (
 const (
 	// resultLayout is a part of each basis, so a new value invalidates all cached results. It must change with the type result,
 	// and with each rule that can make a verdict worse.
-	resultLayout = 9
+	resultLayout = 10
 
 	maxResultDates = 100 // the dates that the cache keeps
 )
