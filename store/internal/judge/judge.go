@@ -153,8 +153,10 @@ func (r *Result) checkLines(f Facts) {
 	}
 }
 
+// reachesHours reports whether a take has messages within the hours. If those were fetched after a late join, their own times
+// lie after that join, and only the packets of another site around the hours show it.
 func (f Facts) reachesHours() bool {
-	return slices.ContainsFunc(f.Takes, func(t Take) bool { return t.InHours })
+	return slices.ContainsFunc(f.Takes, func(t Take) bool { return t.InHours || summarize(t, f.Hours).enclosesHours() })
 }
 
 // add appends the result of one take, which may make the verdict of the date worse.

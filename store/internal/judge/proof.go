@@ -57,11 +57,13 @@ type take struct {
 	isReplaced           bool // its heartbeats have continued beside a later take
 }
 
-// isPresent reports whether the take has a part in the trading hours. A packet before the open and one after the close may
-// show that, although no packet lies within the hours.
-func (t *take) isPresent() bool {
-	isEnclosed := t.hours.hasStart && t.hours.hasEnd && t.hours.seqs.Overlaps(t.Seqs)
-	return t.InHours || t.hours.hasPacket || isEnclosed
+// isPresent reports whether the take has a part in the trading hours.
+func (t *take) isPresent() bool { return t.InHours || t.hours.hasPacket || t.enclosesHours() }
+
+// enclosesHours reports whether messages of the take were sent between a packet before the open and one after the close.
+// No packet need lie within the hours for that.
+func (t *take) enclosesHours() bool {
+	return t.hours.hasStart && t.hours.hasEnd && t.hours.seqs.Overlaps(t.Seqs)
 }
 
 // isRecorded reports whether the take shows that the date was recorded at all. It is stricter than isPresent, because an old
