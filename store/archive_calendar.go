@@ -26,13 +26,19 @@ type Calendars struct {
 	Now    time.Time                 // its time zone divides the dates that have no trading hours
 	Given  Hours                     // the configured hours, for the dates that have no stored ones
 	Stored map[string][]hours.Change // the changes in the audit log, by channel
+
+	// MayBeLost says that the audit log has a damaged or missing line, which may have had hours. It ends when that line is
+	// restored, or when a person accepts its loss.
+	MayBeLost bool
 }
 
 // Calendars reads the stored hours, and adds those of Options.Hours. With any check
 // but WholeLog, the index finds the lines, so the cost does not grow with the audit log.
 func (a *Archive) Calendars(now time.Time, check Check) (Calendars, error) {
-	entries, err := a.hoursEntries(check)
-	return a.calendarsOf(now, entries), err
+	entries, breaks, err := a.hoursEntries(check)
+	cs := a.calendarsOf(now, entries)
+	cs.MayBeLost = slices.ContainsFunc(breaks, func(b Break) bool { return !b.Acknowledged })
+	return cs, err
 }
 
 func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
@@ -55,15 +61,14 @@ func (a *Archive) calendarsOf(now time.Time, entries []AuditEntry) Calendars {
 }
 
 // hoursEntries returns entries of the audit log that include all changes of hours. Without a usable index, it returns all
-// entries.
-func (a *Archive) hoursEntries(check Check) ([]AuditEntry, error) {
+// entries, and the breaks of their chain. The index of a log with a break is not usable.
+func (a *Archive) hoursEntries(check Check) ([]AuditEntry, []Break, error) {
 	if check != WholeLog {
 		if entries, ok := a.indexedEntries(func(x *index.Index) []int64 { return x.Hours }); ok {
-			return entries, nil
+			return entries, nil, nil
 		}
 	}
-	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
-	return entries, err
+	return a.backend.AuditLog(history.WithoutRecordings)
 }
 
 // Add adds a change of a channel's hours to this value, and does not store it; see hours.History.Add.

@@ -64,6 +64,9 @@ type Day struct {
 	// MayBeMisdated says that fetched messages of the hours may have estimated times on another date, so that a replay of this date lacks them.
 	MayBeMisdated bool `json:"may_be_misdated,omitempty"`
 
+	// MayHaveLostHours says that the date has no hours, and that a damaged line of the audit log may have had them.
+	MayHaveLostHours bool `json:"may_have_lost_hours,omitempty"`
+
 	// IsStoredTwice says that two of the recordings have the same messages, so that a replay of this date repeats them.
 	IsStoredTwice bool `json:"stored_twice,omitempty"`
 

@@ -149,6 +149,8 @@ func (p *plant) byCalendar(base, date string) subject {
 	s.facts = judge.Facts{Now: stampOf(p.Now), Date: timesOf(whole.Begin, whole.End)}
 	if !calendar.IsSet() {
 		s.facts.Kind = judge.DateWithoutHours
+		s.facts.MayHaveLostHours = p.MayBeLost
+		s.day.MayHaveLostHours = p.MayBeLost
 		return s
 	}
 	periodOf := func(c hours.Calendar) store.Times {

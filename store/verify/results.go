@@ -103,6 +103,7 @@ func (s *subject) review(all store.Recordings, last result) (recordings []Record
 	f := s.facts
 	// facts is the text that is hashed. It begins with the calendar, and with whether the open and the close have passed.
 	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnitsKey, s.onDate)
+	facts = fmt.Appendln(facts, f.MayHaveLostHours)
 	for _, t := range last.Scopes {
 		v := all.View(t.Ref)
 		if v == nil { // It was removed or unloaded, so the earlier result no longer counts.

@@ -22,7 +22,10 @@ var absenceTexts = map[verify.Absence]string{
 	verify.Unknown:     "no recording, and no key hours that would require one",
 }
 
-const labelHiddenSession = "without the key hours, an outage may hide a session"
+const (
+	labelHiddenSession = "without the key hours, an outage may hide a session"
+	labelLostHours     = "a damaged line of the audit log may have had the trading hours, so repair it from a backup"
+)
 
 // DayLine returns a line such as "itch/2026-12-23 is unverified: the lines were silent since 09:41:07 EST".
 func DayLine(d *verify.Day, zone *time.Location) string {
@@ -62,6 +65,9 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	if d.IsStoredTwice {
 		text += "; two recordings have the same messages; repair from another node to remove one copy"
 	}
+	if d.MayHaveLostHours {
+		text += "; " + labelLostHours
+	}
 	if d.MayBeMisdated {
 		text += "; estimated times may put some fetched messages on another date, so replay the session by its name"
 	}
@@ -100,6 +106,8 @@ func OfDays(days []*verify.Day) (text string) {
 		label := absenceTexts[d.Absence]
 		if len(d.UnusedLines) > 0 { // A line that has delivered nothing may be that of a unit, a separately numbered part of the feed.
 			label = labelUnits
+		} else if d.MayHaveLostHours {
+			label = labelLostHours
 		} else if mayHideSession(d) {
 			label = labelHiddenSession
 		}
@@ -108,5 +116,8 @@ func OfDays(days []*verify.Day) (text string) {
 	for _, reason := range []verify.Absence{verify.NotRecorded, verify.Unknown, verify.NotBegun, verify.Closed} {
 		text += ShortClause(absenceTexts[reason], channels[absenceTexts[reason]])
 	}
-	return text + ShortClause(labelUnits, channels[labelUnits]) + ShortClause(labelHiddenSession, channels[labelHiddenSession])
+	for _, label := range []string{labelUnits, labelLostHours, labelHiddenSession} {
+		text += ShortClause(label, channels[label])
+	}
+	return text
 }

@@ -43,6 +43,9 @@ type Facts struct {
 	// OtherHours must be proved too, unless they are zero. Version 1.1 has not stored which hours an imported date had.
 	OtherHours Times
 
+	// MayHaveLostHours says that a DateWithoutHours may have had hours, because the audit log, which stores them, is damaged.
+	MayHaveLostHours bool
+
 	// IsExpected says that the configuration of that date names the channel or the unit.
 	IsExpected bool
 

@@ -13,6 +13,7 @@
 //  3. Other time within the hours makes the date unverified. It leaves the date intact before
 //     message 1, after an End of Session, and beyond imported files. See unproved.go.
 //  4. Without hours, an outage between two sessions or a silent channel gives at best intact.
+//     If damage may have cost the hours, the date is at best unverified.
 //  5. What the configuration names is expected. The file expected.go of package verify finds these names.
 //  6. Another clock must prove the hours both with and without its offset from ours. See clocks.go.
 //     Times prove nothing about an outage if a clock has stepped. See steps.go.
@@ -135,6 +136,9 @@ func withoutHours(f Facts) (r Result) {
 	}
 	if len(r.Unproved) > 0 || isSilent {
 		r.limitTo(verdict.Intact)
+	}
+	if f.MayHaveLostHours && r.Verdict != "" { // The date may fail by those hours, and damage must not improve a verdict.
+		r.limitTo(verdict.Unverified)
 	}
 	return r
 }

@@ -18,7 +18,7 @@ import (
 
 // TestScripts judges the timelines in testdata. The hours are 09:30-16:00. These arguments of "judge" change the day:
 //
-//	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw, requested,
+//	no-hours, lost-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw, requested,
 //	lines=(live, dead, standby), vanished-unit, peer-ahead=(37s, 40s), uncompared-peer, y-ahead=37s
 //
 // With "requested", the capture still requests each hole.
@@ -97,6 +97,8 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 		switch arg.Key {
 		case "no-hours":
 			s.Kind, s.Hours, s.Usual = DateWithoutHours, Times{}, Times{}
+		case "lost-hours":
+			s.MayHaveLostHours = true
 		case "holiday":
 			s.Hours = Times{}
 		case "early-close":
