@@ -112,12 +112,10 @@ func (s *Sync) day(ctx context.Context, site Site, day span.Day, cs store.Calend
 // for a unit, so it means all its units.
 // The error wraps an *OtherFeedError if Feed has refused a recording.
 func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, channel string, within store.Times) error {
-	if err := s.checkUndamaged(channel, within); err != nil {
-		return err
-	}
 	c := &channelSync{Sync: s, site: site, query: queryFor(cs, channel, within)}
+	c.damage = s.checkUndamaged(channel, within)
 	err := c.run(ctx)
-	return errors.Join(err, c.failure)
+	return errors.Join(c.damage, err, c.failure)
 }
 
 // A channelSync is one call of Sync.Channel. Its pairing has our recordings and theirs, and knows which hold the same take.
@@ -128,6 +126,10 @@ type channelSync struct {
 	query   listing.Query
 	created []*listing.Recording // theirs, for which we have created a recording
 	latest  []*listing.Recording // those of them that a capture must continue
+
+	// damage is the result of checkUndamaged. If it is set, no recording is created or retired, and only those are filled
+	// whose own messages show their take.
+	damage error
 
 	// These describe the latest round.
 	pairing *pairing
@@ -143,7 +145,7 @@ const (
 
 // run runs the steps that Sync describes.
 func (c *channelSync) run(ctx context.Context) error {
-	if err := c.round(ctx, fillOnly); err != nil || c.isSettled() {
+	if err := c.round(ctx, fillOnly); err != nil || c.damage != nil || c.isSettled() {
 		return err
 	}
 	c.reload(ctx, filter(c.missing, c.pairing.isLatest)) // After a reload, the capture may begin a missing take itself.
@@ -192,6 +194,9 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	c.failure = c.refuseOtherFeeds(ctx)
 	if err := c.pairing.setAsideMixed(ctx, c.Archive); err != nil {
 		return err
+	}
+	if c.damage != nil {
+		c.pairing.pairs = filter(c.pairing.pairs, func(p pair) bool { return p.IsSameTake() && !isDamaged(p.ours.View) })
 	}
 	c.missing = filter(c.pairing.theirs, c.isMissing)
 	if mayCreate {
@@ -270,14 +275,17 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 	near, err := s.Archive.Load(store.Query{Channel: channel, From: within.From, To: within.To, WithNeighbours: true, Check: store.OwnLines})
 	for _, v := range near.Views {
 		info := v.Info()
-		isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
 		hasNoTimes := info.Earliest == nil
 		isNear := hasNoTimes || info.Overlaps((within.From-newDay).Time(), within.To.Time()) // from 12 hours before
-		if isNear && slices.ContainsFunc(v.Holes(), isDamaged) {
+		if isNear && isDamaged(v) {
 			return fmt.Errorf("%w: %v is damaged, and must be repaired first", ErrLeftOut, info.Ref())
 		}
 	}
 	return err
+}
+
+func isDamaged(v *store.View) bool {
+	return slices.ContainsFunc(v.Holes(), func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
 }
 
 // reload lets a capture choose again which take its lines continue, if a new one is the latest or if it writes a redundant one.
