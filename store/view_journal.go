@@ -95,11 +95,12 @@ func attach(v *View, j *journalFile) *run {
 }
 
 // attachScanned is attach for the journal of another process. That process may have sealed the run already, and not yet
-// removed the journal. The run is then detached at once, so that its messages do not count twice.
+// removed the journal. The run is then detached at once, so that its messages do not count twice. It stays if the file of
+// the segment is missing, as in a backup that has kept the journal instead of a damaged segment.
 func attachScanned(v *View, j *journalFile) *run {
 	r := attach(v, j)
 	_ = v.readManifest() // The next load reports an error.
-	if s := v.segment(r.id()); s != nil && s.replaces(r) {
+	if s := v.segment(r.id()); s != nil && s.replaces(r) && !s.file().isMissing() {
 		v.locked(func(st *viewState) { st.detach(r) })
 	}
 	return r

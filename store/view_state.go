@@ -78,9 +78,10 @@ func (st *viewState) detach(r *run) {
 }
 
 // enterSegment adds the messages and notes of a new segment to the ledger. If the segment is the sealed form of a run, it
-// replaces that run in the same step, so a reader always finds one of the two.
+// replaces that run in the same step, so a reader always finds one of the two. A segment without a file replaces nothing.
 func (st *viewState) enterSegment(s *storedSegment) {
-	if i := slices.IndexFunc(st.runs, s.replaces); i >= 0 {
+	hasFile := !st.file(s.id()).isMissing()
+	if i := slices.IndexFunc(st.runs, s.replaces); i >= 0 && hasFile {
 		r := st.runs[i]
 		st.detach(r)
 		if r.journal.own {
@@ -103,6 +104,9 @@ func (st *viewState) enterSegment(s *storedSegment) {
 
 // pruneSegment notes that a segment was removed, together with its damage.
 func (st *viewState) pruneSegment(s *storedSegment) {
+	if i := slices.IndexFunc(st.runs, s.replaces); i >= 0 { // The run has stood in for the missing file of the segment.
+		st.detach(st.runs[i])
+	}
 	st.prunedControls.Include(s.Controls)
 	for _, t := range s.Ranges {
 		st.pruneCopy(t.Seqs())

@@ -189,6 +189,22 @@ func TestAJournalStaysIfTheOriginalHasSealedItWithDamage(t *testing.T) {
 	stateOf(t, d, "/b")
 }
 
+func TestAKeptJournalStandsInForADamagedSegment(t *testing.T) {
+	d := Sample()
+	mirror(t, d, "/a", "/b")
+	a := d.Writer()
+	Check(a.Seal(Ctx, nil))
+	Check(a.Close())
+	d.Flip(Day1.File("000003.sst"), 8*1000)
+	Must(run(d, "/a", "/b"))
+
+	b := Must(store.Open("/b", d.Options))
+	defer b.Close()
+	held := ReadAll(t, Must(b.LoadOne(Day1, store.WholeLog))).Ranges()
+	Equal(t, "messages", held, []moldcast.Range{{First: 1, Next: SampleEnd}})
+	Equal(t, "the verdict without the segment", Must(verify.Inspect(Ctx, b, nil)).Verdict, store.Incomplete)
+}
+
 func TestADamagedSegmentIsCopiedOnlyAfterItsRepair(t *testing.T) {
 	d := Sample()
 	name := Day1.File("000001.sst")
