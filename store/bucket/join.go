@@ -163,6 +163,15 @@ type pair struct {
 // labels returns the labels of the two candidates, the lower one first.
 func (p pair) labels() [2]int { return [2]int{min(p.x.label, p.y.label), max(p.x.label, p.y.label)} }
 
+// distance returns how far the last known messages of two parts without a common message are apart. It is 0 for any other pair.
+func (p pair) distance() moldcast.Seq {
+	if p.agreement != compare.Incomparable {
+		return 0
+	}
+	x, y := p.x.view.Extent().Next, p.y.view.Extent().Next
+	return max(x, y) - min(x, y)
+}
+
 // mayBeOfTwoDays reports whether the times of two parts lie on different days, and their messages do not prove that they are
 // one take. A venue may use one session name every day. Such a pair is joined only if a third part agrees with both.
 func (p pair) mayBeOfTwoDays() bool {
@@ -213,7 +222,10 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 		return slices.ContainsFunc(candidates, func(x *candidate) bool { return x.label == label && len(x.view.Coverage()) > 0 })
 	}
 	// The best matches come first, because a short take may equal the beginning of several.
-	slices.SortStableFunc(pairs, func(a, b pair) int { return cmp.Compare(b.agreement, a.agreement) })
+	// A part without messages agrees equally with all takes, so its numbers decide. It would give a shorter take a hole.
+	slices.SortStableFunc(pairs, func(a, b pair) int {
+		return cmp.Or(cmp.Compare(b.agreement, a.agreement), cmp.Compare(a.distance(), b.distance()))
+	})
 	for _, p := range pairs {
 		x, y := p.x.label, p.y.label
 		conflict := slices.ContainsFunc(pairs, func(o pair) bool { return o.agreement == compare.Different && o.labels() == p.labels() })
