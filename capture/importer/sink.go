@@ -158,15 +158,15 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		// The arbiter matches packets to a take by the numbers that it holds, and by the times that its history spans.
 		held := t.Held()
 		history := t.history()
-		// Retention has deleted the messages below the floor, but the files may have them. Given a floor, the arbiter would drop
-		// them unreported. Without one they reach take.Append, which counts them as duplicates and explains that to the user.
-		history.Pruned = held.Floor
-		held.Floor = 0
 		t.ignoreOutliers(&held, &history) // One stored packet with a wrong time must not stretch the take into another day.
 		v := t.View()
 		// Heartbeats show that the take has lasted through a night, as they do for a capture.
 		idleUntil := capture.IdleUntil(v, held)
 		history.To = max(history.To, idleUntil)
+		// Retention has deleted the messages below the floor, but the files may have them. Given a floor, the arbiter would drop
+		// them unreported. Without one they reach take.Append, which counts them as duplicates and explains that to the user.
+		history.Pruned = held.Floor
+		held.Floor = 0
 		stored = append(stored, arbiter.Stored{
 			Writer: t, Session: ref.Session, Held: held, History: history, IdleUntil: idleUntil,
 			Senders: v.Senders().Addrs, StaleSenders: v.Senders().StaleSenders, SeqRegressions: t.seqRegressions(),

@@ -127,7 +127,7 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
 	w.Packets = filter(listed.Packets, func(s store.Observation) bool {
 		// The packet may be of another take if we still received an earlier one then.
-		isInDoubt := s.Time <= f.pair.earlierTakeEnd || f.isCutOff(s)
+		isInDoubt := s.Time <= f.pair.earlierTakeEnd || f.mayBeOfOtherTake(s)
 		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
 		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
 	})
@@ -153,9 +153,9 @@ func (f *filler) validPart(listed store.Witness) store.Witness {
 	return w
 }
 
-// isCutOff reports whether the doubts of the source leave the take of a packet open. A packet just before or after a possible
-// restart is of the take of its neighbour on the other side, so it counts if its messages equal ours.
-func (f *filler) isCutOff(s store.Observation) bool {
+// mayBeOfOtherTake reports whether the doubts of the source concern one of its packets. If its messages equal ours, the source
+// must suspect a restart on both sides of the packet. For any other packet, one side is enough.
+func (f *filler) mayBeOfOtherTake(s store.Observation) bool {
 	around := s.Seqs().Widen()
 	isDoubted := func(r moldcast.Range) bool { return !f.pair.theirs.Declared(r).Empty() }
 	if isEqual := !s.Seqs().Empty() && f.confirmed.Includes(s.Seqs()); !isEqual {

@@ -110,8 +110,8 @@ func (f *filler) listedSource() *listing.Recording {
 	return f.pair.theirs
 }
 
-// isNewestTake reports whether the archive has no later take of the session. It is false if the takes cannot be read.
-// The numbers of the takes do not suffice, because a repair or an import may add an old take after a later one.
+// isNewestTake reports whether our take has the highest number of its session, and no other one begins after it. The number
+// alone does not suffice, because a repair or an import may add an old take later. It is false if the takes cannot be read.
 func (f *filler) isNewestTake() bool {
 	ref := f.w.Ref()
 	takes, _ := f.archive.Takes(ref.Channel, ref.Session)
@@ -119,9 +119,8 @@ func (f *filler) isNewestTake() bool {
 		return false
 	}
 	all, err := f.archive.Load(store.Query{Refs: takes, Check: store.FilesOnly})
-	beginsLater := func(v *store.View) bool {
-		return !v.Activity().IsVoid() && v.PacketTimes().From > f.w.View().PacketTimes().To+longestLag
-	}
+	end := listing.Describe(f.w.View()).To
+	beginsLater := func(v *store.View) bool { return !v.Activity().IsVoid() && v.PacketTimes().From > end+longestLag }
 	return err == nil && !slices.ContainsFunc(all.Views, beginsLater)
 }
 

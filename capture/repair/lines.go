@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -64,8 +65,8 @@ func (f *filler) combineLines(ctx context.Context) error {
 		theirs = listing.Describe(theirs.View)
 	}
 	ours := listing.Describe(f.w.View())
-	for _, ourDoubt := range ours.Unlinked {
-		for _, theirDoubt := range theirs.Unlinked {
+	for _, ourDoubt := range ours.Bridgeable {
+		for _, theirDoubt := range theirs.Bridgeable {
 			common := ourDoubt.Intersect(theirDoubt)
 			if common.Len() != 2 || f.isShown(common) {
 				continue
@@ -105,7 +106,7 @@ func (f *filler) combineStep(ctx context.Context, ours, theirs *listing.Recordin
 		hasOtherReason := ourStep.isUnbroken() || theirStep.isUnbroken()
 
 		// A failover after a silence needs two witnesses of the whole step; see combineSites.
-		mayHaveFailedOver := both.pause() > max(ours.Quiet, time.Second) && hasChangedSender(ours, theirs)
+		mayHaveFailedOver := both.pause() > max(ours.Quiet, time.Second) && hasSeveralSenders(ours, theirs)
 		if both.isUnbroken() && !hasOtherReason && !mayHaveFailedOver {
 			f.shownBoundaries.Add(continuity.Boundaries(moldcast.Range{First: q - 1, Next: q + 1}))
 		}
@@ -155,16 +156,9 @@ func receivedAt(ctx context.Context, lastReceived listing.ReceivedFunc, q moldca
 	return seen.Time, nil
 }
 
-// hasChangedSender reports whether two sites have received a take from more addresses than it has lines.
-func hasChangedSender(a, b *listing.Recording) bool {
-	lines := countDistinct(slices.Concat(a.Lines, b.Lines))
-	return countDistinct(slices.Concat(a.Senders, b.Senders)) > max(lines, 1)
-}
-
-func countDistinct[T comparable](list []T) int {
-	distinct := map[T]bool{}
-	for _, e := range list {
-		distinct[e] = true
-	}
-	return len(distinct)
+// hasSeveralSenders reports whether two sites have received a take from more than one address. An archive does not store
+// which line had which address, so two addresses may always be those of a failover.
+func hasSeveralSenders(a, b *listing.Recording) bool {
+	senders := slices.Concat(a.Senders, b.Senders)
+	return slices.ContainsFunc(senders, func(addr netip.Addr) bool { return addr != senders[0] })
 }

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -87,8 +88,9 @@ func (f *filler) prove(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := f.combineLines(ctx); err != nil {
-		return err
+	linesErr := f.combineLines(ctx) // A request that fails there does not undo what the answers have shown.
+	if errors.Is(linesErr, errOtherTake) {
+		return linesErr
 	}
 	if theirs := f.listedSource(); theirs != nil {
 		f.proof.AllUntil = max(f.proof.AllUntil, f.equalsAllUntil(theirs))
@@ -103,7 +105,7 @@ func (f *filler) prove(ctx context.Context) error {
 			f.narrowToSource(d)
 		}
 	}
-	return nil
+	return linesErr
 }
 
 // narrowToSource gives a copy the doubt of its source instead of a wider one. For example, we join at message 485, and fetch

@@ -201,7 +201,7 @@ func TestNoSeriesOfRepairsHidesARestart(t *testing.T) {
 func (d *quietDay) meet(sites []*store.Recording) bool {
 	for _, a := range sites {
 		for _, b := range sites {
-			for _, skip := range listing.Describe(a.View()).Unlinked {
+			for _, skip := range listing.Describe(a.View()).Bridgeable {
 				lower, upper := pieceAt(a.View(), skip.First), pieceAt(b.View(), skip.First+1)
 				if upper.Time != 0 && lower.Msgs.Next()[0] < upper.Msgs.Next()[0] {
 					return true

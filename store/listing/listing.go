@@ -74,9 +74,9 @@ type Recording struct {
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
 
-	// Unlinked are the doubts for which packets are only missing, so that those of another site may end them. No received
-	// packet points to a restart there. Earlier versions list neither them nor Senders.
-	Unlinked []moldcast.Range `json:"unlinked,omitempty"`
+	// Bridgeable are the doubts that are caused only by missing packets, so the packets of another site may end them.
+	// Version 1.2 lists neither them nor Senders.
+	Bridgeable []moldcast.Range `json:"bridgeable,omitempty"`
 
 	Senders []netip.Addr `json:"senders,omitempty"` // the addresses from which its lines have delivered the take
 
@@ -255,7 +255,7 @@ func Describe(v *store.View) *Recording {
 	r.IsAllNumbered = info.Unsequenced == 0
 	r.Senders = v.Senders().Addrs
 	r.addDoubts(info)
-	r.Unlinked = unlinkedOf(v, info)
+	r.Bridgeable = bridgeableOf(v, info)
 	return r
 }
 
@@ -306,8 +306,8 @@ func (r *Recording) addDoubts(info store.Info) {
 	}
 }
 
-// unlinkedOf returns the ranges for Recording.Unlinked. A fault or a sender that has gone back may concern any of them.
-func unlinkedOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
+// bridgeableOf returns the ranges for Recording.Bridgeable. A fault or a sender that has gone back may concern any of them.
+func bridgeableOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
 	if len(info.Faults) > 0 || len(v.Senders().SeqRegressions) > 0 {
 		return nil
 	}

@@ -119,6 +119,9 @@ func (s *subject) review(all store.Recordings, last result) (recordings []Record
 		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
 			r.Messages = 0
 		}
+		if !s.hasHours() && r.Awaited > 0 { // A silence turns that gap into a loss, so the result lasts only for a minute.
+			facts = fmt.Appendln(facts, f.Now.Time().Truncate(time.Minute).Unix())
+		}
 		// Restarts and clock offsets of other sites decide what their copied times prove.
 		restarts := slices.DeleteFunc(v.Witnessed().Restarts, func(r store.Restart) bool { return !r.Touches(f.Date) })
 		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(storedOffsets(v)), restarts)
