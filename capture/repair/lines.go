@@ -107,7 +107,12 @@ func (f *filler) combineStep(ctx context.Context, ours, theirs *listing.Recordin
 
 		// A failover after a silence needs two witnesses of the whole step; see combineSites.
 		mayHaveFailedOver := both.pause() > max(ours.Quiet, time.Second) && hasSeveralSenders(ours, theirs)
-		if both.isUnbroken() && !hasOtherReason && !mayHaveFailedOver {
+
+		// A restarted sender may have reached q just when the lines of one site returned. A capture compares with its peer
+		// after every outage, so it would meet that coincidence some day. Both sites must then have seen the sender idle at q.
+		isPeer := theirs.View == nil
+		mayBeCoincidence := isPeer && min(len(ourStep.heartbeats), len(theirStep.heartbeats)) == 0
+		if both.isUnbroken() && !hasOtherReason && !mayHaveFailedOver && !mayBeCoincidence {
 			f.shownBoundaries.Add(continuity.Boundaries(moldcast.Range{First: q - 1, Next: q + 1}))
 		}
 	}

@@ -161,9 +161,9 @@ func (d *day) scopeOf(t *take) Scope {
 
 // overdueOf returns the numbers whose holes count as lost although they are still requested. After the close, these are the
 // numbers of the hours, and after the end of the date all of its numbers. A request may last for days, and the date must not
-// pass its check meanwhile. Without hours, a take that has fallen silent counts as closed.
+// pass its check meanwhile. Without hours, a take that has ended or fallen silent counts as closed.
 func (d *day) overdueOf(t *take) moldcast.Range {
-	seemsClosed := d.Kind == DateWithoutHours && d.Now-t.received.To > longestIdle
+	seemsClosed := d.Kind == DateWithoutHours && d.Now-t.active.To > longestIdle
 	switch {
 	case seemsClosed, d.Now >= d.Date.To:
 		return t.enclose(d.Date).seqs
