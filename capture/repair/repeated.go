@@ -98,7 +98,9 @@ func (s *pairing) differOnlyInClock(p pair) bool {
 	hasCommonPacket := func(r *listing.Recording) bool {
 		return slices.ContainsFunc(s.packetsOf(r), func(seen sitePacket) bool { return p.Equal.Overlaps(seen.Seqs()) })
 	}
-	return hasCommonPacket(p.ours) && hasCommonPacket(p.theirs) && !s.showsReset(p)
+	// Only a packet of a line can show a reset. Without one, as when a server has supplied all messages, more than the beginning must be equal.
+	isComparable := hasCommonPacket(p.ours) && hasCommonPacket(p.theirs) || p.IsBeyondBeginning()
+	return isComparable && !s.showsReset(p)
 }
 
 // showsReset reports whether any site has seen the numbers go back between the two recordings.
