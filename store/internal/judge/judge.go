@@ -40,6 +40,9 @@ const (
 	// from all others may have a wrong time, and confirms no change of take.
 	LongestPause = moldcast.Stamp(time.Minute)
 
+	// longestFailover is the longest pause in the repetitions of an end that does not count as a cut of the lines.
+	longestFailover = moldcast.Stamp(15 * time.Second)
+
 	// longestIdle exceeds the time between two heartbeats outside the hours, which may be a whole minute.
 	longestIdle = moldcast.Stamp(90 * time.Second)
 )

@@ -87,7 +87,7 @@ func (d *day) unexcusedParts(gap, part Times) []Times {
 	followsEnd := before.HasEnded && after.Seqs.First <= 1 // The number is 0 if no take follows.
 
 	// A failover or a few lost packets may interrupt the repetitions of an end. So short a pause is no sign of cut lines.
-	isBriefPause := gap.To-gap.From <= LongestPause && !d.watched.Lacks(gap)
+	isBriefPause := gap.To-gap.From <= longestFailover && !d.watched.Lacks(gap)
 	switch {
 	case followsEnd && isBriefPause:
 		return nil
