@@ -88,11 +88,6 @@ func (c *Channel) GoesBack(q, high moldcast.Seq) bool {
 	return high-q > MaxBack || nearStart
 }
 
-// MayFollowLostRestart reports whether q is so low that other bytes for it count as a restart whose first packets were lost.
-// In a short take, a standby could repeat q too. But a needless take only stores messages twice, whereas a restart that counts
-// as a conflict loses messages. An import reports the conflict instead, because its file still has the messages.
-func (c *Channel) MayFollowLostRestart(q moldcast.Seq) bool { return q <= MaxRepeat && !c.Offline }
-
 // Jumps reports whether q is so far above head that it needs a confirmation.
 func (c *Channel) Jumps(q, head moldcast.Seq) bool {
 	return q > head && q-head > c.Limits.Jump

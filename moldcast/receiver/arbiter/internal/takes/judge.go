@@ -101,10 +101,11 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 // judgePlace. isOnSecondLine says that another line has delivered the same first packet, which rules out damage.
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
-	contradictsBeginning := pr.conflicts() && pr.channel.MayFollowLostRestart(pr.First)
-	back := pr.channel.GoesBack(pr.First, pr.expected) || contradictsBeginning
+	contradictsItself := pr.sender.BelongsTo(t) && pr.conflicts()
+	hasLostRestart := contradictsItself && pr.sender.mayHaveLostRestart(t, &pr.Packets[0].Packet)
+	back := pr.channel.GoesBack(pr.First, pr.expected) || hasLostRestart
 	restart := e // the evidence for the cases that begin a take
-	isOwnRestart := back && pr.sender.BelongsTo(t) && pr.conflicts() && !pr.channel.Offline
+	isOwnRestart := back && contradictsItself && !pr.channel.Offline
 	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
 		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.

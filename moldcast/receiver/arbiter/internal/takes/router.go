@@ -283,8 +283,18 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 // contradictsLikeRestart reports whether p has other bytes than the stored messages, at a number that a standby does not explain.
 func (snd *sender) contradictsLikeRestart(p *merge.Packet) bool {
 	isOlder := p.First+merge.MaxRepeat < snd.High() // It goes back further than a standby would.
-	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.channel.MayFollowLostRestart(p.First))
+	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.mayHaveLostRestart(snd.Take(), p))
 	return isSuspect && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+}
+
+// mayHaveLostRestart reports whether other bytes in p count as a restart of t whose first packets were lost. That needs a low
+// number, and more than a heartbeat interval since the highest message of t, in which the sender had the time to restart.
+//
+// In a short take, a standby could repeat that number too. But a needless take only stores messages twice, whereas a restart
+// that counts as a conflict loses messages. An import reports the conflict instead, because its file still has the messages.
+func (snd *sender) mayHaveLostRestart(t *merge.Take, p *merge.Packet) bool {
+	hasPaused := time.Duration(p.Stamp-t.HeadStamp) > snd.channel.Quiet()
+	return p.First <= merge.MaxRepeat && hasPaused && !snd.channel.Offline
 }
 
 // addToProbation adds p to the probation of snd, and begins one if necessary.
