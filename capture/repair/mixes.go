@@ -40,7 +40,10 @@ func (s *pairing) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	cannotBeSplit := slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) })
+	cannotBeSplit := slices.ContainsFunc(pairs, func(p pair) bool {
+		hasFault := p.ours.View.Info().Fault != "" // It is never retired, so a split would only store its messages twice.
+		return p.ours == r && (p.hasOurDoubts() || p.wasPruned() || hasFault)
+	})
 	if cannotBeSplit {
 		return false
 	}
