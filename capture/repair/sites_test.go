@@ -201,8 +201,11 @@ func TestNoSeriesOfRepairsHidesARestart(t *testing.T) {
 func (d *quietDay) meet(sites []*store.Recording) bool {
 	for _, a := range sites {
 		for _, b := range sites {
-			for _, skip := range listing.Describe(a.View()).Bridgeable {
-				lower, upper := pieceAt(a.View(), skip.First), pieceAt(b.View(), skip.First+1)
+			for _, doubt := range a.View().Info().Doubts {
+				if doubt.Reason != moldcast.Skipped {
+					continue
+				}
+				lower, upper := pieceAt(a.View(), doubt.Range.First), pieceAt(b.View(), doubt.Range.First+1)
 				if upper.Time != 0 && lower.Msgs.Next()[0] < upper.Msgs.Next()[0] {
 					return true
 				}
@@ -233,7 +236,7 @@ func TestTwoSitesBridgeANightOnlyWithAnUnbrokenStep(t *testing.T) {
 		isProved     bool
 	}{
 		"each has one side":        {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late}, true},
-		"they have heard the rest": {site{heartbeats: early}, site{lacks: lower, heartbeats: late}, true},
+		"they have the later part": {site{heartbeats: early}, site{lacks: lower, heartbeats: late}, true},
 		"nobody has listened":      {site{lacks: upper, heartbeats: early}, site{lacks: lower}, false},
 		"other numbers":            {site{lacks: upper, heartbeats: early}, site{lacks: lower, heartbeats: late, announces: lower}, false},
 		"both have lost a message": {site{lacks: upper, heartbeats: early}, site{lacks: upper, heartbeats: late}, false},
