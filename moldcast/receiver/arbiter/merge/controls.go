@@ -179,7 +179,7 @@ func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	}
 	// p is a sequence regression. It counts against snd, and against the whole take unless the line of p is only slow.
 	t.seqRegressions[snd] = t.Head
-	if t.contradictsLine(snd, p) {
+	if t.ContradictsLine(snd, p) {
 		t.regressedHead = t.Head
 		if !isOnlyStale && !t.Ended { // The next day's heartbeats must not change a finished recording.
 			t.Writer.AddSeqRegression(snd.seqRegressionOf(t))
@@ -219,10 +219,10 @@ func (t *Take) HasOvertaken(snd *Sender) bool {
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.report.since })
 }
 
-// contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its own line. If it does not,
+// ContradictsLine reports whether the heartbeat or end p lies below an earlier packet of its own line. If it does not,
 // that line may only be slower than the others. A dormant take was only loaded from the archive, so its earlier packets
 // are unknown, and p always counts as a contradiction.
-func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
+func (t *Take) ContradictsLine(snd *Sender, p *Packet) bool {
 	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.reached })
 }
 

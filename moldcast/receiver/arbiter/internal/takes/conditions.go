@@ -56,9 +56,10 @@ func (pr *probation) nextDay() bool {
 func (pr *probation) isOutvoted() bool { return pr.data == 0 && pr.rivalAt != 0 }
 
 // conflicts reports whether pr contradicts stored messages. A single different packet is only damaged if equal packets
-// follow it, which pr.agreeing counts.
+// follow it, which pr.agreeing counts. But damage does not produce a reset.
 func (pr *probation) conflicts() bool {
-	return pr.different > 1 || pr.different == 1 && pr.agreeing == 0
+	mayBeDamaged := pr.agreeing > 0 && !pr.Packets[0].Reset
+	return pr.different > 1 || pr.different == 1 && !mayBeDamaged
 }
 
 // mayBeStandby reports whether a standby may have sent pr, which does not go back. A standby
@@ -271,6 +272,14 @@ func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 func (pr *probation) isSlowLine() bool {
 	plausible := pr.same+pr.fills > 0 || pr.channel.Recent(pr.target.Began)
 	return pr.onNewLine() && pr.targetLive && pr.data > 0 && plausible
+}
+
+// isSlowLineStillIdle reports whether pr has only heartbeats that a slow line may have carried since before the messages
+// which another line has just delivered. After a restart, they would lie below the earlier packets of their own line.
+func (pr *probation) isSlowLineStillIdle() bool {
+	t := pr.target
+	hasNewMessages := pr.targetLive && pr.channel.Now.Sub(t.StoredAt) <= lineWait
+	return pr.data == 0 && hasNewMessages && !pr.newAddress && !t.ContradictsLine(pr.sender.Sender, &pr.Packets[0].Packet)
 }
 
 // fromAnotherDay reports whether the times of a file show that pr is not part of its target.

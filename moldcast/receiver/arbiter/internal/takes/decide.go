@@ -94,6 +94,13 @@ func (r *Router) decide(snd *sender, force bool) {
 			r.move(snd, t)
 			return
 		}
+		switch r.compareWithSuccessor(pr, force) {
+		case merge.Same:
+			r.move(snd, r.early.successor)
+			return
+		case merge.Pending:
+			return
+		}
 		d = pr.judge(pr.weighEvidence(force), r.isOnSecondLine(pr))
 	}
 	switch {
@@ -107,7 +114,7 @@ func (r *Router) decide(snd *sender, force bool) {
 	case d == reject:
 		r.endUnconfirmed(snd)
 		return
-	case d == sameTake && (pr.same > 0 || pr.afterCut()): // Equal bytes, or only a short loss, rule out the other takes.
+	case d == sameTake && (pr.same > 0 || pr.afterCut() || pr.isHeld): // Equal bytes, a short loss or the wait rule out the other takes.
 		r.continueTarget(snd)
 		return
 	}
@@ -181,7 +188,9 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			pending = true
 		case merge.Unknown: // t holds none of these numbers.
 			// t is receiving on other lines only, and may have begun with the same restart.
-			begun := (restarted || t.Began >= pr.began) && r.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
+			isLive := !t.IsDormant() && pr.began.Sub(t.ActiveAt()) <= r.channel.Silence()
+			isNearer := continuity.Distance(pr.First, t.HighWaterMark) < continuity.Distance(pr.First, pr.expected)
+			begun := (restarted || t.Began >= pr.began && isNearer) && isLive && !t.FollowedOn(snd.Line)
 			// An old address that continues its own take stays there, although a test sender may have reached the same number.
 			hasLeftTarget := restarted || pr.newAddress
 			expected := restarted && r.Awaited(t) || hasLeftTarget && pr.hasNextMessageOf(t)
@@ -258,6 +267,7 @@ func (r *Router) reject(snd *sender) {
 // move makes snd follow t instead of its target, and stores the packets of its probation there.
 func (r *Router) move(snd *sender, t *merge.Take) {
 	pr := snd.probation
+	r.early.doubtIfMixed(pr, t)
 	packets := r.endProbation(snd)
 	high := t.Number(pr.First) // snd joins t, as if it had sent the messages below high.
 	if t.IsDormant() && t.HasMessages() {
@@ -291,6 +301,7 @@ func (r *Router) beginTake(snd *sender, cause decision) {
 		} else {
 			t.Start(first, stamp)
 		}
+		r.noteEarlyRestart(pr, t)
 		r.move(snd, t)
 	case errTooManyTakes:
 		r.reject(snd)

@@ -35,7 +35,7 @@
 // After a pause, the numbers of pruned messages go back too.
 // If the take has ended, was silent for 12 hours, or is dormant (only loaded from the archive), any repetition with other bytes counts as going back.
 // So does one among the first 1,000 numbers, if it is from the same address after a pause.
-// Among the first 100, it is enough that the take has had no new message for longer than a heartbeat interval.
+// Among the first 100, a missed heartbeat is enough, and the other lines then wait for the new take (early.go).
 // Another take is an open one with the same bytes, a newer one that expects exactly that number, or a new one. A new take begins with the whole probation.
 //
 // # Probes

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // This file has the routing rules for feeds other than MoldUDP64. They differ in three ways:
@@ -122,6 +123,10 @@ func (r *Router) begunElsewhere(pr *probation) *merge.Take {
 func (snd *sender) repeats(p *merge.Packet) bool {
 	mayRepeat := p.Repeatable || snd.repeatable // p or the packet before it is of a kind whose number may be used twice.
 	if !mayRepeat || p.Kind != moldcast.Data || snd.probation != nil {
+		return false
+	}
+	// A heartbeat of CME has one of the first numbers after a restart too, even if a few packets before it are lost.
+	if snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets && !snd.channel.Offline {
 		return false
 	}
 	at := snd.PresentOrLast()

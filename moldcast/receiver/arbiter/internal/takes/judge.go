@@ -102,10 +102,9 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
 	contradictsItself := pr.sender.BelongsTo(t) && pr.conflicts()
-	hasLostRestart := contradictsItself && pr.sender.mayHaveLostRestart(t, &pr.Packets[0].Packet)
-	back := pr.channel.GoesBack(pr.First, pr.expected) || hasLostRestart
+	back := pr.channel.GoesBack(pr.First, pr.expected) || pr.isEarlyRestart()
 	restart := e // the evidence for the cases that begin a take
-	isOwnRestart := back && contradictsItself && !pr.channel.Offline
+	isOwnRestart := back && contradictsItself && !pr.channel.Offline || pr.isEarlyRestart()
 	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
 		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.
@@ -202,7 +201,7 @@ func (pr *probation) judgeBack(e evidence) decision {
 	case pr.unproven() && e.confirmed:
 		// A needless take only stores messages twice. Continuing the wrong take would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
-	case pr.isSlowLine(), pr.hasCaughtUp():
+	case pr.isSlowLine(), pr.isSlowLineStillIdle(), pr.hasCaughtUp():
 		return sameTake
 	case pr.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")

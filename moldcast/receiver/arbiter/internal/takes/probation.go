@@ -43,6 +43,8 @@ type probation struct {
 	newPort       bool // its sender used another port before a pause
 	targetLive    bool // target was receiving packets when the probation began
 	reset         bool // it begins with a sequence reset that the venue has announced
+	isEarly       bool // other bytes in it would show an early restart of target; see early.go
+	isHeld        bool // it has waited because another line has shown an early restart
 	isSuspect     bool // it may be a restart, so the sources of repairs are no longer trusted
 
 	// A rival is a packet that continues target on the same line.
@@ -71,7 +73,7 @@ func (pr *probation) isBrokenBy(p *merge.Packet) bool {
 	// A near packet with other bytes breaks pr only if pr is known to be a restart. Until then the stored messages may still
 	// be on their way from the disk, and a forced decision would discard pr.
 	isRestart := pr.different > 1
-	return pr.resumesTarget(p) || isFar && (!isNear || isRestart && pr.isContradictedBy(p))
+	return pr.resumesTarget(p) || pr.restartsEarlyAt(p) || isFar && (!isNear || isRestart && pr.isContradictedBy(p))
 }
 
 // isContradictedBy reports whether p has other bytes than a packet of pr with the same number, as after a second restart.
@@ -86,8 +88,7 @@ func (pr *probation) resumesTarget(p *merge.Packet) bool {
 	snd := pr.sender
 	// p is near the number that was expected in the target, and not near the end of pr.
 	skipsToHead := snd.Near(p.First, pr.expected, continuity.NearPackets) && !snd.Near(p.First, pr.Next, continuity.NearPackets)
-	mayRestartAgain := pr.channel.GoesBack(p.First, pr.expected) // The first numbers are near the head of a very short take too.
-	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !mayRestartAgain
+	return snd.BelongsTo(pr.target) && pr.different > 0 && skipsToHead && !pr.claimsAfterEarlyRestart(p)
 }
 
 func (pr *probation) noteRival() {
@@ -133,6 +134,9 @@ func (pr *probation) compare(force bool) bool {
 		case p.match == merge.Different:
 			pr.different++
 			pr.agreeing = 0
+			if pr.isEarly { // The other lines wait for this decision, so heartbeats at the beginning of pr must not prolong it.
+				pr.due = min(pr.due, pr.channel.Now.Add(2*pr.channel.Heartbeat))
+			}
 		case p.match == merge.Same:
 			pr.agree()
 		case pr.target.FitsHole(p.Range()):

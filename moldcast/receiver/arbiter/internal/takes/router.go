@@ -63,6 +63,7 @@ type Router struct {
 	senders       []*sender
 	storedSenders []netip.Addr // the addresses that the current stored take lists
 	reset         reset        // the newest sequence reset that the venue has announced
+	early         earlyRestart // the newest restart of a take that had only its first numbers
 	checks        []Check      // the buffer for the result of Checks
 }
 
@@ -72,6 +73,7 @@ type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
 	stamp      moldcast.Stamp // of its newest packet
+	headStamp  moldcast.Stamp // of its newest packet that had the highest message of a take
 	repeatable bool           // The venue may use the number of its newest packet once more.
 	probation  *probation     // nil unless packets wait for a decision
 	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
@@ -94,6 +96,9 @@ func (r *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
 // Remove forgets a closed take.
 func (r *Router) Remove(t *merge.Take) {
 	r.Takes = slices.DeleteFunc(r.Takes, func(o *merge.Take) bool { return o == t })
+	if t == r.early.ended || t == r.early.successor {
+		r.early = earlyRestart{}
+	}
 	for _, snd := range r.senders {
 		snd.Forget(t)
 	}
@@ -254,6 +259,8 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 		return false
 	case (port == pr.port) != (port == snd.Port()): // The port matches exactly one of the two.
 		return port == pr.port
+	case pr.claimsAfterEarlyRestart(p):
+		return true
 	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets): // p continues a clear restart.
 		return true
 	}
@@ -264,10 +271,10 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	t := snd.Take()
 	switch {
-	case r.resets(snd, p):
+	case r.resets(snd, p), r.mayBeOfSuccessor(snd, p):
 		return false
 	case r.channel.GoesBack(p.First, snd.High()):
-		return snd.probation == nil && t.FitsHole(p.Range())
+		return snd.probation == nil && t.FitsHole(p.Range()) && !snd.mayHaveRestartedEarly(p)
 	case t.EndsBefore(p):
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p): // The skip may hide a reset or a restart.
@@ -283,18 +290,8 @@ func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 // contradictsLikeRestart reports whether p has other bytes than the stored messages, at a number that a standby does not explain.
 func (snd *sender) contradictsLikeRestart(p *merge.Packet) bool {
 	isOlder := p.First+merge.MaxRepeat < snd.High() // It goes back further than a standby would.
-	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.mayHaveLostRestart(snd.Take(), p))
+	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.mayHaveRestartedEarly(p))
 	return isSuspect && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
-}
-
-// mayHaveLostRestart reports whether other bytes in p count as a restart of t whose first packets were lost. That needs a low
-// number, and more than a heartbeat interval since the highest message of t, in which the sender had the time to restart.
-//
-// In a short take, a standby could repeat that number too. But a needless take only stores messages twice, whereas a restart
-// that counts as a conflict loses messages. An import reports the conflict instead, because its file still has the messages.
-func (snd *sender) mayHaveLostRestart(t *merge.Take, p *merge.Packet) bool {
-	hasPaused := time.Duration(p.Stamp-t.HeadStamp) > snd.channel.Quiet()
-	return p.First <= merge.MaxRepeat && hasPaused && !snd.channel.Offline
 }
 
 // addToProbation adds p to the probation of snd, and begins one if necessary.
@@ -319,8 +316,8 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 	}
 	switch {
 	case pr.followsTarget: // The target is the take of snd.
-	case snd.Last().Take() != nil && p.First == snd.Last().High(), r.hasMissedOpening(snd, p):
-		pr.target = snd.Last().Take() // snd returns to the take that it followed before a pause.
+	case r.staysWithLast(snd, p):
+		pr.target = snd.Last().Take()
 	default:
 		pr.target = r.Nearest(p)
 	}
@@ -331,6 +328,7 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		pr.targetLive = r.channel.Recent(t.ActiveAt()) && !r.channel.Paused(t.LastStamp, p)
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
+		pr.isEarly = !pr.newAddress && !t.IsDormant() && snd.mayHaveRestartedEarly(p)
 		if !pr.targetLive {
 			t.ConfirmEnd() // Nothing has contradicted an End of Session during the silence.
 		}
@@ -348,17 +346,21 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 	r.Probations++
 }
 
-// hasMissedOpening reports whether snd has begun a take with heartbeats, and p follows a pause that has hidden its first messages.
-// A take without messages is not current yet, but p cannot continue the one that is.
-func (r *Router) hasMissedOpening(snd *sender, p *merge.Packet) bool {
-	t := snd.Last().Take()
-	isEmptySuccessor := t != nil && !t.HasMessages() && t.Began > r.Current.Began
-	if !isEmptySuccessor || r.channel.Offline {
+// staysWithLast reports whether p is compared with the take that snd followed before a pause, and not with the current one.
+// A take that is newer than the current one may only lack its first messages. And a slow line may still deliver an older take.
+func (r *Router) staysWithLast(snd *sender, p *merge.Packet) bool {
+	last := snd.Last()
+	switch {
+	case last.Take() == nil:
+		return false
+	case p.First == last.High():
+		return true
+	case r.channel.Offline: // The time of a packet selects its take.
 		return false
 	}
-	// A full disk may keep today's take empty until its numbers have passed those of an earlier day.
-	isCurrentOfEarlierDay := !moldcast.SameDay(p.Stamp, max(r.Current.LastStamp, r.Current.IdleUntil))
-	return p.First < r.Current.Head || isCurrentOfEarlierDay
+	isNewer := last.Take().Began > r.Current.Began
+	isNearer := p.First > last.High() && p.First-last.High() <= continuity.Distance(p.First, r.Current.HighWaterMark)
+	return isNewer || isNearer
 }
 
 func (r *Router) endProbation(snd *sender) []*waitingPacket {
@@ -370,6 +372,9 @@ func (r *Router) endProbation(snd *sender) []*waitingPacket {
 
 // accept passes a packet to a take.
 func (r *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
+	if p.Kind == moldcast.Data && p.Range().Next >= t.Head {
+		snd.headStamp = p.Stamp
+	}
 	if continues := t.Accept(snd.Sender, p); continues && r.Probations > 0 {
 		r.noteRival(snd, p)
 	}
