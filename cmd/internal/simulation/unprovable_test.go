@@ -115,9 +115,9 @@ func (s *site) blindSpotOf(p *packet) (b blindSpot, isMissed bool) {
 		case r.packet == p:
 			return b, false
 		case r.take.unit != p.take.unit:
-		case r.sent < p.sent && (b.before == nil || r.sent > b.before.sent):
+		case r.serial < p.serial && (b.before == nil || r.serial > b.before.serial):
 			b.before = r.packet
-		case r.sent > p.sent && (b.after == nil || r.sent < b.after.sent):
+		case r.serial > p.serial && (b.after == nil || r.serial < b.after.serial):
 			b.after = r.packet
 		}
 	}

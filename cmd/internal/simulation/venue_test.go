@@ -79,6 +79,7 @@ func (m *message) String() string {
 type packet struct {
 	take     *take
 	index    int // among those of the take
+	serial   int // among all packets, of which several may be sent at one moment
 	sent     moment
 	sender   int
 	next     int // the number after its messages
@@ -364,6 +365,7 @@ func (v *venue) send(p *packet) {
 	w := v.plant
 	p.sent = w.now()
 	p.index = len(p.take.packets)
+	p.serial = len(v.packets)
 	p.followsEnd = p.take.repeatedEnds > 1
 	p.sender = v.sender
 	p.next = len(p.take.messages) + 1
