@@ -204,6 +204,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 		f.w.Start(p.theirs.Extent.First)
 	}
 	f.isSameTake = f.isSameTake || p.continuesPruned // Retention has left nothing to compare, but our last packet has matched.
+	f.isSameTake = f.isSameTake || p.isContinuedByOurs
 	f.held = setOf(f.w.View().Coverage())
 	f.confirmed.Clear()
 	f.ownPackets.Clear()

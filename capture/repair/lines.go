@@ -22,6 +22,9 @@ import (
 //
 // Both then suspect a restart between 5 and 6, so no answer can show that boundary. But one capture with the lines of both sites
 // would have had no doubt. A filler (fill.go) notes the result in f.shownBoundaries, with which prove.go ends the discontinuities.
+//
+// The two recordings may also have no common message, because theirs ends with 5, and ours has a hole below 6. The place where
+// they meet is called their seam. An unbroken step there makes them one take, so that theirs may fill that hole.
 
 // A step has the times at which lines have delivered two neighbouring messages, and the heartbeats that announce the upper one.
 // The time of a message is 0 if no line has delivered it.
@@ -61,6 +64,9 @@ func (f *filler) combineLines(ctx context.Context) error {
 	if theirs == nil {
 		return nil
 	}
+	if f.pair.isContinuedByOurs {
+		f.shownBoundaries.Add(continuity.Boundaries(f.pair.seam()))
+	}
 	if theirs.View != nil { // Its verification may have found a fault since it was listed.
 		theirs = listing.Describe(theirs.View)
 	}
@@ -81,24 +87,51 @@ func (f *filler) combineLines(ctx context.Context) error {
 			if len(f.confirmed.Missing(compared.Ranges()...)) > 0 {
 				continue
 			}
-			if err := f.combineStep(ctx, ours, theirs, common.First+1); err != nil {
+			isUnbroken, err := pair{ours: ours, theirs: theirs, source: f.src}.hasUnbrokenStep(ctx, common.First+1, f.lastReceived)
+			if err != nil {
 				return err
+			}
+			if isUnbroken {
+				f.shownBoundaries.Add(continuity.Boundaries(common))
 			}
 		}
 	}
 	return nil
 }
 
-// combineStep shows the boundary below the message q, if the packets of both sites together form an unbroken step.
-func (f *filler) combineStep(ctx context.Context, ours, theirs *listing.Recording, q moldcast.Seq) error {
-	ourStep, err := stepOf(ctx, ours, q, f.lastReceived)
-	if err != nil {
-		return err
+// seam returns the last stored message of theirs and the one after it.
+func (p pair) seam() moldcast.Range {
+	next := setOf(p.theirs.Held).Bounds().Next
+	return moldcast.Range{First: next - 1, Next: next + 1}
+}
+
+// hasUnbrokenSeam reports whether theirs has the messages of a hole of ours, and ours continues them by an unbroken step.
+// They are then of one take, although they have no common message.
+func (p pair) hasUnbrokenSeam(ctx context.Context) (bool, error) {
+	if len(p.theirs.Held) == 0 || !p.hasOneGroup() || !p.Unequal.Empty() {
+		return false, nil
 	}
-	for _, lastReceived := range sitesOf(f.src) {
+	seam, held := p.seam(), setOf(p.ours.Held)
+	hasUpperSide := p.ours.View.Extent().Includes(seam) && held.Contains(seam.Next-1)
+	isOpenHere := !held.Contains(seam.First) || !p.ours.Declared(seam).Empty() // An interrupted repair leaves a doubt.
+	isOpenThere := !endsBefore(p.theirs, p.ours) && p.theirs.Declared(seam).Empty()
+	if !hasUpperSide || !isOpenHere || !isOpenThere {
+		return false, nil
+	}
+	return p.hasUnbrokenStep(ctx, seam.Next-1, listing.ReceivedBy(p.ours.View))
+}
+
+// hasUnbrokenStep reports whether the packets of both sites together form an unbroken step to the message q.
+func (p pair) hasUnbrokenStep(ctx context.Context, q moldcast.Seq, receivedHere listing.ReceivedFunc) (bool, error) {
+	ours, theirs := p.ours, p.theirs
+	ourStep, err := stepOf(ctx, ours, q, receivedHere)
+	if err != nil {
+		return false, err
+	}
+	for _, lastReceived := range sitesOf(p.source) {
 		theirStep, err := stepOf(ctx, theirs, q, lastReceived)
 		if err != nil {
-			return err
+			return false, err
 		}
 		both := ourStep.join(theirStep)
 
@@ -113,10 +146,10 @@ func (f *filler) combineStep(ctx context.Context, ours, theirs *listing.Recordin
 		isPeer := theirs.View == nil
 		mayBeCoincidence := isPeer && min(len(ourStep.heartbeats), len(theirStep.heartbeats)) == 0
 		if both.isUnbroken() && !hasOtherReason && !mayHaveFailedOver && !mayBeCoincidence {
-			f.shownBoundaries.Add(continuity.Boundaries(moldcast.Range{First: q - 1, Next: q + 1}))
+			return true, nil
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // lastReceived is the listing.ReceivedFunc of our recording. Its View may not show yet which messages this repair has copied.

@@ -34,8 +34,9 @@ type pair struct {
 	// Equal and Unequal of the Match span the compared messages that were equal and different.
 	compare.Match
 
-	isAtMissedChange bool // theirs borders on a restart, and we have missed the other side of it
-	continuesPruned  bool // theirs continues the take that retention has deleted here; see outlastsPruned
+	isAtMissedChange  bool // theirs borders on a restart, and we have missed the other side of it
+	continuesPruned   bool // theirs continues the take that retention has deleted here; see outlastsPruned
+	isContinuedByOurs bool // ours continues the last message of theirs; see hasUnbrokenSeam
 
 	// sourcesOf sets these.
 	originals  []*original   // our mixed or repeated recordings that may have our own packets of their take
@@ -50,9 +51,12 @@ func (p pair) hasOneNameAndGroup() bool {
 	if p.theirs == nil {
 		return false
 	}
-	isOurs := func(group string) bool { return slices.Contains(p.ours.Lines, group) }
 	hasOneName := p.ours.Session == p.theirs.Session || overlap(p.ours, p.theirs) > skew
-	return hasOneName && slices.ContainsFunc(p.theirs.Lines, isOurs)
+	return hasOneName && p.hasOneGroup()
+}
+
+func (p pair) hasOneGroup() bool {
+	return slices.ContainsFunc(p.theirs.Lines, func(group string) bool { return slices.Contains(p.ours.Lines, group) })
 }
 
 // clashes reports whether the two have different messages at the same time.
@@ -154,7 +158,7 @@ func skipBetween(a, b *listing.Recording) int64 {
 	return int64(b.Extent.First - a.Extent.Next)
 }
 
-// compare sets the Match and continuesPruned.
+// compare sets the Match, continuesPruned and isContinuedByOurs.
 func (p *pair) compare(ctx context.Context) (err error) {
 	if p.outlastsPruned() {
 		p.continuesPruned, err = p.hasOurLastPacket(ctx)
@@ -166,7 +170,12 @@ func (p *pair) compare(ctx context.Context) (err error) {
 	if errors.Is(err, errOtherTake) {
 		return nil // That is a result of the comparison, and no failure.
 	}
-	if hasGoneBack := skipBetween(p.ours, p.theirs) < 0; hasGoneBack && !p.IsSameTake() {
+	if err != nil {
+		return err
+	}
+	p.isContinuedByOurs, err = p.hasUnbrokenSeam(ctx)
+	hasGoneBack := skipBetween(p.ours, p.theirs) < 0 && !p.isContinuedByOurs
+	if hasGoneBack && !p.IsSameTake() {
 		p.Agreement = compare.Different // Numbers go back only after a restart.
 	}
 	return err

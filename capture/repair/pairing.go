@@ -264,19 +264,20 @@ func (s *pairing) takeOf(r *listing.Recording) *listing.Recording {
 	return best.theirs
 }
 
-// pairsOf returns the pairs from which one of our recordings may be filled, the best first. These are all with equal messages.
-// If there is none, it is the nearest in time that has no message to compare.
+// pairsOf returns the pairs from which one of our recordings may be filled, the best first. These are all with equal messages,
+// and those that ours continues. If there is none, it is the nearest in time that has no message to compare.
 func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
 	// Agreements are ordered: Different, Incomparable (no common message), and then those with equal messages.
 	mustExceed := compare.Different
 	for _, p := range s.pairs {
-		if p.ours.Ref() != ref || p.Agreement <= mustExceed || p.cannotBeFilled() {
+		isCandidate := p.Agreement > mustExceed || p.isContinuedByOurs
+		if p.ours.Ref() != ref || !isCandidate || p.cannotBeFilled() {
 			continue
 		}
 		// A further source is suspect if it is of another time, and the numbers go back between it and the best one.
 		seemsAnotherTake := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
 		onlyBeginsAlike := seemsAnotherTake && !s.differOnlyInClock(p)
-		if !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
+		if p.isContinuedByOurs || !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
 			pairs = append(pairs, p)
 			mustExceed = compare.Incomparable // After the first pair, only equal messages count.
 		}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -379,6 +380,89 @@ func TestYesterdayIsNoPartnerOfADayThatBeginsAlike(t *testing.T) {
 		}
 		if err != nil || messages != dayLength+alike || len(s.Redundant) > 0 {
 			t.Fatalf("repair %d leaves %d messages, retires %v, and returns %v", i, messages, s.Redundant, err)
+		}
+	}
+}
+
+// appendRange stores the messages of a range, one each second from the time at.
+func appendRange(t *testing.T, w *store.Recording, r moldcast.Range, take int, at moldcast.Stamp) {
+	for q := r.First; q < r.Next; q++ {
+		sent := at + moldcast.Stamp(q-r.First)*second
+		if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, textOf(take)), Time: sent, Arrival: sent}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// newSite returns an archive with one recording for each function, which writes it.
+func newSite(t *testing.T, takes ...func(*store.Recording)) *store.Archive {
+	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { a.Close() })
+	session, _ := moldcast.ParseSession("S")
+	for _, write := range takes {
+		w, err := a.RecordNew("test", session)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.SetLines([]string{"239.0.0.1:26400"})
+		write(w)
+		if err := w.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return a
+}
+
+// syncFrom repairs ours from theirs. It describes the recordings of ours that then count, in the order of their first packets.
+func syncFrom(t *testing.T, ours, theirs *store.Archive) (string, error) {
+	always := store.Times{From: second, To: 72 * 3600 * second}
+	s := NewSync(ours, "test", slog.New(slog.DiscardHandler))
+	syncErr := s.Channel(t.Context(), ArchiveSite(theirs, "other"), store.Calendars{}, "test", always)
+	list, err := listing.Offered(t.Context(), ours, listing.Query{Times: always})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []string
+	for _, r := range list {
+		all = append(all, fmt.Sprint(r.Held, r.Doubts))
+	}
+	return strings.Join(all, ", "), syncErr
+}
+
+// The other site has the Monday of a week, and stops at night. We start at night, and have Tuesday.
+func TestAnUnbrokenNightJoinsTwoRecordingsWithoutACommonMessage(t *testing.T) {
+	t.Parallel()
+	const hour = 3600 * second
+	for name, c := range map[string]struct {
+		theirLast  moldcast.ControlPacket
+		ourFirstAt moldcast.Stamp
+		ourSender  string
+		isJoined   bool
+	}{
+		"both have heartbeats":  {moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: 25 * hour}, 25 * hour, "10.0.0.1", true},
+		"a short outage":        {moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: 22 * hour}, 25 * hour, "10.0.0.1", true},
+		"a silence of 12 hours": {moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: 17 * hour}, 30 * hour, "10.0.0.1", false},
+		"Monday has ended":      {moldcast.ControlPacket{Kind: moldcast.End, Stamp: 25 * hour}, 25 * hour, "10.0.0.1", false},
+		"another address":       {moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: 22 * hour}, 25 * hour, "10.0.0.2", false},
+	} {
+		theirs := newSite(t, func(w *store.Recording) {
+			w.AddSender(netip.MustParseAddr("10.0.0.1"))
+			appendRange(t, w, moldcast.Range{First: 1, Next: 41}, 1, 16*hour)
+			c.theirLast.Next = 41
+			w.AddControl(c.theirLast)
+		})
+		ours := newSite(t, func(w *store.Recording) {
+			w.AddSender(netip.MustParseAddr(c.ourSender))
+			w.Start(1)
+			w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 41, Stamp: c.ourFirstAt})
+			appendRange(t, w, moldcast.Range{First: 41, Next: 81}, 1, 33*hour)
+		})
+		got, err := syncFrom(t, ours, theirs)
+		if isJoined := strings.Contains(got, "[1..80] []"); isJoined != c.isJoined {
+			t.Errorf("%s: we have %s, and the error is %v", name, got, err)
 		}
 	}
 }
