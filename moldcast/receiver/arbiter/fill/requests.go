@@ -156,6 +156,7 @@ func (rp *repairer) poll() moldcast.Instant {
 	if len(t.Sources) > 0 {
 		t.StoreRefused() // A packet for which the disk had no room is stored first, because requests include stored neighbours.
 		rp.scheduleProofs()
+		rp.hurryAtFirstMessage()
 	}
 	first, second := t.Gaps, rp.proofs
 	if ch.ProvesEarly { // A long repair uses all requests that the rate allows, so its proofs would never get a turn.
@@ -164,6 +165,16 @@ func (rp *repairer) poll() moldcast.Instant {
 	next := min(first.Poll(ch.Now, t.HighWaterMark), second.Poll(ch.Now, t.HighWaterMark), rp.pollRefused())
 	t.SettleFailovers(rp.respondedAt)
 	return next
+}
+
+// hurryAtFirstMessage requests the gaps below the first message of the take as soon as that is stored. Until then, a
+// venue's server cannot be compared with the take, and is not used. The next slow retry may be too late, because a reset
+// empties that server.
+func (rp *repairer) hurryAtFirstMessage() {
+	if !rp.hadMessages && rp.take.HasMessages() {
+		rp.hadMessages = true
+		rp.take.Gaps.Hurry(rp.channel.Now, moldcast.Range{Next: rp.take.Lowest})
+	}
 }
 
 // pollRefused repeats the requests whose answers we have refused because their source was not trusted yet. It returns when
