@@ -193,7 +193,8 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ e
 		uptimes[channel] = uptimesOf(site, views[channel])
 	}
 	// The newest come first, because each recording is the current one of its channel until the following one begins.
-	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Compare(b.From, a.From) })
+	// Two may begin with the same packet, which the capture has assigned to a new take later. The longer one is then the newer.
+	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Or(cmp.Compare(b.From, a.From), cmp.Compare(b.To, a.To)) })
 	next := map[string]moldcast.Stamp{} // when the following recording of each channel begins
 	for _, r := range all {
 		until := cmp.Or(next[r.Channel], q.To)
