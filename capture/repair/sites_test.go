@@ -466,3 +466,22 @@ func TestAnUnbrokenNightJoinsTwoRecordingsWithoutACommonMessage(t *testing.T) {
 		}
 	}
 }
+
+// The first take ends after 3 messages. The other site has missed the reset, and has continued with message 4 of the second take.
+func TestAMixWithoutADoubtIsNotCopied(t *testing.T) {
+	t.Parallel()
+	const noon = 12 * 3600 * second
+	earlier := func(w *store.Recording) { appendRange(t, w, moldcast.Range{First: 1, Next: 4}, 1, noon) }
+	later := func(w *store.Recording) { appendRange(t, w, moldcast.Range{First: 1, Next: 41}, 2, noon+10*second) }
+	healthy := newSite(t, earlier, later)
+	mixed := newSite(t, func(w *store.Recording) {
+		earlier(w)
+		appendRange(t, w, moldcast.Range{First: 4, Next: 41}, 2, noon+13*second)
+	})
+	const want = "[1..3] [], [1..40] []"
+	for i, sites := range [][2]*store.Archive{{healthy, mixed}, {mixed, healthy}, {healthy, mixed}} {
+		if got, err := syncFrom(t, sites[0], sites[1]); got != want || err != nil {
+			t.Errorf("repair %d leaves %s, and returns %v", i, got, err)
+		}
+	}
+}

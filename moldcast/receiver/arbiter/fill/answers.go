@@ -155,6 +155,8 @@ func (rp *repairer) receive(answer []Answer) Receipt {
 	case match == merge.Unknown && !rp.trusts(first), match == merge.Same && rp.mayOnlyBeginAlike(lastEqual):
 		rp.checkSource(first.Source, whole)
 		return Stop
+	case rp.mayEndInLaterTake(&answer[len(answer)-1]):
+		return Stop
 	case ch.Gap.Sources[first.Source].IsStream() && !t.Writer.Room(first.First):
 		return Stop
 	}
@@ -172,6 +174,15 @@ func (rp *repairer) mayOnlyBeginAlike(p *Answer) bool {
 	isEarlier := rp.leadOf(p) > moldcast.LongestLag
 	isChecked := rp.take.Sources[p.Source].WasAcceptedWithin(rp.channel.Now, rp.trustLasts(p.Source))
 	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
+}
+
+// mayEndInLaterTake reports whether p would extend a take whose sender seems to have restarted, although a peer has received p
+// after our last packet of that take. A peer that has missed the restart continues the old take with the new messages, so its
+// equal neighbour shows nothing. A lagging peer looks the same, and is left to the repair that compares both takes.
+func (rp *repairer) mayEndInLaterTake(p *Answer) bool {
+	t := rp.take
+	extendsTake := t.HasMessages() && p.Range().Next > t.Head
+	return extendsTake && p.Time > t.LastStamp && (!t.IsCurrent() || rp.router.MayRestart(t))
 }
 
 // leadOf returns by how long a peer has received p before this process has received the take. It is 0 if p has no time.

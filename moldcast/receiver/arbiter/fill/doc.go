@@ -31,6 +31,7 @@
 // five checks in 100 ms holds none of our messages. It is trusted if the lines are live and no other take is open.
 // A take without messages trusts a source only if no other take is open.
 // An equal answer needs that check too if it repeats only the first messages, with times from before the take.
+// After a restart, the old take is not extended by messages that a peer has received after our last packet of it.
 // After a different answer, a source gets no request for a second, unless it is the only one.
 // A venue's answer to another customer is stored only if no answer to us is expected.
 // A venue's answer that repeats no stored message proves nothing.
