@@ -34,7 +34,8 @@ import (
 // stored messages, and Extent those that should be stored. Declared returns its doubts between the messages of a range. Its
 // witnesses say what each site has observed, such as heartbeats. The clocks of two sites may differ by skew.
 
-// partsOf cuts a redundant recording wherever its take may change: at its doubts, and where a take of the other site begins.
+// partsOf cuts a redundant recording wherever its take may change: at its doubts, where a take of the other site begins,
+// and where it becomes equal to one of our takes.
 // The parts become sources, because they may have messages that the other site lacks.
 func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts []*listing.Recording) {
 	redundant := withNarrowDoubts(ctx, listed, listed.Doubts...)
@@ -47,6 +48,13 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
 		if beginsWithin && !hasOnlyJoined(redundant, r, q) {
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1}) // Like a doubt, it has the last message before the cut and the first after it.
+		}
+	}
+	for _, take := range s.takesBeside(listed) {
+		p := pair{ours: take, theirs: listed, source: ArchiveSite(take.View.Archive(), "").open(listed)}
+		_ = p.compare(ctx) // The later comparison reports a read error.
+		if q := p.Unequal.Next; !p.Unequal.Empty() && p.Equal.Next > q {
+			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
 		}
 	}
 	for _, r := range cuts.Missing(redundant.Extent) {

@@ -485,3 +485,26 @@ func TestAMixWithoutADoubtIsNotCopied(t *testing.T) {
 		}
 	}
 }
+
+// One of our lines has missed a reset after message 1, and has continued the old take. The other site lacks message 1 of both takes.
+func TestAMixIsCutWhereItBecomesEqualToOneOfOurTakes(t *testing.T) {
+	t.Parallel()
+	const noon = 12 * 3600 * second
+	mix := func(w *store.Recording) {
+		appendRange(t, w, moldcast.Only(1), 1, noon)
+		appendRange(t, w, moldcast.Range{First: 2, Next: 6}, 2, noon+second)
+	}
+	ours := newSite(t, mix, func(w *store.Recording) {
+		appendRange(t, w, moldcast.Only(1), 2, noon+second/2)
+		appendRange(t, w, moldcast.Range{First: 2, Next: 41}, 2, noon+second)
+	})
+	theirs := newSite(t, func(w *store.Recording) { appendRange(t, w, moldcast.Range{First: 2, Next: 41}, 2, noon+second) })
+	for i := range 2 {
+		if got, err := syncFrom(t, ours, theirs); got != "[1..1] [], [1..40] []" || err != nil {
+			t.Errorf("repair %d leaves %s, and returns %v", i, got, err)
+		}
+	}
+	if all := ours.Resident().Views(); len(all) != 3 {
+		t.Errorf("the split has left %d recordings, want the mix and two takes", len(all))
+	}
+}
