@@ -219,10 +219,12 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 // isMissing reports whether one of their recordings needs a new one of ours. One that has lost all its messages
 // does not, because nothing could show which take it is. One of an idle feed does, because its heartbeats prove the hours.
 // But a full disk may have refused even those. A copy would then have no time, so no later pairing would find it.
+// And heartbeats from our future are those of a wrong clock. Their copy would count as the latest take, and displace the true one.
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
 	hasPackets := len(theirs.Witnessed().Packets) > 0
-	showsIdleFeed := theirs.Missing() == 0 && hasPackets
+	isOfFuture := theirs.From > moldcast.StampOf(c.Archive.Now())+skew
+	showsIdleFeed := theirs.Missing() == 0 && hasPackets && !isOfFuture
 	isWorthCopying := len(theirs.Held) > 0 || showsIdleFeed
 	return theirs.To >= c.query.From && isWanted && isWorthCopying && c.pairing.lacks(theirs)
 }
