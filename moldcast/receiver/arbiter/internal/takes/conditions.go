@@ -47,7 +47,9 @@ func (pr *probation) nextDay() bool {
 	}
 
 	// Both clocks must show it. The wall clock may step, and a packet may have waited in the kernel's buffer while the process was paused.
-	return pr.began.Sub(t.ActiveAt()) >= continuity.NewDay && !moldcast.SameDay(first, t.LastStamp)
+	// But a paused process reads several days at once. Without a stored message to compare, only their stamps can divide them.
+	hasWaited := pr.began.Sub(t.ActiveAt()) >= continuity.NewDay
+	return (hasWaited || !t.HasMessages()) && !moldcast.SameDay(first, t.LastStamp)
 }
 
 // The conditions of judge.

@@ -194,7 +194,8 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 			// An old address that continues its own take stays there, although a test sender may have reached the same number.
 			hasLeftTarget := restarted || pr.newAddress
 			expected := restarted && r.Awaited(t) || hasLeftTarget && pr.hasNextMessageOf(t)
-			if found == nil && newer && (begun || expected) {
+			isOfOtherDay := t.LastStamp != 0 && !moldcast.SameDay(pr.Packets[0].Stamp, t.LastStamp) // A paused process reads days at once.
+			if found == nil && newer && (begun && !isOfOtherDay || expected) {
 				found = t
 			}
 		}
