@@ -37,6 +37,7 @@ type pair struct {
 	isAtMissedChange  bool // theirs borders on a restart, and we have missed the other side of it
 	continuesPruned   bool // theirs continues the take that retention has deleted here; see outlastsPruned
 	isContinuedByOurs bool // ours continues the last message of theirs; see hasUnbrokenSeam
+	hasGivenWay       bool // the other site has seen theirs end at a confirmed change to its next take
 
 	// sourcesOf sets these.
 	originals  []*original   // our mixed or repeated recordings that may have our own packets of their take

@@ -126,6 +126,7 @@ func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recor
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
 			p.isAtMissedChange = s.isAtMissedChange(theirs)
+			p.hasGivenWay = slices.ContainsFunc(s.theirs, theirs.GivesWayTo)
 			if err := p.compare(ctx); err != nil {
 				return err
 			}

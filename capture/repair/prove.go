@@ -176,8 +176,8 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 }
 
 // equalsAllUntil returns the time until which the source has the same messages as we, and has seen no others. That is
-// store.Forever if both have seen the same End of Session, and 0 if the source proves nothing. A recording without an End of
-// Session, as one of CME or NYSE, is proved up to the last packet of the source.
+// store.Forever if the source has seen the take end, and 0 if it proves nothing. CME and NYSE send no End of Session, so their
+// takes end at a confirmed change to the next one. Any other recording is proved up to the last packet of the source.
 func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	v := f.w.View()
 	compared := moldcast.Range{First: v.Extent().First, Next: theirs.Extent.Next}
@@ -191,6 +191,8 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 		return store.Forever
 	case compared.Empty(): // Without a common message, the source may hold a later take.
 		return 0
+	case f.pair.hasGivenWay && compared == v.Extent():
+		return store.Forever
 	}
 	return theirs.To
 }

@@ -135,6 +135,26 @@ func (r *Recording) HasStartedLate() bool {
 	return store.Watched(r.View).Lacks(before) && !r.IsPart() // If it was split off a mixed recording, the hole before it is a loss.
 }
 
+// GivesWayTo reports whether the listing site has seen the take of r end at a reset or a change of session. A heartbeat has
+// then confirmed its last number, and message 1 of next has followed promptly. That stands for the End of Session that some
+// feeds lack. Only the site's own lines count, because it may have copied the other evidence from the reader of the list.
+func (r *Recording) GivesWayTo(next *Recording) bool {
+	isOfSameLines := r.Site == next.Site && r.Channel == next.Channel
+	hasMessages := len(next.Held) > 0 // A take with only heartbeats may be that of a standby.
+	change, isConfirmed := judge.GivesWay(r.asReceived(), next.asReceived())
+	watched := store.TimeSetOf(slices.Concat(r.Watched, next.Watched))
+	return isOfSameLines && hasMessages && isConfirmed && !watched.Lacks(change)
+}
+
+// asReceived returns the take as the lines of the listing site have delivered it.
+func (r *Recording) asReceived() judge.Take {
+	t := judge.Take{Seqs: r.Extent, Heartbeat: r.Quiet}
+	for _, seen := range r.Packets {
+		t.Packets = append(t.Packets, judge.Packet{Observation: seen})
+	}
+	return t
+}
+
 // cutUnseenBeginning lets the Extent begin with the lowest number that any site has seen, if the capture has started late.
 // It changes nothing if a full disk may have refused the first packets: the stored ones then do not show where the capture has
 // started, and a site that copies the recording must know of all that may be lost.

@@ -33,7 +33,7 @@ type Proof struct {
 	Messages moldcast.Set
 
 	// AllUntil says that one archive or peer has the same messages, and has seen no others until this time.
-	// It is store.Forever if that source has seen the recording end, and 0 if there is no such source.
+	// It is store.Forever if that source has seen the take end, and 0 if there is no such source.
 	AllUntil moldcast.Stamp
 }
 

@@ -52,6 +52,14 @@ func changeBetween(old, next *take) (change Times, isConfirmed bool) {
 	return change, lineDeliveredFirst && isPrompt
 }
 
+// GivesWay reports whether the packets of two takes show that the old one has stopped at a confirmed change to the next one.
+// The result holds only if a capture was receiving throughout the change.
+func GivesWay(old, next Take) (change Times, isConfirmed bool) {
+	before, after := summarize(old, Times{}), summarize(next, Times{})
+	change, isConfirmed = changeBetween(before, after)
+	return change, isConfirmed && before.givesWayTo(after)
+}
+
 // linkTakes lets each confirmed change prove the end of the old take and the beginning of the next one.
 //
 // A real change leads from one take to exactly one other. If two concurrent takes claim the same side of a change, one of them

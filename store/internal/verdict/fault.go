@@ -42,7 +42,7 @@ const (
 	NoRemedy     Remedy = iota // The file or its messages must be replaced.
 	Harmless                   // Other files show that no message is lost.
 	CompareRange               // Another copy must have the same messages in the range of the fault.
-	CompareAll                 // Another archive must have all the same messages, up to the same End of Session.
+	CompareAll                 // Another archive must have all the same messages, up to the end of the take or of the fault.
 	AcceptOnly                 // Nothing can prove that no message is lost.
 )
 
