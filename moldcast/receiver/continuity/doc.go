@@ -43,5 +43,8 @@
 // when the lines alone have delivered all of it. Only the command repair ends a conflict.
 // A restart stays unseen if it hits the next number almost exactly, or passes the old head within 100 ms.
 //
+// If a source supplies the first messages of a take while the lines are silent, the reason is "replaced", and no answer ends it.
+// It becomes "source" if the lines then continue with the message that their last heartbeat has announced.
+//
 // A [Table] holds the discontinuities of one recording. A [Source] says what an answer shows, and [Lines] judges packets.
 package continuity

@@ -135,6 +135,11 @@ type Lines struct {
 	edge       point // the place after the newest packet that needs no further proof
 	isEdgeLive bool  // A packet has set edge, and not the archive.
 	generation int   // counts the calls of Unlink, which make all earlier stretches invalid
+
+	// replaced is the range that a source has begun to supply while the lines were silent, and idleUntil is the time of the last
+	// heartbeat that has announced its end. The range is empty once the lines have delivered anything else.
+	replaced  moldcast.Range
+	idleUntil moldcast.Stamp
 }
 
 // NewLines returns the rule for a take. isEqual reports whether messages repeat stored ones.
@@ -225,6 +230,9 @@ func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
 // the new messages of p need one. equal says that p repeats a stored message, and isProved that an earlier comparison has
 // placed p in this take. The result is true for a heartbeat that skips numbers after a pause.
 func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveRestarted bool) {
+	if !l.replaced.Empty() {
+		l.followReplaced(snd, p)
+	}
 	s := &snd.stretch
 	if !l.inStretch(snd, p) {
 		isDuplicate := equal && l.owns(s) && p.Next == s.end.next // A second copy of its last packet does not end a stretch.
@@ -243,7 +251,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		s.include(p)
 	case l.extent.FirstNew(p.Range) != 0: // p has new messages.
 		if l.goesBackInEmpty(p) {
-			l.NoteReplaced()
+			l.table.Open(moldcast.Replaced, l.announced())
 		}
 		l.openIfUnproved(snd, p)
 		s.include(p)
@@ -264,10 +272,37 @@ func (l *Lines) goesBackInEmpty(p *Packet) bool {
 	return !l.extent.HasMessages() && !l.offline && p.First < l.extent.HighWaterMark && l.extent.First < l.extent.HighWaterMark && isLate
 }
 
-// NoteReplaced puts the whole range of a take without messages in doubt. Its bounds may be from before a restart, and no
-// stored message can be compared to rule that out.
+// announced returns all numbers that the take is known to have.
+func (l *Lines) announced() moldcast.Range {
+	return moldcast.Range{First: l.extent.First, Next: l.extent.HighWaterMark}
+}
+
+// NoteReplaced is called before a source supplies the first messages of a take whose lines are silent. It puts the whole range
+// in doubt. Its bounds may be from before a restart, and no stored message can be compared to rule that out.
 func (l *Lines) NoteReplaced() {
-	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.extent.First, Next: l.extent.HighWaterMark})
+	r := l.announced()
+	wasIdleAtEnd := l.isEdgeLive && l.edge.next == r.Next
+	if wasIdleAtEnd && !l.table.Touches(r) {
+		l.replaced = r
+		l.idleUntil = l.edge.stamp
+	}
+	l.table.Open(moldcast.Replaced, r)
+}
+
+// followReplaced checks whether the lines continue the replaced range with exactly the next number. The sender has then not
+// restarted, so a source can prove the supplied messages against that of the line. A heartbeat does not suffice, because an old
+// site may still send it.
+func (l *Lines) followReplaced(snd *Sender, p *Packet) {
+	r := l.replaced
+	continues := p.First == r.Next && l.noRestart(snd, point{r.Next, l.idleUntil}, p.start())
+	if continues && p.Empty() {
+		l.idleUntil = p.Stamp
+		return
+	}
+	l.replaced = moldcast.Range{}
+	if continues {
+		l.table.makeProvable(r)
+	}
 }
 
 // Unlink makes the next message of each line need a proof.
@@ -357,6 +392,7 @@ func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	snd.Suspect(moldcast.Conflict)
 	snd.Interrupt()
+	l.replaced = moldcast.Range{}
 	r.First = max(r.First-1, l.extent.Lowest)
 	r.Next = min(r.Next, l.extent.Head)
 	l.table.Open(moldcast.Conflict, r)

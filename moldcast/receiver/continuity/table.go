@@ -114,6 +114,14 @@ func (t *Table) Open(reason moldcast.DoubtReason, r moldcast.Range) {
 	t.Load(d)
 }
 
+// makeProvable exchanges the discontinuity r with the reason Replaced for one that answers can end. The new one includes the
+// message after r, which a line has delivered. No other unprovable discontinuity may overlap r.
+func (t *Table) makeProvable(r moldcast.Range) {
+	t.unprovable.Remove(r)
+	t.Open(moldcast.Source, moldcast.Range{First: r.First, Next: r.Next + 1}) // It comes first, so that a crash leaves both.
+	t.report(moldcast.Doubt{Reason: moldcast.Replaced, Range: r, State: moldcast.Proved})
+}
+
 // Conflicts returns the range of all discontinuities with the reason Conflict. They form one doubt, as in the archive.
 func (t *Table) Conflicts() moldcast.Range { return t.conflicts }
 
