@@ -66,7 +66,7 @@ func (h *Extent) FirstNew(r moldcast.Range) moldcast.Seq {
 // FitsHole reports whether all messages of r are missing between stored ones.
 func (h *Extent) FitsHole(r moldcast.Range) bool {
 	missing := h.Gaps.Missing(r)
-	return r.First > h.Lowest && missing == r
+	return h.HasMessages() && r.First > h.Lowest && missing == r
 }
 
 // HoleAt returns the missing range around q, which must be missing and below the head.

@@ -326,6 +326,9 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 	if t := pr.target; t != nil {
 		pr.expected = cmp.Or(snd.High(), t.Head)
 		pr.targetLive = r.channel.Recent(t.ActiveAt()) && !r.channel.Paused(t.LastStamp, p)
+		if !pr.targetLive && !r.channel.Offline { // A take without messages has stopped at the number of its last heartbeat.
+			pr.expected = cmp.Or(pr.expected, t.HighWaterMark)
+		}
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		pr.isEarly = !pr.newAddress && !t.IsDormant() && snd.mayHaveRestartedEarly(p)
