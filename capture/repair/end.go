@@ -59,7 +59,8 @@ func (f *filler) findEnd(ctx context.Context) error {
 	hasLast, err := f.compareLast(ctx)
 	f.isSameTake = f.isSameTake || hasLast
 	// If we have lost all messages, none can be compared. The source is used anyway, and its messages are stored with a doubt.
-	isReplaced := hasLoss && f.held.Len() == 0 && isPlainMold
+	// But a later recording may be the take of that source, and would then have the same messages.
+	isReplaced := hasLoss && f.held.Len() == 0 && isPlainMold && f.isNewestTake()
 	if !isFinal && (f.isSameTake || isReplaced || f.pair.beginsAboveOurs()) {
 		f.adoptEnd(theirs)
 	}
