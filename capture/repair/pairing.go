@@ -118,15 +118,15 @@ func (s *pairing) remove(list []*listing.Recording) {
 // addPairs compares each recording of a list with those of ours that may be the same take.
 func (s *pairing) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
 	for _, theirs := range list {
+		hasGivenWay := slices.ContainsFunc(s.theirs, theirs.GivesWayTo)
 		for _, ours := range s.ours {
 			seemOfTwoDays := overlap(ours, theirs) <= -newDay
 			mayBeOneTake := haveOneSession(ours, theirs) && (!seemOfTwoDays || mayReachBack(ours, theirs))
 			if !mayBeOneTake || isKeptEnd(ours) { // A kept end only records a loss, and is never filled.
 				continue
 			}
-			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
+			p := pair{ours: ours, theirs: theirs, source: site.open(theirs), hasGivenWay: hasGivenWay}
 			p.isAtMissedChange = s.isAtMissedChange(theirs)
-			p.hasGivenWay = slices.ContainsFunc(s.theirs, theirs.GivesWayTo)
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
@@ -280,7 +280,7 @@ func (s *pairing) pairsOf(ref store.Ref) (pairs []pair) {
 		onlyBeginsAlike := seemsAnotherTake && !s.differOnlyInClock(p)
 		if p.isContinuedByOurs || !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
 			pairs = append(pairs, p)
-			mustExceed = compare.Incomparable // After the first pair, only equal messages count.
+			mustExceed = compare.Incomparable // After the first pair, only equal messages or a seam count.
 		}
 	}
 	return pairs

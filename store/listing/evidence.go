@@ -141,9 +141,12 @@ func (r *Recording) HasStartedLate() bool {
 func (r *Recording) GivesWayTo(next *Recording) bool {
 	isOfSameLines := r.Site == next.Site && r.Channel == next.Channel
 	hasMessages := len(next.Held) > 0 // A take with only heartbeats may be that of a standby.
+	if !isOfSameLines || !hasMessages {
+		return false
+	}
 	change, isConfirmed := judge.GivesWay(r.asReceived(), next.asReceived())
 	watched := store.TimeSetOf(slices.Concat(r.Watched, next.Watched))
-	return isOfSameLines && hasMessages && isConfirmed && !watched.Lacks(change)
+	return isConfirmed && !watched.Lacks(change)
 }
 
 // asReceived returns the take as the lines of the listing site have delivered it.

@@ -300,7 +300,7 @@ func (l *Lines) followReplaced(snd *Sender, p *Packet) {
 		return
 	}
 	l.replaced = moldcast.Range{}
-	if continues {
+	if continues && !l.table.Conflicts().Overlaps(r) {
 		l.table.makeProvable(r)
 	}
 }
@@ -392,7 +392,6 @@ func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	snd.Suspect(moldcast.Conflict)
 	snd.Interrupt()
-	l.replaced = moldcast.Range{}
 	r.First = max(r.First-1, l.extent.Lowest)
 	r.Next = min(r.Next, l.extent.Head)
 	l.table.Open(moldcast.Conflict, r)

@@ -176,9 +176,9 @@ func (rp *repairer) mayOnlyBeginAlike(p *Answer) bool {
 	return p.First <= moldcast.LongestAlike && isEarlier && !isChecked
 }
 
-// mayEndInLaterTake reports whether p would extend a take whose sender seems to have restarted, although a peer has received p
-// after our last packet of that take. A peer that has missed the restart continues the old take with the new messages, so its
-// equal neighbour shows nothing. A lagging peer looks the same, and is left to the repair that compares both takes.
+// mayEndInLaterTake reports whether p may belong to the take after a restart. That is so if it lies above our head, and a peer has
+// received it after our last packet. A peer that has missed the restart continues the old take with the new messages, so its equal
+// neighbour shows nothing. A lagging peer looks the same, and is left to the repair that compares both takes.
 func (rp *repairer) mayEndInLaterTake(p *Answer) bool {
 	t := rp.take
 	extendsTake := t.HasMessages() && p.Range().Next > t.Head

@@ -57,6 +57,11 @@ func (pr *probation) nextDay() bool {
 // isOutvoted reports whether pr has no messages, and a rival has arrived since it began.
 func (pr *probation) isOutvoted() bool { return pr.data == 0 && pr.rivalAt != 0 }
 
+// goesBack reports whether the numbers of pr look like a restart.
+func (pr *probation) goesBack() bool {
+	return pr.channel.GoesBack(pr.First, pr.expected) || pr.isEarlyRestart()
+}
+
 // conflicts reports whether pr contradicts stored messages. A single different packet is only damaged if equal packets
 // follow it, which pr.agreeing counts. But damage does not produce a reset.
 func (pr *probation) conflicts() bool {
@@ -142,6 +147,16 @@ func (pr *probation) mayOnlyBeginLike(t *merge.Take) bool {
 		isOfOtherDay = first.Timed() && t.TimeApart(first) >= continuity.NewDay
 	}
 	return isOfOtherDay && t.HasMessages() && pr.Next-1 <= moldcast.LongestAlike
+}
+
+// mayHaveBegunWith reports whether t is being received on other lines only, and may have begun with the same restart as pr.
+// restarted says that pr is known to leave its target. Otherwise t must have begun while pr waited, and have the nearer number.
+func (pr *probation) mayHaveBegunWith(t *merge.Take, restarted bool) bool {
+	isLive := !t.IsDormant() && pr.began.Sub(t.ActiveAt()) <= pr.channel.Silence()
+	isOfOtherDay := t.LastStamp != 0 && !moldcast.SameDay(pr.Packets[0].Stamp, t.LastStamp) // A paused process reads days at once.
+	isNearer := continuity.Distance(pr.First, t.HighWaterMark) < continuity.Distance(pr.First, pr.expected)
+	mayShareRestart := restarted || t.Began >= pr.began && isNearer
+	return mayShareRestart && isLive && !isOfOtherDay && !t.FollowedOn(pr.sender.Line)
 }
 
 // hasNextMessageOf reports whether pr begins with the message that a running take expects. After a failover

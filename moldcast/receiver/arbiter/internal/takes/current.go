@@ -102,7 +102,7 @@ func (r *Router) MayRestart(t *merge.Take) bool {
 	return slices.ContainsFunc(r.senders, func(snd *sender) bool {
 		newer := snd.Take() != nil && snd.Take().Began > t.Began && snd.Take().FollowedBy(snd.Sender)
 		pr := snd.probation
-		goesBack := snd.hasSuspectProbation() && pr.target == t && r.channel.GoesBack(pr.First, pr.expected)
+		goesBack := snd.hasSuspectProbation() && pr.target == t && pr.goesBack()
 		return newer || goesBack
 	})
 }

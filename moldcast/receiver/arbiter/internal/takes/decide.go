@@ -114,7 +114,8 @@ func (r *Router) decide(snd *sender, force bool) {
 	case d == reject:
 		r.endUnconfirmed(snd)
 		return
-	case d == sameTake && (pr.same > 0 || pr.afterCut() || pr.isHeld): // Equal bytes, a short loss or the wait rule out the other takes.
+	case d == sameTake && (pr.same > 0 || pr.afterCut() || pr.isHeld):
+		// No other take can match if pr has equal bytes, follows a short loss, or has already waited for the successor.
 		r.continueTarget(snd)
 		return
 	}
@@ -187,15 +188,10 @@ func (r *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Pending:
 			pending = true
 		case merge.Unknown: // t holds none of these numbers.
-			// t is receiving on other lines only, and may have begun with the same restart.
-			isLive := !t.IsDormant() && pr.began.Sub(t.ActiveAt()) <= r.channel.Silence()
-			isNearer := continuity.Distance(pr.First, t.HighWaterMark) < continuity.Distance(pr.First, pr.expected)
-			begun := (restarted || t.Began >= pr.began && isNearer) && isLive && !t.FollowedOn(snd.Line)
 			// An old address that continues its own take stays there, although a test sender may have reached the same number.
 			hasLeftTarget := restarted || pr.newAddress
 			expected := restarted && r.Awaited(t) || hasLeftTarget && pr.hasNextMessageOf(t)
-			isOfOtherDay := t.LastStamp != 0 && !moldcast.SameDay(pr.Packets[0].Stamp, t.LastStamp) // A paused process reads days at once.
-			if found == nil && newer && (begun && !isOfOtherDay || expected) {
+			if found == nil && newer && (pr.mayHaveBegunWith(t, restarted) || expected) {
 				found = t
 			}
 		}

@@ -35,8 +35,11 @@
 // After a pause, the numbers of pruned messages go back too.
 // If the take has ended, was silent for 12 hours, or is dormant (only loaded from the archive), any repetition with other bytes counts as going back.
 // So does one among the first 1,000 numbers, if it is from the same address after a pause.
-// Among the first 100, a missed heartbeat is enough, and the other lines then wait for the new take (early.go).
 // Another take is an open one with the same bytes, a newer one that expects exactly that number, or a new one. A new take begins with the whole probation.
+//
+// The first 100 numbers of a take are an exception to the above, because a few lost packets can hide a restart there (early.go).
+// One packet with other bytes begins a take if it follows a pause: 100 ms if it goes halfway back to 1, and else 1.25 heartbeat
+// intervals. The other lines then wait until they can be compared with that take.
 //
 // # Probes
 //

@@ -33,10 +33,13 @@ type earlyRestart struct {
 	reached          moldcast.Seq // one past the last message of ended on the line that has shown the restart
 }
 
-// mayFollowEarlyRestart reports whether p has one of the first numbers, and a restart fits between p and an earlier packet of its
-// sender. That packet has ended at next, and has arrived at a stamp. A standby repeats the newest numbers without a long pause.
+// isEarlyNumber reports whether q is one of the first numbers. They are all within the reach of a standby that repeats messages.
+func isEarlyNumber(q moldcast.Seq) bool { return q <= merge.MaxRepeat }
+
+// mayFollowEarlyRestart reports whether p has one of the first numbers, and follows a pause that is long enough for a restart.
+// The pause began at stamp, when the sender had reached next. A standby repeats the newest numbers, so those need a longer pause.
 func mayFollowEarlyRestart(ch *merge.Channel, next moldcast.Seq, stamp moldcast.Stamp, p *merge.Packet) bool {
-	if p.First > merge.MaxRepeat || ch.Offline {
+	if !isEarlyNumber(p.First) || ch.Offline {
 		return false
 	}
 	pause := time.Duration(p.Stamp - stamp)
@@ -48,7 +51,15 @@ func mayFollowEarlyRestart(ch *merge.Channel, next moldcast.Seq, stamp moldcast.
 
 // mayHaveRestartedEarly reports whether other bytes in p would count as a restart of snd.
 func (snd *sender) mayHaveRestartedEarly(p *merge.Packet) bool {
-	return mayFollowEarlyRestart(snd.channel, snd.PresentOrLast().High(), snd.headStamp, p)
+	return mayFollowEarlyRestart(snd.channel, snd.PresentOrLast().High(), snd.dataStamp, p)
+}
+
+// noteMessages notes when the stream of snd has last advanced in t. A packet that fills a hole may be of a restart, and does not count.
+func (snd *sender) noteMessages(t *merge.Take, p *merge.Packet) {
+	fillsHole := isEarlyNumber(p.First) && p.Range().Next < t.Head && t.FirstNew(p.Range()) != 0
+	if !fillsHole {
+		snd.dataStamp = p.Stamp
+	}
 }
 
 // isEarlyRestart reports whether pr is a restart by rule 1.
@@ -72,7 +83,7 @@ func (r *Router) noteEarlyRestart(pr *probation, t *merge.Take) {
 		return
 	}
 	reached := pr.sender.PresentOrLast().High() // It is 0 if that line has lost all messages.
-	if cmp.Or(reached, pr.target.Head) <= merge.MaxRepeat {
+	if isEarlyNumber(cmp.Or(reached, pr.target.Head)) {
 		r.early = earlyRestart{ended: pr.target, successor: t, reached: reached}
 	}
 }
@@ -89,7 +100,7 @@ func (r *Router) hasRestartedOnOtherLine(snd *sender, t *merge.Take) bool {
 // mayBeOfSuccessor reports whether p must wait by rule 2.
 func (r *Router) mayBeOfSuccessor(snd *sender, p *merge.Packet) bool {
 	t := snd.Take()
-	if p.First > merge.MaxRepeat || !r.hasRestartedOnOtherLine(snd, t) {
+	if !isEarlyNumber(p.First) || !r.hasRestartedOnOtherLine(snd, t) {
 		return false
 	}
 	return p.Range().Next > t.HighWaterMark || p.Kind == moldcast.Data && t.FirstNew(p.Range()) != 0
@@ -98,8 +109,9 @@ func (r *Router) mayBeOfSuccessor(snd *sender, p *merge.Packet) bool {
 // compareWithSuccessor applies rule 2 to pr. The result is Same if pr belongs to the successor of its target, and Pending if
 // pr must wait. After any other result, the usual rules decide.
 func (r *Router) compareWithSuccessor(pr *probation, force bool) merge.Match {
-	hasOwnEvidence := pr.same+pr.different > 0 || pr.reset || pr.data == 0 && pr.First < pr.expected || pr.nextDay()
-	if hasOwnEvidence || pr.First > merge.MaxRepeat || !r.hasRestartedOnOtherLine(pr.sender, pr.target) {
+	hasLowHeartbeats := pr.data == 0 && pr.First < pr.expected
+	hasOwnEvidence := pr.same+pr.different > 0 || pr.reset || hasLowHeartbeats || pr.nextDay()
+	if hasOwnEvidence || !isEarlyNumber(pr.First) || !r.hasRestartedOnOtherLine(pr.sender, pr.target) {
 		return merge.Unknown
 	}
 	pr.isHeld = true
@@ -110,12 +122,13 @@ func (r *Router) compareWithSuccessor(pr *probation, force bool) merge.Match {
 	switch {
 	case match == merge.Same, match == merge.Different:
 		return match
-	case force:
+	case pr.precedesRestart: // Its line is only slow, and has reached the restart now.
 		return merge.Unknown
-	case r.channel.Now.Sub(pr.began) < lineWait:
+	case !force && r.channel.Now.Sub(pr.began) < lineWait:
 		return merge.Pending
 	}
-	pr.sender.Continuity.Suspect(moldcast.Skipped) // Nothing has shown its take, so its messages are stored in doubt.
+	// Nothing has shown its take, so its messages are stored in doubt. Its own line would prove a mere skip at once.
+	pr.sender.Continuity.Suspect(moldcast.Conflict)
 	return merge.Unknown
 }
 

@@ -126,7 +126,7 @@ func (snd *sender) repeats(p *merge.Packet) bool {
 		return false
 	}
 	// A heartbeat of CME has one of the first numbers after a restart too, even if a few packets before it are lost.
-	if snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets && !snd.channel.Offline {
+	if snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets && snd.mayHaveRestartedEarly(p) {
 		return false
 	}
 	at := snd.PresentOrLast()

@@ -30,7 +30,7 @@ const (
 	// takeoverWait is how long a stream must pause before an announced reset replaces it.
 	takeoverWait = 20 * time.Millisecond
 
-	// lineWait is how long a new line waits for slower lines to reach its first packet.
+	// lineWait is the longest lag between two lines. So long does one line wait for the other to reach its packets.
 	lineWait = 10 * time.Second
 )
 
@@ -101,10 +101,10 @@ func (pr *probation) weighEvidence(force bool) (e evidence) {
 // judgePlace. isOnSecondLine says that another line has delivered the same first packet, which rules out damage.
 func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 	t := pr.target
-	contradictsItself := pr.sender.BelongsTo(t) && pr.conflicts()
-	back := pr.channel.GoesBack(pr.First, pr.expected) || pr.isEarlyRestart()
+	contradictsItself := (pr.sender.BelongsTo(t) || pr.isEarly) && pr.conflicts()
+	back := pr.goesBack()
 	restart := e // the evidence for the cases that begin a take
-	isOwnRestart := back && contradictsItself && !pr.channel.Offline || pr.isEarlyRestart()
+	isOwnRestart := back && contradictsItself && !pr.channel.Offline
 	isNextSession := pr.channel.Feed.Dated() && (back || pr.nextDay()) // A dated feed has no session names.
 	if isNextSession || pr.reset || isOwnRestart {
 		// These restarts need less evidence. No new session name announces them, and rejected packets may be lost for good.

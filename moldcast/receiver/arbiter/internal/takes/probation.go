@@ -47,6 +47,8 @@ type probation struct {
 	isHeld        bool // it has waited because another line has shown an early restart
 	isSuspect     bool // it may be a restart, so the sources of repairs are no longer trusted
 
+	precedesRestart bool // a packet that goes back below it has forced its decision
+
 	// A rival is a packet that continues target on the same line.
 	rivals  int // since the last packet of the probation
 	rivalAt moldcast.Instant

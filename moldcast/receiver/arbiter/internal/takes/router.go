@@ -49,8 +49,8 @@ var ErrUnwanted = errors.New("the recording is not wanted")
 //	1           goes back with other bytes, and begins a probation
 //	2 … 16      join the probation, and confirm it; take 2 begins with all 16 packets
 //
-// Had 5002, 5003, … followed instead of 2, they would have been stored, and packet 1 discarded as a conflict. Other
-// packages only read the fields, except RetryAt.
+// Had 5002, 5003, … followed instead of 2, they would have been stored, and packet 1 discarded as a conflict. The first
+// 100 numbers of a take have rules of their own, in early.go. Other packages only read the fields, except RetryAt.
 type Router struct {
 	Takes      []*merge.Take    // the open ones, oldest first
 	Current    *merge.Take      // nil before the first take
@@ -73,7 +73,7 @@ type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
 	stamp      moldcast.Stamp // of its newest packet
-	headStamp  moldcast.Stamp // of its newest packet that had the highest message of a take
+	dataStamp  moldcast.Stamp // of its newest messages in a take; see noteMessages
 	repeatable bool           // The venue may use the number of its newest packet once more.
 	probation  *probation     // nil unless packets wait for a decision
 	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
@@ -171,6 +171,7 @@ func (r *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		return
 	}
 	if pr := snd.probation; pr != nil && pr.isBrokenBy(p) {
+		pr.precedesRestart = p.First < pr.Next
 		pr.consecutive = false // Packets in random order are not a stream.
 		if pr.resumesTarget(p) {
 			pr.noteRival()
@@ -259,12 +260,9 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 		return false
 	case (port == pr.port) != (port == snd.Port()): // The port matches exactly one of the two.
 		return port == pr.port
-	case pr.claimsAfterEarlyRestart(p):
-		return true
-	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets): // p continues a clear restart.
-		return true
 	}
-	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
+	continuesClearRestart := pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets)
+	return continuesClearRestart || pr.claimsAfterEarlyRestart(p) || continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
 }
 
 // continues reports whether p certainly belongs to the take of snd.
@@ -375,8 +373,8 @@ func (r *Router) endProbation(snd *sender) []*waitingPacket {
 
 // accept passes a packet to a take.
 func (r *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
-	if p.Kind == moldcast.Data && p.Range().Next >= t.Head {
-		snd.headStamp = p.Stamp
+	if p.Kind == moldcast.Data {
+		snd.noteMessages(t, p)
 	}
 	if continues := t.Accept(snd.Sender, p); continues && r.Probations > 0 {
 		r.noteRival(snd, p)
