@@ -130,9 +130,7 @@ func (pr *probation) mayHideNewDay() bool {
 		mayBeAnyDay := t.HighWaterMark == 1 // Each session begins with that number.
 		return (skips || goesBack || mayBeAnyDay) && !pr.channel.Offline && pr.nextDay()
 	}
-	// Today's session may be idle after the same beginning, so that its heartbeats announce exactly the next number.
-	announcesNext := pr.First == t.HighWaterMark && t.End == 0 && !pr.onlyEnds()
-	addsMessages := pr.data > 0 || skips || announcesNext
+	addsMessages := pr.data > 0 || skips
 	// LongestAlike is how many messages may be equal at the start of each day.
 	hasOnlyBeginning := min(t.Head, pr.Next)-1 <= moldcast.LongestAlike
 	hasRealTimes := !pr.channel.Offline || pr.Packets[0].Timed()
