@@ -155,6 +155,9 @@ func (snd *Sender) LastActive() moldcast.Instant { return max(snd.active, snd.la
 // BelongsTo reports whether snd follows t, or did so before a pause.
 func (snd *Sender) BelongsTo(t *Take) bool { return snd.take == t || snd.last.take == t }
 
+// Reached returns the highest next number that the packets of snd have shown since its last restart, or 0.
+func (snd *Sender) Reached() moldcast.Seq { return snd.reached }
+
 // HasSent reports whether snd has delivered messages, perhaps to an earlier process.
 func (snd *Sender) HasSent() bool { return snd.hasSent }
 

@@ -30,7 +30,7 @@ import (
 // An earlyRestart links a take to its successor. The zero value links nothing.
 type earlyRestart struct {
 	ended, successor *merge.Take
-	reached          moldcast.Seq // one past the last message of ended on the line that has shown the restart
+	reached          moldcast.Seq // the next number of ended, according to the line that has shown the restart
 }
 
 // isEarlyNumber reports whether q is one of the first numbers. They are all within the reach of a standby that repeats messages.
@@ -51,14 +51,24 @@ func mayFollowEarlyRestart(ch *merge.Channel, next moldcast.Seq, stamp moldcast.
 
 // mayHaveRestartedEarly reports whether other bytes in p would count as a restart of snd.
 func (snd *sender) mayHaveRestartedEarly(p *merge.Packet) bool {
-	return mayFollowEarlyRestart(snd.channel, snd.PresentOrLast().High(), snd.dataStamp, p)
+	return mayFollowEarlyRestart(snd.channel, snd.PresentOrLast().High(), *snd.dataStamp, p)
 }
 
-// noteMessages notes when the stream of snd has last advanced in t. A packet that fills a hole may be of a restart, and does not count.
+// dataStampOf returns the stamp that all senders of a line share. A standby that takes over at once has then not paused.
+func (r *Router) dataStampOf(line int) *moldcast.Stamp {
+	for _, snd := range r.senders {
+		if snd.Line == line {
+			return snd.dataStamp
+		}
+	}
+	return new(moldcast.Stamp)
+}
+
+// noteMessages notes that the line of snd has continued t. A packet that fills a hole may be of a restart, and does not count.
 func (snd *sender) noteMessages(t *merge.Take, p *merge.Packet) {
 	fillsHole := isEarlyNumber(p.First) && p.Range().Next < t.Head && t.FirstNew(p.Range()) != 0
 	if !fillsHole {
-		snd.dataStamp = p.Stamp
+		*snd.dataStamp = p.Stamp
 	}
 }
 
@@ -82,7 +92,7 @@ func (r *Router) noteEarlyRestart(pr *probation, t *merge.Take) {
 	if pr.target == nil || pr.target.IsDormant() || pr.newAddress || r.channel.Offline {
 		return
 	}
-	reached := pr.sender.PresentOrLast().High() // It is 0 if that line has lost all messages.
+	reached := pr.sender.Reached() // It is 0 if that line has lost all packets.
 	if isEarlyNumber(cmp.Or(reached, pr.target.Head)) {
 		r.early = earlyRestart{ended: pr.target, successor: t, reached: reached}
 	}
@@ -136,7 +146,7 @@ func (r *Router) compareWithSuccessor(pr *probation, force bool) merge.Match {
 // the ended take before any line has shown it. There are two signs of that: pr has repeated such messages after its conflicts, or
 // pr is that line, and passes into the successor without a step back. The messages of that line are then put in doubt.
 func (e earlyRestart) doubtIfMixed(pr *probation, t *merge.Take) {
-	if t != e.successor || e.ended.Head <= e.reached {
+	if t != e.successor || e.ended.Head <= e.reached || e.ended.End != 0 {
 		return
 	}
 	hasRepeatedThem := pr.conflicts() && pr.agreeing > 0 && pr.began.Sub(e.ended.StoredAt) <= lineWait

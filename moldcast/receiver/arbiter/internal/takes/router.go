@@ -72,11 +72,11 @@ type Router struct {
 type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
-	stamp      moldcast.Stamp // of its newest packet
-	dataStamp  moldcast.Stamp // of its newest messages in a take; see noteMessages
-	repeatable bool           // The venue may use the number of its newest packet once more.
-	probation  *probation     // nil unless packets wait for a decision
-	rejected   *probation     // its last rejected probation, without the packets; see continueRejected
+	stamp      moldcast.Stamp  // of its newest packet
+	dataStamp  *moldcast.Stamp // of the newest messages on its line, from any address; see noteMessages
+	repeatable bool            // The venue may use the number of its newest packet once more.
+	probation  *probation      // nil unless packets wait for a decision
+	rejected   *probation      // its last rejected probation, without the packets; see continueRejected
 }
 
 // NewRouter returns a Router without takes. Call Begin before the first packet.
@@ -228,6 +228,7 @@ func (r *Router) senderOf(p *merge.Packet) *sender {
 	}
 	isListed := slices.Contains(r.storedSenders, p.Sender.Addr())
 	snd := &sender{channel: r.channel, Sender: merge.NewSender(r.channel.Now, p, isListed)}
+	snd.dataStamp = r.dataStampOf(p.Line)
 	r.senders = append(r.senders, snd)
 	return snd
 }
@@ -348,20 +349,27 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 }
 
 // staysWithLast reports whether p is compared with the take that snd followed before a pause, and not with the current one.
-// A take that is newer than the current one may only lack its first messages. And a slow line may still deliver an older take.
 func (r *Router) staysWithLast(snd *sender, p *merge.Packet) bool {
-	last := snd.Last()
+	last, current := snd.Last(), r.Current
+	t := last.Take()
 	switch {
-	case last.Take() == nil:
+	case t == nil:
 		return false
 	case p.First == last.High():
 		return true
 	case r.channel.Offline: // The time of a packet selects its take.
 		return false
 	}
-	isNewer := last.Take().Began > r.Current.Began
-	isNearer := p.First > last.High() && p.First-last.High() <= continuity.Distance(p.First, r.Current.HighWaterMark)
-	return isNewer || isNearer
+	isNearer := continuity.Distance(p.First, last.High()) <= continuity.Distance(p.First, current.HighWaterMark)
+	if t.Began <= current.Began { // Only a slow line still delivers the take before a restart.
+		return isNearer && p.First > last.High() && time.Duration(p.Stamp-current.FirstStamp) <= lineWait
+	}
+
+	// snd has begun a newer take, which is not current yet. It may have lost its first messages, or be a test sender.
+	hasMissedOpening := isEarlyNumber(p.First) || !t.HasMessages() && p.First < current.Head
+	// A full disk may keep today's take empty until its numbers have passed those of an earlier day.
+	isCurrentOfEarlierDay := !moldcast.SameDay(p.Stamp, max(current.LastStamp, current.IdleUntil))
+	return isNearer || hasMissedOpening || isCurrentOfEarlierDay
 }
 
 func (r *Router) endProbation(snd *sender) []*waitingPacket {
