@@ -124,10 +124,14 @@ func (t *Take) withdraw(snd *Sender) {
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	// The claim is from snd, and the newest packet of snd lies below it.
 	goesBack := q < t.HighWaterMark && snd == t.claim.by && snd.report.next < t.HighWaterMark
-	if goesBack && t.HasMessages() {
+	announced := moldcast.Range{First: q, Next: t.HighWaterMark}
+	switch {
+	case goesBack && t.HasMessages():
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(messagesMayFollow))
+	case goesBack: // A whole take may be lost, and no stored message can be compared to rule that out.
+		t.Discontinuities.Open(moldcast.Replaced, announced)
 	}
-	t.Gaps.Forget(moldcast.Range{First: q, Next: t.HighWaterMark})
+	t.Gaps.Forget(announced)
 }
 
 // ContinueAbove lets a take that was loaded from the archive continue at q. The messages between its end and q were sent

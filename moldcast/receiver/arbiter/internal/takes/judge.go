@@ -121,6 +121,8 @@ func (pr *probation) judge(e evidence, isOnSecondLine bool) decision {
 		return "the file is from before a roll-over of the sequence numbers"
 	case pr.mayHideNewDay():
 		return restart.orUnopposed().ifConfirmed("the session was silent for 12 hours")
+	case pr.leavesEmpty && pr.same == 0:
+		return restart.orUnopposed().ifConfirmed("the sequence numbers begin again")
 	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
 	case pr.newAddress && !pr.takesOver() && !e.orUnopposed().confirmed && pr.compareEnds(t) != merge.Same:

@@ -270,7 +270,7 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 func (r *Router) continues(snd *sender, p *merge.Packet) bool {
 	t := snd.Take()
 	switch {
-	case r.resets(snd, p), r.mayBeOfSuccessor(snd, p):
+	case r.resets(snd, p), r.mayBeOfSuccessor(snd, p), snd.goesBackInEmpty(t, p):
 		return false
 	case r.channel.GoesBack(p.First, snd.High()):
 		return snd.probation == nil && t.FitsHole(p.Range()) && !snd.mayHaveRestartedEarly(p)
@@ -291,6 +291,13 @@ func (snd *sender) contradictsLikeRestart(p *merge.Packet) bool {
 	isOlder := p.First+merge.MaxRepeat < snd.High() // It goes back further than a standby would.
 	isSuspect := p.Kind == moldcast.Data && (isOlder || snd.mayHaveRestartedEarly(p))
 	return isSuspect && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+}
+
+// goesBackInEmpty reports whether t has no message to compare, and p lies below what snd itself has announced in it. The
+// announced messages are then lost, and those of a restart must not take their place.
+func (snd *sender) goesBackInEmpty(t *merge.Take, p *merge.Packet) bool {
+	isOnlyOvertaken := time.Duration(p.Stamp-t.LastStamp) <= continuity.ReorderWindow
+	return !t.HasMessages() && snd.BelongsTo(t) && p.First < snd.Reached() && !isOnlyOvertaken && !snd.channel.Offline
 }
 
 // addToProbation adds p to the probation of snd, and begins one if necessary.
@@ -330,6 +337,7 @@ func (r *Router) beginProbation(snd *sender, p *merge.Packet) {
 		}
 		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
+		pr.leavesEmpty = snd.goesBackInEmpty(t, p)
 		pr.isEarly = !pr.newAddress && !t.IsDormant() && snd.mayHaveRestartedEarly(p)
 		if !pr.targetLive {
 			t.ConfirmEnd() // Nothing has contradicted an End of Session during the silence.
