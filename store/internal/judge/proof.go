@@ -133,15 +133,15 @@ func summarize(facts Take, hours Times) *take {
 	// Only packets within the numbers of the take prove anything. Another site may have seen earlier ones, and have pruned
 	// the messages between. A bucket may have received the evidence of another site before the messages.
 	t.Packets = only(t.Packets, func(p Packet) bool { return t.Seqs.First <= p.Next && p.Next <= t.Seqs.Next })
-	// Drop each heartbeat that announces less than was received before it. Our own packets (true) and all others (false) are
-	// followed apart, because the lines of another site may lag.
-	reached := map[bool]moldcast.Seq{}
+	// Drop each heartbeat that announces less than any site has received before it. It was sent before those messages, whatever
+	// its time says: it comes from a sender that the feed has left, from a slow line, or from a site whose clock is ahead.
+	var reached moldcast.Seq
 	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
 		if p.hasMessages() {
-			reached[p.isOurs()] = max(reached[p.isOurs()], p.Next)
+			reached = max(reached, p.Next)
 			return false
 		}
-		return p.Next < reached[p.isOurs()] // It comes from a sender that the feed has left, or from a slow line.
+		return p.Next < reached
 	})
 	for _, p := range t.Packets {
 		t.received.Add(p.Time)
