@@ -96,6 +96,27 @@ func TestPartsInAnyOrderLeaveNoDiscontinuity(t *testing.T) {
 	}
 }
 
+// The first messages are announced, and arrive only later. They are of a restart if their own line has announced them before.
+func TestARestartCannotFillTheHoleOfAnEmptyTake(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ name, parts, doubts string }{
+		{"one packet covers the hole", "/1s, AB beat 1, AB beat 9, AB b1..20", "1..8 (replaced)"},
+		{"after a pause", "/1s, A beat 1, A beat 9, @50s, A b1..20", "1..8 (replaced)"},
+		{"two packets cover the hole", "/1s, A beat 1, A beat 19, A b1..40", "1..18 (replaced)"},
+		{"overtaken", "/1s, A beat 1, /1ms, A beat 9, A a1..8, A a9..30", ""},
+		{"slow line", "/1s, AB beat 1, /1ms, A beat 9, @21s, B a1..8, AB a9..30", ""},
+		{"earlier part", "/1s, A beat 1, @1m, A beat 9; @25s, A beat 1, @30s, A a1..8", ""},
+	} {
+		var files []string
+		for part := range strings.SplitSeq(c.parts, "; ") {
+			files = append(files, captureFile(t, "x.pcap", timeline(t, part)...))
+		}
+		if got := openDiscontinuities(t, importTwice(t, files...)); got != c.doubts {
+			t.Errorf("%s: the doubts are %q, want %q", c.name, got, c.doubts)
+		}
+	}
+}
+
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
 func TestOtherLineEndsTheDiscontinuitiesOfALossyFile(t *testing.T) {
 	t.Parallel()

@@ -45,6 +45,7 @@
 //
 // If a source supplies the first messages of a take while the lines are silent, the reason is "replaced", and no answer ends it.
 // It becomes "source" if the lines then continue with the message that their last heartbeat has announced.
+// The reason is "replaced" too if a line delivers the first messages more than 100 ms after a heartbeat has announced them.
 //
 // A [Table] holds the discontinuities of one recording. A [Source] says what an answer shows, and [Lines] judges packets.
 package continuity

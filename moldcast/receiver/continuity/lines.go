@@ -234,6 +234,9 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		l.followReplaced(snd, p)
 	}
 	s := &snd.stretch
+	if !l.extent.HasMessages() && l.fillsHoleLate(s, p) { // No stored message can be compared to rule out a restart.
+		l.table.Open(moldcast.Replaced, l.announced())
+	}
 	if !l.inStretch(snd, p) {
 		isDuplicate := equal && l.owns(s) && p.Next == s.end.next // A second copy of its last packet does not end a stretch.
 		if !isDuplicate {
@@ -250,9 +253,6 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		snd.inTake = p.Stamp
 		s.include(p)
 	case l.extent.FirstNew(p.Range) != 0: // p has new messages.
-		if l.goesBackInEmpty(p) {
-			l.table.Open(moldcast.Replaced, l.announced())
-		}
 		l.openIfUnproved(snd, p)
 		s.include(p)
 	}
@@ -266,10 +266,14 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 	return mayHaveRestarted
 }
 
-// goesBackInEmpty reports whether the take has only a hole and no message, and p falls into that hole after a pause.
-func (l *Lines) goesBackInEmpty(p *Packet) bool {
-	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
-	return !l.extent.HasMessages() && !l.offline && p.First < l.extent.HighWaterMark && l.extent.First < l.extent.HighWaterMark && isLate
+// fillsHoleLate reports whether p has messages that heartbeats have announced before a pause. s is the stretch of its sender.
+// In files, only the heartbeats of that sender count, because the others may be from a later part or have another clock.
+func (l *Lines) fillsHoleLate(s *stretch, p *Packet) bool {
+	fillsHole := !l.announced().Empty() && p.First < l.extent.HighWaterMark && l.extent.FirstNew(p.Range) != 0
+	if l.offline {
+		return fillsHole && l.owns(s) && p.First < s.end.next && time.Duration(p.Stamp-s.end.stamp) > ReorderWindow
+	}
+	return fillsHole && time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
 }
 
 // announced returns all numbers that the take is known to have.
