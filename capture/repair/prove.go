@@ -184,15 +184,16 @@ func (f *filler) equalsAllUntil(theirs *listing.Recording) moldcast.Stamp {
 	isComparable := v.Info().Unsequenced == 0 && theirs.IsAllNumbered // Packets without a number cannot be compared.
 	isEqual := len(f.confirmed.Missing(compared)) == 0 && theirs.Declared(compared.Widen()).Empty()
 	end, hasEnded := v.Ended()
+	hasOurEnd := hasEnded && end == theirs.End
+	hasCommonMessage := !compared.Empty() // Without one, the source may hold a later take.
+	hasSeenEnd := hasOurEnd || f.pair.hasGivenWay && hasCommonMessage
 	switch {
 	case !isComparable || !isEqual:
 		return 0
-	case hasEnded && end == theirs.End && compared == v.Extent():
+	case hasSeenEnd && compared == v.Extent():
 		return store.Forever
-	case compared.Empty(): // Without a common message, the source may hold a later take.
+	case !hasCommonMessage:
 		return 0
-	case f.pair.hasGivenWay && compared == v.Extent():
-		return store.Forever
 	}
 	return theirs.To
 }
