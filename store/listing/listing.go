@@ -307,7 +307,7 @@ func (r *Recording) addDoubts(info store.Info) {
 	}
 }
 
-// bridgeableOf returns the ranges for Recording.Bridgeable. A fault or a sender that has gone back may concern any of them.
+// bridgeableOf returns the ranges for Recording.Bridgeable. A fault or a sequence regression may concern any of them.
 func bridgeableOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
 	if len(info.Faults) > 0 || len(v.Senders().SeqRegressions) > 0 {
 		return nil
@@ -327,7 +327,7 @@ func bridgeableOf(v *store.View, info store.Info) (ranges []moldcast.Range) {
 }
 
 // isFailover reports whether a doubt only marks that another address has continued with the next number. The capture must
-// have been running at that time, and no sender may have gone back to a lower number since.
+// have been running at that time, and no sender may have returned to a lower number since.
 func isFailover(v *store.View, d moldcast.Doubt) bool {
 	senders := v.Senders()
 	hasGoneBack := slices.ContainsFunc(senders.SeqRegressions, func(s moldcast.SeqRegression) bool { return s.Head >= d.Range.Next-1 })

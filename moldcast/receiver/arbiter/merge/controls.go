@@ -120,7 +120,7 @@ func (t *Take) withdraw(snd *Sender) {
 }
 
 // forgetAbove forgets the announced messages from q on. If snd itself has announced
-// them, it has now gone back, and may have restarted.
+// them, it now contradicts itself, and may have restarted.
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	// The claim is from snd, and the newest packet of snd lies below it.
 	goesBack := q < t.HighWaterMark && snd == t.claim.by && snd.report.next < t.HighWaterMark
@@ -170,7 +170,7 @@ func (t *Take) ScreenControl(snd *Sender, p *Packet, followsRestart bool) bool {
 	if isStale {
 		t.Writer.AddStaleSender(site)
 	}
-	if p.First < snd.reached { // snd has gone back, so its messages before and after p may be of two takes.
+	if p.First < snd.reached { // The numbers of snd go back, so its messages before and after p may be of two takes.
 		snd.Continuity.Interrupt()
 	}
 	// A packet that arrives just after the highest message may only have been overtaken by it.

@@ -125,8 +125,9 @@ func (snd *sender) repeats(p *merge.Packet) bool {
 	if !mayRepeat || p.Kind != moldcast.Data || snd.probation != nil {
 		return false
 	}
-	// A heartbeat of CME has one of the first numbers after a restart too, even if a few packets before it are lost.
-	if snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets && snd.mayHaveRestartedEarly(p) {
+	// CME numbers its heartbeats, so one of them may be the first packet of a restart that is not lost.
+	mayBeginTake := snd.channel.Feed.Counts == feed.CountsPackets && p.First <= 1+continuity.NearPackets
+	if mayBeginTake && snd.mayHaveRestartedEarly(p) {
 		return false
 	}
 	at := snd.PresentOrLast()

@@ -45,7 +45,7 @@ type probation struct {
 	reset         bool // it begins with a sequence reset that the venue has announced
 	isEarly       bool // other bytes in it would show an early restart of target; see early.go
 	isHeld        bool // it has waited because another line has shown an early restart
-	leavesEmpty   bool // its sender has gone back in a target without messages
+	leavesEmpty   bool // it begins below the heartbeats of its sender, in a target without messages
 	isSuspect     bool // it may be a restart, so the sources of repairs are no longer trusted
 
 	precedesRestart bool // a packet that goes back below it has forced its decision
