@@ -65,8 +65,11 @@ func (p pair) clashes() bool {
 	return p.Agreement == compare.Different && overlap(p.ours, p.theirs) > skew
 }
 
-// endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
-func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
+// becomesEqual reports whether the two differ, but only before their last common messages.
+func (p pair) becomesEqual() bool { return !p.Unequal.Empty() && p.Equal.Next > p.Unequal.Next }
+
+// endsAlike reports whether the two become equal after a clash. One of them then mixes takes, and a copy would repeat the equal messages.
+func (p pair) endsAlike() bool { return p.clashes() && p.becomesEqual() }
 
 // differsAfterOurDoubt reports whether the two are equal up to one of our doubts. Ours has then continued in a take that the other site has not received.
 func (p pair) differsAfterOurDoubt() bool {

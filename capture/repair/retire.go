@@ -53,7 +53,7 @@ func (s *pairing) partsOf(ctx context.Context, listed *listing.Recording) (parts
 	for _, take := range s.takesBeside(listed) {
 		p := pair{ours: take, theirs: listed, source: ArchiveSite(take.View.Archive(), "").open(listed)}
 		_ = p.compare(ctx) // The later comparison reports a read error.
-		if q := p.Unequal.Next; !p.Unequal.Empty() && p.Equal.Next > q {
+		if q := p.Unequal.Next; p.becomesEqual() {
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
 		}
 	}
