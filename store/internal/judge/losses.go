@@ -195,7 +195,8 @@ func (d *day) missesBeginning(t *take) bool {
 // skippedByChoice returns the numbers that the user chose not to record, by a late start or an orderly stop. None of them may
 // lie within the usual hours, so a holiday excuses nothing.
 func (d *day) skippedByChoice(t *take, usual enclosure) (all []moldcast.Range) {
-	reachesHours := t.InHours || t.received.From < d.Usual.To && d.Usual.From <= t.received.To
+	// A take that appears just after the close excuses the unproved time before it (unexcusedParts). So its losses must count.
+	reachesHours := t.InHours || t.received.From <= d.Usual.To+t.silence() && d.Usual.From <= t.received.To
 	for _, stop := range d.Stops() {
 		skipped, between, isChosen := t.skippedBy(stop)
 		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From
