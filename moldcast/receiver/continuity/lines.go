@@ -98,6 +98,9 @@ type stretch struct {
 	from       moldcast.Seq // its first message that the take holds, or 0
 	linked     bool         // It is connected to the take, so its messages need no further proof.
 
+	// isSteady says that the sender has not paused since before the take had a hole. It has a meaning only while the take is empty.
+	isSteady bool
+
 	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
 }
 
@@ -243,6 +246,9 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 			*s = stretch{rule: l, generation: l.generation}
 		}
 	}
+	if !l.extent.HasMessages() {
+		s.isSteady = l.announced().Empty() || l.staysSteady(s, p)
+	}
 	s.end = p.finish()
 	switch {
 	case p.Empty(): // p is a heartbeat or an end.
@@ -273,7 +279,12 @@ func (l *Lines) fillsHoleLate(s *stretch, p *Packet) bool {
 	if l.offline {
 		return fillsHole && l.owns(s) && p.First < s.end.next && time.Duration(p.Stamp-s.end.stamp) > ReorderWindow
 	}
-	return fillsHole && time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
+	return fillsHole && time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow && !l.staysSteady(s, p)
+}
+
+// staysSteady reports whether p continues a steady stretch. Its line then only lags, because it would have shown a restart.
+func (l *Lines) staysSteady(s *stretch, p *Packet) bool {
+	return l.owns(s) && s.isSteady && p.First >= s.end.next && time.Duration(p.Stamp-s.end.stamp) <= l.quiet
 }
 
 // announced returns all numbers that the take is known to have.
