@@ -18,7 +18,7 @@ import (
 //
 // This file keeps such losses. Holes between messages need no care, because the new recordings have them too. A lost beginning
 // becomes a hole of its take. A lost end that no take accounts for gets a recording that consists only of the hole,
-// called a kept end.
+// called a kept end. The other site copies it, because that site may have proved its hours with our heartbeats.
 //
 // A channelSync runs the repair of one channel, and its pairing has sorted our recordings into takes (ours) and redundant ones.
 // A listing.Recording describes one: From and To are the times of its first and last packet, and Extent has the numbers that it
@@ -45,29 +45,45 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
 		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
 		if !isLateJoin {
-			ends = append(ends, lostEnd{next: d.Range.Next, Times: store.Times{From: since, To: until}})
+			reached := min(until, firstAnnounced(r, d.Range.Next, since))
+			ends = append(ends, lostEnd{next: d.Range.Next, Times: store.Times{From: since, To: reached}})
 		}
 		since = until
 	}
 	next := r.View.Extent().Next
 	endsWithHole := next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First)
 	if endsWithHole {
-		showsNext := func(seen store.Observation) bool { return seen.Next >= next }
+		announced := firstAnnounced(r, next, 0)
 		isCopy := r.CopyOf != "" // A repair has created it from the list of a source.
 		hadFullDisk := listing.RefusedTime(r.View) != 0
-		isUntimed := isCopy && !hadFullDisk && !slices.ContainsFunc(r.Witnessed().Packets, showsNext)
-		ends = append(ends, lostEnd{next: next, Times: store.Times{From: r.To, To: r.To}, isUntimed: isUntimed})
+		isUntimed := isCopy && !hadFullDisk && announced == store.Forever
+		reached := min(announced, r.To)
+		ends = append(ends, lostEnd{next: next, Times: store.Times{From: reached, To: reached}, isUntimed: isUntimed})
 	}
 	return ends
 }
 
-// isOf reports whether a take accounts for e. It must end with that number, or have passed it at about that time.
+// firstAnnounced returns the time of the first packet since some time after which a number was the next one, or Forever.
+// The last packet of r does not show that time, because it may be of the later take that has filled a part of the hole.
+func firstAnnounced(r *listing.Recording, next moldcast.Seq, since moldcast.Stamp) moldcast.Stamp {
+	first := store.Forever
+	for _, seen := range r.Witnessed().Packets {
+		if seen.Next == next && seen.Time >= since {
+			first = min(first, seen.Time)
+		}
+	}
+	return first
+}
+
+// isOf reports whether a take accounts for e. It must have reached that number in time, and must end with it or have passed
+// it at about that time. The number alone shows nothing, because a later take may have copied the hole, or may just be passing it.
 func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
+	lower := intersect([]moldcast.Range{{First: 1, Next: e.next}}, setOf(take.View.Coverage()))
+	hadReached := e.isUntimed || len(lower) == 0 || pieceAt(take.View, lower[len(lower)-1].Next-1).Time <= e.To+tolerance
 	if next := take.View.Extent().Next; next <= e.next {
-		return next == e.next
+		return next == e.next && hadReached
 	}
 	hadBegun := take.From <= e.From+tolerance
-	hadReached := e.isUntimed || pieceAt(take.View, e.next-1).Time <= e.To+tolerance
 	hadPassed := cmp.Or(pieceAt(take.View, e.next).Time, take.To) < e.From-tolerance
 	return hadBegun && hadReached && !hadPassed
 }
@@ -136,7 +152,18 @@ func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 // redundant recording, so the name of its origin ends with the first number 0.
 func isKeptEnd(r *listing.Recording) bool {
 	isOfEmptyPart := strings.HasSuffix(r.CopyOf, listing.PartMark+"0")
-	return isOfEmptyPart && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
+	wasFilled := r.View != nil && r.View.Info().PrunedMessages > 0 // The list of another node has no pruned recording.
+	return isOfEmptyPart && len(r.Held) == 0 && !wasFilled
+}
+
+// lacksLoss reports whether none of our recordings accounts for a kept end of the other site. That may be a take, or a kept end.
+// A redundant recording may leave many kept ends. One of them fails the date, so the others are copied only once that one is retired.
+func (s *pairing) lacksLoss(keptEnd *listing.Recording) bool {
+	end := lostEndsOf(keptEnd)[0]
+	tolerance := toleranceOf(s.ours)
+	return !slices.ContainsFunc(s.takesBeside(keptEnd), func(r *listing.Recording) bool {
+		return r.CopyOf == keptEnd.CopyOf || end.isOf(r, tolerance)
+	})
 }
 
 // isNeedlessEnd reports whether r only keeps a loss, and one of our takes now accounts for that.

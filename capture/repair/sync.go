@@ -217,7 +217,8 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 }
 
 // isMissing reports whether one of their recordings needs a new one of ours. One that has lost all its messages
-// does not, because nothing could show which take it is. One of an idle feed does, because its heartbeats prove the hours.
+// does not, because nothing could show which take it is. The exception is a kept end, for which that site has found no take
+// (losses.go). One of an idle feed needs a copy too, because its heartbeats prove the hours.
 // But a full disk may have refused even those. A copy would then have no time, so no later pairing would find it.
 // And heartbeats from our future are those of a wrong clock. Their copy would count as the latest take, and displace the true one.
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
@@ -226,7 +227,8 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isOfFuture := theirs.From > moldcast.StampOf(c.Archive.Now())+skew
 	showsIdleFeed := theirs.Missing() == 0 && hasPackets && !isOfFuture
 	isWorthCopying := len(theirs.Held) > 0 || showsIdleFeed
-	return theirs.To >= c.query.From && isWanted && isWorthCopying && c.pairing.lacks(theirs)
+	isLacking := isWorthCopying && c.pairing.lacks(theirs) || isKeptEnd(theirs) && c.pairing.lacksLoss(theirs)
+	return theirs.To >= c.query.From && isWanted && isLacking
 }
 
 // createMissing creates one of three kinds of recordings in each round. Their takes come first. Next, each part of a redundant
