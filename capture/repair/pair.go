@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -67,6 +68,22 @@ func (p pair) clashes() bool {
 
 // becomesEqual reports whether the two differ, but only before their last common messages.
 func (p pair) becomesEqual() bool { return !p.Unequal.Empty() && p.Equal.Next > p.Unequal.Next }
+
+// showsOtherFeed reports whether the lines of the two sites have delivered different messages at the same time. Heartbeats do not
+// count, because a recording may begin with those of a take whose messages it has missed.
+func (p pair) showsOtherFeed() bool {
+	return p.clashes() && !p.differsAfterOurDoubt() && messageTimesOf(p.ours).Overlap(messageTimesOf(p.theirs)) > skew
+}
+
+// messageTimesOf returns the times of the first and the last listed packet with messages, or else those of all packets.
+func messageTimesOf(r *listing.Recording) (times store.Times) {
+	for _, seen := range r.Witnessed().Packets {
+		if !seen.Seqs().Empty() {
+			times.Add(seen.Time)
+		}
+	}
+	return cmp.Or(times, r.Times)
+}
 
 // endsAlike reports whether the two become equal after a clash. One of them then mixes takes, and a copy would repeat the equal messages.
 func (p pair) endsAlike() bool { return p.clashes() && p.becomesEqual() }

@@ -332,7 +332,7 @@ func (s *pairing) successorsOf(old *listing.Recording) (times []store.Times) {
 func (s *pairing) lacks(theirs *listing.Recording) bool {
 	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
 		chosen := s.pairsOf(p.ours.Ref())
-		isOtherFeed := chosen == nil && p.clashes() && !p.differsAfterOurDoubt()
+		isOtherFeed := chosen == nil && p.showsOtherFeed()
 		isPruned := p.wasPruned() && !p.outlastsPruned()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
 		// Three more cases need no copy. A tail has no message of its own. If the two recordings end alike, a copy would repeat
