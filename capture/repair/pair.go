@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
@@ -169,8 +170,9 @@ func haveOneSession(a, b *listing.Recording) bool {
 func overlap(a, b *listing.Recording) moldcast.Stamp { return a.Overlap(b.Times) }
 
 // skipBetween returns how many numbers the later recording skips. It is negative if they go back, and 0 for recordings of the same time.
+// One packet reaches two sites at slightly different times, so a pause that is too short for a restart does not count.
 func skipBetween(a, b *listing.Recording) int64 {
-	if overlap(a, b) >= 0 {
+	if overlap(a, b) >= -moldcast.Stamp(continuity.ReorderWindow) {
 		return 0
 	}
 	if b.From < a.From {
