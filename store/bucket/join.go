@@ -259,5 +259,9 @@ func (c *backend) agree(x, y *candidate) (compare.Agreement, error) {
 	if haveEqualTails && compare.WindowDecides(x.view, y.view) {
 		return compare.Agreement(headOfA), nil
 	}
-	return compare.Agree(c.client.ctx, x.view, y.view)
+	agreement, err := compare.Agree(c.client.ctx, x.view, y.view)
+	if agreement == compare.Incomparable && a.hasCommonSegment(b) { // A common message may still show that one has changed its take.
+		return compare.Agreement(ledger.MaxSeq), err
+	}
+	return agreement, err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -189,4 +190,28 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 	Equal(t, "verdict", report.Verdict, store.Intact)
 	Equal(t, "recordings", report.Sessions, 1)
 	Equal(t, "messages", ReadAll(t, InMemory(after, Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
+}
+
+func TestPartsUnderANewIDJoinTheTakesThatTheirLogContinues(t *testing.T) {
+	startBucket(t)
+	// Without local copies, the new ID cannot upload the earlier segments again.
+	a := Must(OpenWriter("/a", Options{Options: NewDisk().Options, URL: plainURL, KeepLocal: time.Nanosecond}))
+	defer a.Close()
+	takes := []store.Ref{Day1, Day1}
+	takes[1].Take++
+	upload := func(take int, first, next Seq) {
+		r := Must(a.Record(takes[take]))
+		Must(r.Append(Packet(senders[take], first, next)))
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil)))
+	}
+	upload(0, 1, 21)
+	upload(1, 1, 11)
+	Check(a.RenewID("test"))
+	upload(1, 11, 26)
+	upload(0, 21, 31)
+
+	bucket := openURL(t, plainURL, Options{})
+	Equal(t, "recordings", len(Must(bucket.Load(store.Query{})).Infos()), 2)
+	Equal(t, "the first take", InMemory(bucket, takes[0]).Coverage(), []moldcast.Range{Between(1, 31)})
+	Equal(t, "the second take", InMemory(bucket, takes[1]).Coverage(), []moldcast.Range{Between(1, 26)})
 }

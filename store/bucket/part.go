@@ -95,6 +95,17 @@ func (p *part) runsBeside(o *part) bool {
 	return p.times.Overlap(o.times) > moldcast.Stamp(moldcast.LongestLag)
 }
 
+// hasCommonSegment reports whether the audit logs of two parts name the same file. They then continue one recording, even
+// without a common message. A node that has taken a new ID keeps its log, but uploads only the segments that the bucket lacks.
+func (p *part) hasCommonSegment(o *part) bool {
+	for number, logged := range p.recorded.Segments {
+		if logged.SHA256 != "" && logged.SHA256 == o.recorded.Segments[number].SHA256 {
+			return true
+		}
+	}
+	return false
+}
+
 // hasSeal is false if only the audit log describes the part.
 func (p *part) hasSeal() bool {
 	return slices.ContainsFunc(p.segments, func(s listedSegment) bool { return !s.Info.IsLost() })
