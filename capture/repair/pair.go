@@ -134,13 +134,17 @@ func announcedBy(r *listing.Recording) moldcast.Seq {
 // be compared then, and ours may have covered several of their takes. A recording that a person has deleted does not count.
 func (p pair) wasPruned() bool {
 	info := p.ours.View.Info()
-	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
+	isWithinTheirs := p.theirs.From <= p.ours.From && p.ours.To <= p.theirs.To // Only the time of one packet may be left of ours.
+	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && (overlap(p.ours, p.theirs) > skew || isWithinTheirs)
 }
 
 // outlastsPruned reports whether theirs has further messages, after all that retention has deleted here. If hasOurLastPacket
 // shows one take, ours gets only those. Otherwise theirs needs a recording of its own, although pruned messages may then return.
 func (p pair) outlastsPruned() bool {
-	return p.wasPruned() && p.theirs.To > p.ours.To && p.theirs.Extent.Next != p.ours.Extent.Next
+	endsLater := p.theirs.To > p.ours.To && p.theirs.Extent.Next != p.ours.Extent.Next
+	// If a server has supplied their last messages, those may have the time of the last received one.
+	endsHigher := haveOneTime(p.theirs.To, p.ours.To) && p.theirs.Extent.Next > p.ours.Extent.Next
+	return p.wasPruned() && (endsLater || endsHigher)
 }
 
 // hasOurLastPacket reports whether the other site has received the number of our last pruned message at the same time, and
