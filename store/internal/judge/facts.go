@@ -112,7 +112,8 @@ type Take struct {
 	Repeated []Period
 
 	// Estimated has the messages before and after those that the date selects. A side is listed only if a repair has supplied
-	// the message at that border. The time of that message may be an estimate, so the border may be wrong.
+	// the message at that border. The time of that message may be an estimate, so the border may be wrong. If the date
+	// selects nothing, all messages are listed.
 	Estimated []moldcast.Range
 
 	// IsStoredTwice says that another take of the date has one of these messages too. Two takes that merely begin with the
