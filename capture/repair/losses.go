@@ -63,7 +63,7 @@ func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
 	return ends
 }
 
-// firstAnnounced returns the time of the first packet since some time after which a number was the next one, or Forever.
+// firstAnnounced returns when a packet has first shown next as the next number, or Forever. It ignores the packets before since.
 // The last packet of r does not show that time, because it may be of the later take that has filled a part of the hole.
 func firstAnnounced(r *listing.Recording, next moldcast.Seq, since moldcast.Stamp) moldcast.Stamp {
 	first := store.Forever
@@ -157,7 +157,7 @@ func isKeptEnd(r *listing.Recording) bool {
 }
 
 // lacksLoss reports whether none of our recordings accounts for a kept end of the other site. That may be a take, or a kept end.
-// A redundant recording may leave many kept ends. One of them fails the date, so the others are copied only once that one is retired.
+// A redundant recording may leave many kept ends, and maxCopies limits their copies. So within 12 hours, one stands for them all.
 func (s *pairing) lacksLoss(keptEnd *listing.Recording) bool {
 	end := lostEndsOf(keptEnd)[0]
 	tolerance := toleranceOf(s.ours)

@@ -217,18 +217,24 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 }
 
 // isMissing reports whether one of their recordings needs a new one of ours. One that has lost all its messages
-// does not, because nothing could show which take it is. The exception is a kept end, for which that site has found no take
-// (losses.go). One of an idle feed needs a copy too, because its heartbeats prove the hours.
+// does not, because nothing could show which take it is. One of an idle feed does, because its heartbeats prove the hours.
 // But a full disk may have refused even those. A copy would then have no time, so no later pairing would find it.
 // And heartbeats from our future are those of a wrong clock. Their copy would count as the latest take, and displace the true one.
+//
+// A kept end (losses.go) has no message either. It needs a copy if none of our recordings accounts for its loss.
 func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
 	hasPackets := len(theirs.Witnessed().Packets) > 0
 	isOfFuture := theirs.From > moldcast.StampOf(c.Archive.Now())+skew
 	showsIdleFeed := theirs.Missing() == 0 && hasPackets && !isOfFuture
 	isWorthCopying := len(theirs.Held) > 0 || showsIdleFeed
-	isLacking := isWorthCopying && c.pairing.lacks(theirs) || isKeptEnd(theirs) && c.pairing.lacksLoss(theirs)
-	return theirs.To >= c.query.From && isWanted && isLacking
+	if theirs.To < c.query.From || !isWanted {
+		return false
+	}
+	if isKeptEnd(theirs) {
+		return c.pairing.lacksLoss(theirs)
+	}
+	return isWorthCopying && c.pairing.lacks(theirs)
 }
 
 // createMissing creates one of three kinds of recordings in each round. Their takes come first. Next, each part of a redundant
@@ -326,7 +332,7 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	for _, o := range c.pairing.originalsOf(theirs) { // Our own packets keep their groups.
 		w.SetLines(o.recording.Lines)
 	}
-	isLatest := c.pairing.isLatest(theirs)
+	isLatest := c.pairing.isLatest(theirs) && !isKeptEnd(theirs) // A capture must not continue a kept end, whatever its times are.
 	if isLatest {
 		c.latest = append(c.latest, theirs)
 	}

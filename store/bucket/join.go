@@ -260,7 +260,8 @@ func (c *backend) agree(x, y *candidate) (compare.Agreement, error) {
 		return compare.Agreement(headOfA), nil
 	}
 	agreement, err := compare.Agree(c.client.ctx, x.view, y.view)
-	if agreement == compare.Incomparable && a.hasCommonSegment(b) { // A common message may still show that one has changed its take.
+	// A common segment decides only without a common message, because a different message shows that one part has changed its take.
+	if agreement == compare.Incomparable && a.hasCommonSegment(b) {
 		return compare.Agreement(ledger.MaxSeq), err
 	}
 	return agreement, err

@@ -282,9 +282,12 @@ func (l *Lines) fillsHoleLate(s *stretch, p *Packet) bool {
 	return fillsHole && time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow && !l.staysSteady(s, p)
 }
 
-// staysSteady reports whether p continues a steady stretch. Its line then only lags, because it would have shown a restart.
+// staysSteady reports whether p continues a steady stretch. Its line then only lags, because a whole take and a restart
+// do not fit into so short a pause. They may fit between the heartbeats of a feed that sends those rarely.
 func (l *Lines) staysSteady(s *stretch, p *Packet) bool {
-	return l.owns(s) && s.isSteady && p.First >= s.end.next && time.Duration(p.Stamp-s.end.stamp) <= l.quiet
+	const longestPause = 2 * time.Second
+	isPrompt := time.Duration(p.Stamp-s.end.stamp) <= min(l.quiet, longestPause)
+	return l.owns(s) && s.isSteady && p.First >= s.end.next && isPrompt
 }
 
 // announced returns all numbers that the take is known to have.
