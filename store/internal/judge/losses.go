@@ -248,7 +248,9 @@ func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Ti
 	} else {
 		isChosen = stop.IsOrderly && isNear(before, stop.From-before.Time) && isNear(after, after.Time-stop.To)
 	}
-	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Observation) bool { return skipped.Overlaps(r.Seqs()) })
+	// Only the last refused message is noted, and that one may have been stored later. So our first packet counts too.
+	untilResumed := moldcast.Range{First: skipped.First, Next: max(skipped.Next, after.Next)}
+	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Observation) bool { return untilResumed.Overlaps(r.Seqs()) })
 	hasResumed := after.Time != 0
 	return skipped, Times{From: before.Time, To: after.Time}, isChosen && hasResumed && !hadFullDisk
 }
