@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -78,8 +79,9 @@ func firstAnnounced(r *listing.Recording, next moldcast.Seq, since moldcast.Stam
 // isOf reports whether a take accounts for e. It must have reached that number in time, and must end with it or have passed
 // it at about that time. The number alone shows nothing, because a later take may have copied the hole, or may just be passing it.
 func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
-	lower := intersect([]moldcast.Range{{First: 1, Next: e.next}}, setOf(take.View.Coverage()))
-	hadReached := e.isUntimed || len(lower) == 0 || pieceAt(take.View, lower[len(lower)-1].Next-1).Time <= e.To+tolerance
+	storedBelow := intersect([]moldcast.Range{{First: 1, Next: e.next}}, setOf(take.View.Coverage()))
+	highest := lastOf(storedBelow, 1)
+	hadReached := e.isUntimed || highest.Empty() || pieceAt(take.View, highest.First).Time <= e.To+tolerance
 	if next := take.View.Extent().Next; next <= e.next {
 		return next == e.next && hadReached
 	}
@@ -88,12 +90,16 @@ func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
 	return hadBegun && hadReached && !hadPassed
 }
 
-// unknownEndsOf returns the lost ends that belong to none of our other recordings.
+// unknownEndsOf returns the lost ends that belong to none of our takes.
 func (s *pairing) unknownEndsOf(r *listing.Recording) []lostEnd {
-	takes := slices.DeleteFunc(s.takesBeside(r), isKeptEnd)
+	return s.unaccountedEnds(r, slices.DeleteFunc(s.takesBeside(r), isKeptEnd))
+}
+
+// unaccountedEnds returns the lost ends of r for which none of the candidates accounts.
+func (s *pairing) unaccountedEnds(r *listing.Recording, candidates []*listing.Recording) []lostEnd {
 	tolerance := toleranceOf(s.ours)
 	return slices.DeleteFunc(lostEndsOf(r), func(end lostEnd) bool {
-		return slices.ContainsFunc(takes, func(take *listing.Recording) bool { return end.isOf(take, tolerance) })
+		return slices.ContainsFunc(candidates, func(take *listing.Recording) bool { return end.isOf(take, tolerance) })
 	})
 }
 
@@ -140,6 +146,8 @@ func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recordi
 // time would fail no date. It is never filled. A site that has its take adds another recording, and this one is then retired.
 func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
 	r := partOf(redundant, moldcast.Range{})
+	// Each lost end has an origin of its own, so that the limit on the copies of one origin cannot leave out another loss.
+	r.CopyOf = strings.Replace(r.CopyOf, listing.PartMark, fmt.Sprint(" below ", e.next, listing.PartMark), 1)
 	r.Extent = moldcast.Range{First: redundant.View.Extent().First, Next: e.next}
 	r.Times = e.Times
 	r.Bytes = 0
@@ -157,13 +165,8 @@ func isKeptEnd(r *listing.Recording) bool {
 }
 
 // lacksLoss reports whether none of our recordings accounts for a kept end of the other site. That may be a take, or a kept end.
-// A redundant recording may leave many kept ends, and maxCopies limits their copies. So within 12 hours, one stands for them all.
 func (s *pairing) lacksLoss(keptEnd *listing.Recording) bool {
-	end := lostEndsOf(keptEnd)[0]
-	tolerance := toleranceOf(s.ours)
-	return !slices.ContainsFunc(s.takesBeside(keptEnd), func(r *listing.Recording) bool {
-		return r.CopyOf == keptEnd.CopyOf || end.isOf(r, tolerance)
-	})
+	return len(s.unaccountedEnds(keptEnd, s.takesBeside(keptEnd))) > 0
 }
 
 // isNeedlessEnd reports whether r only keeps a loss, and one of our takes now accounts for that.

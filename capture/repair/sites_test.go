@@ -508,3 +508,28 @@ func TestAMixIsCutWhereItBecomesEqualToOneOfOurTakes(t *testing.T) {
 		t.Errorf("the split has left %d recordings, want the mix and two takes", len(all))
 	}
 }
+
+// The losses may lie on different dates, so one of them cannot stand for the others.
+func TestEachKeptEndOfTheOtherSiteIsCopiedOnce(t *testing.T) {
+	t.Parallel()
+	const hour = 3600 * second
+	theirs := newSite(t, func(w *store.Recording) { appendRange(t, w, moldcast.Range{First: 1, Next: 11}, 1, 16*hour) })
+	list, err := listing.All(t.Context(), theirs, listing.Query{Times: store.Times{From: second, To: 48 * hour}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	split := &channelSync{Sync: NewSync(theirs, "test", slog.New(slog.DiscardHandler)), pairing: new(pairing)}
+	for next, at := range map[moldcast.Seq]moldcast.Stamp{21: 22 * hour, 31: 23 * hour, 41: 25 * hour} {
+		end := lostEnd{next: next, Times: store.Times{From: at, To: at}}
+		if err := split.create(split.self(), end.asRecording(list[0])); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ours := newSite(t)
+	for range 2 {
+		const oneTakeAndThreeLosses = "[1..10] [], [] [], [] [], [] []"
+		if got, err := syncFrom(t, ours, theirs); got != oneTakeAndThreeLosses || err != nil {
+			t.Fatalf("we have %s, and the error is %v", got, err)
+		}
+	}
+}
