@@ -344,7 +344,20 @@ func (s *pairing) lacks(theirs *listing.Recording) bool {
 // isLatest reports whether r is clearly the last take of its session: at both sites, each other take has ended earlier, by at
 // least the skew of the clocks. A recording with the same times as r does not count as another take.
 func (s *pairing) isLatest(r *listing.Recording) bool {
+	end := earliestEndOf(r)
 	return !slices.ContainsFunc(slices.Concat(s.ours, s.theirs), func(o *listing.Recording) bool {
-		return haveOneSession(r, o) && o.Times != r.Times && o.To > r.To-skew
+		return haveOneSession(r, o) && o.Times != r.Times && o.To > end-skew
 	})
+}
+
+// earliestEndOf returns r.To, unless a clock was set back during r. Its highest time may then be wrong, so the result is the
+// time of the packet with its highest number.
+func earliestEndOf(r *listing.Recording) moldcast.Stamp {
+	var last store.Times
+	for _, seen := range r.Witnessed().Packets {
+		if seen.Next == r.Extent.Next {
+			last.Add(seen.Time)
+		}
+	}
+	return moldcast.MinNonZero(last.To, r.To)
 }
