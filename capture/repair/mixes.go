@@ -117,8 +117,7 @@ func switchesUnseen(r *listing.Recording, pairs []pair) bool {
 			return p.IsEqualIn(moldcast.Only(q)) && (p.Unequal.First > q || endsAtSwitch)
 		}
 		hasDoubtAtSwitch := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
-		endsEqual := later.Equal.Next > later.Unequal.Next
-		return endsEqual && !hasDoubtAtSwitch && slices.ContainsFunc(pairs, isLeft)
+		return later.becomesEqual() && !hasDoubtAtSwitch && slices.ContainsFunc(pairs, isLeft)
 	})
 }
 

@@ -226,7 +226,9 @@ func estimatedSides(v *store.View, date store.Times) (sides []moldcast.Range) {
 		return err == nil && p.First == q && p.Flags&moldcast.Repaired != 0
 	}
 	selected, _ := span.SeqsBetween(v, date) // Reading the packets of the take reports an error.
-	if selected.Empty() {                    // The date has no border to check, and a replay of it leaves out every message.
+
+	// Without a selected message, the date has no border to check, and its replay leaves out every message.
+	if selected.Empty() {
 		return []moldcast.Range{v.Extent()}
 	}
 	if isFetched(selected.First - 1) {

@@ -196,7 +196,7 @@ func (d *day) missesBeginning(t *take) bool {
 // lie within the usual hours, so a holiday excuses nothing.
 func (d *day) skippedByChoice(t *take, usual enclosure) (all []moldcast.Range) {
 	// A take that appears just after the close excuses the unproved time before it (unexcusedParts). So its losses must count.
-	reachesHours := t.InHours || t.received.From <= d.Usual.To+t.silence() && d.Usual.From <= t.received.To
+	reachesHours := t.InHours || t.appearsBy(d.Usual.To) && d.Usual.From <= t.received.To
 	for _, stop := range d.Stops() {
 		skipped, between, isChosen := t.skippedBy(stop)
 		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From

@@ -75,6 +75,9 @@ func (t *take) isRecorded() bool {
 // silence returns three heartbeat intervals. After so long without a packet, the lines may be cut.
 func (t *take) silence() moldcast.Stamp { return Silence(t.Heartbeat) }
 
+// appearsBy reports whether the first packet of the take has arrived before a time, or at most its silence later.
+func (t *take) appearsBy(at moldcast.Stamp) bool { return t.received.From <= at+t.silence() }
+
 // prove finds the proved time.
 func prove(f Facts) *day {
 	d := proveTakes(f)

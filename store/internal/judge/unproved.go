@@ -74,7 +74,7 @@ func (d *day) unprovedHours() (all []Unproved) {
 func (d *day) unexcusedParts(gap, part Times) []Times {
 	before, after := d.takesAround(gap)
 	// The next take begins with message 1, and not much later than the hours end.
-	beginsSession := after.Seqs.First == 1 && after.received.From <= d.judgedHours().To+after.silence()
+	beginsSession := after.Seqs.First == 1 && after.appearsBy(d.judgedHours().To)
 	isPruned := slices.ContainsFunc(d.Takes, func(t Take) bool { return t.InHours && len(t.Pruned) > 0 })
 
 	// That session is the first of the day if the proved time ends well before the open. If it ends just before, an earlier
