@@ -284,6 +284,12 @@ func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 
 // The conditions of judgeBack.
 
+// restartsOverPruned reports whether the sender of the target has sent message 1 again, which retention has deleted.
+// No bytes are left to contradict it. So it needs as little evidence as a sender that contradicts itself.
+func (pr *probation) restartsOverPruned() bool {
+	return pr.First == 1 && pr.repeatsPruned() && pr.sender.BelongsTo(pr.target) && !pr.channel.Offline
+}
+
 // isSlowLine reports whether pr is a new line that lags behind the others. A line cannot
 // be so slow that it delivers what was sent long before the take began.
 func (pr *probation) isSlowLine() bool {
