@@ -46,7 +46,7 @@
 // If a source supplies the first messages of a take while the lines are silent, the reason is "replaced", and no answer ends it.
 // It becomes "source" if the lines then continue with the message that their last heartbeat has announced.
 // The reason is "replaced" too if a line delivers the first messages more than 100 ms after a heartbeat has announced them,
-// unless that line has never paused, and so only lags.
+// unless that line has not paused since it was up to date, and so only lags.
 //
 // A [Table] holds the discontinuities of one recording. A [Source] says what an answer shows, and [Lines] judges packets.
 package continuity

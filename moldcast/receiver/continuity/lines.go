@@ -98,7 +98,8 @@ type stretch struct {
 	from       moldcast.Seq // its first message that the take holds, or 0
 	linked     bool         // It is connected to the take, so its messages need no further proof.
 
-	// isSteady says that the sender has not paused since before the take had a hole. It has a meaning only while the take is empty.
+	// isSteady says that the sender has not paused since it last sent messages, or announced the highest known number.
+	// It has a meaning only while the take is empty.
 	isSteady bool
 
 	unbroken moldcast.Range // its latest messages that the take holds, if it has lost none between them
@@ -247,7 +248,9 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		}
 	}
 	if !l.extent.HasMessages() {
-		s.isSteady = l.announced().Empty() || l.staysSteady(s, p)
+		// A full disk keeps the take empty. Messages have been judged above, so the packets that follow them need no second doubt.
+		isPlaced := !p.Empty() || p.Next >= l.extent.HighWaterMark
+		s.isSteady = isPlaced || l.staysSteady(s, p)
 	}
 	s.end = p.finish()
 	switch {
