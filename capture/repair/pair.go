@@ -174,13 +174,14 @@ func haveOneSession(a, b *listing.Recording) bool {
 func overlap(a, b *listing.Recording) moldcast.Stamp { return a.Overlap(b.Times) }
 
 // skipBetween returns how many numbers the later recording skips. It is negative if they go back, and 0 for recordings of the same time.
-// One packet reaches two sites at slightly different times, so a pause that is too short for a restart does not count.
 func skipBetween(a, b *listing.Recording) int64 {
-	if overlap(a, b) >= -moldcast.Stamp(continuity.ReorderWindow) {
-		return 0
-	}
 	if b.From < a.From {
 		a, b = b, a
+	}
+	// One packet reaches two sites at slightly different times, so a recording of only that packet may end before the other begins.
+	beginTogether := b.From-a.From <= moldcast.Stamp(continuity.ReorderWindow)
+	if overlap(a, b) >= 0 || beginTogether {
+		return 0
 	}
 	return int64(b.Extent.First - a.Extent.Next)
 }
