@@ -284,10 +284,12 @@ func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 
 // The conditions of judgeBack.
 
-// restartsOverPruned reports whether the sender of the target has sent message 1 again, which retention has deleted.
-// No bytes are left to contradict it. So it needs as little evidence as a sender that contradicts itself.
-func (pr *probation) restartsOverPruned() bool {
-	return pr.First == 1 && pr.repeatsPruned() && pr.sender.BelongsTo(pr.target) && !pr.channel.Offline
+// restartsUncompared reports whether the sender of the target has paused and gone back to message 1, where the target has no bytes
+// that could contradict it. They were lost, or retention has deleted them. So pr needs as little evidence as a sender that
+// contradicts itself. Without a pause, message 1 may only be out of order.
+func (pr *probation) restartsUncompared() bool {
+	hasGoneBack := pr.sender.BelongsTo(pr.target) && pr.First == 1 && pr.isEarly
+	return hasGoneBack && pr.sharesNoMessage()
 }
 
 // isSlowLine reports whether pr is a new line that lags behind the others. A line cannot

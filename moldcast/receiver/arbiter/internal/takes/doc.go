@@ -36,6 +36,7 @@
 // If the take has ended, was silent for 12 hours, or is dormant (only loaded from the archive), any repetition with other bytes counts as going back.
 // So does one among the first 1,000 numbers, if it is from the same address after a pause.
 // In a take without messages, a sender begins another take with any number below its own heartbeats.
+// A sender that pauses and goes back to a lost or pruned message 1 begins another take, unless its old stream continues.
 // Another take is an open one with the same bytes, a newer one that expects exactly that number, or a new one. A new take begins with the whole probation.
 //
 // The first 100 numbers of a take are an exception to the above, because a few lost packets can hide a restart there (early.go).

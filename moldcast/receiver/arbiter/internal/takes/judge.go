@@ -205,7 +205,7 @@ func (pr *probation) judgeBack(e evidence) decision {
 		return "the sequence numbers go back, and the stored messages cannot be read"
 	case pr.isSlowLine(), pr.isSlowLineStillIdle(), pr.hasCaughtUp():
 		return sameTake
-	case pr.restartsOverPruned() && e.unopposed:
+	case pr.restartsUncompared() && e.unopposed:
 		return "the sequence numbers begin again"
 	case pr.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
