@@ -6,7 +6,9 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/inventory"
@@ -221,27 +223,49 @@ func (s *checkedListing) sessions() map[store.Ref][]*part {
 	return sessions
 }
 
-// aliasesOf finds the names that mean one session, and maps each to one of them. If a feed has no session names, each node
-// names a session by the date on which it has joined. So a session of a week has two names if one node has started on
-// Wednesday. Two names of a channel are aliases if they have messages of the same time.
+// longestSession is how long a feed without session names may keep its numbers.
+const longestSession = moldcast.Stamp(7 * 24 * time.Hour)
+
+// aliasesOf finds the names that may mean one session, and maps each to one of them. Only the messages decide whether they do.
+//
+// If a feed has no session names, each node names a session by the date on which it has joined. So a session of a week has two
+// names if one node has started on Wednesday. Two names of a channel are aliases if they have messages of the same time. They
+// also are if a node has missed the session before its own. A request server may then have supplied that session again, with
+// the time of the late join.
 func aliasesOf(parts []*part) map[store.Ref]store.Ref {
 	parts = slices.SortedFunc(slices.Values(parts), func(a, b *part) int {
 		return cmp.Or(cmp.Compare(a.times.From, b.times.From), cmp.Compare(a.dir, b.dir))
 	})
 	aliases := map[store.Ref]store.Ref{}
-	longest := map[string]*part{} // of each channel, the part so far that ends last
+	longest := map[string]*part{}       // of each channel, the part so far that ends last
+	sessions := map[store.Ref][]*part{} // the parts so far, by alias
 	for _, p := range parts {
 		name, earlier := nameOf(p.ref), longest[p.ref.Channel]
 		alias := name
-		if earlier != nil && p.runsBeside(earlier) {
-			alias = aliases[nameOf(earlier.ref)]
+		if earlier != nil {
+			previous := aliases[nameOf(earlier.ref)]
+			if p.runsBeside(earlier) || p.mayHaveJoinedLate(sessions[previous]) {
+				alias = previous
+			}
 		}
-		aliases[name] = cmp.Or(aliases[name], alias)
+		alias = cmp.Or(aliases[name], alias)
+		aliases[name] = alias
+		sessions[alias] = append(sessions[alias], p)
 		if earlier == nil || p.times.To > earlier.times.To {
 			longest[p.ref.Channel] = p
 		}
 	}
 	return aliases
+}
+
+// mayHaveJoinedLate reports whether p may continue a session of which its node has nothing. A node that has a part of that session
+// has itself decided that p is another take. The limit of a week keeps the aliases few if a new node uploads each day.
+func (p *part) mayHaveJoinedLate(session []*part) bool {
+	mayBeDated := feed.MayBeDateName(p.ref.Session) // A reader chooses its sessions before it has read their feeds.
+	return mayBeDated && p.times.From != 0 && !slices.ContainsFunc(session, func(o *part) bool {
+		isTooOld := o.times.From != 0 && p.times.From-o.times.From >= longestSession
+		return o.node == p.node || isTooOld
+	})
 }
 
 // differencesOf returns the faults of the parts of a recording. It adds the open gaps in the audit logs that may hide a loss of

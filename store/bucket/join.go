@@ -175,17 +175,16 @@ func (p pair) distance() moldcast.Seq {
 // mayBeOfTwoDays reports whether the times of two parts lie on different days, and their messages do not prove that they are
 // one take. A venue may use one session name every day. Such a pair is joined only if a third part agrees with both.
 func (p pair) mayBeOfTwoDays() bool {
+	a, b := p.x.view.PacketTimes(), p.y.view.PacketTimes()
+	hasTimes := a.From != 0 && b.From != 0 // A part has none if a node with a new ID has uploaded only the last notes of a take.
+	pause := time.Duration(-a.Overlap(b))  // A negative overlap is the time between them.
 	switch {
 	case p.agreement == compare.Different, p.agreement.IsBeyondBeginning():
 		return false // The messages decide: they differ, or are equal too far into the session for a coincidence.
+	case p.x.part.ref.Session != p.y.part.ref.Session && (!hasTimes || pause > 0):
+		return true // Their names are dates, and no common time contradicts those.
 	case p.agreement == compare.Incomparable: // They have no message in common.
-		a, b := p.x.view.PacketTimes(), p.y.view.PacketTimes()
-		// A part has no times if a node with a new ID has uploaded only the last notes of a take. Its name then shows the day.
-		if a.From == 0 || b.From == 0 {
-			return p.x.part.ref.Session != p.y.part.ref.Session
-		}
-		pause := time.Duration(-a.Overlap(b)) // A negative overlap is the time between them.
-		return pause >= moldcast.NewDay
+		return hasTimes && pause >= moldcast.NewDay
 	}
 	// Only their beginnings are known to be equal, and the sessions of two days may begin alike.
 	return !moldcast.SameDay(p.x.view.Activity().FirstTime, p.y.view.Activity().FirstTime)

@@ -14,6 +14,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -221,6 +222,11 @@ func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session
 	}
 	return moldcast.Session([]byte(fmt.Sprintf("%-10s", name)))
 }
+
+// MayBeDateName reports whether a name has the form that DateName returns, such as 20261225 or 261225.17.
+func MayBeDateName(name moldcast.Session) bool { return dateName.MatchString(name.String()) }
+
+var dateName = regexp.MustCompile(`^(\d{8}|\d{6})(\.\w+)?$`)
 
 // Channel returns the channel in which a unit is recorded: CHANNEL.UNIT, or
 // CHANNEL if the feed has only one.

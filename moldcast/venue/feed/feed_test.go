@@ -330,6 +330,9 @@ func TestNamesHaveTheUTCDateAndTheUnit(t *testing.T) {
 		p, session := framing(t, c.feed).Properties(), ""
 		if name := p.DateName(c.unit, began); p.Dated() {
 			session = string(name[:])
+			if !feed.MayBeDateName(name) {
+				t.Errorf("%+v: %v is not recognized as the name of a date", c, name)
+			}
 		}
 		if channel := p.Channel("x", c.unit); channel != c.channel || session != c.session {
 			t.Errorf("%+v: got %q and %q", c, channel, session)
