@@ -299,6 +299,9 @@ func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", f.src.Name())
 	}
+	if f.isPaired() && f.pair.isCatchingUp(moldcast.StampOf(f.archive.Now())) {
+		return fmt.Errorf("%s has not reached our messages yet, so it cannot be compared; repeat the repair in %v", f.src.Name(), moldcast.LongestLag)
+	}
 	if f.listedSource() == nil && !f.isNewestTake() {
 		// A server follows its sender. After a reset, it answers with the same numbers of the new take.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold the later take of this session; repair it from an archive or a peer", f.src.Name())

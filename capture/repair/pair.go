@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -102,6 +103,16 @@ func (p pair) cannotBeFilled() bool {
 	isEmpty := len(p.ours.Held) == 0 && len(p.theirs.Held) > 0
 	mayBeLaterTake := p.outlastsPruned() && !p.continuesPruned
 	return isEmpty && (endsBefore(p.ours, p.theirs) || skipBetween(p.ours, p.theirs) > 0 || mayBeLaterTake)
+}
+
+// isCatchingUp reports whether the other site is still receiving messages below ours. Either its lines lag, or the sender has
+// restarted. Only the bytes can tell, and those can be compared as soon as theirs reaches one of our messages.
+func (p pair) isCatchingUp(now moldcast.Stamp) bool {
+	hasNewMessages := func(seen store.Observation) bool {
+		return !seen.Seqs().Empty() && time.Duration(now-seen.Time).Abs() < moldcast.LongestLag
+	}
+	isBelow := p.theirs.Extent.Next < setOf(p.ours.Held).Bounds().Next
+	return isBelow && slices.ContainsFunc(p.theirs.Witnessed().Packets, hasNewMessages)
 }
 
 // endsBefore reports whether a has an End of Session below the last message of b.
