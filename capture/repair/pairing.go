@@ -350,8 +350,8 @@ func (s *pairing) isLatest(r *listing.Recording) bool {
 	})
 }
 
-// earliestEndOf returns r.To, unless a clock was set back during r. Its highest time may then be wrong, so the result is the
-// time of the packet with its highest number.
+// earliestEndOf returns the time of the last packet with the highest number of r, or r.To if that is earlier or none is listed.
+// r.To alone is the highest of all its times, which is too late if, for example, a clock was set back during r.
 func earliestEndOf(r *listing.Recording) moldcast.Stamp {
 	var last store.Times
 	for _, seen := range r.Witnessed().Packets {
