@@ -110,7 +110,8 @@ func (f *filler) prove(ctx context.Context) error {
 
 // narrowToSource gives a copy the doubt of its source instead of a wider one. For example, we join at message 485, and fetch
 // 1..484 from a site with the doubt 448..459. No answer links message 1 to our lines, so all of 1..485 is in doubt at first.
-// The days before message 448 would then fail here, although they pass at that site.
+// The days before message 448 would then fail here, although they pass at that site. The same holds if that site has lost or
+// pruned the first messages of our doubt: only the part that it cannot show stays in doubt.
 func (f *filler) narrowToSource(d moldcast.Doubt) {
 	if !d.HasTwoSides() || d.State != moldcast.Open || !f.isPaired() || !f.isSameTake {
 		return
@@ -122,7 +123,8 @@ func (f *filler) narrowToSource(d moldcast.Doubt) {
 	// the source's failover, and combineSites would settle both.
 	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2
 	isDoubtedBySource := !f.pair.theirs.Declared(rest).Empty()
-	if rest != d.Range && isDoubtedBySource && !looksLikeFailover {
+	isLackedBySource := !setOf(f.pair.theirs.Held).Includes(rest)
+	if rest != d.Range && (isDoubtedBySource || isLackedBySource) && !looksLikeFailover {
 		f.discontinuities.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
 	}
