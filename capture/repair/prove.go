@@ -123,7 +123,7 @@ func (f *filler) narrowToSource(d moldcast.Doubt) {
 	// the source's failover, and combineSites would settle both.
 	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2
 	isDoubtedBySource := !f.pair.theirs.Declared(rest).Empty()
-	isLackedBySource := !setOf(f.pair.theirs.Held).Includes(rest)
+	isLackedBySource := !unshown.Empty() && !setOf(f.pair.theirs.Held).Includes(rest)
 	if rest != d.Range && (isDoubtedBySource || isLackedBySource) && !looksLikeFailover {
 		f.discontinuities.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
