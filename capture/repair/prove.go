@@ -123,8 +123,9 @@ func (f *filler) narrowToSource(d moldcast.Doubt) {
 	// the source's failover, and combineSites would settle both.
 	looksLikeFailover := d.Reason == moldcast.Skipped && rest.Len() == 2
 	isDoubtedBySource := !f.pair.theirs.Declared(rest).Empty()
-	isLackedBySource := !unshown.Empty() && !setOf(f.pair.theirs.Held).Includes(rest)
-	if rest != d.Range && (isDoubtedBySource || isLackedBySource) && !looksLikeFailover {
+	// A source that lacks the end of d narrows nothing. It may hold a later take, whose first messages have filled our hole.
+	lacksBeginning := rest.First == d.Range.First && !setOf(f.pair.theirs.Held).Contains(rest.First)
+	if rest != d.Range && (isDoubtedBySource || lacksBeginning) && !looksLikeFailover {
 		f.discontinuities.Open(d.Reason, rest) // It precedes the end of d, so that a crash leaves both.
 		f.settle(d)
 	}
