@@ -302,7 +302,8 @@ func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
 	if f.isPaired() && f.pair.isCatchingUp(moldcast.StampOf(f.archive.Now())) {
 		return fmt.Errorf("%s has not reached our messages yet, so it cannot be compared; repeat the repair in %v", f.src.Name(), moldcast.LongestLag)
 	}
-	if f.listedSource() == nil && !f.isNewestTake() {
+	// The part of a split recording gets the highest number, and may end only seconds before the next take. But it is not current.
+	if f.listedSource() == nil && (!f.isNewestTake() || f.w.View().Activity().Superseded) {
 		// A server follows its sender. After a reset, it answers with the same numbers of the new take.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold the later take of this session; repair it from an archive or a peer", f.src.Name())
 	}
