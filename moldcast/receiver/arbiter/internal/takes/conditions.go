@@ -284,12 +284,12 @@ func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 
 // The conditions of judgeBack.
 
-// restartsUncompared reports whether the sender of the target has paused and gone back to message 1, where the target has no bytes
+// restartsUncompared reports whether the sender of the target has paused and returned to message 1, where the target has no bytes
 // that could contradict it. They were lost, or retention has deleted them. So pr needs as little evidence as a sender that
 // contradicts itself. Without a pause, message 1 may only be out of order.
 func (pr *probation) restartsUncompared() bool {
-	hasGoneBack := pr.sender.BelongsTo(pr.target) && pr.First == 1 && pr.isEarly
-	return hasGoneBack && pr.sharesNoMessage()
+	hasReturned := pr.sender.BelongsTo(pr.target) && pr.First == 1 && pr.isEarly
+	return hasReturned && pr.sharesNoMessage()
 }
 
 // isSlowLine reports whether pr is a new line that lags behind the others. A line cannot
