@@ -172,7 +172,7 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 817000, "22") // A file begins with the last heartbeats of a take that it splits off.
 	envtest.RepeatFinding(t, 707000, "52") // The peer links those heartbeats to their take, and our old backup has them apart.
 	envtest.RepeatFinding(t, 322000, "38") // An import adds only the end of a take.
-	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
 		isAlone, isHealthy := p.rng.IntN(2) == 0, p.rng.IntN(3) == 0
@@ -199,7 +199,7 @@ func TestALaggingLineStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 6000, "9")    // Our disk refuses a whole session, which the peer has received earlier.
 	envtest.RepeatFinding(t, 401000, "28") // Our old backup still has a take with the heartbeats of the next one.
 	envtest.RepeatFinding(t, 401000, "22") // A split copies the earlier take last.
-	eachPlant(t, envtest.Scaled(40, 2), func(p *plant) {
+	eachPlant(t, envtest.Size(40, 2), func(p *plant) {
 		p.changes = []int{opens + 8 + p.rng.IntN(15), opens + 35 + p.rng.IntN(15)}
 		p.isOutOfStep = true
 		s, slow := p.sites[0], p.sites[p.rng.IntN(2)]
@@ -220,7 +220,7 @@ func TestASplitKeepsAKnownLoss(t *testing.T) {
 	envtest.RepeatFinding(t, 5000, "21")  // The peer has joined the take later than we.
 	envtest.RepeatFinding(t, 11000, "26") // No offset of the clocks is measured yet.
 	envtest.RepeatFinding(t, 12000, "8")  // A longer take begins just after the lost one.
-	eachPlant(t, envtest.Scaled(30, 2), func(p *plant) {
+	eachPlant(t, envtest.Size(30, 2), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		change := []int{venueBegins, closes}[p.rng.IntN(2)] + 5
 		p.changes = []int{change, change + 5 + p.rng.IntN(5)}[p.rng.IntN(2):]
@@ -296,7 +296,7 @@ func (p *plant) drawCopies() map[string]func() {
 
 // We stop after the last message of a take, so the file adds only heartbeats or an end to that take.
 func TestImportedHeartbeatsDoNotLookLikeAClockStep(t *testing.T) {
-	eachPlant(t, envtest.Scaled(12, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(12, 3), func(p *plant) {
 		const change = opens + 20
 		p.changes = []int{change}
 		p.isOutOfStep = true
@@ -341,7 +341,7 @@ func TestImportedEndsDoNotCoverTheTimeBetweenTwoFiles(t *testing.T) {
 
 // A whole session lies between two files. A script that pipes or unpacks them gives both one name.
 func TestImportedFilesDoNotCoverTheTimeBetweenThem(t *testing.T) {
-	eachPlant(t, envtest.Scaled(36, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(36, 3), func(p *plant) {
 		const first, second = opens + 20, opens + 35
 		p.changes = []int{first, second}
 		s := p.aloneWith([2]int{first - 2 - p.rng.IntN(5), second + p.rng.IntN(6)})
@@ -372,7 +372,7 @@ func (p *plant) aloneWith(outage [2]int) *site {
 }
 
 func TestAFullDiskAtTheBeginningOfATakeSpoilsNeitherSite(t *testing.T) {
-	eachPlant(t, envtest.Scaled(18, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(18, 3), func(p *plant) {
 		const change = opens + 30
 		p.changes = []int{change}
 		s := p.sites[0]
@@ -391,7 +391,7 @@ func TestAFullDiskAtTheBeginningOfATakeSpoilsNeitherSite(t *testing.T) {
 
 // Our lines are dead, so all that we hold is a copy. We make it before or after the peer sees the conflict.
 func TestACopyInheritsAConflictAndCannotSettleIt(t *testing.T) {
-	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(12, 4), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		p.standby = venueBegins + []int{2, 40}[p.rng.IntN(2)]
 		switch p.rng.IntN(3) {
@@ -447,7 +447,7 @@ func TestAPeerWithOtherGroupsNeedsACommonMessage(t *testing.T) {
 }
 
 func TestASessionThatContinuesAfterItsEndIsFetched(t *testing.T) {
-	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(12, 4), func(p *plant) {
 		p.framing = feed.MoldUDP64{}
 		p.resumes = [2]int{opens + 20, opens + 26}
 		s := p.sites[0]
@@ -463,7 +463,7 @@ func TestASessionThatContinuesAfterItsEndIsFetched(t *testing.T) {
 }
 
 func TestASplitKeepsOurTimesAndUnsequencedPackets(t *testing.T) {
-	eachPlant(t, envtest.Scaled(18, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(18, 4), func(p *plant) {
 		const change = opens + 10
 		p.framing = []feed.Framing{feed.Cboe{}, feed.MoldUDP64{}}[p.rng.IntN(2)]
 		p.renames = 0
@@ -528,7 +528,7 @@ func TestACopyInheritsALossOfUnknownSize(t *testing.T) {
 
 // We miss a reset, and the peer stops soon after it. So no source knows the take of the messages or heartbeats after our outage.
 func TestASplitKeepsAKnownLossUntilASourceFillsIt(t *testing.T) {
-	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(12, 4), func(p *plant) {
 		const change = opens + 10
 		p.framing = feed.NYSE{}
 		p.renames = 0

@@ -93,7 +93,7 @@ var ordinaryEvents = map[string]func(*day){
 func playEach(t *testing.T, events map[string]func(*day), play func(d *day, event func(*day))) {
 	t.Parallel()
 	for name, event := range events {
-		for seed := range uint64(envtest.Scaled(100, 1)) {
+		for seed := range uint64(envtest.Size(100, 1)) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				runDay(t, seed, 2-int(seed%2), func(d *day) {
 					d.hasServer = d.rng.IntN(2) == 0

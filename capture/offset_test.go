@@ -188,7 +188,7 @@ func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
 	envtest.RepeatFinding(t, 132000, "32") // We have received the new take for a shorter time than the peer lags.
 	envtest.RepeatFinding(t, 5, "58")      // Message 1 is not the earliest packet.
 	envtest.RepeatFinding(t, 1, "31")      // We have stopped before the slow line of the peer delivered the new take.
-	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(60, 3), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		p.addChanges()
 		from := opens + p.rng.IntN(closes-opens)
@@ -244,7 +244,7 @@ func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
 	envtest.RepeatFinding(t, 5000, "9")     // By our slow clock, the last stored end lies just before the open.
 	envtest.RepeatFinding(t, 132000, "90")  // The same happens with an orderly stop.
 	envtest.RepeatFinding(t, 131000, "105") // The same happens without a peer.
-	eachPlant(t, envtest.Scaled(150, 6), func(p *plant) {
+	eachPlant(t, envtest.Size(150, 6), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		from, to := ours.restartWithSetBack()
 		peer.outages, peer.change = ours.outages, ours.change
@@ -272,7 +272,7 @@ func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
 
 // Both sites miss a whole session. The clock of the peer is wrong by more than the length of that outage, so its times seem to cover ours.
 func TestACopyByRepairDoesNotMixTwoClocks(t *testing.T) {
-	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(60, 3), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		from, to := peer.restartWithSetBack()
 		ours.outages, ours.change = peer.outages, peer.change
@@ -297,7 +297,7 @@ func TestACopyByRepairIsCompleteExactlyIfItsSourceIs(t *testing.T) {
 	envtest.RepeatFinding(t, 5000, "25") // After a restart, a slow clock makes the capture begin the same take again.
 	envtest.RepeatFinding(t, 4000, "7")  // The first answer of a stream has a doubt.
 	envtest.RepeatFinding(t, 6000, "60") // The source has seen the change to a take, but not the end of that take.
-	eachPlant(t, envtest.Scaled(100, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(100, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
 		hasHours := p.rng.IntN(4) > 0
@@ -360,7 +360,7 @@ func TestTheStatusKeepsADayThatAClockStepPutsInDoubt(t *testing.T) {
 }
 
 func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
-	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(100, 4), func(p *plant) {
 		s := p.sites[0]
 		from, to := s.restartWithSetBack()
 		p.framing, p.renames = feed.MoldUDP64{}, 1 // Without hours, only sessions with an end are whole.
@@ -379,7 +379,7 @@ func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
 	envtest.RepeatFinding(t, 2, "19")      // The peer lists our own times, which a split has left in a redundant recording.
 	envtest.RepeatFinding(t, 3, "43")      // The peer's running time is needed beyond our start.
 	envtest.RepeatFinding(t, 1, "31")      // The times of the peer do not show the reset that we have missed.
-	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
+	eachPlant(t, envtest.Size(100, 4), func(p *plant) {
 		p.addChanges()
 		if p.rng.IntN(4) > 0 {
 			from := opens + p.rng.IntN(closes-opens)
@@ -394,7 +394,7 @@ func TestAClockStepNextToAMissedChangeCostsNoMessage(t *testing.T) {
 	envtest.RepeatFinding(t, 2000, "73") // After its step, a site seems to have been silent at the reset.
 	envtest.RepeatFinding(t, 6000, "36") // The repeated ends of the old session seem to pause.
 	envtest.RepeatFinding(t, 5000, "71") // We start with a fast clock, and first receive the end of the old take.
-	eachPlant(t, envtest.Scaled(100, 3), func(p *plant) {
+	eachPlant(t, envtest.Size(100, 3), func(p *plant) {
 		p.changes = []int{opens + 8 + p.rng.IntN(15), opens + 35 + p.rng.IntN(15)}
 		change := p.changes[p.rng.IntN(2)]
 		p.sites[0].outages = [][2]int{{change - 10 + p.rng.IntN(14), change + 5 + p.rng.IntN(20)}}
@@ -456,7 +456,7 @@ func TestABucketIsCompleteIfTheHoursAreProvedByTheClockOfEachSite(t *testing.T) 
 		name, value, _ := strings.Cut(variable, "=")
 		t.Setenv(name, value)
 	}
-	for seed := range uint64(envtest.Scaled(80, 3)) {
+	for seed := range uint64(envtest.Size(80, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			want := store.Complete
 			day, copied := dayInBucket(t, seed, func(p *plant) {

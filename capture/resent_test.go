@@ -19,7 +19,7 @@ func outcome(t *testing.T, script string) string {
 // Whatever a line marks as resent, the result is that of lines without loss, and one warning.
 func TestMarkedRetransmissionsOnlyFillGaps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(48, 4)) {
+	for seed := range uint64(envtest.Size(48, 4)) {
 		random := envtest.Rand(seed, 36)
 		first, host := []int{1, 5001}[seed%2], 1+seed/2%2
 		var lines, lost string
@@ -101,7 +101,7 @@ func TestLineWithAnotherTakeLeavesADoubt(t *testing.T) {
 // Cboe marks no retransmissions. Whatever a line does, none of its messages is lost.
 func TestNoMessageOfASlowLineIsLost(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(120, 8)) {
+	for seed := range uint64(envtest.Size(120, 8)) {
 		random := envtest.Rand(seed, 37)
 		lag, last := 150+random.IntN(900), []int{400, 450, 2000}[random.IntN(3)]
 		script := "0s 1 1 1..200 for=1s\n1100ms 1 1 221..400 for=900ms\n"

@@ -13,7 +13,7 @@ import (
 // line B does not follow the take. B is 2 ms late, or reorders within that time, or its reader stalls.
 func TestLossOnOneLineOpensNoGap(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(100, 6)) {
+	for seed := range uint64(envtest.Size(100, 6)) {
 		random := envtest.Rand(seed, 37)
 		var script string
 		var onA, onB time.Duration

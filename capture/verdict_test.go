@@ -60,7 +60,7 @@ func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	envtest.RepeatFinding(t, 5000, "624") // Only the empty folder of the recording shows that a journal has existed.
 	envtest.RepeatFinding(t, 5000, "778") // The audit log is lost too.
 	seen := map[store.Verdict]int{}
-	for seed := range uint64(envtest.Scaled(1000, 10)) {
+	for seed := range uint64(envtest.Size(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 1+int(seed%2), func(d *day) {
 				d.hasServer = d.rng.IntN(4) > 0
@@ -110,7 +110,7 @@ func (d *day) wantNothingForgotten(before verify.Report) {
 
 func TestOrdinaryBadDayIsComplete(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(200, 4)) {
+	for seed := range uint64(envtest.Size(200, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 2, func(d *day) {
 				d.hasServer = true
@@ -334,7 +334,7 @@ func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
 
 func TestPowerFailureNeverKeepsMessagesWithoutTheirDoubt(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(400, 50)) {
+	for seed := range uint64(envtest.Size(400, 50)) {
 		runDay(t, seed, 1, func(d *day) {
 			d.start()
 			d.send(50 + int(seed))

@@ -92,7 +92,7 @@ func crashes(round uint64) (all []crash) {
 func TestCrash(t *testing.T) {
 	t.Parallel()
 	envtest.NotWithRace(t)
-	for round, left := uint64(0), envtest.Scaled(500, 20); left > 0; round++ {
+	for round, left := uint64(0), envtest.Size(500, 20); left > 0; round++ {
 		all := crashes(round)
 		for _, i := range envtest.Rand(14, round).Perm(len(all))[:min(left, len(all))] {
 			all[i].check(t)

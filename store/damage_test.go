@@ -93,7 +93,7 @@ func TestFlippedBits(t *testing.T) {
 		{journalFile, journal.FirstRecord, 0}, {journalFile, journal.FirstRecord, journal.FirstRecord + 200}, {journalFile, size(journalFile) - 200, 0},
 	}
 	random := envtest.Rand(15, 0)
-	for i := range envtest.Scaled(700, 42) {
+	for i := range envtest.Size(700, 42) {
 		r := regions[i%len(regions)]
 		bit := 8*r.from + random.IntN(8*(cmp.Or(r.to, size(r.file))-r.from))
 		t.Run(fmt.Sprintf("%s bit %d", path.Base(r.file), bit), func(t *testing.T) {

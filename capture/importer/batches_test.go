@@ -76,7 +76,7 @@ func shown(t *testing.T, dir string) (lines []string, added map[string]uint64, t
 }
 
 func TestLinesInSeparateFilesEqualOneMergedFile(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(300, 8)) {
+	for seed := range uint64(envtest.Size(300, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := envtest.Rand(seed, 33)

@@ -154,7 +154,7 @@ func pick[T any](random *rand.Rand, all ...T) T { return all[random.IntN(len(all
 func TestAWrongClockOfOneLineChangesNoRecording(t *testing.T) {
 	t.Parallel()
 	const year, to1970 = 365 * 24 * time.Hour, -time.Duration(t0)
-	for seed := range uint64(envtest.Scaled(300, 6)) {
+	for seed := range uint64(envtest.Size(300, 6)) {
 		random := envtest.Rand(seed, 62)
 		c := clockFault{
 			feed:       pick(random, "moldudp64", "cboe-pitch", "nyse-pillar", "cme-mdp3"),

@@ -120,7 +120,7 @@ func TestARestartCannotFillTheHoleOfAnEmptyTake(t *testing.T) {
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
 func TestOtherLineEndsTheDiscontinuitiesOfALossyFile(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(200, 3)) {
+	for seed := range uint64(envtest.Size(200, 3)) {
 		random := envtest.Rand(seed, 1)
 		offset := []time.Duration{0, -3 * time.Second, 3 * time.Second}[seed%3]
 		var a, b []dgram
@@ -203,7 +203,7 @@ func TestOwnExportProvesNoDiscontinuityAfterDamage(t *testing.T) {
 	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
-	for seed := range uint64(envtest.Scaled(60, 2)) {
+	for seed := range uint64(envtest.Size(60, 2)) {
 		dir := archiveDir(t)
 		mustImport(t, dir, config{Channel: "c"}, withHole)
 		mustImport(t, dir, config{Channel: "c"}, later)
@@ -280,7 +280,7 @@ func TestCaptureOfTheLineProvesAFilledDiscontinuity(t *testing.T) {
 }
 
 func TestImportSplitsARecordingThatMixesTwoTakes(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(100, 4)) {
+	for seed := range uint64(envtest.Size(100, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := envtest.Rand(seed, 85)

@@ -402,7 +402,7 @@ func TestCorpusImportReportsDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	rng := envtest.Rand(3, 4)
-	rounds := envtest.Scaled(200, 12)
+	rounds := envtest.Size(200, 12)
 	seen := 0
 	for range rounds {
 		b := bytes.Clone(orig)

@@ -36,7 +36,7 @@ func TestACutGroupIsAFaultOnAnyPort(t *testing.T) {
 	t.Parallel()
 	const withAddress, withHeaders = 34, 42 // bytes of a frame
 	feeds := slices.Sorted(maps.Keys(packetMakers))
-	for seed := range uint64(envtest.Scaled(3000, 100)) {
+	for seed := range uint64(envtest.Size(3000, 100)) {
 		random := envtest.Rand(seed, 31)
 		name := feeds[random.IntN(len(feeds))]
 		port := []int{123, 319, 1900, 5353, random.IntN(1024), 10000 + random.IntN(50000)}[random.IntN(6)]

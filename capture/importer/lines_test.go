@@ -169,7 +169,7 @@ func TestCorpusLinesOfRealCaptures(t *testing.T) {
 
 func TestOrderOfImportsDoesNotChangeTheLossesOfALine(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(40, 4)) {
+	for seed := range uint64(envtest.Size(40, 4)) {
 		var files []string
 		for part := range slices.Chunk(faultyLines(), 250) {
 			files = append(files, captureFile(t, "x.pcap", part...))

@@ -126,7 +126,7 @@ func importInEveryWay(t *testing.T, cfg config, files []string) map[string]strin
 
 // Each line loses packets, so the two may have nothing in common at the edge of a file.
 func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(60, 3)) {
+	for seed := range uint64(envtest.Size(60, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 1))
@@ -301,7 +301,7 @@ func TestGroupsOfAnUnknownFeedGetOneNote(t *testing.T) {
 }
 
 func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(48, 2)) {
+	for seed := range uint64(envtest.Size(48, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -369,7 +369,7 @@ func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
 }
 
 func TestPartsAroundARollOverInAnyOrderAreStoredOnce(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(60, 2)) {
+	for seed := range uint64(envtest.Size(60, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 2))

@@ -55,7 +55,7 @@ func outcomeOf(r *importer.Report) string {
 // Whatever a group marks as resent, the result is that of a line without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(90, 6)) {
+	for seed := range uint64(envtest.Size(90, 6)) {
 		random := envtest.Rand(seed, 36)
 		v, first := resendingVenues[seed%2], []int{1, 5001}[seed/2%2]
 		var line, lost, group []dgram

@@ -170,7 +170,7 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 // import is cut short anywhere, completed and repeated.
 func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(300, 3)) {
+	for seed := range uint64(envtest.Size(300, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := envtest.Rand(seed, 15)
 			pause := []time.Duration{time.Second, time.Minute, 24 * time.Hour}[seed%3]

@@ -76,7 +76,7 @@ func TestNoEntryOfADiskStopsTheImport(t *testing.T) {
 	t.Parallel()
 	elsewhere := filepath.Dir(captureFile(t, "x.pcap", dataTo(lineA, 2, 2, 1)))
 	must(0, os.Symlink("..", filepath.Join(elsewhere, "up")))
-	for seed := range uint64(envtest.Scaled(500, 40)) {
+	for seed := range uint64(envtest.Size(500, 40)) {
 		random := envtest.Rand(seed, 32)
 		disk := filepath.Dir(captureFile(t, "day1.pcap", dataTo(lineA, 1, 1, 1)))
 		must(0, os.Symlink(elsewhere, filepath.Join(disk, "more")))

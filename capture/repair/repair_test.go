@@ -241,7 +241,7 @@ func fromOtherTake(t *testing.T) {
 func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
 	t.Parallel()
 	const length = 1000
-	for round := range envtest.Scaled(300, 12) {
+	for round := range envtest.Size(300, 12) {
 		synctest.Test(t, func(t *testing.T) {
 			random := envtest.Rand(2, uint64(round))
 			kind := []string{"short answers", "large messages", "original packets"}[round%3]

@@ -132,7 +132,7 @@ func eachQuietDay(t *testing.T, days int, play func(*quietDay)) {
 
 func TestTwoSitesThatMissDifferentMessagesProveEachOther(t *testing.T) {
 	t.Parallel()
-	eachQuietDay(t, envtest.Scaled(200, 10), func(d *quietDay) {
+	eachQuietDay(t, envtest.Size(200, 10), func(d *quietDay) {
 		missedBy := map[moldcast.Seq]int{}
 		for q := moldcast.Seq(2); q < dayLength; q++ {
 			missedBy[q] = d.random.IntN(4)
@@ -158,7 +158,7 @@ func TestTwoSitesThatMissDifferentMessagesProveEachOther(t *testing.T) {
 
 func TestNoSeriesOfRepairsHidesARestart(t *testing.T) {
 	t.Parallel()
-	eachQuietDay(t, envtest.Scaled(300, 20), func(d *quietDay) {
+	eachQuietDay(t, envtest.Size(300, 20), func(d *quietDay) {
 		d.restart = moldcast.Seq(5 + d.random.IntN(20))
 		var sites []*store.Recording
 		for i := range 3 {

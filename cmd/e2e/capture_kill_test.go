@@ -71,7 +71,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 		first = moldcast.Seq(484311999)
 		rate  = 75_000 // messages of 38 bytes on average
 	)
-	n := moldcast.Seq(envtest.Scaled(900_000, 150_000))
+	n := moldcast.Seq(envtest.Size(900_000, 150_000))
 	last := first + n
 	dir := t.TempDir()
 	src := NewSource(t, int(last), 0)

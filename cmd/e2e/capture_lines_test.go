@@ -16,7 +16,7 @@ import (
 // in five. The archive still holds every byte.
 func TestLossyFeedIsCapturedWhole(t *testing.T) {
 	t.Parallel()
-	n := moldcast.Seq(envtest.Scaled(60_000, 12_000))
+	n := moldcast.Seq(envtest.Size(60_000, 12_000))
 	dir := t.TempDir()
 	src := NewSource(t, int(n), 0.2)
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.Addr(), "--until-end", "--strict", "--gap-timeout", "1h")
@@ -77,7 +77,7 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	n := moldcast.Seq(envtest.Scaled(60_000, 12_000))
+	n := moldcast.Seq(envtest.Size(60_000, 12_000))
 	dir := t.TempDir()
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--gap-timeout", "1h")
 	ready := capture.Event("ready")

@@ -27,7 +27,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	const channels = 64
-	total := moldcast.Seq(envtest.Scaled(20_000, 2000))
+	total := moldcast.Seq(envtest.Size(20_000, 2000))
 	dir := t.TempDir()
 	src := NewSource(t, int(total), 0)
 	src.Published(total + 1)

@@ -398,7 +398,7 @@ func TestKillAtAnyTimeLeavesAChainThatContinues(t *testing.T) {
 	Run(t, dir, 0, ImportArgs(t, dir, 1, 101)...)
 	began := time.Now()
 	Run(t, dir, 0, sign...)
-	whole, rounds := time.Since(began), envtest.Scaled(40, 3)
+	whole, rounds := time.Since(began), envtest.Size(40, 3)
 	for i := range moldcast.Seq(rounds) {
 		Run(t, dir, 0, ImportArgs(t, dir, 101+100*i, 201+100*i)...)
 		p := Start(t, dir, sign...)

@@ -154,7 +154,7 @@ func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	d := time.Duration(envtest.Scaled(20, 1)) * time.Second
+	d := time.Duration(envtest.Size(20, 1)) * time.Second
 	dir := t.TempDir()
 	const perClient = 2000
 	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "rate_per_client="+fmt.Sprint(perClient))

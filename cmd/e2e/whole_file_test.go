@@ -84,7 +84,7 @@ func TestVerdictIsAboutTheWholeFiles(t *testing.T) {
 	withEnd := []string{"moldudp64", "opra", "miax-mach", "cta"}
 	feeds := append([]string{"acme", "b3-umdf", "euronext-optiq", "coinbase", "ice-impact", "eurex-eobi", "cme-mdp3"}, withEnd...)
 	noise := []string{"noise=10.0.0.1:53", "noise=10.0.0.2:40000", "noise=224.0.1.1:123", "noise=224.0.1.129:319", "requests=10.0.0.3:26401"}
-	for seed := range uint64(envtest.Scaled(80, 8)) {
+	for seed := range uint64(envtest.Size(80, 8)) {
 		random, dir := envtest.Rand(seed, 95), t.TempDir()
 		first := withEnd[random.IntN(len(withEnd))]
 		only := []string{"", "", first}[random.IntN(3)]

@@ -236,7 +236,7 @@ func mayBeTwoTakes(fast, slow []bool) bool {
 // server, if any, lacks the beginning. Only what nobody could supply may be lost.
 func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 	const packets = 300
-	for seed := range uint64(envtest.Scaled(1000, 40)) {
+	for seed := range uint64(envtest.Size(1000, 40)) {
 		random := envtest.Rand(seed, 0)
 		sources := receiver.Config{Arbiter: fromOne}
 		var available moldcast.Set

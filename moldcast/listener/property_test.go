@@ -69,7 +69,7 @@ func oneOf[T any](random *rand.Rand, values ...T) T { return values[random.IntN(
 
 func drawPlan(random *rand.Rand) feedPlan {
 	p := feedPlan{
-		distance: oneOf(random, 0, 0, 1+random.IntN(100), random.IntN(20_000), random.IntN(envtest.Scaled(400_000, 60_000))),
+		distance: oneOf(random, 0, 0, 1+random.IntN(100), random.IntN(20_000), random.IntN(envtest.Size(400_000, 60_000))),
 		packets:  200 + random.IntN(3000), perPacket: oneOf(random, 1, 2, 30), size: oneOf(random, 12, 40),
 		every: oneOf(random, 20*time.Microsecond, time.Millisecond, 10*time.Millisecond),
 		loss:  oneOf(random, 0, 0.002, 0.03), burst: oneOf(random, 1, 3, 40),
@@ -379,7 +379,7 @@ func playPlan(t *testing.T, plan feedPlan, random *rand.Rand) (s Summary) {
 // The distance of the join, the rate, the losses, the server, the buffer and the other sessions are random.
 func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
 	envtest.RepeatFinding(t, 2222222222222, "220") // The search for the oldest message of a distant server ran out of time.
-	for seed := range uint64(envtest.Scaled(300, 30)) {
+	for seed := range uint64(envtest.Size(300, 30)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 1)
 			playPlan(t, drawPlan(random), random)
@@ -389,7 +389,7 @@ func TestLostIsExactlyWhatNothingHasSupplied(t *testing.T) {
 
 // The buffer holds 2.5 s of the feed, as the smallest one does at 25 MB/s.
 func TestAFullBufferMakesNoLossLarger(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(80, 6)) {
+	for seed := range uint64(envtest.Size(80, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := envtest.Rand(seed, 2)
 			plan := drawPlan(random)

@@ -221,7 +221,7 @@ func TestCorpusBooksEqualAMapOfOrders(t *testing.T) {
 			v := imported(t, file)
 			rec, err := books.Open(v)
 			check(t, err)
-			moments := envtest.Scaled(1000, 30)
+			moments := envtest.Size(1000, 30)
 			if seen := compareWithReference(t, rec, messagesOf(t, v), moments); seen[status] < moments*9/10 {
 				t.Errorf("statuses: %v", seen)
 			}

@@ -114,7 +114,7 @@ func TestNoChangeOfObjectsGivesAFalseVerdict(t *testing.T) {
 	original := objectsBelow(s, "p")
 	keys := original.with("")
 	Equal(t, "the verdict before", verified(t, n.url).Verdict, store.Complete)
-	for seed := range uint64(envtest.Scaled(80, 12)) {
+	for seed := range uint64(envtest.Size(80, 12)) {
 		rng, changed := envtest.Rand(32, seed), maps.Clone(original)
 		var steps []string
 		for range 1 + rng.IntN(3) {

@@ -16,7 +16,7 @@ func TestARestoreHasEachMessageOfTwoHistoriesOnce(t *testing.T) {
 	t.Parallel()
 	_, restarted := restartedDay()
 	days := [][]dgram{minutely("S", 0, 1, 180), restarted, slices.Concat(minutely("S", 0, 1, 60), minutely("T", 60*minute, 1, 120))}
-	for seed := range envtest.Scaled(90, 6) {
+	for seed := range envtest.Size(90, 6) {
 		random, day := envtest.Rand(96, uint64(seed)), days[seed%len(days)]
 		shared := 10 + 10*random.IntN(4)
 		old := importWithHours(t, day[:shared]...)

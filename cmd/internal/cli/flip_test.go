@@ -190,7 +190,7 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 		flipDir + "000001.sst", flipDir + "000002.sst", flipDir + "manifest.jsonl", flipDir + "snapshots/1001",
 		"journal/000003", "journal/000003", "audit.log", "archive.json",
 	}
-	for try := range envtest.Scaled(200, len(files)) {
+	for try := range envtest.Size(200, len(files)) {
 		t.Run(fmt.Sprint(try), func(t *testing.T) {
 			file, rnd := files[try%len(files)], envtest.Rand(7, uint64(try))
 			bad := flipped(t, good, file, func(b []byte) int { return usedBit(rnd, b) })

@@ -398,7 +398,7 @@ func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
 		noError(t, a.Close())
 		for _, info := range infos {
 			first, length := *info.FirstTime, int64(info.LastTime.Sub(*info.FirstTime))
-			for i := range envtest.Scaled(20, 3) {
+			for i := range envtest.Size(20, 3) {
 				from := random.Int64N(length)
 				to := from + 1 + random.Int64N(length-from)
 				if i == 0 {

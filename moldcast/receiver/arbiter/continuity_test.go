@@ -116,7 +116,7 @@ func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 	for _, c := range hostileCases {
 		t.Run(c.name, func(t *testing.T) {
 			var mixed, unseen, withoutHole int
-			for seed := range uint64(envtest.Scaled(3000, 50)) {
+			for seed := range uint64(envtest.Size(3000, 50)) {
 				w, s := hostileWorld(t, seed)
 				s.upTo(Seq(200 + w.random.IntN(3000)))
 				noticeable := c.play(s)
@@ -149,7 +149,7 @@ func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 func TestOrdinaryDayHasNoOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	var discontinuities uint64
-	for seed := range uint64(envtest.Scaled(2000, 40)) {
+	for seed := range uint64(envtest.Size(2000, 40)) {
 		w := lossyWorld(t, seed)
 		s := w.sender('a', 0, 1)
 		restart := func() {
@@ -200,7 +200,7 @@ func TestUndecidedDoesNotAllocate(t *testing.T) {
 
 // Without a source of repairs, a slow line fills what the other one loses, also across pauses.
 func TestSlowLineLeavesNoOpenDiscontinuity(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(1000, 40)) {
+	for seed := range uint64(envtest.Size(1000, 40)) {
 		w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, []string{"", "cme-mdp3"}[seed%2])}, seed)
 		lag := oneOf(w, time.Millisecond, 50*time.Millisecond, 500*time.Millisecond)
 		cut := 0

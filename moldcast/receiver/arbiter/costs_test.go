@@ -70,7 +70,7 @@ func TestADeadServerGetsTwoRequestsASecond(t *testing.T) {
 // The day has a late join, loss, a cut, a restart of the node and a lost tail.
 func TestAServerThatIgnoresSomeRequestsRepairsEverything(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(300, 6)) {
+	for seed := range uint64(envtest.Size(300, 6)) {
 		s := senderAt(t, []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond}[seed%3], seed)
 		limit := []uint64{100, 10 + s.random.Uint64N(90), 1 << 16}[s.random.IntN(3)]
 		lag := time.Duration(s.random.IntN(3)) * 50 * time.Millisecond

@@ -207,7 +207,7 @@ const restless = true // see venue.isRestless
 func playDays(t *testing.T, days map[string]func(*venue), isRestless bool, check func(v *venue, seed uint64)) {
 	for name, play := range days {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(envtest.Scaled(2000, 40)) {
+			for seed := range uint64(envtest.Size(2000, 40)) {
 				v := newVenue(t, seed)
 				v.isRestless = isRestless
 				v.goOn()
@@ -341,7 +341,7 @@ func (v *venue) failOverInSilence() {
 // eachDayWithAServer plays the days on which the node has a server of the venue.
 func eachDayWithAServer(t *testing.T, play func(v *venue, seed uint64)) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(3000, 200)) {
+	for seed := range uint64(envtest.Size(3000, 200)) {
 		v := newVenue(t, seed, func(cfg *arbiter.Config) {
 			if len(cfg.Gap.Sources) > 0 && cfg.Gap.Sources[0].Reports {
 				cfg.Gap.Sources[0].MaxMessages = 1000
@@ -393,7 +393,7 @@ func TestLinesSettleNoFailoverThatALiveServerDoesNotConfirm(t *testing.T) {
 func TestOnlyAPeerOfAnEarlierDayLetsTwoLinesSettleAFailover(t *testing.T) {
 	t.Parallel()
 	const venueServer, peer = 0, 1
-	for seed := range uint64(envtest.Scaled(200, 20)) {
+	for seed := range uint64(envtest.Size(200, 20)) {
 		v := newVenue(t, seed, func(cfg *arbiter.Config) {
 			*cfg = arbiter.Config{From: 1, Feed: cfg.Feed, Lines: 2, Gap: gap.Config{Seed: seed}}
 			cfg.Gap.Sources = []gap.Limits{venueServer: {Reports: true, MaxMessages: 1000}, peer: {Reports: true}}
@@ -420,7 +420,7 @@ func TestOnlyAPeerOfAnEarlierDayLetsTwoLinesSettleAFailover(t *testing.T) {
 // The capture starts before the session, and at first receives only the old site.
 func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(2000, 40)) {
+	for seed := range uint64(envtest.Size(2000, 40)) {
 		v := newVenue(t, seed)
 		if !v.hasEnd || v.cfg.Offline {
 			continue

@@ -93,7 +93,7 @@ func (v *lossyVenue) hasDiscarded() bool {
 // a number with both contents, the restart must be noticed. With a lag of seconds, the first conflict may count as damage.
 func TestEarlyRestartUnderLossDiscardsNothingAndHidesNoMix(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(10_000, 500)) {
+	for seed := range uint64(envtest.Size(10_000, 500)) {
 		v := lossyVenue{venue: newVenue(t, seed), arrived: map[byte]*moldcast.Set{}}
 		if v.cfg.Offline || slices.Max(v.lags) >= time.Second {
 			continue

@@ -194,7 +194,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 			if strings.Contains(s.want, "b[") && !strings.Contains(s.name, "standby") {
 				takes = 2
 			}
-			for seed := range uint64(envtest.Scaled(200, 10)) {
+			for seed := range uint64(envtest.Size(200, 10)) {
 				w := lossyWorld(t, seed)
 				if s.play(w); !want.MatchString(fmt.Sprint(w.takes)) || len(w.takes) != takes {
 					t.Fatalf("seed %d: %d takes %v, want %s", seed, len(w.takes), w.takes, s.want)
@@ -210,7 +210,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 func TestHostileHour(t *testing.T) {
 	t.Parallel()
 	envtest.RepeatFinding(t, 202, "")
-	for seed := range uint64(envtest.Scaled(30, 1)) {
+	for seed := range uint64(envtest.Size(30, 1)) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
 			w.stop()

@@ -54,7 +54,7 @@ func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	envtest.RepeatFinding(t, 210, "")
 	mixed := 0
-	for seed := range uint64(envtest.Scaled(10_000, 500)) {
+	for seed := range uint64(envtest.Size(10_000, 500)) {
 		sources := [][]gap.Limits{{{}}, {{Reports: true}}, {{}, {}}, {{}, {Reports: true}}}[seed%4]
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: sources, Seed: seed}}, seed)
 		if w.random.IntN(4) > 0 {
@@ -105,7 +105,7 @@ func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 
 // A peer has its own lines, so it may change its take while ours continues.
 func TestAPeerThatChangesItsTakeLeavesAnOpenDiscontinuity(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(2000, 100)) {
+	for seed := range uint64(envtest.Size(2000, 100)) {
 		isStream := seed%2 == 0
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
 		changesAt, gapEvery := w.random.IntN(150), oneOf(w, 2, 10, 30)
@@ -162,7 +162,7 @@ func (w *world) serveFromPeer(r fill.Request) {
 // A node proves nothing within its own discontinuity, so two nodes could wait for each other. They lose adjacent
 // packets, at the beginning and after pauses. Their link may be down for some seconds.
 func TestPeersThatRepairEachOtherKeepNoDiscontinuity(t *testing.T) {
-	for seed := range uint64(envtest.Scaled(400, 20)) {
+	for seed := range uint64(envtest.Size(400, 20)) {
 		cfg := arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}}}
 		nodes := []*world{newWorld(t, cfg, seed), newWorld(t, cfg, seed)}
 		lossEvery, downFor := 3+nodes[0].random.IntN(100), oneOf(nodes[0], 0, 250)
@@ -254,7 +254,7 @@ func TestAComparisonCountsOnlyForItsSideOfAServersDiscontinuity(t *testing.T) {
 // Two answers of these servers may never overlap. They still prove their repairs, also after a pause.
 func TestEveryKindOfServerLeavesNoDiscontinuity(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(1000, 40)) {
+	for seed := range uint64(envtest.Size(1000, 40)) {
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
 		w.loss, w.requestLoss = 0.05, 0.05
 		perPacket := Seq(1)
@@ -287,7 +287,7 @@ func TestEveryKindOfServerLeavesNoDiscontinuity(t *testing.T) {
 func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 	t.Parallel()
 	envtest.RepeatFinding(t, 7000003, "")
-	for seed := range uint64(envtest.Scaled(1000, 30)) {
+	for seed := range uint64(envtest.Size(1000, 30)) {
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}, Seed: seed}}, seed)
 		w.peer = new(take)
 		w.peer.held.Add(parseRange(oneOf(w, "1..400", "101..300", "50..250", "150..400", "120..280")))
@@ -330,7 +330,7 @@ func TestManyDiscontinuitiesAtOnceAllEnd(t *testing.T) {
 func TestAdjoiningAnswersOfTwoTakesLeaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	mixed := 0
-	for seed := range uint64(envtest.Scaled(5000, 300)) {
+	for seed := range uint64(envtest.Size(5000, 300)) {
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
 		w.padding, w.requestLoss = 1380, oneOf(w, 0, 0.1)
 		if seed%2 == 0 {
@@ -382,7 +382,7 @@ func TestLongRepairsOfLargeMessagesAreProved(t *testing.T) {
 // The first answer for the time before a late join repeats no stored message.
 func TestLateJoinIsRepairedFromAnyDistance(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(1000, 40)) {
+	for seed := range uint64(envtest.Size(1000, 40)) {
 		name := []string{"", "", "iex-tp"}[seed%3]
 		source := gap.Limits{Reports: seed%3 > 0}
 		w := newWorld(t, arbiter.Config{From: 1, Feed: propertiesOf(t, name), Gap: gap.Config{Sources: []gap.Limits{source}, Seed: seed}}, seed)
@@ -401,7 +401,7 @@ func TestLateJoinIsRepairedFromAnyDistance(t *testing.T) {
 // gaps must not use up the few requests that it then gets.
 func TestGapsOfAnOldTakeDoNotStarveTheNewOne(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Scaled(200, 20)) {
+	for seed := range uint64(envtest.Size(200, 20)) {
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
 		w.run("A 1..3000")
 		for q := 3011; q < 3400; q += 20 {

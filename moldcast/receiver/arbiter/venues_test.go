@@ -55,7 +55,7 @@ func TestResetsOnTwoLossyLines(t *testing.T) {
 		{"cboe-pitch", 7_000_000, 7_001_000, 1},
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			for seed := range uint64(envtest.Scaled(300, 10)) {
+			for seed := range uint64(envtest.Size(300, 10)) {
 				w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, c.feed)}, seed)
 				w.loss, w.repeat, w.late = 0.03, 0.02, 0.02
 				s := w.sender('a', 0, 1)

@@ -51,7 +51,7 @@ func (w *world) requestsDuring(d, interval time.Duration) int {
 // forSeeds runs a test with so many seeds at least.
 func forSeeds(t *testing.T, sample int, test func(t *testing.T, seed uint64)) {
 	t.Parallel()
-	for i := range uint64(envtest.Scaled(20*sample, sample)) {
+	for i := range uint64(envtest.Size(20*sample, sample)) {
 		seed := envtest.Seed()%1e6*10_000 + i
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { test(t, seed) })
 	}

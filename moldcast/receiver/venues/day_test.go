@@ -107,6 +107,6 @@ func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, envte
 
 func TestATradingDayExceedsNoPublishedLimit(t *testing.T) {
 	envtest.LongOnly(t)
-	runDays(t, []string{recovery.NYSE}, envtest.Scaled(390, 60))
-	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, envtest.Scaled(*otherMinutes, 10))
+	runDays(t, []string{recovery.NYSE}, envtest.Size(390, 60))
+	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, envtest.Size(*otherMinutes, 10))
 }

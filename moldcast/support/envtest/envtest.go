@@ -1,8 +1,8 @@
 // Package envtest holds the settings and helpers that all tests share. Only
 // tests import it. It reads three environment variables:
 //
-//	MOLDTAPE_LONG=1       runs the long tests too, and all tests at their full size
-//	MOLDTAPE_SEED=N       selects other random inputs, and more of them; the default is 0
+//	MOLDTAPE_LONG=1       runs the long tests too
+//	MOLDTAPE_SEED=N       selects other random inputs, and with MOLDTAPE_LONG the large sizes; the default is 0
 //	MOLDTAPE_CORPUS=DIR   names the folder of real capture files
 //
 // Importing the package fixes the seed of all property tests, so that a commit
@@ -31,9 +31,9 @@ func init() {
 	if err := flag.Set("rapid.seed", strconv.FormatUint(offset+Seed(), 10)); err != nil {
 		log.Fatal(err)
 	}
-	// Ordinary tests try 25 cases. The long tests keep rapid's default of 100. So does the race detector, because it runs
+	// Ordinary tests try 25 cases. A search keeps rapid's default of 100. So does the race detector, because it runs
 	// with -short, for which rapid tries only a fifth.
-	if !Long() && !Race {
+	if !Exploring() && !Race {
 		_ = flag.Set("rapid.checks", "25") // The value is valid.
 	}
 	// The heaps of tests are small, so the collector would take a third of their time.
@@ -60,24 +60,19 @@ func Rand(a, b uint64) *rand.Rand { return rand.New(rand.NewPCG(a+Seed(), b)) }
 // Long reports whether MOLDTAPE_LONG is set.
 func Long() bool { return os.Getenv("MOLDTAPE_LONG") != "" }
 
-// Size returns full if MOLDTAPE_LONG is set, and sample otherwise.
-func Size(full, sample int) int {
-	if Long() {
-		return full
+// Exploring reports whether this run searches for new faults, as .ci/explore does. It has both
+// MOLDTAPE_LONG and a new MOLDTAPE_SEED.
+func Exploring() bool { return Long() && Seed() != 0 }
+
+// Size returns large while Exploring, and otherwise small, which is the smallest size that proves the point of a test.
+func Size(large, small int) int {
+	if Exploring() {
+		return large
 	}
-	return sample
+	return small
 }
 
-// Scaled is Size for an expensive number of random cases or messages. Only a search with a new
-// MOLDTAPE_SEED gets the full number. The long tests of each commit get a fifth, or the sample.
-func Scaled(full, sample int) int {
-	if Seed() == 0 {
-		full = max(full/5, sample)
-	}
-	return Size(full, sample)
-}
-
-// Sampler returns a function that selects every n-th case of a test, or each one with MOLDTAPE_LONG.
+// Sampler returns a function that selects every n-th case of a test, or each one while Exploring.
 // If the cases are a product of several lists, n should share no factor with their lengths.
 func Sampler(n int) (selects func() bool) {
 	cases := -1
@@ -92,6 +87,15 @@ func LongOnly(t *testing.T) {
 	t.Helper()
 	if !Long() {
 		t.Skip("this test is long: set MOLDTAPE_LONG=1 to run it")
+	}
+}
+
+// ExploreOnly skips the test unless the run is Exploring. Use it where only a large size shows
+// anything, or where the result varies from run to run.
+func ExploreOnly(t *testing.T) {
+	t.Helper()
+	if !Exploring() {
+		t.Skip("only .ci/explore runs this test: set MOLDTAPE_LONG=1 and MOLDTAPE_SEED to run it")
 	}
 }
 

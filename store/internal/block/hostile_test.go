@@ -98,7 +98,7 @@ func survive(t *testing.T, d *Decoder, data []byte, limit int) bool {
 }
 
 func TestHostileBlocks(t *testing.T) {
-	random, rounds := envtest.Rand(1, 8), envtest.Scaled(1_000_002, 30_000)
+	random, rounds := envtest.Rand(1, 8), envtest.Size(1_000_002, 30_000)
 	var d Decoder
 	blocks := validBlocks()
 	for _, original := range blocks {
