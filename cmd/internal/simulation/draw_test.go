@@ -140,7 +140,7 @@ func shrink(s script, fails func(script) bool) script {
 		}
 		for size := (len(s.events) + 1) / 2; size > 0; size /= 2 {
 			for i := 0; i+size <= len(s.events); {
-				if shorter := (script{s.features, slices.Delete(slices.Clone(s.events), i, i+size)}); fails(shorter) {
+				if shorter := (script{features: s.features, events: slices.Delete(slices.Clone(s.events), i, i+size)}); fails(shorter) {
 					s = shorter
 				} else {
 					i += size

@@ -45,21 +45,6 @@ type plant struct {
 	running sync.WaitGroup
 }
 
-// An outcome is the result of a play.
-type outcome struct {
-	finding *finding // the first one, or nil
-	counts  map[string]int
-}
-
-// A finding is a broken promise. Shrinking keeps its rule.
-type finding struct {
-	rule, when, text string
-}
-
-func (f *finding) String() string {
-	return fmt.Sprintf("%s at %s: %s", f.rule, f.when, f.text)
-}
-
 func (w *plant) locked(do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,13 +57,6 @@ func (w *plant) after(d time.Duration, do func()) { time.AfterFunc(d, func() { w
 func (w *plant) now() moment          { return time.Since(w.began) }
 func (w *plant) wall() time.Time      { return w.script.wall(w.now()) }
 func (w *plant) sleepUntil(at moment) { time.Sleep(at - w.now()) }
-
-// reportf keeps the first finding. The caller holds the mutex.
-func (w *plant) reportf(rule, format string, args ...any) {
-	if w.outcome.finding == nil && !w.isOver {
-		w.outcome.finding = &finding{rule, w.clock(), strings.ReplaceAll(fmt.Sprintf(format, args...), w.dir+"/", "")}
-	}
-}
 
 func (w *plant) tracef(format string, args ...any) {
 	if w.trace != io.Discard {
@@ -106,7 +84,7 @@ func (w *plant) newMachine(name string, number byte) *machine {
 	return &machine{plant: w, name: name, addr: addr, disk: vfs.NewCrashableMem(), locks: map[string]*lock{}}
 }
 
-// play plays a script until its first finding. It must be called in a bubble.
+// play plays a script until its first unsafe finding. It must be called in a bubble.
 func play(s script, dir string, trace io.Writer) outcome {
 	w := &plant{script: s, began: time.Now(), dir: dir, trace: trace, listeners: map[string]*listener{}, calls: make(chan func(), 2*len(s.events))}
 	w.rng = rand.New(rand.NewPCG(1, 2)) // It only selects the lost packets and blocks.
@@ -184,7 +162,7 @@ func (w *plant) steps() (steps []step) {
 	return steps
 }
 
-// playEvents reports whether the script has ended without a finding.
+// playEvents reports whether the script has ended without an unsafe finding.
 func (w *plant) playEvents() bool {
 	for _, step := range w.steps() {
 		isAtOnce := step.at-w.now() < latency // The earlier event has had no effect yet, as in a fault of both sites.
@@ -198,7 +176,7 @@ func (w *plant) playEvents() bool {
 			w.tracef("EVENT %s", step.name)
 			w.locked(step.do)
 		}
-		if w.hasFinding() {
+		if w.hasUnsafeFinding() {
 			if w.trace != io.Discard {
 				w.checkAll(thorough) // Only such a check prints the verdicts.
 			}
@@ -206,11 +184,6 @@ func (w *plant) playEvents() bool {
 		}
 	}
 	return true
-}
-
-func (w *plant) hasFinding() (has bool) {
-	w.locked(func() { has = w.outcome.finding != nil })
-	return has
 }
 
 // serveCallsUntil waits, and meanwhile handles the results of commands. All else is at rest during each call, and afterwards.

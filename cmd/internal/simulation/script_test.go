@@ -46,9 +46,14 @@ func dateOf(day int) string { return firstDate.AddDate(0, 0, day).Format(time.Da
 //	2/09:29:10.000 b prune 1h
 //
 // An event has a day and a time, a site or "-", a kind, an argument if its kind has one, and an end if it lasts.
+//
+// A script in testdata/open also has a line for each finding that it is known to have:
+//
+//	open needless failure: good day fails
 type script struct {
 	features features
 	events   []event
+	open     []string // as finding.name gives them
 }
 
 // features have the value "" if they are only on or off; see drawFeatures.
@@ -131,6 +136,9 @@ func (s script) String() string {
 	for _, name := range slices.Sorted(maps.Keys(s.features)) {
 		text += " " + strings.TrimSuffix(name+"="+s.features[name], "=")
 	}
+	for _, name := range s.open {
+		text += "\nopen " + name
+	}
 	for _, e := range s.events {
 		text += "\n" + e.String()
 	}
@@ -148,6 +156,8 @@ func parseScript(text string) (script, error) {
 				name, value, _ := strings.Cut(word, "=")
 				s.features[name] = value
 			}
+		case words[0] == "open":
+			s.open = append(s.open, strings.Join(words[1:], " "))
 		default:
 			e, err := parseEvent(words)
 			if err != nil {
@@ -174,7 +184,7 @@ func (s script) checkEvents() error {
 }
 
 func (f features) check() error {
-	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike")
+	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike busy")
 	for name := range f {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("%q is no feature of a plant; want one of %v", name, known)

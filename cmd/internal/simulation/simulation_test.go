@@ -93,8 +93,8 @@ func TestScripts(t *testing.T) {
 			if isChosen := *trace || *scripts != "testdata"; s.days() > 1 && !isChosen {
 				envtest.LongOnly(t)
 			}
-			if o := playInBubble(t, s, traceOutput()); o.finding != nil {
-				report(t, s, o.finding)
+			if o := playInBubble(t, s, traceOutput()); len(o.findings) > 0 {
+				report(t, s, o.findings[0])
 			}
 		})
 	}
@@ -114,9 +114,9 @@ func TestPlantKeepsItsPromises(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := draw(envtest.Rand(seed, 98))
 			o := playInBubble(t, s, traceOutput())
-			if o.finding != nil {
-				o.counts["finding: "+o.finding.rule]++
-				report(t, s, o.finding)
+			if len(o.findings) > 0 {
+				o.counts["finding: "+o.findings[0].rule]++
+				report(t, s, o.findings[0])
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -141,8 +141,8 @@ func TestPlantKeepsItsPromises(t *testing.T) {
 func report(t *testing.T, s script, f *finding) {
 	if *shrinks && !*trace {
 		s = shrink(s, func(shorter script) bool {
-			again := playInBubble(t, shorter, io.Discard).finding
-			if again == nil || again.rule != f.rule {
+			again := playInBubble(t, shorter, io.Discard).finding(f.rule)
+			if again == nil {
 				return false
 			}
 			f = again

@@ -213,9 +213,19 @@ func (v *venue) tick(now moment) {
 			v.sendEnd(t)
 		case hasClosed, inDay < begins, v.resetAt != 0:
 			v.sendHeartbeat(t)
+		case inDay < begins+time.Second && w.features.has("busy"):
+			v.sendBurst(t, w.features.number("busy"))
 		default:
 			v.sendData(t, 1+(len(t.packets)+t.number)%3, plain)
 		}
+	}
+}
+
+// sendBurst sends at least count messages at once. A real venue begins its day so, with the list of its instruments.
+func (v *venue) sendBurst(t *take, count int) {
+	const messagesInPacket = 20
+	for end := len(t.messages) + count; len(t.messages) < end; {
+		v.sendData(t, messagesInPacket, plain)
 	}
 }
 
