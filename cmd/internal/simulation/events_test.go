@@ -79,7 +79,7 @@ var kinds = []*kind{
 }
 
 func kindNamed(name string) *kind {
-	for _, k := range kinds {
+	for _, k := range slices.Concat(kinds, scriptedKinds) {
 		if k.name == name {
 			return k
 		}
@@ -100,7 +100,7 @@ func (k *kind) String() string {
 }
 
 func describeKinds() (text string) {
-	for _, k := range kinds {
+	for _, k := range slices.Concat(kinds, scriptedKinds) {
 		text += fmt.Sprintln(k)
 	}
 	return text
@@ -461,17 +461,23 @@ func (s *site) repair(day int) func() {
 
 // importTap imports what a tap at the venue has seen for some time.
 func importTap(s *site, length string) func() {
+	w := s.plant
+	packets := slices.DeleteFunc(slices.Clone(w.venue.packets), func(p *packet) bool { return p.sent < w.now()-duration(length) })
+	if len(packets) == 0 {
+		return nil
+	}
+	return s.operate(nil, "import", s.writeTap(fmt.Sprintf("tap-%d.pcap", w.now()), packets, 0))
+}
+
+// writeTap returns the path of a new capture file, whose clock is ahead by some time.
+func (s *site) writeTap(name string, packets []*packet, ahead time.Duration) string {
 	const fileHeader, recordHeader, sourceAddress = 24, 16, 26
 	w := s.plant
 	var file bytes.Buffer
 	writer, err := capfile.NewWriter(&file, capfile.Pcap)
 	must(err)
-	packets := slices.DeleteFunc(slices.Clone(w.venue.packets), func(p *packet) bool { return p.sent < w.now()-duration(length) })
-	if len(packets) == 0 {
-		return nil
-	}
 	for _, p := range packets {
-		must(writer.Write(moldcast.StampOf(w.script.wall(p.sent)), groups[0], p.datagram))
+		must(writer.Write(moldcast.StampOf(w.script.wall(p.sent).Add(ahead)), groups[0], p.datagram))
 	}
 	must(writer.Flush())
 	// With the sender of an export, the file would prove nothing.
@@ -480,10 +486,10 @@ func importTap(s *site, length string) func() {
 		copy(records[recordHeader+sourceAddress:], senders[p.sender].Addr().AsSlice())
 		records = records[recordHeader+le.Uint32(records[8:]):]
 	}
-	name := filepath.Join(s.dir, fmt.Sprintf("tap-%d.pcap", w.now()))
-	must(os.WriteFile(name, file.Bytes(), 0o600))
+	path := filepath.Join(s.dir, name)
+	must(os.WriteFile(path, file.Bytes(), 0o600))
 	w.hasImported = true
-	return s.operate(nil, "import", name)
+	return path
 }
 
 func holdDate(s *site, name string) func() {

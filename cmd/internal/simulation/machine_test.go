@@ -127,7 +127,12 @@ func (p *process) signal(s os.Signal) {
 
 // Host implements cli.System.
 func (p *process) Host() config.Host {
-	state := func() store.Clock { return store.Clock{State: store.Synchronized, MaxError: 0.001} }
+	state := func() store.Clock {
+		if p.plant.features.has("unsynchronized") {
+			return store.Clock{State: store.ClockUnknown}
+		}
+		return store.Clock{State: store.Synchronized, MaxError: 0.001}
+	}
 	return config.Host{Host: p, Name: p.machine.name, FS: p.disk, ClockState: func(*slog.Logger) func() store.Clock { return state }}
 }
 

@@ -32,6 +32,7 @@ type plant struct {
 	rng           *rand.Rand
 	venue         *venue
 	sites         []*site
+	spares        []*site  // The oracle does not know them.
 	client        *machine // sends requests to the sites
 	listeners     map[string]*listener
 	ports         int
@@ -79,6 +80,16 @@ func (w *plant) machineAt(addr netip.Addr) *machine {
 	return nil
 }
 
+// siteNamed returns site a for "-", and for the site b that a shrunk script may lack.
+func (w *plant) siteNamed(name string) *site {
+	for _, s := range slices.Concat(w.sites, w.spares) {
+		if s.name == name {
+			return s
+		}
+	}
+	return w.sites[0]
+}
+
 func (w *plant) newMachine(name string, number byte) *machine {
 	addr := netip.AddrFrom4([4]byte{10, number, 0, 1})
 	return &machine{plant: w, name: name, addr: addr, disk: vfs.NewCrashableMem(), locks: map[string]*lock{}}
@@ -86,13 +97,14 @@ func (w *plant) newMachine(name string, number byte) *machine {
 
 // play plays a script until its first unsafe finding. It must be called in a bubble.
 func play(s script, dir string, trace io.Writer) outcome {
-	w := &plant{script: s, began: time.Now(), dir: dir, trace: trace, listeners: map[string]*listener{}, calls: make(chan func(), 2*len(s.events))}
+	w := &plant{script: s, began: time.Now(), dir: dir, trace: trace, listeners: map[string]*listener{}}
+	w.calls = make(chan func(), 2*len(s.events)+len(s.sequel))
 	w.rng = rand.New(rand.NewPCG(1, 2)) // It only selects the lost packets and blocks.
 	w.outcome.counts = map[string]int{"days": s.days(), "feed " + s.features["feed"]: s.days()}
 	w.client = w.newMachine("client", 3)
-	w.addSite("a")
+	w.sites = append(w.sites, w.newSite("a", 1))
 	if !s.features.has("alone") {
-		w.addSite("b")
+		w.sites = append(w.sites, w.newSite("b", 2))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w.venue = newVenue(ctx, w)
@@ -103,9 +115,10 @@ func play(s script, dir string, trace io.Writer) outcome {
 		s.writeConfig()
 		w.running.Go(func() { s.supervise(ctx) })
 	}
-	if w.playEvents() {
+	if w.playEvents() && !s.features.has("no_recovery") {
 		w.checkRecovery()
 	}
+	w.playSequel()
 	w.locked(w.shutDown)
 	cancel()
 	w.running.Wait()
@@ -133,17 +146,14 @@ type step struct {
 func (w *plant) steps() (steps []step) {
 	for i, e := range w.events {
 		k := kindNamed(e.kind)
-		s := w.sites[0]
-		if e.site == "b" {
-			s = w.sites[len(w.sites)-1]
-		}
+		s := w.siteNamed(e.site)
 		distinct := moment(i+1) * 13 * time.Microsecond // Nothing else happens at such an instant.
 		var end func()
 		steps = append(steps, step{e.at + distinct, e.String(), func() {
 			w.outcome.counts["event "+e.kind]++
 			end = k.begin(s, e.arg)
 		}})
-		if k.lasts {
+		if k.lasts && e.until != never {
 			until := min(cmp.Or(e.until, w.end()), w.end())
 			steps = append(steps, step{until + distinct + 1, "end of " + e.String(), func() { end() }})
 		}

@@ -39,12 +39,11 @@ func (v *venue) find(seq int, data []byte) []*message {
 	return nil
 }
 
-// identify returns nil for a foreign message. If several days have begun with that message, it prefers the latest one up to the given day.
-// A message that a server has supplied after a late join may have the time of that join.
-func (c *content) identify(w *plant, where any, day, seq int, data []byte) (m *message) {
+// identify returns nil for a foreign message. If several takes have begun with that message, it prefers the latest one that fits.
+func (c *content) identify(w *plant, where any, seq int, data []byte, fits func(*packet) bool) (m *message) {
 	w.locked(func() {
 		for _, equal := range w.venue.find(seq, data) {
-			if m == nil || dayOf(equal.packet.sent) <= day {
+			if m == nil || fits(equal.packet) {
 				m = equal
 			}
 		}
@@ -111,15 +110,24 @@ func (c *content) readMessages(w *plant, a *store.Archive) error {
 		for block, err := range loaded.View(info.Ref()).Scan(0).HeldBelow(context.Background(), math.MaxUint64) {
 			failure = errors.Join(failure, err)
 			for _, piece := range block {
-				day := int(piece.Time.Time().Sub(firstDate) / (24 * time.Hour))
+				fits := func(p *packet) bool { return w.mayArriveAt(p, piece.Time.Time()) }
 				for seq := int(piece.First); piece.Msgs.Len() > 0; seq++ {
-					c.add(c.identify(w, info.Ref(), day, seq, piece.Msgs.Next()), info)
+					c.add(c.identify(w, info.Ref(), seq, piece.Msgs.Next(), fits), info)
 				}
 			}
 		}
 		c.readUnsequenced(w, loaded.View(info.Ref()), info)
 	}
 	return failure
+}
+
+// mayArriveAt reports whether a stored time fits a packet. Only the day counts for the first take of a day,
+// because a message that a server has supplied after a late join may have the time of that join.
+func (w *plant) mayArriveAt(p *packet, stored time.Time) bool {
+	if p.take.resets > 0 {
+		return !stored.Before(w.script.wall(p.take.packets[0].sent))
+	}
+	return dayOf(p.sent) <= int(stored.Sub(firstDate)/(24*time.Hour))
 }
 
 // readUnsequenced finds the messages that are stored without a number. CME may use the number of a heartbeat again, and a reset after message 1 looks the same.
@@ -173,13 +181,16 @@ func (w *plant) traceReport(name string, report verify.Report, d depth) {
 // replay plays a date as MoldUDP64. A replay that fails has given nothing, which is wrong only for a complete date.
 func (c *content) replay(w *plant, a *store.Archive, day int) {
 	c.replayed[day] = map[*message]int{}
+	repeats := map[string]int{} // by their bytes, which tells apart the takes of one day that begin alike
 	spans, _ := span.Named(a, span.Request{Names: []string{dateOf(day)}, Now: a.Now(), Check: store.OwnLines})
 	for _, part := range spans {
 		stream := replay.StreamOf(part)
 		stream.Convert = true
 		stream.Sender = sender(func(datagram []byte) {
 			for seq, data := range messagesOf(datagram) {
-				c.replayed[day][c.identify(w, "a replay", day, seq, data)]++
+				fits := func(p *packet) bool { return dayOf(p.sent) <= day && p.take.resets <= repeats[string(data)] }
+				c.replayed[day][c.identify(w, "a replay", seq, data, fits)]++
+				repeats[string(data)]++
 			}
 		})
 		cfg := replay.Config{Streams: []replay.Stream{stream}, Pace: pace.Config{Max: true}, ReadAhead: 256 << 10, Waiter: &hasty{SystemClock: mcast.NewClock()}}

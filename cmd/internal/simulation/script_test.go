@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,12 @@ func dateOf(day int) string { return firstDate.AddDate(0, 0, day).Format(time.Da
 //	2/09:29:10.000 b prune 1h
 //
 // An event has a day and a time, a site or "-", a kind, an argument if its kind has one, and an end if it lasts.
+// The site "ab" means both. A fault with the end "never" outlasts the last day.
+//
+// A stored script may also state its exact result (expect_test.go), and what the operator does after the last day (sequel_test.go):
+//
+//	then a run repair 2027-03-01 --from tcp://b
+//	expect a 1 complete whole
 //
 // A script in testdata/open also has a line for each finding that it is known to have:
 //
@@ -53,6 +60,7 @@ func dateOf(day int) string { return firstDate.AddDate(0, 0, day).Format(time.Da
 type script struct {
 	features features
 	events   []event
+	sequel   []event  // They have no times.
 	open     []string // as finding.name gives them
 }
 
@@ -76,6 +84,9 @@ type event struct {
 	arg       string
 }
 
+// never is the end of a fault that outlasts its script.
+const never moment = math.MaxInt64
+
 const clockLayout = "15:04:05.000"
 
 func formatMoment(m moment) string {
@@ -95,40 +106,79 @@ func parseMoment(text string) (moment, error) {
 }
 
 func (e event) String() string {
-	words := []string{formatMoment(e.at), e.site, e.kind}
-	if e.arg != "" {
-		words = append(words, e.arg)
+	text := formatMoment(e.at) + " " + e.action()
+	switch e.until {
+	case 0:
+		return text
+	case never:
+		return text + " until never"
 	}
-	if e.until != 0 {
-		words = append(words, "until", formatMoment(e.until))
+	return text + " until " + formatMoment(e.until)
+}
+
+func (e event) action() string { return strings.TrimSpace(e.site + " " + e.kind + " " + e.arg) }
+
+// inSequel is String for an event without a time.
+func (e event) inSequel() string {
+	if e.kind == "expect" {
+		return "expect " + e.site + " " + e.arg
 	}
-	return strings.Join(words, " ")
+	return "then " + e.action()
 }
 
 func parseEvent(words []string) (e event, err error) {
+	until := moment(0)
 	if n := len(words); n > 2 && words[n-2] == "until" {
-		e.until, err = parseMoment(words[n-1])
+		until, err = parseEnd(words[n-1])
 		if err != nil {
 			return e, err
 		}
 		words = words[:n-2]
 	}
-	if len(words) < 3 || kindNamed(words[2]) == nil {
-		return e, fmt.Errorf("%v is no event; want TIME SITE KIND [ARGUMENT] [until TIME], with one of these kinds:\n%s", words, describeKinds())
+	e, err = parseAction(words[1:])
+	if err != nil {
+		return e, err
 	}
-	e.site = words[1]
-	e.kind = words[2]
-	e.arg = strings.Join(words[3:], " ")
-	k := kindNamed(e.kind)
-	hasRightSite := k.isShared && e.site == "-" || !k.isShared && (e.site == "a" || e.site == "b")
-	if !hasRightSite || (e.arg == "") != (k.args == nil) {
-		return e, fmt.Errorf("%v has a wrong site or argument; want %v", words, k)
-	}
+	e.until = until
 	e.at, err = parseMoment(words[0])
 	if err == nil && e.until != 0 && e.until < e.at {
 		return e, fmt.Errorf("%v ends before it begins", words)
 	}
 	return e, err
+}
+
+func parseEnd(text string) (moment, error) {
+	if text == "never" {
+		return never, nil
+	}
+	return parseMoment(text)
+}
+
+// parseAction reads the part of an event between its times.
+func parseAction(words []string) (e event, err error) {
+	if len(words) < 2 || kindNamed(words[1]) == nil {
+		return e, fmt.Errorf("%v is no event; want TIME SITE KIND [ARGUMENT] [until TIME], with one of these kinds:\n%s", words, describeKinds())
+	}
+	e = event{site: words[0], kind: words[1], arg: strings.Join(words[2:], " ")}
+	k := kindNamed(e.kind)
+	isSite := slices.Contains([]string{"a", "b", "ab"}, e.site) || slices.Contains(spareNames, e.site)
+	hasRightSite := k.isShared && e.site == "-" || !k.isShared && isSite
+	if !hasRightSite || (e.arg == "") != (k.args == nil) {
+		return e, fmt.Errorf("%v has a wrong site or argument; want %v", words, k)
+	}
+	if e.kind == "expect" {
+		_, err = parseExpectation(e.arg)
+	}
+	return e, err
+}
+
+// forEachSite turns an event of the site "ab" into two.
+func (e event) forEachSite() (events []event) {
+	for name := range strings.SplitSeq(e.site, "") {
+		e.site = name
+		events = append(events, e)
+	}
+	return events
 }
 
 func (s script) String() string {
@@ -142,6 +192,9 @@ func (s script) String() string {
 	for _, e := range s.events {
 		text += "\n" + e.String()
 	}
+	for _, e := range s.sequel {
+		text += "\n" + e.inSequel()
+	}
 	return text + "\n"
 }
 
@@ -149,25 +202,36 @@ func parseScript(text string) (script, error) {
 	s := script{features: features{}}
 	for line := range strings.Lines(text) {
 		line, _, _ = strings.Cut(line, "#")
-		switch words := strings.Fields(line); {
-		case len(words) == 0:
-		case words[0] == "plant":
-			for _, word := range words[1:] {
-				name, value, _ := strings.Cut(word, "=")
-				s.features[name] = value
-			}
-		case words[0] == "open":
-			s.open = append(s.open, strings.Join(words[1:], " "))
-		default:
-			e, err := parseEvent(words)
-			if err != nil {
-				return s, err
-			}
-			s.events = append(s.events, e)
+		if err := s.addLine(strings.Fields(line)); err != nil {
+			return s, err
 		}
 	}
 	s.sort()
-	return s, cmp.Or(s.features.check(), s.checkEvents())
+	return s, cmp.Or(s.features.check(), s.checkEvents(), s.checkSequel())
+}
+
+func (s *script) addLine(words []string) error {
+	switch {
+	case len(words) == 0:
+	case words[0] == "plant":
+		for _, word := range words[1:] {
+			name, value, _ := strings.Cut(word, "=")
+			s.features[name] = value
+		}
+	case words[0] == "open":
+		s.open = append(s.open, strings.Join(words[1:], " "))
+	case words[0] == "expect" && len(words) > 1:
+		return s.addLine(slices.Concat([]string{"then", words[1], "expect"}, words[2:]))
+	case words[0] == "then":
+		e, err := parseAction(words[1:])
+		s.sequel = append(s.sequel, e.forEachSite()...)
+		return err
+	default:
+		e, err := parseEvent(words)
+		s.events = append(s.events, e.forEachSite()...)
+		return err
+	}
+	return nil
 }
 
 // checkEvents refuses an event that could have no effect, because its script would pass without a test.
@@ -179,12 +243,28 @@ func (s script) checkEvents() error {
 		if e.at > s.end() {
 			return fmt.Errorf("%q begins after the end of the last day; raise days in the first line", e)
 		}
+		if e.kind == "restart" || e.kind == "again" || slices.Contains(spareNames, e.site) {
+			return fmt.Errorf("%q is possible only in the sequel; write \"then\" in place of its time", e)
+		}
+	}
+	return nil
+}
+
+func (s script) checkSequel() error {
+	for i, e := range s.sequel {
+		if e.site == "b" && s.features.has("alone") {
+			return fmt.Errorf("%q names a site that the feature alone leaves out", e.inSequel())
+		}
+		if e.kind == "again" && (e.repeats() < 1 || e.repeats() > i) {
+			return fmt.Errorf("%q needs a count from 1 to %d", e.inSequel(), i)
+		}
 	}
 	return nil
 }
 
 func (f features) check() error {
 	known := strings.Fields("days feed alone lines server week extended repeats bucket backups segment_time keep keep_local renames units alike busy")
+	known = append(known, scriptedFeatures...)
 	for name := range f {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("%q is no feature of a plant; want one of %v", name, known)

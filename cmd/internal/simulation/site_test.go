@@ -6,15 +6,19 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 const (
@@ -35,6 +39,7 @@ type site struct {
 
 	hours      string
 	gapTimeout time.Duration
+	settings   map[string]string // keys of the channel; see configure
 
 	capture    *process // the latest one
 	isStopping bool     // The script has asked that capture to stop.
@@ -42,22 +47,31 @@ type site struct {
 	pauses     int
 	operator   chan struct{} // Its holder may run a command.
 
+	// For expectations
+	lastRun *result
+	printed printout
+	monitor verify.Monitor
+
 	knowledge
 }
 
-func (w *plant) addSite(name string) {
+func (w *plant) newSite(name string, number byte) *site {
 	dir := filepath.Join(w.dir, name)
 	s := &site{plant: w, name: name, dir: dir, hours: allHours[0], gapTimeout: 10 * time.Second, operator: make(chan struct{}, 1)}
+	s.settings = map[string]string{}
+	if w.features.has("short") {
+		s.hours = allHours[1]
+	}
 	s.archive = filepath.Join(dir, "archive")
 	s.backup = filepath.Join(dir, "backup")
 	s.configFile = filepath.Join(dir, "node.yaml")
 	s.lines = make([]line, max(w.features.number("lines"), 1))
-	s.machine = w.newMachine(name, byte(1+len(w.sites)))
+	s.machine = w.newMachine(name, number)
 	s.machine.site = s
 	s.knowledge = newKnowledge(s)
 	must(os.MkdirAll(s.backup, 0o755)) // The command repair looks whether a source is a folder.
 	must(os.WriteFile(filepath.Join(dir, "login"), []byte(serverOptions[w.features["feed"]].login), 0o600))
-	w.sites = append(w.sites, s)
+	return s
 }
 
 // peer returns the other site, or nil.
@@ -72,7 +86,12 @@ func (s *site) peer() *site {
 
 func (s *site) address(port uint16) netip.AddrPort { return netip.AddrPortFrom(s.machine.addr, port) }
 
-func (s *site) bucket() string { return "s3://tape/" + s.name }
+func (s *site) bucket() string {
+	if s.plant.features.has("one_bucket") {
+		return "s3://tape/ab"
+	}
+	return "s3://tape/" + s.name
+}
 
 func (s *site) requestServer() string {
 	server := serverOptions[s.plant.features["feed"]]
@@ -100,16 +119,35 @@ func (s *site) writeConfig() {
 	// A journal does not age in a skipped night, so it would never reach the default of one hour. With seven minutes, yesterday's
 	// journal is sealed before the last check, even if no packet has arrived since.
 	add(true, "segment_time: %s", cmp.Or(f["segment_time"], "7m"))
-	add(true, "channels:\n  - name: %s\n    feed: %s", channel, f["feed"])
-	add(true, "    hours: Mon-Sun %s UTC\n    gap_timeout: %v\n    lines:", s.hours, s.gapTimeout)
-	for _, group := range groups[:len(s.lines)] {
-		add(true, "      - %v", group)
-	}
-	add(f.has("server"), "    request_server: [%q]", s.requestServer())
-	if peer := s.peer(); peer != nil {
-		add(true, "    recovery: [%q]", peer.address(recoveryPort))
+	add(true, "channels:\n  - feed: %s", f["feed"])
+	keys := s.channelKeys()
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		add(keys[key] != "none", "    %s: %s", key, keys[key])
 	}
 	must(os.WriteFile(s.configFile, text.Bytes(), 0o600))
+}
+
+func (s *site) channelKeys() map[string]string {
+	var lines []string
+	for _, group := range groups[:len(s.lines)] {
+		lines = append(lines, strconv.Quote(group.String()))
+	}
+	keys := map[string]string{
+		"name":        channel,
+		"hours":       "Mon-Sun " + s.hours + " UTC",
+		"gap_timeout": s.gapTimeout.String(),
+		"lines":       "[" + strings.Join(lines, ", ") + "]",
+	}
+	if s.plant.features.has("server") {
+		keys["request_server"] = fmt.Sprintf("[%q]", s.requestServer())
+	}
+	if peer := s.peer(); peer != nil {
+		keys["recovery"] = fmt.Sprintf("[%q]", peer.address(recoveryPort))
+	}
+	for key, value := range s.settings {
+		keys[key] = cmp.Or(value, keys[key], "none")
+	}
+	return keys
 }
 
 // supervise keeps the capture running, as systemd does.
@@ -166,10 +204,29 @@ func (t *transcript) Write(b []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last = strings.TrimSpace(string(b))
+	t.process.machine.site.printed.add(b)
 	if p := t.process; p.plant.trace != io.Discard && !p.isDead.Load() {
 		p.plant.tracef("%s %s: %s", p.machine.name, t.command, t.last)
 	}
 	return len(b), nil
+}
+
+// A printout is the output of all processes of a site.
+type printout struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+func (p *printout) add(b []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.text = append(p.text, b...)
+}
+
+func (p *printout) count(text string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return bytes.Count(p.text, []byte(text))
 }
 
 // command lets the operator run a command after the earlier ones. The caller holds the mutex.

@@ -48,6 +48,11 @@ type venue struct {
 	resetAt     moment // If it is not 0, no message is sent, and the numbers begin again at this time.
 	endsEarlyOn int    // the day, counted from 1
 
+	isEnding  bool   // The take ends before the reset.
+	oldEnd    []byte // is repeated each second, unless it is nil
+	falseEnds int
+	idles     int
+
 	serverOutages int
 	serverUpSince moment
 	servers       map[*machine]server // Each site has its own login.
@@ -61,8 +66,8 @@ type take struct {
 	bytes                 int // of all messages with their lengths, for IEX
 	repeatedEnds          int // is 1 or more after the end
 	endedAt               moment
-	resetOn               int  // the day on which a reset has ended it, counted from 1
-	beginsDay             bool // It does not follow a reset.
+	resetOn               int // the day on which a reset has ended it, counted from 1
+	resets                int // how many precede it since its session or day has begun
 }
 
 type message struct {
@@ -187,38 +192,53 @@ func (v *venue) tick(now moment) {
 	w := v.plant
 	day, inDay := dayOf(now), now%dayLength
 	isWeek := w.features.has("week")
-	begins, ends := opens, closes+time.Second
-	if w.features.has("extended") {
-		begins, ends = venueBegins, venueEnds
-	}
-	isFirstTick := inDay.Truncate(time.Second) == venueWakes
+	wakes, begins, ends := v.schedule()
+	isFirstTick := inDay.Truncate(time.Second) == wakes
 	switch {
 	case isFirstTick && (day == 0 || !isWeek):
-		v.beginTakes(true)
+		v.beginTakes(true, 0)
 	case v.resetAt != 0 && now >= v.resetAt && v.units[0] != nil:
 		for _, t := range v.units {
 			t.resetOn = day + 1
 		}
-		v.beginTakes(v.feed == iex || w.features.has("renames"))
+		v.beginTakes(v.feed == iex || w.features.has("renames"), v.units[0].resets+1)
 	}
-	isNight := inDay < venueWakes || inDay >= venueSleeps
+	isNight := inDay < wakes || inDay >= venueSleeps
 	if v.units[0] == nil || isNight && !isWeek || now < v.silentUntil {
 		return
+	}
+	if v.oldEnd != nil {
+		v.sendUnnumbered(v.oldEnd)
 	}
 	hasClosed := inDay >= ends || v.endsEarlyOn == day+1
 	isLastDay := !isWeek || day == w.days()-1
 	for _, t := range v.units {
 		switch {
-		case t.repeatedEnds > 0, hasClosed && isLastDay:
+		case t.repeatedEnds > 0, hasClosed && isLastDay, v.isEnding:
 			v.sendEnd(t)
-		case hasClosed, inDay < begins, v.resetAt != 0:
+		case v.falseEnds > 0:
+			v.send(&packet{take: t, datagram: v.endOfSession(t)})
+		case hasClosed, inDay < begins, v.resetAt != 0, v.idles > 0:
 			v.sendHeartbeat(t)
+		case w.features.has("short"):
+			v.sendSingly(t)
 		case inDay < begins+time.Second && w.features.has("busy"):
 			v.sendBurst(t, w.features.number("busy"))
 		default:
 			v.sendData(t, 1+(len(t.packets)+t.number)%3, plain)
 		}
 	}
+}
+
+// schedule returns when the first packet of a day is sent, and when trading begins and ends.
+func (v *venue) schedule() (wakes, begins, ends time.Duration) {
+	switch f := v.plant.features; {
+	case f.has("short"):
+		return venueBegins, venueBegins, shortDayEnds
+	case f.has("extended"):
+		return venueWakes, venueBegins, venueEnds
+	}
+	return venueWakes, opens, closes + time.Second
 }
 
 // sendBurst sends at least count messages at once. A real venue begins its day so, with the list of its instruments.
@@ -235,8 +255,9 @@ func (v *venue) isTrading() bool {
 	return t != nil && len(t.messages) > 0 && t.repeatedEnds == 0 && v.plant.now()%dayLength < venueEnds
 }
 
-func (v *venue) beginTakes(hasNewName bool) {
+func (v *venue) beginTakes(hasNewName bool, resets int) {
 	v.resetAt = 0
+	v.isEnding = false
 	if hasNewName {
 		v.sessions++
 	}
@@ -245,8 +266,7 @@ func (v *venue) beginTakes(hasNewName bool) {
 	}
 	for i := range v.units {
 		v.takes++
-		v.units[i] = &take{number: v.takes, unit: i + 1, session: v.sessions}
-		v.units[i].beginsDay = v.plant.now()%dayLength < venueWakes+time.Second
+		v.units[i] = &take{number: v.takes, unit: i + 1, session: v.sessions, resets: resets}
 		if v.feed == nyse {
 			v.sendData(v.units[i], 1, reset)
 		}
@@ -271,14 +291,19 @@ func (v *venue) sendEnd(t *take) {
 	switch {
 	case t.repeatedEnds > repeats && !v.plant.features.has("repeats"):
 	case v.feed == mold:
-		end := v.encode(t, len(t.messages)+1, nil)
-		be.PutUint16(end[18:], 0xffff)
-		v.send(&packet{take: t, datagram: end})
+		v.send(&packet{take: t, datagram: v.endOfSession(t)})
 	case t.repeatedEnds == 1 && (v.feed == cboe || v.feed == iex):
 		v.sendData(t, 1, last)
 	default:
 		v.sendHeartbeat(t)
 	}
+}
+
+// endOfSession returns that datagram of MoldUDP64.
+func (v *venue) endOfSession(t *take) []byte {
+	end := v.encode(t, len(t.messages)+1, nil)
+	be.PutUint16(end[18:], 0xffff)
+	return end
 }
 
 func (v *venue) sendHeartbeat(t *take) {
@@ -318,7 +343,8 @@ func (v *venue) sendData(t *take, count int, r role) {
 func (v *venue) newMessage(t *take, seq int, r role) []byte {
 	id := fmt.Sprintf("%03d/%04d", t.number, seq)
 	hasTime := r == reset // NYSE puts the time of sending into that message, so no two are alike.
-	if t.beginsDay && seq <= v.plant.features.number("alike") && !hasTime {
+	beginsAlike := t.resets == 0 || v.plant.features.has("resets_alike")
+	if beginsAlike && seq <= v.plant.features.number("alike") && !hasTime {
 		id = fmt.Sprintf("u%02d/%04d", t.unit, seq)
 	}
 	switch v.feed {
@@ -397,6 +423,17 @@ type line struct {
 }
 
 func (l *line) carry(s *site, p *packet, group netip.AddrPort) {
+	l.transmit(s, mcast.Datagram{Data: p.datagram, Src: senders[p.sender], Dst: group}, func(isReceived bool) {
+		if isReceived {
+			s.noteReceived(p)
+		} else {
+			s.noteUnreceived(p)
+		}
+	})
+}
+
+// transmit calls arrived unless the line loses the datagram.
+func (l *line) transmit(s *site, d mcast.Datagram, arrived func(isReceived bool)) {
 	w := s.plant
 	if l.cuts > 0 || w.rng.IntN(100) < l.lossPercent {
 		return
@@ -404,11 +441,5 @@ func (l *line) carry(s *site, p *packet, group netip.AddrPort) {
 	// A line keeps the order of its packets, also when its lag ends.
 	distance := time.Duration(s.machine.addr.As4()[1]) * latency // No two sites measure the same time.
 	l.lastArrival = max(w.now()+distance+l.lag, l.lastArrival+time.Microsecond)
-	w.after(l.lastArrival-w.now(), func() {
-		if s.machine.deliver(mcast.Datagram{Data: p.datagram, Src: senders[p.sender], Dst: group}) {
-			s.noteReceived(p)
-		} else {
-			s.noteUnreceived(p)
-		}
-	})
+	w.after(l.lastArrival-w.now(), func() { arrived(s.machine.deliver(d)) })
 }
