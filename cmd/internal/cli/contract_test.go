@@ -143,31 +143,6 @@ func TestAllTextsAdviseOneSocketLimit(t *testing.T) {
 	}
 }
 
-// Files and scripts that were written for version 1.0 use these names.
-func TestFormerNamesOfKeysStillWork(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "node.yaml")
-	text := "channels: [{name: a, lines: [239.255.1.1:26400], interface: lo, rerequest: [10.1.2.3:4], nak_budget: 3s}]"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	code, out, errs := runCLI(t, "", "config", "check", file, "--set", "nak_rate=7", "--json")
-	for _, want := range []string{
-		`"request_server":["10.1.2.3:4"]`, `"gap_timeout":3`, `"request_rate":7`,
-		`"rerequest":["10.1.2.3:4"]`, `"nak_budget":3`, `"nak_rate":7`,
-	} {
-		if code != 0 || errs != "" || !strings.Contains(out, want) {
-			t.Errorf("exit %d, want %s in %s%s", code, want, out, errs)
-		}
-	}
-	for former, name := range map[string]string{"--rerequest": "--request-server", "--nak-budget": "--gap-timeout"} {
-		for _, command := range [][]string{{"capture"}, {"listen", "--group", "239.1.1.1:5"}} {
-			if _, _, errs := runCLI(t, "", append(command, former, "?")...); !strings.Contains(errs, name+` "?": want`) {
-				t.Errorf("%s %s: %s", command[0], former, errs)
-			}
-		}
-	}
-}
-
 func TestAFileWithOnlyFramingsCanBeChecked(t *testing.T) {
 	const framing = `feeds: [{name: acme, header: 8, count: "2:1", sequence: "4:4", order: `
 	for text, want := range map[string]int{

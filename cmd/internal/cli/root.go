@@ -65,14 +65,13 @@ func newRoot(e *env) *cobra.Command {
 	root.SetHelpFunc(printHelp)
 	root.SetFlagErrorFunc(flagError)
 	addCommonFlags(e, root)
-	root.SetGlobalNormalizationFunc(currentFlag)
+	root.SetGlobalNormalizationFunc(withHyphens)
 	return root
 }
 
-// currentFlag turns a flag that is named after a renamed configuration key into its present name, so old scripts still work.
-func currentFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-	key := config.CurrentName(strings.ReplaceAll(name, "-", "_"))
-	return pflag.NormalizedName(strings.ReplaceAll(key, "_", "-"))
+// withHyphens lets a flag be spelled like its configuration key, such as --gap_timeout.
+func withHyphens(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 }
 
 func addCommonFlags(e *env, root *cobra.Command) {

@@ -142,9 +142,6 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 		if !strings.HasSuffix(f.Help, ".") || f.Type() == "" {
 			t.Errorf("%s: help %q, type %q", f.Name, f.Help, f.Type())
 		}
-		if retired[f.Name] != "" {
-			t.Errorf("%s is also retired", f.Name)
-		}
 		for bound := range strings.SplitSeq(f.tag.Get("range"), "..") {
 			if bound != "" && f.Set(bound) != nil {
 				t.Errorf("%s refuses its own bound %s", f.Name, bound)

@@ -120,15 +120,12 @@ func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ..
 	values := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
 		key, value := pair[0], resolved(pair[1])
-		key.Value = CurrentName(key.Value) // A key may have the name of an earlier version.
 		holdsAnchors := prefix == "" && strings.HasPrefix(key.Value, "x-")
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
 			d.faultf(key, prefix+Shown(key.Value), "%s is set twice", Shown(key.Value))
 		case known:
 			d.setting(value, prefix+key.Value, f)
-		case retired[key.Value] != "": // An earlier version had this key, so it gets only a warning.
-			d.config.warnRetired(d.place(key, ""), key.Value)
 		case holdsAnchors, slices.Contains(sections, key.Value): // These are allowed, but set nothing here.
 		case prefix == "" && hasAnchor(pair[1]):
 			d.faultf(key, Shown(key.Value), "%s; a key that only holds anchors must begin with x-", d.misplaced(key.Value, prefix))
@@ -191,13 +188,13 @@ func (d *decoder) merge(n *yaml.Node, path string) []*yaml.Node {
 		default:
 			sources = pair[1:]
 		}
-		isSet[CurrentName(key.Value)] = true
+		isSet[key.Value] = true
 	}
 	for _, source := range sources {
 		// With a copy, a key that this source has twice is passed on twice, and mapping reports it.
 		earlier := maps.Clone(isSet)
 		for pair := range slices.Chunk(d.pairs(source, path), 2) {
-			if name := CurrentName(pair[0].Value); !earlier[name] {
+			if name := pair[0].Value; !earlier[name] {
 				pairs = append(pairs, pair...)
 				isSet[name] = true
 			}

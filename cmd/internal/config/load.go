@@ -180,12 +180,8 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 
 // override applies o. The text of the error follows the name of the flag.
 func (c *loader) override(command string, o Override) error {
-	o.Key = CurrentName(o.Key)
 	key, known := c.Key(o.Key)
 	switch {
-	case retired[o.Key] != "":
-		c.warnRetired(place{}, o.Key)
-		return nil
 	case !known:
 		return fmt.Errorf(": there is no such key; `moldtape config keys` lists the keys")
 	case !key.UsedBy(command) && o.Key != "interface": // --interface is a flag of all commands.
@@ -243,11 +239,6 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 		for _, f := range keys {
 			if f.UsedBy(c.fileCommand) {
 				values[f.Name] = f.effective()
-			}
-		}
-		for former, name := range renamed { // Scripts may still read a renamed key by its former name.
-			if value, isSet := values[name]; isSet {
-				values[former] = value
 			}
 		}
 		return values

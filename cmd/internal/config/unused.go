@@ -87,7 +87,7 @@ func (c *loader) servesFile(command string, overrides []Override) bool {
 }
 
 // applyServe handles the key serve, which enables the venues' protocols, snapshots and live books. A capture needs the key,
-// so that a file from version 1.1 opens nothing new after an upgrade. For other commands it is implied, unless the file is
+// so that it opens none of them by accident. For other commands it is implied, unless the file is
 // a capture's and names only MoldUDP64 servers. For a capture, dropLoneKeys resets the keys that need serve if it is not set.
 func (c *loader) applyServe() {
 	if c.command != "capture" {
@@ -98,7 +98,7 @@ func (c *loader) applyServe() {
 }
 
 // neededKeys lists keys of a capture that have no effect without one of some others. For most such keys, the struct tag
-// "needs" makes that an error. The keys in this list get only a warning, because version 1.1 accepted them alone.
+// "needs" makes that an error. The keys in this list get only a warning.
 var neededKeys = map[string][]string{
 	"allow":              {"http", "retransmit_listen", "recovery_listen", "snapshot_listen"},
 	"holidays":           {"hours"},
