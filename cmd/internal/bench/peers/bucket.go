@@ -27,7 +27,6 @@ const (
 	bucketDelay = 30 * time.Millisecond
 	bucketDir   = "bucket" // has the local archives, and the cache of the commands
 
-	// With 60 days of so many channels, version 1.2 needs about 3,350 requests to start a server.
 	servedChannels = 26
 	segmentsADay   = 2
 )
@@ -125,46 +124,36 @@ func (s *benchmark) bucket() {
 	served.write()
 	objects.isDistant.Store(true)
 
-	var measurements []func() []float64
-	for _, program := range programs() {
-		measurements = append(measurements, func() []float64 {
-			fromDisk := startOfReplay(program, replayed.dir())
-			fromBucket := startOfReplay(program, replayed.url())
-			return []float64{fromDisk, fromBucket, objects.startOfServer(program, served)}
-		})
+	measurement := func() []float64 {
+		return []float64{startOfReplay(replayed.dir()), startOfReplay(replayed.url()), objects.startOfServer(served)}
 	}
 	const fromDisk, fromBucket, requests = 0, 1, 2 // the figures of a measurement
-	m := s.medians(measurements...)
+	m := s.medians(measurement)[0]
 	replay := row{
 		figure: fmt.Sprintf("start of a replay of %d channels from a bucket %v away", replayed.channels, bucketDelay),
-		unit:   " s", own: m[0][fromBucket], lowerIsBetter: true,
+		unit:   " s", own: m[fromBucket], lowerIsBetter: true,
 	}
 	server := row{
 		figure: fmt.Sprintf("requests to a bucket for a cold start of `retransmit`, after %d days of %d channels", served.days, served.channels),
-		own:    m[0][requests], lowerIsBetter: true,
+		own:    m[requests], lowerIsBetter: true,
 	}
-	s.add(replay.beside("from disk", m[0][fromDisk]).withGoal(14, 2))
+	s.add(replay.beside("from disk", m[fromDisk]).withGoal(14, 2))
 	s.add(server.withGoal(14, 335))
-	for _, earlier := range m[1:] {
-		s.add(replay.beside("the baseline", earlier[fromBucket]))
-		s.add(row{figure: "the same from disk", unit: " s", own: m[0][fromDisk], lowerIsBetter: true}.beside("the baseline", earlier[fromDisk]))
-		s.add(server.beside("the baseline", earlier[requests]).withGoal(14, 0.1))
-	}
 }
 
 // startCold starts a command with an empty cache.
-func startCold(program, archive string, args ...string) *process {
+func startCold(archive string, args ...string) *process {
 	cache := must(filepath.Abs(filepath.Join(bucketDir, "cache")))
 	removeAll(cache)
-	argv := runBy(program, moldtape(archive, args...))
+	argv := moldtape(archive, args...)
 	return start(bothCores, append([]string{"env", "CACHE_DIRECTORY=" + cache}, argv...))
 }
 
 // startOfReplay returns the seconds from the start of the process to its first message.
-func startOfReplay(program, archive string) float64 {
+func startOfReplay(archive string) float64 {
 	receiver := must(net.ListenPacket("udp", "127.0.0.1:0"))
 	defer receiver.Close()
-	p := startCold(program, archive, "replay", firstDay.Format(time.DateOnly), "--tz", "UTC", "--group", receiver.LocalAddr().String())
+	p := startCold(archive, "replay", firstDay.Format(time.DateOnly), "--tz", "UTC", "--group", receiver.LocalAddr().String())
 	defer p.kill()
 	began := time.Now()
 	check(receiver.SetReadDeadline(began.Add(patience)))
@@ -180,9 +169,9 @@ func startOfReplay(program, archive string) float64 {
 }
 
 // startOfServer returns the requests that the store receives until a server is ready.
-func (o *objectStore) startOfServer(program string, plant uploadedPlant) float64 {
+func (o *objectStore) startOfServer(plant uploadedPlant) float64 {
 	before := o.requests.Load()
-	p := startCold(program, plant.url(), "retransmit", "--listen", "127.0.0.1:0")
+	p := startCold(plant.url(), "retransmit", "--listen", "127.0.0.1:0")
 	defer p.kill()
 	p.await(moldtapeReady)
 	return float64(o.requests.Load() - before)

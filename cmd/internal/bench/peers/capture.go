@@ -113,11 +113,7 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	const plain, compressed = false, true
 	measurements := []func() []float64{
 		measurement(own, plain), measurement(dumpcap(), plain), measurement(tcpdump(bufferMiB), plain),
-		measurement(dumpcap(), compressed),
-	}
-	for _, program := range programs() {
-		own.argv = runBy(program, own.argv)
-		measurements = append(measurements, measurement(own, compressed))
+		measurement(dumpcap(), compressed), measurement(own, compressed),
 	}
 	m := s.medians(measurements...) // m[i][0] is the median result of measurement i.
 	ownCPU := m[0][0]
@@ -133,7 +129,4 @@ func (s *benchmark) compareCPU(p packing, tx *sender, l load) {
 	s.add(row{figure: figure, unit: " µs", own: ownCPU, tool: "`tcpdump`", other: tcpdumpCPU, lowerIsBetter: true})
 	sealing := row{figure: "the same with sealing", unit: " µs", own: ownCompressedCPU, lowerIsBetter: true}
 	s.add(sealing.beside("`dumpcap` and `zstd -3`", dumpcapCompressedCPU).withGoal(13, 1))
-	for _, ofBaseline := range m[5:] {
-		s.add(sealing.beside("the baseline", ofBaseline[0]))
-	}
 }

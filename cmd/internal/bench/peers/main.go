@@ -22,10 +22,10 @@
 //  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
 //  11. 200 channels cost little more than one channel with as many packets; see plantFigures.
 //  12. A message reaches the OnMessage of package listener in at most twice the time that a plain Go socket needs.
-//  13. On two cores, a .pcap.zst is imported in half the time of version 1.2. verify reads it in 5 times the time of zstd -d,
-//     and cat prints its first line in twice that time. With sealing, a capture needs less CPU time than dumpcap and zstd.
+//  13. On two cores, verify reads a .pcap.zst in 5 times the time of zstd -d, and cat prints its first line in twice that time.
+//     With sealing, a capture needs less CPU time than dumpcap and zstd.
 //  14. A replay of 200 channels starts from a bucket in at most twice the time that it needs from disk. A server of
-//     60 days starts with a tenth of the requests of version 1.2.
+//     60 days of 26 channels starts with at most 335 requests.
 //  15. The nightly `evidence sign` and `backup` take at most 1.5 times as long after 60 days as in the first week.
 package main
 

@@ -68,35 +68,29 @@ func (s *benchmark) nightly() {
 	s.addNight("`evidence sign` at the end of one channel's session of a week", ofWeekly.sign, ofYoung.sign)
 }
 
-// nightTimes has the seconds of all runs of both commands, by program.
-type nightTimes struct{ sign, backup map[string][]float64 }
+// nightTimes has the seconds of all runs of both commands.
+type nightTimes struct{ sign, backup []float64 }
 
-// timeNights lets the plants and the programs take turns.
-func (s *benchmark) timeNights(plants ...nightPlant) (times []nightTimes) {
+// timeNights lets the plants take turns.
+func (s *benchmark) timeNights(plants ...nightPlant) []nightTimes {
 	for _, p := range plants {
 		p.recordPast()
-		times = append(times, nightTimes{map[string][]float64{}, map[string][]float64{}})
 	}
+	times := make([]nightTimes, len(plants))
 	for range s.runs {
 		for i, p := range plants {
-			for _, program := range programs() {
-				signing, copying := p.timeLastNight(program)
-				times[i].sign[program] = append(times[i].sign[program], signing)
-				times[i].backup[program] = append(times[i].backup[program], copying)
-			}
+			signing, copying := p.timeLastNight()
+			times[i].sign = append(times[i].sign, signing)
+			times[i].backup = append(times[i].backup, copying)
 		}
 	}
 	return times
 }
 
-// addNight compares a night with that of the young archive, and with the same night of an earlier version.
-func (s *benchmark) addNight(figure string, times, ofYoung map[string][]float64) {
-	r := row{figure: figure, unit: " s", own: slices.Min(times["moldtape"]), lowerIsBetter: true}
-	s.add(r.beside("a night of week 1", slices.Min(ofYoung["moldtape"])).withGoal(15, 1.5))
-	if times[baseline] != nil {
-		s.add(r.beside("the baseline", slices.Min(times[baseline])))
-		s.notef("With the baseline, %s takes %.2g times as long as in week 1.", figure, slices.Min(times[baseline])/slices.Min(ofYoung[baseline]))
-	}
+// addNight compares a night with that of the young archive.
+func (s *benchmark) addNight(figure string, times, ofYoung []float64) {
+	r := row{figure: figure, unit: " s", own: slices.Min(times), lowerIsBetter: true}
+	s.add(r.beside("a night of week 1", slices.Min(ofYoung)).withGoal(15, 1.5))
 }
 
 // recordPast records, signs and copies all days before the measured one.
@@ -114,14 +108,14 @@ func (p nightPlant) recordPast() {
 }
 
 // timeLastNight adds the last day to a copy of the plant, and returns the seconds of both commands.
-func (p nightPlant) timeLastNight(program string) (signing, copying float64) {
+func (p nightPlant) timeLastNight() (signing, copying float64) {
 	run([]string{"cp", "--archive", p.folder, "night-copy"})
 	p.folder = "night-copy"
 	defer removeAll(p.folder)
 	runNight := func() (signing, copying float64) {
 		run([]string{"sync"}) // Otherwise the commands would wait for the writes of this benchmark.
-		signing = wallTime(bothCores, runBy(program, moldtape(p.folder+nightArchive, "evidence", "sign", "--key", nightKey, "--tz", "UTC")))
-		copying = wallTime(bothCores, runBy(program, moldtape(p.folder+nightArchive, "backup", p.folder+nightBackup)))
+		signing = wallTime(bothCores, moldtape(p.folder+nightArchive, "evidence", "sign", "--key", nightKey, "--tz", "UTC"))
+		copying = wallTime(bothCores, moldtape(p.folder+nightArchive, "backup", p.folder+nightBackup))
 		return signing, copying
 	}
 	runNight() // This leaves the caches as the program would have left them the night before.

@@ -25,37 +25,28 @@ const dayCapture, consoleAddress = "day.pcap.zst", "127.0.0.1:18080"
 // An openJob is a wait for a command.
 type openJob struct {
 	figure string
-	wait   func(program string) float64 // returns seconds
-
-	// These are the goals, as multiples of the times of `zstd -d` and of version 1.2. With 0, the row only informs.
-	limit, limitOfBaseline float64
+	wait   func() float64 // returns seconds
+	limit  float64        // the goal, as a multiple of the time of `zstd -d`; with 0, the row only informs
 }
 
-// open times the commands in turns with zstd and the baseline. Other load only adds to a wall time, so each figure is the
-// best of its runs.
+// open times the commands in turns with zstd. Other load only adds to a wall time, so each figure is the best of its runs.
 func (s *benchmark) open() {
 	writeCapture(s.dayLength/2, []netip.AddrPort{group}, 0)
 	defer removeAll(dayCapture, dayArchive)
 	s.notef("The pcap of a day has %s in %s.", term.Count(s.dayLength/2, "packet"), term.Bytes(uint64(diskBytes(dayCapture))))
 	for _, job := range []openJob{
-		{figure: "`import`", wait: timeImport, limitOfBaseline: 0.5},
+		{figure: "`import`", wait: timeImport},
 		{figure: "`verify`", wait: timeVerify, limit: 5},
 		{figure: "the first line of `cat`", wait: timeFirstLine, limit: 2},
 		{figure: "the first page of `console`", wait: timeFirstPage},
 	} {
-		var ofZstd []float64
-		times := map[string][]float64{}
+		var ofZstd, own []float64
 		for range s.runs {
 			ofZstd = append(ofZstd, wallTime(bothCores, []string{"zstd", "-d", "-f", dayCapture, "-o", os.DevNull}))
-			for _, program := range programs() {
-				times[program] = append(times[program], job.wait(program))
-			}
+			own = append(own, job.wait())
 		}
-		r := row{figure: "a day as .pcap.zst: " + job.figure, unit: " s", own: slices.Min(times["moldtape"]), lowerIsBetter: true}
+		r := row{figure: "a day as .pcap.zst: " + job.figure, unit: " s", own: slices.Min(own), lowerIsBetter: true}
 		s.add(r.beside("`zstd -d`", slices.Min(ofZstd)).withOpenGoal(job.limit))
-		if earlier := times[baseline]; earlier != nil {
-			s.add(r.beside("the baseline", slices.Min(earlier)).withOpenGoal(job.limitOfBaseline))
-		}
 	}
 }
 
@@ -67,22 +58,22 @@ func (r row) withOpenGoal(limit float64) row {
 	return r.withGoal(13, limit)
 }
 
-func timeImport(program string) float64 {
+func timeImport() float64 {
 	removeAll(dayArchive)
-	return wallTime(bothCores, runBy(program, moldtape(dayArchive, "import", dayCapture)))
+	return wallTime(bothCores, moldtape(dayArchive, "import", dayCapture))
 }
 
-func timeVerify(program string) float64 {
-	return wallTime(bothCores, []string{program, "verify", dayCapture})
+func timeVerify() float64 {
+	return wallTime(bothCores, []string{"moldtape", "verify", dayCapture})
 }
 
-func timeFirstLine(program string) float64 {
-	return wallTime(bothCores, []string{"sh", "-c", program + " cat " + dayCapture + " | head -1 | grep -q system_event"})
+func timeFirstLine() float64 {
+	return wallTime(bothCores, []string{"sh", "-c", "moldtape cat " + dayCapture + " | head -1 | grep -q system_event"})
 }
 
-func timeFirstPage(program string) float64 {
+func timeFirstPage() float64 {
 	began := time.Now()
-	p := start(bothCores, []string{"env", "TMPDIR=.", program, "console", dayCapture, "--http", consoleAddress})
+	p := start(bothCores, []string{"env", "TMPDIR=.", "moldtape", "console", dayCapture, "--http", consoleAddress})
 	defer p.kill()
 	for !hasPage() {
 		if !p.running() || time.Since(began) > patience {

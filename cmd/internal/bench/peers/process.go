@@ -92,20 +92,6 @@ func moldtape(archive string, args ...string) []string {
 	return append([]string{"moldtape", "--archive", archive, "--log-level", "warn"}, args...)
 }
 
-// baseline is the program of an earlier version. It exists only if MOLDTAPE_BASELINE is set; see run.sh.
-const baseline = "moldtape-baseline"
-
-// programs returns the versions of moldtape that take turns: the new build, and then the baseline if there is one.
-func programs() []string {
-	if _, err := exec.LookPath(baseline); err != nil {
-		return []string{"moldtape"}
-	}
-	return []string{"moldtape", baseline}
-}
-
-// runBy returns a command line of moldtape for one of the programs.
-func runBy(program string, argv []string) []string { return append([]string{program}, argv[1:]...) }
-
 // find returns the first match in the output and its groups, or nil.
 func (p *process) find(pattern string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(string(must(os.ReadFile(p.output))))

@@ -13,10 +13,7 @@
 # shows that the parts work. The script needs the idle cores 0 and 1, Go, 5 GB in $TMPDIR,
 # 8 GB of memory, and root or user namespaces. All traffic stays in a network namespace of its own.
 # If MOLDTAPE_CORPUS is set, the files */nasdaq*.pcap and */*.itch below it are measured, too.
-# If MOLDTAPE_BIN is set, that program runs instead of a new build. The parts plant and
-# endurance use nothing else of moldtape, so they can measure an earlier version.
-# If MOLDTAPE_BASELINE names the program of an earlier version, the parts that wait for a
-# file or a bucket run it in turns with the new build, and add a row for each pair.
+# If MOLDTAPE_BIN is set, that program runs instead of a new build.
 set -eu
 case "$*" in
 *listen* | *books* | *plant* | *endurance* | *service* | *bucket* | *nightly*) peers= ;;
@@ -35,7 +32,6 @@ tmp=$(realpath "$(mktemp -d)")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT TERM
 [ -z "${MOLDTAPE_BIN:-}" ] || cp "$MOLDTAPE_BIN" "$tmp/moldtape"
-[ -z "${MOLDTAPE_BASELINE:-}" ] || cp "$MOLDTAPE_BASELINE" "$tmp/moldtape-baseline"
 cd "$(dirname "$0")"
 [ -e "$tmp/moldtape" ] || (cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
 [ -z "$peers" ] || go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
