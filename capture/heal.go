@@ -223,7 +223,7 @@ func (p *peerList) update(ctx context.Context, q listing.Query) {
 		p.fault = fmt.Errorf("%w; %s", err, peerAdvice(err))
 		p.failures++
 		p.rejections = 0
-	default: // An older node gives no list, and neither does the venue's own server.
+	default: // The venue's own server gives no list.
 		p.fault = nil
 		p.failures = 0
 		p.rejections++

@@ -18,7 +18,7 @@ import (
 //   - The hold of a redundant recording covers the recordings that replace it. A recording is redundant if it mixes or repeats
 //     takes (the numberings between two restarts of a sender), and other recordings now have all its messages.
 //
-// A covered recording is "due" for an ordinary hold, which is the only kind that other code and version 1.2 know. The writer
+// A covered recording is "due" for an ordinary hold, which is the only kind that other code knows. The writer
 // places that hold before it seals the first segment, and retention searches again before it deletes.
 //
 // Releasing a recording ends its cover only by holds with the same reason, so one legal case cannot release what another

@@ -55,8 +55,7 @@ func (a *Archive) StoreSchemas(channel, feed string, schemas []Schema) error {
 	ofOtherChannels := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
 	for _, s := range slices.Backward(schemas) { // The last line is preferred.
 		e := AuditEntry{Event: history.AuditSchema, Channel: channel, Reason: channel + ": " + s.Name, SHA256: s.SHA256}
-		// If another channel has stored the content, this line has only the hash, and names no feed. Version 1.1 skips such a
-		// line, and uses that of the other channel.
+		// If another channel has stored the content, this line has only the hash, and names no feed.
 		if !slices.ContainsFunc(ofOtherChannels, s.equals) {
 			e.Feed = feed
 			e.Name = s.Name

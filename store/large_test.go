@@ -1,7 +1,6 @@
 package store_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,27 +9,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
-
-// isReadByVersion1 applies the rule of version 1.0 to each beginning and each end of a line.
-func isReadByVersion1(line []byte) bool {
-	var first, last int // quotes
-	for n := 1; n <= len(line); n++ {
-		if line[n-1] == '"' {
-			first++
-		}
-		if line[len(line)-n] == '"' {
-			last++
-		}
-		if n >= 4<<20 && min(first, last) < n/100 {
-			return false
-		}
-	}
-	return len(line) <= 256<<20
-}
 
 // writeGaps stores every second message, and calls note for each gap.
 func writeGaps(a *store.Archive, gaps int, note func(*store.Recording, Seq)) {
@@ -81,15 +62,10 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 			verified := d.Verify()
 			Equal(t, "faults", verified.Faults, nil)
 			Equal(t, "journals", d.Journals(), nil)
-			logs := d.Read(disk.AuditFile)
 			for i, want := range written {
 				got := verified.Recordings[i]
 				Equal(t, "messages", got.Messages, want.Messages)
 				Equal(t, "unsequenced packets", got.Unsequenced, want.Unsequenced)
-				logs = append(logs, d.Read(want.Ref().File(disk.ManifestFile))...)
-			}
-			for line := range bytes.Lines(logs) {
-				Equal(t, "version 1.0 reads the line", isReadByVersion1(line), true)
 			}
 		})
 	}

@@ -178,15 +178,8 @@ func (r *Recording) AddFill(f store.Fill) { r.change("Filled", f) }
 // JoinAt records that the messages below first precede a late join.
 func (r *Recording) JoinAt(first moldcast.Seq) { r.change("JoinAt", first) }
 
-// AddWitness records what another node has observed, such as when it was running. The error is ignored, because a capture of
-// version 1.1 lacks the method, and the recording then only lacks that evidence.
-func (r *Recording) AddWitness(w store.Witness) {
-	r.View() // It sends the waiting messages first.
-	if r.err == nil {
-		r.isStale = true
-		_ = r.client.Call(service+".AddWitness", w, nil)
-	}
-}
+// AddWitness records what another node has observed, such as when it was running.
+func (r *Recording) AddWitness(w store.Witness) { r.change("AddWitness", w) }
 
 // Close waits until all changes are durable. The capture continues.
 func (r *Recording) Close() error {

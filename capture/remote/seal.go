@@ -47,9 +47,8 @@ type Session struct {
 
 // Reload makes a running capture close the takes of a session. With its next packet, the capture looks up again which take it
 // must continue. A repair calls it when it adds or replaces takes.
-func Reload(ctx context.Context, dial Dialer, channel string, s Session) {
-	// A capture of version 1.1 lacks this method. The error is ignored, although that capture may begin a needless take.
-	_ = dial.call(ctx, channel, "Reload", s)
+func Reload(ctx context.Context, dial Dialer, channel string, s Session) error {
+	return dial.call(ctx, channel, "Reload", s)
 }
 
 // call calls a method of the capture of a channel. It is no error if no capture listens.

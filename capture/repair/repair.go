@@ -175,7 +175,7 @@ func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.D
 
 // addListed requests the list of a site's recordings, and adds those that hold our take as sources.
 // It returns false if the list does not decide which these are, as
-// with an older node or another name for the channel. The caller then adds the site as a source without a list, and the repair
+// with the venue's own server or another name for the channel. The caller then adds the site as a source without a list, and the repair
 // reports why that cannot be used.
 func (j *Job) addListed(ctx context.Context, site Site) bool {
 	a, ours := j.ours.Archive(), listing.Describe(j.ours)

@@ -180,7 +180,7 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 		return err
 	}
 	w.MarkRedundant()
-	w.SetCurrent(false) // Version 1.1 does not know the mark, and must not continue this recording either.
+	w.SetCurrent(false) // Another take answers for the session from now on.
 	c.Redundant = append(c.Redundant, w.Ref())
 	return w.Close()
 }

@@ -309,7 +309,10 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 		// If r has only just begun, the capture first gets the time to begin that take itself.
 		age := max(c.Archive.Now().Sub(r.From.Time()), 0)
 		_ = mcast.Sleep(ctx, decisionTime-age) // The next step notices an interruption.
-		remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
+		err := remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
+		if err != nil && ctx.Err() == nil { // No message is lost by that, so the repair goes on.
+			c.Log.Warn("the capture has not reopened the session, and may store its messages twice; run the repair again later", "recording", r.Ref(), "err", err)
+		}
 	}
 }
 

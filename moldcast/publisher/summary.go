@@ -37,7 +37,6 @@ type QuorumSummary struct {
 	Acks          map[string]uint64 `json:"acks"`     // counts the acknowledgements by their result; see quorum.AckVerdict
 	Lowered       uint64            `json:"lowered"`  // times that an archive held less than before
 	Replaced      uint64            `json:"replaced"` // archives that a new one on the same machine and directory has replaced
-	Evicted       uint64            `json:"evicted"`  // always 0 since version 1.2
 	KernelDropped uint64            `json:"kernel_dropped"`
 }
 

@@ -50,7 +50,7 @@ func (w *writer) write(channel string, c hours.Change) {
 	e.Calendar, _ = json.Marshal(c.Calendar) // All fields can be encoded.
 	e.Reason = fmt.Sprintf("%s: %s", channel, c.Describe(c.Last))
 	if c.IsCorrection() {
-		e.Event = history.AuditHoursCorrected // Version 1.1 would apply an AuditHours entry to all dates.
+		e.Event = history.AuditHoursCorrected
 		e.Reason += "; " + c.Correction
 	}
 	if w.err == nil {

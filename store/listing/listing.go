@@ -36,7 +36,7 @@ type Query struct {
 	// IsBrief leaves out all packets, so that no message is read.
 	IsBrief bool `json:"brief,omitempty"`
 
-	// Probe requests the time of one message, with which two sites compare their clocks. Version 1.2 ignores it.
+	// Probe requests the time of one message, with which two sites compare their clocks.
 	Probe Probe `json:"probe,omitzero"`
 }
 
@@ -56,9 +56,9 @@ type Recording struct {
 	End    moldcast.Seq     `json:"end,omitempty"` // the number in the End of Session, or 0
 
 	CopyOf string `json:"copy_of,omitempty"` // the origin, if a repair has created this recording as a copy
-	Bytes  uint64 `json:"bytes,omitempty"`   // of its files; version 1.2 does not list them
+	Bytes  uint64 `json:"bytes,omitempty"`   // of its files
 
-	// IsAllNumbered says that it has no unsequenced packet, so that equal messages show an equal recording. Version 1.2 does not list that.
+	// IsAllNumbered says that it has no unsequenced packet, so that equal messages show an equal recording.
 	IsAllNumbered bool `json:"all_numbered,omitempty"`
 
 	// Outages counts how often its own capture was down between its packets, even if a later import has filled the hole.
@@ -68,14 +68,13 @@ type Recording struct {
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
 
 	// Inherited are the conflicts (two senders may be mixed) and the losses of unknown size. They concern more than the
-	// boundaries of their ranges, so a site that copies the recording stores them as they are. Version 1.2 does not list them.
+	// boundaries of their ranges, so a site that copies the recording stores them as they are.
 	Inherited []moldcast.Doubt `json:"inherited,omitempty"`
 
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
 
 	// Bridgeable are the doubts that are caused only by missing packets, so the packets of another site may end them.
-	// Version 1.2 lists neither them nor Senders.
 	Bridgeable []moldcast.Range `json:"bridgeable,omitempty"`
 
 	Senders []netip.Addr `json:"senders,omitempty"` // the addresses from which its lines have delivered the take
@@ -83,7 +82,7 @@ type Recording struct {
 	// Witness is what the listing site has seen itself. For a bucket, that is its first node.
 	store.Witness
 
-	// Relayed has one entry for each other site whose evidence the archive holds, and one for each offset. Version 1.2 ignores it.
+	// Relayed has one entry for each other site whose evidence the archive holds, and one for each offset.
 	Relayed []store.Witness `json:"relayed,omitempty"`
 
 	Probed store.Observation `json:"probed,omitzero"` // the answer to Query.Probe

@@ -63,7 +63,7 @@ type LineStep struct {
 }
 
 // StateLineLoss is the State of a line that has not delivered some messages. Scripts read this value from JSON, so it
-// keeps the wording of version 1.2.
+// must not change.
 const StateLineLoss = "missed messages"
 
 func (s LineStep) state() string {

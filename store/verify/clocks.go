@@ -64,7 +64,7 @@ func restartsElsewhere(channel []*store.View) (restarts []judge.Restart) {
 func uncomparedPeers(takes []*store.View) []string {
 	isCompared := map[string]bool{}
 	for _, w := range store.Witnesses(takes...) {
-		if w.Site == "" { // An imported file, or a peer of version 1.2, has no site name.
+		if w.Site == "" { // An imported file has no site name, and older archives lack it.
 			isCompared[w.Source] = isCompared[w.Source] || w.Offset != nil
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 )
@@ -111,19 +110,7 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 	case json.Unmarshal(text, &d) != nil || d.State == "":
 		err = fmt.Errorf("%s is not a moldtape node: its answer is not a status", addr)
 	case d.Health == nil:
-		judgeOlderNode(&d)
+		err = fmt.Errorf("the status of %s does not judge its health; upgrade that node", addr)
 	}
 	return d, text, err
-}
-
-// judgeOlderNode sets d.Health for a node of version 1.1. Such a node sends no judgement of its health, but only a list of
-// reasons for each channel. These become problems, and are judged here.
-func judgeOlderNode(d *httpd.Document) {
-	for i := range d.Captured {
-		c := &d.Captured[i]
-		for _, r := range c.Reasons {
-			c.Problems = append(c.Problems, health.Problem{Kind: health.Kind(r.Reason), Channel: c.Channel, Line: r.Line, Since: r.Since, Text: r.Text})
-		}
-	}
-	d.Judge()
 }

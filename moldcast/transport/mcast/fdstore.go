@@ -96,7 +96,7 @@ func (b *binding) socketName() string {
 // added.
 func (c *ListenConfig) ringName(number int) string {
 	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout()}
-	if c.needsRing() { // Other rings keep the names of version 1.0, so they survive an upgrade.
+	if c.needsRing() { // The names must not change, so that the rings survive an upgrade.
 		fixed = append(fixed, c.Tap, c.Timestamps)
 	}
 	return fmt.Sprintf("ring-%d-%s", number, digest(fixed...))

@@ -21,7 +21,6 @@ const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
 	IndexFile     = "index"     // a cache that describes the sealed recordings
-	OldInfosFile  = "outlines"  // a cache of version 1.2, which is now a part of the index
 	VerdictsFile  = "verdicts"  // a cache of the last verdict on each day
 	UnchangedFile = "unchanged" // a cache of the recordings that are as the statements describe them
 	IncomingDir   = "incoming"  // the files of a backup that are committed, and not yet moved into place

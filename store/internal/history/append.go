@@ -22,7 +22,7 @@ func Line(prev string, entry any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	members := paddedForOldReaders(object[1 : len(object)-1]) // It gets the members without the braces, and pads only a huge line.
+	members := object[1 : len(object)-1] // without the braces
 	line := WithChecksum(fmt.Appendf(nil, prevFormat+"%s}", prev, members))
 	if len(line) >= MaxLine {
 		return nil, fmt.Errorf("an entry of %d bytes is too long for a log", len(line))

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 )
 
@@ -21,18 +20,6 @@ var (
 	errLongLine   = errors.New("a line is too long for a log; rebuild the archive from a backup with `moldtape restore`")
 	errManyBreaks = errors.New("too many lines are damaged; rebuild the archive from a backup with `moldtape restore`")
 )
-
-// paddedForOldReaders returns the members of a line in a form that version 1.0 can read. That version refuses a line
-// whose beginning or end has 4 MiB with fewer than one quote in 100 bytes. So a long line gets lists of empty strings
-// at both ends, which mean nothing and add 3 percent.
-func paddedForOldReaders(members []byte) []byte {
-	const longLine, bytesPerString = 4<<20 - 1024, 190
-	if len(members) < longLine {
-		return members
-	}
-	strings := bytes.Repeat([]byte(`"",`), len(members)/bytesPerString)
-	return fmt.Appendf(nil, `"padding":[%s""],%s,"padding_end":[%[1]s""]`, strings, members)
-}
 
 // Lines scans a log with bounded memory. Each line keeps its newline, which the last one may lack.
 func Lines(log *io.SectionReader) *bufio.Scanner {

@@ -82,7 +82,6 @@ func WriteInfos(d disk.Dir, infos any) error {
 	if err != nil {
 		return err
 	}
-	_ = d.Remove(disk.OldInfosFile) // Version 1.2 has kept the infos in this cache. Usually it does not exist.
 	return x.write(d, append([]byte(program+"\n"), encoded...))
 }
 

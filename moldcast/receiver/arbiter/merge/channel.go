@@ -136,7 +136,6 @@ type Counters struct {
 	Implausible     uint64 `json:"implausible"`       // packets ignored because no other packet confirmed their sequence numbers
 	Conflicts       uint64 `json:"conflicts"`         // messages in packets that contradict stored messages
 	WrongSession    uint64 `json:"wrong_session"`     // packets of a session or sender that is not recorded
-	StrangerPackets uint64 `json:"stranger_packets"`  // always 0; only version 1.0 has counted them
 	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
 	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line
 	Streamed        uint64 `json:"messages_streamed"` // messages stored from recovery streams
