@@ -324,7 +324,7 @@ func (n *Node) Acknowledge(ctx context.Context, channels Channels) {
 			break
 		}
 		n.log.Error("nothing is acknowledged until the archive can record this start", "err", err)
-		if mcast.Sleep(ctx, retryEvery) != nil {
+		if errors.Is(err, store.ErrUnknown) || mcast.Sleep(ctx, retryEvery) != nil {
 			return
 		}
 	}

@@ -64,6 +64,10 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	if err := a.local.identity.Initialize(); err != nil {
 		return nil, err
 	}
+	// This may read the whole audit log, for which the first message must not wait.
+	if _, err := a.local.lastUncounted(); err != nil {
+		return nil, err
+	}
 	root, err := a.local.disk.Anchor() // With it, the writer notices if the directory is removed.
 	if err != nil {
 		return nil, err

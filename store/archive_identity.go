@@ -20,7 +20,7 @@ type Identity struct {
 }
 
 // Identify counts one more start, durably, and returns the identity. A capture calls it once, before it acknowledges
-// anything.
+// anything. An error that wraps ErrUnknown is final.
 func (a *Archive) Identify() (Identity, error) {
 	if a.local == nil {
 		return Identity{}, ErrInBucket
@@ -48,6 +48,9 @@ func (a *Archive) ID() (string, error) {
 func (a *Archive) RenewID(reason string) error {
 	if a.local == nil {
 		return ErrInBucket
+	}
+	if err := identity.CheckUnderstood(a.local.disk); err != nil { // The log must not announce an ID that is then refused.
+		return err
 	}
 	if err := a.Audit(AuditEntry{Event: history.AuditNewID, Reason: reason}); err != nil {
 		return err

@@ -138,6 +138,7 @@ func (a *Archive) Flush(ctx context.Context) error {
 // Seal finishes the current journal and waits until it is sealed, together with
 // all journals that were left behind. Recordings may stay open. The function
 // progress may be nil. After an error the unsealed journals remain readable.
+// A journal that this version does not understand is left as it is, which only Health reports.
 func (a *Archive) Seal(ctx context.Context, progress func(Progress)) error {
 	if a.writer == nil {
 		return errNotWriter
@@ -157,7 +158,10 @@ func (a *Archive) Health() Health {
 	h := Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
 	h.Clock = *a.writer.clock.Load()
 	a.writer.progress.describe(&h)
-	if f := a.writer.sealer.lastFailure.Load(); f != nil {
+	if f := a.writer.sealer.refusal.Load(); f != nil {
+		h.SealErr, h.Since = f.Err, f.Since
+	}
+	if f := a.writer.sealer.lastFailure.Load(); f != nil { // A failure is more urgent than a refusal.
 		h.SealErr, h.Since = f.Err, f.Since
 	}
 	if f := a.writer.gate.Refusal(); f != nil && f.Err != ErrClosed {

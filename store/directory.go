@@ -39,9 +39,10 @@ type directory struct {
 	free     atomic.Int64 // the free bytes on the disk at the last checkFree
 	evictor  evictor      // deletes cache files when space is short
 
-	identity identity.Keeper // archive.json, with the ID and the number of the last journal
-	channels disk.Locks      // the locks of Archive.LockChannel
-	appendMu sync.Mutex      // orders the goroutines that append to manifests and the audit log
+	identity        identity.Keeper // archive.json, with the ID and the number of the last journal
+	identityRefused sync.Once       // logs that archive.json is not rewritten
+	channels        disk.Locks      // the locks of Archive.LockChannel
+	appendMu        sync.Mutex      // orders the goroutines that append to manifests and the audit log
 
 	audit     auditLog    // the content of the audit log, as far as it was read
 	cache     indexCache  // the index, which finds recordings without opening them

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -14,6 +15,18 @@ import (
 //
 // A directory is an archive on a file system. A writer appends to numbered journals, which are later rewritten as segments.
 // d.journals and d.views have the journals and recordings that are loaded, and d.audit has the log of all changes.
+
+// lastUncounted returns 0 while archive.json counts the journals. If that file has an unknown member, it is not rewritten, and
+// the result is the highest number of a journal in the audit log. The first such call logs the refusal.
+func (d *directory) lastUncounted() (last uint64, err error) {
+	refusal := identity.CheckUnderstood(d.disk)
+	if !errors.Is(refusal, ErrUnknown) {
+		return 0, refusal
+	}
+	d.identityRefused.Do(func() { d.opts.Log.Error("a file is left as it is, and recording goes on", "err", refusal) })
+	err = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { last = log.LastJournal() })
+	return last, err
+}
 
 // newIdentity writes an identity with a new ID. A segment gets the number of its journal, so no number may be used twice. The
 // last number is therefore recovered from the journals, the segments and the audit log. Unless the archive is new, the loss

@@ -115,6 +115,7 @@ type openJournal struct {
 	dir *directory
 
 	isPublished atomic.Bool // a journal of this process has got its final file name
+	refusal     error       // why this version never seals it, or nil; only the sealer uses it
 
 	logMu        sync.Mutex    // held while the audit log is written; guards the rest
 	logged       map[*run]bool // the runs that the audit log names; nil until that log has the journal

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -21,6 +22,9 @@ var (
 
 	// ErrUnavailable means that a bucket did not answer, or refused. That is never damage.
 	ErrUnavailable = disk.ErrUnavailable
+
+	// ErrUnknown means that a file is not rewritten, because it has a record or a JSON member of a later version.
+	ErrUnknown = compat.ErrUnknown
 
 	// ErrStale means that a File was sealed or pruned while it was read.
 	ErrStale = record.ErrStale

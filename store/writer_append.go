@@ -81,8 +81,7 @@ func (w *writer) beginJournal(above uint64) (a *appender, err error) {
 			return err
 		}
 		// The number counts only now, so that each counted journal has existed.
-		id.LastJournal = number
-		if err := identity.Write(d.disk, id); !disk.IsFull(err) {
+		if err := identity.WriteCount(d.disk, id, number); !disk.IsFull(err) {
 			return err
 		}
 		return nil // The disk is full. The seal stores the number later.
@@ -97,7 +96,11 @@ func (w *writer) beginJournal(above uint64) (a *appender, err error) {
 // nextJournal returns a number that is higher than above, and than all that were used.
 func (d *directory) nextJournal(id identity.Identity, above uint64) (uint64, error) {
 	existing, err := d.disk.Numbers(disk.JournalDir, "")
-	last := slices.Max(append(existing, id.LastJournal))
+	if err != nil {
+		return 0, err
+	}
+	uncounted, err := d.lastUncounted() // It comes second, because a seal is logged before its journal is removed.
+	last := slices.Max(append(existing, id.LastJournal, uncounted))
 	if err != nil || above <= last {
 		return last + 1, err
 	}

@@ -21,7 +21,7 @@ type Health struct {
 	// when there is room again, or it is the final error of Archive.Err.
 	Err error
 	// SealErr says why a journal could not be sealed. The journal is kept,
-	// storing continues, and the seal is retried.
+	// and storing continues. The seal is retried, unless the error wraps ErrUnknown.
 	SealErr  error
 	Since    time.Time // when Err began, or else SealErr
 	Waiting  int64     // bytes in memory that are not written yet

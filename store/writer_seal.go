@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -25,14 +26,17 @@ import (
 // An openJournal has the runs of the file, and j.dir is the archive's directory, with the options and the audit log. Each run
 // has the View of its recording. That reads and appends to the manifest, the list of the recording's segments.
 
-// claim takes the lock of a journal that was left behind, and scans it. It
-// returns ErrLocked if a process still writes or seals the journal.
+// claim takes the lock of a journal that was left behind, and scans it. It returns ErrLocked if a process still writes or
+// seals the journal. An error that wraps ErrUnknown is final.
 func (j *openJournal) claim() error {
 	if j.own {
 		if j.Claimed() { // The write loop of this process has finished it, and its runs are known without a scan.
 			return nil
 		}
 		return ErrLocked
+	}
+	if j.refusal != nil {
+		return j.refusal
 	}
 	if err := j.Claim(); err != nil {
 		return err
@@ -45,9 +49,25 @@ func (j *openJournal) claim() error {
 	if err := j.scan(); err != nil {
 		return err
 	}
+	if err := j.refuseUnknown(); err != nil {
+		return err
+	}
 	j.scanMu.Lock()
 	defer j.scanMu.Unlock()
 	return j.scanner.CheckSectors()
+}
+
+// refuseUnknown gives up a claimed journal whose seal would drop what a later version has written, and logs that. The file
+// stays as it is, so readers go on using it, and that version can seal it.
+func (j *openJournal) refuseUnknown() error {
+	err := j.CheckUnderstood()
+	if !errors.Is(err, ErrUnknown) {
+		return err
+	}
+	j.Unclaim()
+	j.refusal = fmt.Errorf("%s is not sealed: %w", j.dir.disk.Path(j.Name()), err)
+	j.dir.opts.Log.Error("a journal is left as it is; its messages stay readable, and recording goes on", "err", j.refusal)
+	return j.refusal
 }
 
 // seal writes a segment for each run of a claimed journal, and removes the
@@ -217,10 +237,6 @@ func (r runSeal) writeTable(ctx context.Context, name string, m *background.Mete
 		return s, err
 	}
 	if err := r.openControls().Each(w.AddControls); err != nil {
-		return s, err
-	}
-	// Records of a later version, which this one does not understand, are copied too.
-	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r.run), w.AddUnknown); err != nil {
 		return s, err
 	}
 	var notes ledger.Notes

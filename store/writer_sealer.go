@@ -31,12 +31,16 @@ const (
 // A failed seal loses nothing. The journal stays readable, Health reports the error, and the sealer tries again later. Beside
 // a capture it runs at a low priority, because compression must not cost packets. A batch job instead waits for the sealer if
 // that falls behind.
+//
+// A journal with something unknown is refused. That is no failure, because a retry cannot help and the other journals must not
+// wait for it. Only Health reports it.
 type sealer struct {
 	*background.Worker
 	writer      *writer
 	sealed      chan struct{} // wakes throttle after each journal
 	lastFailure background.LastFailure
-	indexing    rate.Sometimes // limits how often the file "index" is updated
+	refusal     background.LastFailure // of the first journal that is refused
+	indexing    rate.Sometimes         // limits how often the file "index" is updated
 }
 
 func newSealer(w *writer) *sealer {
@@ -89,18 +93,22 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 	journals, failure := s.writer.dir.journals.list()
 	m := &background.Meter{Report: s.Report}
 	var ready []*openJournal
+	var refusal error
 	for _, j := range journals {
 		// The scan runs at normal priority, because Record may wait for it.
-		err := j.claim()
-		if err == nil {
+		switch err := j.claim(); {
+		case err == nil:
 			ready = append(ready, j)
 			for _, r := range j.runs {
 				m.Total += r.file().Raw // the bytes to compress, for the progress
 			}
-		} else if isInUse := err == ErrLocked; !isInUse && unreadable == nil {
-			unreadable = err
+		case errors.Is(err, ErrUnknown):
+			refusal = cmp.Or(refusal, err)
+		case err != ErrLocked: // A locked journal is still in use.
+			unreadable = cmp.Or(unreadable, err)
 		}
 	}
+	s.refusal.Set(refusal, s.writer.opts.Clock())
 	if len(ready) > 0 {
 		// The journals may have new recordings that an existing legal hold must cover. So those are loaded, and held first.
 		for _, r := range refsIn(ready) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -232,7 +233,7 @@ func (r *restoration) addStatements(ctx context.Context) error {
 func (r *restoration) addIdentity(ctx context.Context) error {
 	id := identity.New()
 	var names []string
-	var earlier []byte // The newest identity file. Write keeps those of its members that this version does not know.
+	var earlier []byte // The newest identity file. It stays as it is if it has a member that this version does not know.
 	for _, s := range slices.Backward(r.ancestors()) {
 		names = append(names, s.name)
 		if s.id != "" {
@@ -249,7 +250,9 @@ func (r *restoration) addIdentity(ctx context.Context) error {
 	if err := r.to.add(ctx, disk.IdentityFile, contentAt(bytes.NewReader(earlier))); err != nil {
 		return err
 	}
-	if err := identity.Write(r.to.stage(), id); err != nil {
+	if err := identity.Write(r.to.stage(), id); errors.Is(err, store.ErrUnknown) {
+		r.notef("%s is copied unchanged, because %v", disk.IdentityFile, errors.Unwrap(err))
+	} else if err != nil {
 		return err
 	}
 	if err := r.audit(store.AuditEntry{Event: history.AuditRestore, Reason: "the archive is restored from " + strings.Join(names, " and ")}); err != nil {

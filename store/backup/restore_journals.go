@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -47,7 +48,7 @@ func (r *restoration) addJournals(ctx context.Context) error {
 		var err error
 		switch name, j := disk.JournalName(number), longest[number]; {
 		case r.log.isSealed[name]:
-			err = r.salvage(ctx, j)
+			err = r.salvage(ctx, name, j)
 		case j.header.IntactSlots == 0:
 			err = r.audit(store.AuditEntry{Event: history.AuditDamage, File: name, Reason: "no copy has an intact header of this journal, so it is not restored"})
 		default:
@@ -124,7 +125,7 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 
 // salvage saves the messages of a sealed journal whose segments were lost, or pruned by mistake. It seals the journal again
 // under a new number, so that the audit log still shows what else the old segments had.
-func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
+func (r *restoration) salvage(ctx context.Context, name string, j journalCopy) error {
 	runs := slices.DeleteFunc(slices.Clone(j.header.Runs), func(run journal.SlotRun) bool {
 		// A recording's part of the journal is not needed if all its messages are restored already, or are to stay pruned.
 		return moldcast.CountIn(r.recording(run.Ref).unwanted(), run.Stored) >= run.Messages
@@ -141,6 +142,12 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	defer a.Close()
 	if err := a.Seal(ctx, nil); err != nil {
 		return err
+	}
+	if refusal := a.Health().SealErr; errors.Is(refusal, store.ErrUnknown) {
+		problem := fmt.Sprintf("a backup has this journal with messages whose segments are lost, but it cannot be sealed: %v", errors.Unwrap(refusal))
+		r.report.Faults = append(r.report.Faults, store.Fault{File: name, Problem: problem})
+		r.lastJournal-- // The number stays unused.
+		return nil
 	}
 	for _, run := range runs {
 		v, err := a.LoadOne(run.Ref, store.FilesOnly)

@@ -1,6 +1,6 @@
-// Package compat has the two rules for files that a later version of moldtape has written, such as after a downgrade. A newer
-// format is refused, because this version could misread or damage it. Within the same format, an unknown JSON member is kept
-// when a file is replaced. See "Versions" in cmd/manual/15-format.md.
+// Package compat has the two rules for files that a later version of moldtape has written. A newer format is refused, because
+// this version could misread or damage it. Within the same format, a file with an unknown record or JSON member is read, but
+// not rewritten. See "Versions" in cmd/manual/15-format.md.
 package compat
 
 import (
@@ -8,9 +8,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
+	"maps"
 	"regexp"
-	"strings"
+	"slices"
 )
 
 const (
@@ -23,6 +23,9 @@ const (
 
 // ErrNewer means that only a later version can read a file. That is never damage.
 var ErrNewer = errors.New("upgrade moldtape")
+
+// ErrUnknown means that a file is not rewritten, because that would drop something that this version does not understand.
+var ErrUnknown = errors.New("this version does not understand it; upgrade moldtape")
 
 // releasePattern matches a version number. A member "needs" with any other text is not printed, because it could
 // control the terminal.
@@ -49,20 +52,51 @@ func Check(object []byte) error {
 	return fmt.Errorf("format %d needs %s, and this one reads format %d; %w", declared.Format, needed, Format, ErrNewer)
 }
 
-// Rewrite encodes a struct that replaces the JSON object old. It keeps the members of old for
-// which the struct has no field, except the checksum. An invalid old object has none.
-func Rewrite(old []byte, value any) []byte {
-	object, _ := json.Marshal(value) // Its fields are numbers, texts and bytes.
-	var unknown map[string]json.RawMessage
-	_ = json.Unmarshal(old, &unknown) // An invalid object leaves it empty.
-	delete(unknown, "crc")            // The old checksum does not fit the new content.
-	for field := range reflect.TypeOf(value).Fields() {
-		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-		delete(unknown, name)
+// CheckMembers returns an error that wraps ErrUnknown if a member of a JSON object, at any depth, would be lost when decoded
+// is written in its place. The caller has decoded the object into that value.
+//
+// It encodes the value again, because a strict decoder would not look into types that decode themselves.
+func CheckMembers(object []byte, decoded any) error {
+	encoded, err := json.Marshal(decoded)
+	if err != nil || bytes.Equal(encoded, object) {
+		return err
 	}
-	if len(unknown) == 0 {
-		return object
+	var stored, rewritten any
+	if err := errors.Join(json.Unmarshal(object, &stored), json.Unmarshal(encoded, &rewritten)); err != nil {
+		return err
 	}
-	more, _ := json.Marshal(unknown)                                   // It was read from JSON.
-	return fmt.Appendf(nil, "%s,%s", object[:len(object)-1], more[1:]) // This joins {A} and {B} to {A,B}.
+	if path, isLost := lostMember(stored, rewritten); isLost {
+		return fmt.Errorf("it has the member %.100q, and %w", path[1:], ErrUnknown)
+	}
+	return nil
 }
+
+// lostMember returns the path of a value that stored has and rewritten lacks, such as ".facts.doubts.state". An empty value is
+// never lost, because the format reads an absent member as empty, and releases differ in which ones they leave out.
+func lostMember(stored, rewritten any) (path string, isLost bool) {
+	switch stored := stored.(type) {
+	case map[string]any:
+		members, _ := rewritten.(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(stored)) {
+			if path, isLost := lostMember(stored[name], members[name]); isLost {
+				return "." + name + path, true
+			}
+		}
+		return "", false
+	case []any:
+		elements, _ := rewritten.([]any)
+		if len(elements) < len(stored) {
+			return "", true
+		}
+		for i := range stored {
+			if path, isLost := lostMember(stored[i], elements[i]); isLost {
+				return path, true
+			}
+		}
+		return "", false
+	}
+	return "", rewritten == nil && !slices.Contains(emptyValues, stored)
+}
+
+// emptyValues are the decoded forms of the zero values of Go. The last one is a date.
+var emptyValues = []any{nil, false, 0.0, "", "0001-01-01T00:00:00Z"}

@@ -76,17 +76,31 @@ func CheckFormat(d disk.Dir) error {
 	return history.CheckFormat(d, disk.AuditFile)
 }
 
-// Write replaces the file durably, and keeps the JSON members that a later version has added. The caller must keep other
-// writers away.
-func Write(d disk.Dir, id Identity) error {
-	id.Needs = compat.Needs
-	old, err := readLine(d)
+// CheckUnderstood returns an error that wraps compat.ErrUnknown if the file has a member that Write would drop.
+func CheckUnderstood(d disk.Dir) error {
+	line, err := readLine(d)
 	if err != nil && err != ErrDamagedOrMissing {
 		return err
 	}
-	if !history.Intact(old) { // Damage must not pass for an unknown member.
-		old = nil
+	var known struct {
+		Identity
+		CRC string `json:"crc"`
 	}
-	object := compat.Rewrite(old, id)
+	if !history.Intact(line) || json.Unmarshal(line, &known) != nil { // Damage must not pass for an unknown member.
+		return nil
+	}
+	if err := compat.CheckMembers(line, known); err != nil {
+		return fmt.Errorf("%s is not rewritten: %w", d.Path(disk.IdentityFile), err)
+	}
+	return nil
+}
+
+// Write replaces the file durably, unless CheckUnderstood fails. The caller must keep other writers away.
+func Write(d disk.Dir, id Identity) error {
+	if err := CheckUnderstood(d); err != nil {
+		return err
+	}
+	id.Needs = compat.Needs
+	object, _ := json.Marshal(id) // Its fields are numbers, texts and bytes.
 	return d.WriteFile(disk.IdentityFile, bytes.NewReader(append(history.WithChecksum(object), '\n')))
 }

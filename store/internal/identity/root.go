@@ -6,6 +6,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -56,9 +57,9 @@ func (k *Keeper) Initialize() error {
 	if err := k.Dir.CreateRoot(0o755); err != nil {
 		return err
 	}
-	// The write also shows at once whether the archive is read-only. A full
-	// disk is no reason to refuse the start.
-	if _, err := k.Update(func(*Identity) {}); err != nil && !disk.IsFull(err) {
+	// The write also shows at once whether the archive is read-only. Neither a full disk nor an unknown member is a reason
+	// to refuse the start.
+	if _, err := k.Update(func(*Identity) {}); err != nil && !disk.IsFull(err) && !errors.Is(err, compat.ErrUnknown) {
 		return fmt.Errorf("archive %s cannot be written: %w", k.Dir.Root, err)
 	}
 	return nil
@@ -90,9 +91,18 @@ func (k *Keeper) CountJournal(number uint64) error {
 		if id.LastJournal >= number {
 			return nil
 		}
-		id.LastJournal = number
-		return Write(k.Dir, id)
+		return WriteCount(k.Dir, id, number)
 	})
+}
+
+// WriteCount is Write with another LastJournal. It is no error if the file has an unknown member, because the audit log then
+// counts the journals alone.
+func WriteCount(d disk.Dir, id Identity, lastJournal uint64) error {
+	id.LastJournal = lastJournal
+	if err := Write(d, id); !errors.Is(err, compat.ErrUnknown) {
+		return err
+	}
+	return nil
 }
 
 // With runs fn while nobody else changes the file or creates a journal. It first replaces

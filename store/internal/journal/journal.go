@@ -121,6 +121,14 @@ func (j *Journal) Claim() error {
 	return err
 }
 
+// Unclaim ends a Claim, so that another process may seal the journal, and readers do not take it for a growing one.
+func (j *Journal) Unclaim() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.lock.Swap(nil).Release()
+	j.claimed.Store(false)
+}
+
 // takeLock does nothing if this Journal has the lock already.
 func (j *Journal) takeLock() error {
 	if j.lock.Load() != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -30,6 +31,24 @@ func Check(r record.Record) (ledger.Notes, bool) {
 	return ledger.Notes{}, false
 }
 
+// CheckUnderstood reads a finished journal. It returns an error that wraps compat.ErrUnknown if a seal would drop a record, or
+// a part of one.
+func (j *Journal) CheckUnderstood() error {
+	return NewScanner(j).Scan(j.Header(), func(_ int64, r record.Record) error {
+		if !r.Kind.IsKnown() {
+			return fmt.Errorf("it has a record of the kind %d, and %w", r.Kind, compat.ErrUnknown)
+		}
+		if r.Kind != record.KindNotes { // Only notes are JSON.
+			return nil
+		}
+		notes, ok := Check(r)
+		if !ok {
+			return fmt.Errorf("it has a note in another form, and %w", compat.ErrUnknown)
+		}
+		return compat.CheckMembers(r.Body, notes)
+	})
+}
+
 // A Scanner reads each record of a journal once, while another process may still append to it.
 //
 // Its problem is what invalid bytes mean. The header says how much of the file was synced. Invalid bytes below that length are
@@ -45,15 +64,14 @@ type Scanner struct {
 	// synced length are an unfinished write, and no damage.
 	Damage []record.Span
 
-	journal      *Journal
-	scanned      int64                    // offset after the last record or damage
-	sectors      disk.SectorReader        // reads zeros in place of unreadable sectors, and counts them
-	maybeUnknown map[uint16][]record.Span // by run, the records that a later version may have written; see EachUnknown
+	journal *Journal
+	scanned int64             // offset after the last record or damage
+	sectors disk.SectorReader // reads zeros in place of unreadable sectors, and counts them
 }
 
 // NewScanner begins at the first record.
 func NewScanner(j *Journal) *Scanner {
-	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}, maybeUnknown: map[uint16][]record.Span{}}
+	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}}
 }
 
 // CheckSectors fails if the disk could not read some sectors. It may still return them later,
@@ -88,7 +106,6 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 		if hasRun {
 			s.markDamagedUpTo(min(at, h.Length))
 			s.scanned = at + r.Size()
-			s.noteMaybeUnknown(at, r)
 			visitErr = visit(at, r)
 		}
 		return visitErr == nil

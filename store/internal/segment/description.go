@@ -38,7 +38,7 @@ func ReadSummary(open disk.Opener) (s Summary, err error) {
 }
 
 // requiredMembers are the optional JSON members whose removal could hide a loss. Version 1.0 knows them all, so no honest copy
-// lacks one. Never add a newer member: an earlier version drops it when it restores or uploads a segment.
+// lacks one. Never add a newer member: the copies that earlier releases have stored may lack it.
 var requiredMembers = []string{
 	"doubts", "holes", "lost_marks", "start", "known", "end", "refused", "name", "stranger",
 	"captures", "fills", "imports", "untimed", "unfinished",

@@ -1,7 +1,7 @@
 // Package segment writes and reads one segment: an immutable Pebble table with what one journal held of one recording. Its
 // values are, in this order:
 //
-//	blocks of compressed messages | control packets | records of a later version | index | seal
+//	blocks of compressed messages | control packets | index | seal
 //
 // The seal is the description of the segment. The headers of the records repeat the index, and the manifest of the recording
 // repeats the seal. So a segment with a damaged structure can still be read. cmd/manual/15-format.md gives the bytes.
@@ -27,9 +27,9 @@ var be = binary.BigEndian
 const (
 	keyBlock    = 'b' // and the first sequence
 	keyControls = 'm' // and a counter
-	keyOther    = 'o' // and a counter; a record that this version does not understand
-	keyIndex    = 'r' // the ranges of the records
-	keySeal     = 's'
+	// Older segments may have the key 'o' in between, with a record that their seal did not understand. Readers skip it.
+	keyIndex = 'r' // the ranges of the records
+	keySeal  = 's'
 )
 
 // indexRow is one element of the value of keyIndex. There is a row for each

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
@@ -93,6 +94,18 @@ func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 		Last:             8,
 	})
 	Equal(t, "lost controls", s.LostControls, 2)
+}
+
+// Version 1.3 has written this file. It is that of write, with two records under the key "o".
+func TestRecordsThatASealHasNotUnderstoodAreSkipped(t *testing.T) {
+	d := NewDir()
+	WriteFile(d, name, Must(os.ReadFile("testdata/other-records.sst")))
+	gotPieces, gotControls, fault := read(d)
+	WantError(t, fault, nil)
+	plain, _ := write()
+	wantPieces, wantControls, _ := read(plain)
+	Equal(t, "packets", gotPieces, wantPieces)
+	Equal(t, "control packets", gotControls, wantControls)
 }
 
 func TestDamagedStructureCostsNoMessage(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 // A Writer writes a segment, the compressed and immutable form of what one journal held of one recording.
 //
-// Pebble needs its keys in ascending order. So the sealer must call AddPieces in sequence order, then AddControls, AddUnknown,
+// Pebble needs its keys in ascending order. So the sealer must call AddPieces in sequence order, then AddControls,
 // AddSeal and Close. The Writer compresses blocks on several cores, and writes them in order, so the number of cores has no
 // effect on the file.
 type Writer struct {
@@ -150,15 +150,6 @@ func (w *Writer) AddControls(controls []moldcast.ControlPacket) error {
 	w.Seal.Counts.AddControls(controls)
 	w.Seal.LastControl = max(w.Seal.LastControl, r.Next)
 	return w.addRecord(keyControls, uint64(len(w.rows)), w.packer.Pack(r))
-}
-
-// AddUnknown keeps a record of a later version. It follows all control packets.
-func (w *Writer) AddUnknown(r record.Record) error {
-	if err := w.finishBlocks(); err != nil {
-		return err
-	}
-	r.Run = 0 // That number named the recording within the journal, and means nothing in a segment.
-	return w.addRecord(keyOther, uint64(len(w.rows)), r)
 }
 
 func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
