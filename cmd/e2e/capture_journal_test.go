@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"strings"
@@ -153,5 +154,33 @@ func TestFailingSealLosesNothing(t *testing.T) {
 	WantComplete(t, dir, 2001)
 	if left := journalFiles(t, dir); len(left) != 0 {
 		t.Errorf("%v were not sealed", left)
+	}
+}
+
+func TestACaptureRecordsBesideAnIdentityOfALaterVersion(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	dir := t.TempDir()
+	Run(t, dir, 0, "demo", "--archive", "archive", "--messages", "100")
+	name := filepath.Join(dir, "archive", "archive.json")
+	members, _, _ := strings.Cut(string(contentOf(t, name)), `"crc"`)
+	members += `"later":1`
+	line := fmt.Appendf(nil, `%s,"crc":"%08x"}`+"\n", members, crc32.Checksum([]byte(members), crc32.MakeTable(crc32.Castagnoli)))
+	if err := os.WriteFile(name, line, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	c := StartRecorder(t, dir, "--set", "ack=127.0.0.1:"+envtest.ReservePort(t))
+	c.Store(1, 101)
+	c.Signal(syscall.SIGTERM)
+	c.Exit(0)
+	WantComplete(t, dir, 101)
+	if !bytes.Equal(contentOf(t, name), line) {
+		t.Error("archive.json was rewritten")
+	}
+	for _, want := range []string{"archive.json is not rewritten", "upgrade moldtape", "nothing is acknowledged"} {
+		if !strings.Contains(c.Stderr.String(), want) {
+			t.Errorf("the log lacks %q: %s", want, &c.Stderr)
+		}
 	}
 }

@@ -109,8 +109,10 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 		err = fmt.Errorf("%s answers with HTTP status %d: %.200s", addr, response.StatusCode, strings.TrimSpace(string(text)))
 	case json.Unmarshal(text, &d) != nil || d.State == "":
 		err = fmt.Errorf("%s is not a moldtape node: its answer is not a status", addr)
-	case d.Health == nil:
+	case d.Health == nil && len(d.Captured) > 0: // Judge would find no problem, although the channels may have some.
 		err = fmt.Errorf("the status of %s does not judge its health; upgrade that node", addr)
+	case d.Health == nil: // A replay sends none.
+		d.Judge()
 	}
 	return d, text, err
 }

@@ -31,6 +31,7 @@ var statusTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 func degradedFor(name, reason string, d time.Duration) capture.Status {
 	since := statusTime.Add(-d)
 	st := capture.Status{Channel: name, State: capture.StateDegraded, Since: &since, Reasons: []capture.Degradation{{Reason: reason, Since: since, Text: "details"}}}
+	st.Problems = []health.Problem{{Kind: health.Kind(reason), Channel: name, Since: since, Text: "details"}}
 	if reason == capture.ReasonGap {
 		st.Open = &capture.OpenGaps{Gaps: 3, Messages: 7, Ranges: []capture.OpenGap{
 			{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 1, FirstSeq: 4, LastSeq: 9, Tries: 2},
@@ -51,6 +52,9 @@ func fakeNode(t *testing.T, answer http.HandlerFunc) string {
 func statusOf(t *testing.T, d httpd.Document, problem string, flags ...string) string {
 	t.Helper()
 	d.State, d.Role, d.Time = "ok", cmp.Or(d.Role, httpd.RoleCapture), statusTime
+	if d.Health == nil {
+		d.Judge()
+	}
 	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) { httpd.WriteJSON(w, 200, d) })
 	code, stdout, stderr := runCLI(t, "", append([]string{"status", addr, "--tz", "Asia/Tokyo"}, flags...)...)
 	if code != min(len(problem), exitFault) || !strings.Contains(stderr, problem) {
@@ -109,6 +113,7 @@ func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 }
 
 func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
+	const unjudged = `{"state":"ok","role":"capture","channels":[{"channel":"c"}]}`
 	answer := func(code int, body string) string {
 		return fakeNode(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, code) })
 	}
@@ -119,6 +124,7 @@ func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
 		answer(302, ""):                     "answers with HTTP status 302",
 		answer(200, "<html>"):               "not a moldtape node",
 		answer(200, "{}"):                   "not a moldtape node",
+		answer(200, unjudged):               "upgrade that node",
 	} {
 		if code, stdout, stderr := runCLI(t, "", "status", addr); code != exitFault || stdout != "" || !strings.Contains(stderr, want) {
 			t.Errorf("exit code %d with %q and %q, want %q", code, stdout, stderr, want)
@@ -196,6 +202,7 @@ func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
 	wantInOrder(t, statusOf(t, d, "messages lost"), "has lost 8 messages", "itch messages lost OLD no message 0 1 8", "NEW no message 2 0", "A G:P live")
 
 	d.Role = httpd.RoleRetransmit
+	d.Captured = nil
 	d.Served = []retransmit.ServedChannel{{
 		Channel: "itch", State: retransmit.ServedOK, Sessions: []retransmit.ServedSession{{Session: "OLD", Take: 1, Verdict: store.Unverified}},
 	}}
