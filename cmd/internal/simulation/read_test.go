@@ -47,6 +47,12 @@ func (c *content) identify(w *plant, where any, seq int, data []byte, fits func(
 				m = equal
 			}
 		}
+		// A capture cannot tell which take of a day has sent such a message, and need not store an equal one again.
+		for _, equal := range w.venue.find(seq, data) {
+			if equal != m && dayOf(equal.packet.sent) == dayOf(m.packet.sent) && equal.packet.take.unit == m.packet.take.unit {
+				c.isReadable[equal] = true
+			}
+		}
 	})
 	if m == nil {
 		c.foreign = append(c.foreign, fmt.Sprintf("%v has %q as message %d", where, data, seq))

@@ -37,8 +37,11 @@ var scriptedKinds = []*kind{
 	{name: "again", isShared: true, args: []string{"COUNT"}}, // See plant.repeat.
 }
 
-// shortDayEnds is when the venue ends with the feature short.
-const shortDayEnds = 140 * time.Second
+// The schedule with the feature short.
+const (
+	shortDayBegins = 35 * time.Second  // The captures start.
+	shortDayEnds   = 140 * time.Second // The venue ends.
+)
 
 // sendSingly sends the messages of one second. It sends faster after each reset, so that a new take soon passes the old one.
 func (v *venue) sendSingly(t *take) {
@@ -46,7 +49,7 @@ func (v *venue) sendSingly(t *take) {
 	w := v.plant
 	if w.features.has("unsequenced") {
 		const symbolMapping = 0x2E
-		v.sendUnnumbered([]byte{11, 0, 1, 0, 0, 0, 0, 0, 3, symbolMapping, byte(w.now() / time.Second)})
+		v.sendUnnumbered([]byte{11, 0, 1, byte(t.unit), 0, 0, 0, 0, 3, symbolMapping, byte(w.now() / time.Second)})
 	}
 	count := first + increase*t.resets
 	if isFirstSecond := len(t.messages) <= 1; isFirstSecond {

@@ -154,7 +154,11 @@ func (s *site) channelKeys() map[string]string {
 func (s *site) supervise(ctx context.Context) {
 	const pause = 500 * time.Millisecond
 	w := s.plant
-	w.sleepUntil(time.Duration(s.machine.addr.As4()[1]) * 31 * time.Millisecond) // The sites do not run in step.
+	firstTry := time.Duration(s.machine.addr.As4()[1]) * 31 * time.Millisecond // The sites do not run in step.
+	if w.features.has("short") {
+		firstTry += shortDayBegins - pause
+	}
+	w.sleepUntil(firstTry)
 	for mcast.Sleep(ctx, pause) == nil {
 		var p *process
 		w.locked(func() {
