@@ -3,6 +3,7 @@ package capture
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"net/netip"
@@ -19,7 +20,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The tests with real sockets mostly wait for the end of a session, so more of them than there are cores may run at once.
+	must(0, flag.Set("test.parallel", "12"))
+	goleak.VerifyTestMain(m)
+}
 
 var sess = moldcast.Session{'T', 'E', 'S', 'T', ' ', ' ', ' ', ' ', ' ', ' '}
 

@@ -229,9 +229,10 @@ var hpt = moldcast.Timestamps{Source: moldcast.FromHPT}
 
 // The oracle is a capture of the same day with the host's times.
 func TestNoClockOfALineChangesATakeOrAVerdict(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	days := len(switchClocks) * 2
-	if envtest.Long() {
+	if envtest.Exploring() {
 		days *= 20
 	}
 	for day := range days {

@@ -82,6 +82,7 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 }
 
 func TestLineIsLossyWhileItMissesMessages(t *testing.T) {
+	t.Parallel()
 	virtual(t, true, startLive, func(l *late) {
 		for _, step := range []struct {
 			skip  moldcast.Seq
@@ -290,6 +291,7 @@ func TestOnlyRepeatedLossMakesALineAProblem(t *testing.T) {
 }
 
 func TestADeadUnitIsFoundAmongLiveOnes(t *testing.T) {
+	t.Parallel()
 	virtual(t, false, func(c *Config) { c.Receiver.Framing = feed.Cboe{}; startLive(c) }, func(l *late) {
 		beat := func(seconds int, units ...byte) {
 			for range seconds {

@@ -215,6 +215,7 @@ func TestRecoveryLeavesRoomForTheLines(t *testing.T) {
 }
 
 func TestUntilEndWaitsForAPeerThatMakesProgress(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		peer    *receivertest.Peer // starts 3 s after the end
 		missing uint64

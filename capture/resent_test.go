@@ -1,12 +1,17 @@
 package capture
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // outcome returns the recordings and the states of a timeline, without their names.
@@ -114,4 +119,22 @@ func TestNoMessageOfASlowLineIsLost(t *testing.T) {
 			t.Errorf("seed %d: got %s\n%s", seed, got, script)
 		}
 	}
+}
+
+func TestResentEndMessageEndsTheSession(t *testing.T) {
+	virtual(t, false, func(c *Config) { c.Receiver.Framing = feed.IEX{} }, func(l *late) {
+		encoder := must(feed.NewEncoder(moldcast.Feed{Name: feed.IEXName, Unit: 1}, must(moldcast.ParseSession("7"))))
+		event := func(q moldcast.Seq, kind string) moldcast.Piece {
+			return moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("S"+kind+"12345678")), 1)}
+		}
+		l.offer(encoder.Append(nil, new(event(1, "O"))))
+		l.offer(encoder.AppendHeartbeat(nil, 3, moldcast.Header{}))
+		l.c.receiver.Do(context.Background(), func() {
+			for take := range l.c.receiver.Arbiter.Takes {
+				take.StoreRepair(event(2, "C"), gap.Live)
+			}
+		})
+		time.Sleep(2 * time.Second)
+		l.want("ended")
+	})
 }

@@ -298,6 +298,7 @@ func TestARefusedSessionIsAProblem(t *testing.T) {
 
 // While the venue sends messages, its newest take is the current one, whatever a test sender does.
 func TestTestSenderIsNeverCurrent(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	venueIsCurrent := regexp.MustCompile(`intact [ab]\[1\.\.[24]000\] current from \[10.0.0.1\]`)
 	for seed := range uint64(envtest.Size(60, 4)) {

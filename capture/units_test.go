@@ -33,6 +33,7 @@ func (l *late) beatUnits(lines ...string) {
 }
 
 func TestAUnitIsCriticalOnlyIfAllItsLinesAreSilent(t *testing.T) {
+	t.Parallel()
 	virtual(t, false, withUnits(nil), func(l *late) {
 		l.beatUnits("13", "13", "2", "2")
 		l.wantProblems("")
@@ -49,6 +50,7 @@ func TestAUnitIsCriticalOnlyIfAllItsLinesAreSilent(t *testing.T) {
 }
 
 func TestAnExpectedUnitThatNeverArrivesIsCritical(t *testing.T) {
+	t.Parallel()
 	for unit, key := range map[string]hours.Units{"test.2": {1, 2}, "test.3": nil} {
 		virtual(t, false, withUnits(key), func(l *late) {
 			w := must(l.archive.RecordNew("test.3", sess))

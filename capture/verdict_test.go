@@ -2,11 +2,16 @@ package capture
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -56,9 +61,6 @@ func (d *day) recover() {
 // sent, and an intact one is a part of that without a gap.
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 83000000, "622")
-	envtest.RepeatFinding(t, 5000, "624") // Only the empty folder of the recording shows that a journal has existed.
-	envtest.RepeatFinding(t, 5000, "778") // The audit log is lost too.
 	seen := map[store.Verdict]int{}
 	for seed := range uint64(envtest.Size(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -96,6 +98,82 @@ func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	}
 }
 
+// An archive that has lost its only journal and archive.json must not look like a new one.
+func TestLossOfTheOnlyJournalIsNotForgotten(t *testing.T) {
+	t.Parallel()
+	for _, lost := range [][]string{
+		{"archive.json", "journal/000001"}, // Only the empty folder of the recording shows that a journal has existed.
+		{"archive.json", "journal/000001", "audit.log"},
+	} {
+		for _, hasHole := range []bool{false, true} {
+			runDay(t, 1, 1, func(d *day) {
+				d.hasServer = true
+				d.start()
+				d.send(41)
+				d.disk.full.Store(hasHole)
+				d.send(51)
+				d.idle(4)
+				d.loss = 1
+				d.send(61)
+				d.end()
+				d.stop()
+				d.disk.full.Store(false)
+				d.loseAndRepair(func() { d.remove(lost...) })
+			})
+		}
+	}
+}
+
+// The first take ends unseen, and the node joins the second one late. Then each take loses a segment.
+func TestRepairOfTwoDamagedTakesImprovesNoVerdict(t *testing.T) {
+	t.Parallel()
+	runDay(t, 1, 1, func(d *day) {
+		d.hasServer = true
+		for _, packets := range []int{78, 22} {
+			d.start()
+			d.send(packets)
+			d.stop()
+			d.send(9)
+		}
+		d.end()
+		d.restartSender()
+		d.send(44)
+		d.start()
+		d.send(3)
+		d.disk.full.Store(true)
+		d.send(31)
+		d.idle(6)
+		d.disk.full.Store(false)
+		d.send(73)
+		d.end()
+		d.stop()
+		d.seal()
+		d.loseAndRepair(func() {
+			for _, take := range []string{"TEST@1", "TEST@2"} {
+				segments := slices.DeleteFunc(d.disk.files(dayArchive+"/recordings/test/"+take), func(name string) bool { return path.Ext(name) != ".sst" })
+				must(0, d.disk.mem.Remove(segments[len(segments)-1]))
+			}
+		})
+	})
+}
+
+func (d *day) remove(names ...string) {
+	for _, name := range names {
+		must(0, d.disk.mem.Remove(path.Join(dayArchive, name)))
+	}
+}
+
+// loseAndRepair makes a backup, calls damage, and repairs the archive from that backup.
+func (d *day) loseAndRepair(damage func()) {
+	d.t.Helper()
+	before := d.verify()
+	backup := d.disk.crash(100, d.rng)
+	damage()
+	d.wantNothingForgotten(before)
+	d.repair(backup)
+	d.wantNothingForgotten(before)
+}
+
 // wantNothingForgotten checks that damage costs no message in silence, and improves no verdict.
 func (d *day) wantNothingForgotten(before verify.Report) {
 	d.t.Helper()
@@ -109,6 +187,7 @@ func (d *day) wantNothingForgotten(before verify.Report) {
 }
 
 func TestOrdinaryBadDayIsComplete(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	for seed := range uint64(envtest.Size(200, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -231,6 +310,54 @@ func TestDropsAfterTheLastPacketAreALossUntilTheHeadIsKnown(t *testing.T) {
 	})
 }
 
+// copyFrom fetches the date of the day from the archive on another disk, as a repair of that date does.
+func (d *day) copyFrom(other *day) {
+	theirs := must(store.Open(dayArchive, other.disk.options()))
+	defer theirs.Close()
+	ours := must(store.OpenWriter(dayArchive, d.disk.options()))
+	defer ours.Close()
+	calendars := must(ours.Calendars(time.Now(), store.WholeLog))
+	midnight := moldcast.StampOf(time.Now().Truncate(24 * time.Hour))
+	date := store.Times{From: midnight, To: midnight + oneDay}
+	_ = repair.NewSync(ours, "test", silent).Channel(d.t.Context(), repair.ArchiveSite(theirs, "other"), calendars, "test", date) // The verdict shows what has failed.
+}
+
+func TestACopyInheritsALossOfUnknownSize(t *testing.T) {
+	t.Parallel()
+	runDay(t, 1, 1, func(d *day) {
+		d.start()
+		d.send(100)
+		d.node.ports[0].dropped.Add(1)
+		time.Sleep(time.Second)
+		d.stop()
+		copied := &day{t: d.t, disk: newDayDisk(vfs.NewCrashableMem()), senders: d.senders}
+		copied.copyFrom(d)
+		d.copyFrom(copied)
+		for _, site := range []*day{d, copied} {
+			if r := site.verify(); r.Verdict.Sound() || r.Messages != 400 {
+				d.t.Errorf("%s with %d messages", r.Verdict, r.Messages)
+			}
+		}
+	})
+}
+
+func TestOurBackupFromBeforeAConflictDoesNotSettleIt(t *testing.T) {
+	t.Parallel()
+	runDay(t, 1, 1, func(d *day) {
+		d.start()
+		d.send(100)
+		d.end()
+		d.stop()
+		backup := &day{disk: d.disk.crash(100, d.rng)}
+		a := must(store.OpenWriter(dayArchive, d.disk.options()))
+		w := must(a.Record(must(a.Refs(""))[0]))
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Conflict, Range: moldcast.Range{First: 397, Next: 401}})
+		must(0, errors.Join(w.Close(), a.Close()))
+		d.copyFrom(backup)
+		d.want(store.Unverified)
+	})
+}
+
 func TestKillLeavesUndecidedPacketsStoredOrALoss(t *testing.T) {
 	t.Parallel()
 	for _, packets := range []int{1, 3, 10, 40} {
@@ -333,6 +460,7 @@ func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
 }
 
 func TestPowerFailureNeverKeepsMessagesWithoutTheirDoubt(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	for seed := range uint64(envtest.Size(400, 50)) {
 		runDay(t, seed, 1, func(d *day) {

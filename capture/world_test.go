@@ -638,7 +638,7 @@ func (w *world) badLuck(answers uint64) (tries uint64) {
 // scenarioSize returns the number of messages in a session, and the number of
 // seeds.
 func scenarioSize() (n moldcast.Seq, seeds int) {
-	if envtest.Long() {
+	if envtest.Exploring() {
 		return 20_000, 3
 	}
 	return 12_000, 1
@@ -646,7 +646,6 @@ func scenarioSize() (n moldcast.Seq, seeds int) {
 
 func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	t.Parallel()
-	envtest.RepeatFinding(t, 43000000, "disorder to depth 100 of both, and nobody to ask")
 	n, seeds := scenarioSize()
 	selects := envtest.Sampler(4)
 	for _, x := range scenarios() {
